@@ -11,16 +11,15 @@ from random import Random
 from typing import Any
 
 from pysyncobj import SyncObj, SyncObjConf
-from pysyncobj.node import Node
 from pysyncobj.syncobj import _RAFT_STATE
 
-from raftmft.raft import configuration, patches
+from raftmft.raft import configuration, patches, stamped
 from raftmft.raft.configuration import Configuration
 from raftmft.raft.journal import Journal
 from raftmft.raft.messages import MAX_BATCH_BYTES, LogEntry, SnapshotOffer
 from raftmft.raft.progress import Progress
 from raftmft.raft.timing import Timing
-from raftmft.raft.transport import Outbox
+from raftmft.raft.transport import Outbox, Peer
 
 patches.install()
 
@@ -35,21 +34,23 @@ class _NullPoller:
 
 
 class BaseEngine(SyncObj):
-    """One member's elections, commit rule and configuration.
+    """One member's terms, roles and configuration.
 
     `founders` are the voters until the log contains a configuration. The list is empty for a host that joined later.
-    `on_append` is called at the end of a tick to append commands (on the leader) or to forward them.
+    `on_append` is called in each round to append commands (on the leader) or to forward them.
     `on_uncertain(first)` is called when the fate of the proposals at index `first` and above has become unknown, and
     `on_uncertain(None)` when that is true of the proposals that were forwarded to a leader.
     """
 
-    _SyncObj__raftLeader: Node | None
+    _SyncObj__raftLeader: Peer | None
 
     def __init__(self, member: str, founders: list[str], journal: Journal, timing: Timing, rng: Random, *,
                  on_append: Callable[[], None], on_uncertain: Callable[[int | None], None]) -> None:
         # These must be set before SyncObj.__init__, which calls overridden methods and reads every attribute.
         self.member, self.journal, self.timing = member, journal, timing
         self.progress: dict[str, Progress] = {}
+        self.urgent_index = journal.last_index
+        """All entries after this index are routine (replication.py)."""
         self.heard_leader_at = float("-inf")
         self.durable_term = self._taken_term = journal.getCurrentTerm()
         self._rng, self._on_append, self._on_uncertain = rng, on_append, on_uncertain
@@ -73,8 +74,10 @@ class BaseEngine(SyncObj):
         )
         base = Configuration(tuple(sorted(founders)))
         self._configurations = [(0, base), *_configurations_in(journal)]
-        others = [Node(voter) for voter in self.configuration.voters if voter != member]
-        super().__init__(Node(member), others, conf, nodeClass=Node, transportClass=Outbox)
+        others = [Peer(voter) for voter in self.configuration.voters if voter != member]
+        self.followers_needed = (len(others) + 1) // 2
+        """How many other voters form a majority together with this member."""
+        super().__init__(Peer(member), others, conf, nodeClass=Peer, transportClass=Outbox)
         patches.check_attributes(self)
         self._poller = _NullPoller()
         self.outbox: Outbox = self._SyncObj__transport
@@ -109,11 +112,13 @@ class BaseEngine(SyncObj):
 
     def append(self, entries: list[LogEntry]) -> None:
         """Appends entries that directly follow the end of the log. A configuration among them applies immediately."""
-        known = len(self.journal.configurations)
         self.journal.extend(entries)
-        if found := self.journal.configurations[known:]:
-            self._configurations += [(index, configuration.decode(command)) for index, command in found]
-            self._adopt()
+        for command, index, _ in entries:
+            if not stamped.is_routine(command):
+                self.urgent_index = index
+                if command[:1] == configuration.KIND:
+                    self._configurations.append((index, configuration.decode(command)))
+                    self._adopt()
 
     def configuration_at(self, index: int) -> Configuration:
         """Returns the configuration that applied when the log ended at `index`, which must not be below the base."""
@@ -137,27 +142,21 @@ class BaseEngine(SyncObj):
 
     def _adopt(self) -> None:
         """Copies the current configuration into the attributes from which pysyncobj computes majorities."""
-        others = {Node(voter) for voter in self.configuration.voters if voter != self.member}
+        others = {Peer(voter) for voter in self.configuration.voters if voter != self.member}
         if self.member not in self.configuration.voters:
             self._SyncObj__raftElectionDeadline = math.inf
         elif self._SyncObj__raftElectionDeadline == math.inf:
             self._put_off_election()
-        self._SyncObj__otherNodes = others
+        self._SyncObj__otherNodes, self.followers_needed = others, (len(others) + 1) // 2
         if self.state() != LEADER:
             return
-        now, wanted = patches.monotonic(), {node.id for node in others} | set(self.configuration.learners)
-        for member in self.progress.keys() - wanted:
-            del self.progress[member]
-        for member in wanted - self.progress.keys():
-            self.progress[member] = Progress(self.journal.last_index + 1)
-        for member in wanted:
-            node = Node(member)
-            self._SyncObj__raftMatchIndex[node] = self.progress[member].match
-            self._SyncObj__raftNextIndex[node] = self.progress[member].next
-            self._SyncObj__lastResponseTime.setdefault(node, now)
-        for node in list(self._SyncObj__lastResponseTime):
-            if node.id not in wanted:
-                del self._SyncObj__lastResponseTime[node]
+        now, wanted = patches.monotonic(), sorted([*(node.id for node in others), *self.configuration.learners])
+        self.progress = {member: self.progress.get(member) or Progress(self.journal.last_index + 1)
+                         for member in wanted}
+        answered_at = self._SyncObj__lastResponseTime
+        self._SyncObj__lastResponseTime = {member: answered_at.get(member, now) for member in wanted}
+        # pysyncobj's commit rule sees no acknowledgments, because replication.py decides what is committed.
+        self._SyncObj__raftMatchIndex = dict.fromkeys(wanted, 0)
 
     # --- state -------------------------------------------------------------------------------------------------------
     def state(self) -> int:
@@ -167,12 +166,10 @@ class BaseEngine(SyncObj):
     def leader(self) -> str | None:
         """Returns the id of the leader, which may be this member, or None if no leader was heard from recently."""
         node = self._SyncObj__raftLeader
-        if node is None or (node.id != self.member and not self._heard_lately()):
+        if node is None or (node != self.member
+                            and patches.monotonic() - self.heard_leader_at >= self.timing.election_max_s):
             return None
         return node.id
-
-    def _heard_lately(self) -> bool:
-        return patches.monotonic() - self.heard_leader_at < self.timing.election_max_s
 
     def term(self) -> int:
         """Returns the current term."""
@@ -192,16 +189,20 @@ class BaseEngine(SyncObj):
         if index > self._SyncObj__raftCommitIndex:
             self._set_commit(index)
 
+    def _set_commit(self, index: int) -> None:
+        self._SyncObj__raftCommitIndex = index
+        self.journal.setRaftCommitIndex(index)
+
     def connected_to(self, member: str) -> bool:
         """Whether there is a link to `member`."""
-        return Node(member) in self._SyncObj__connectedNodes
+        return member in self._SyncObj__connectedNodes
 
     def contacts(self) -> dict[str, float]:
         """Returns the seconds since each other member last answered this leader. Empty if this is not the leader."""
         if self.state() != LEADER:
             return {}
         now = patches.monotonic()
-        return {node.id: now - at for node, at in self._SyncObj__lastResponseTime.items()}
+        return {str(member): now - at for member, at in self._SyncObj__lastResponseTime.items()}
 
     def has_quorum(self) -> bool:
         """Whether a majority answered this leader within step_down_s, or this follower heard from its leader within
@@ -214,32 +215,25 @@ class BaseEngine(SyncObj):
     def _majority_within(self, seconds: float, own: int = 1) -> bool:
         """Whether a majority of the voters answered this leader within `seconds`. `own=0` excludes the leader."""
         contacts = self.contacts()
-        fresh = own + sum(contacts.get(node.id, math.inf) < seconds for node in self._SyncObj__otherNodes)
+        fresh = own + sum(contacts.get(node, math.inf) < seconds for node in self._SyncObj__otherNodes)
         return 2 * fresh > 1 + len(self._SyncObj__otherNodes)
 
     # --- the tick --------------------------------------------------------------------------------------------------
     def tick(self) -> None:
-        """Runs elections, commits, heartbeats and new commands. Does nothing on a leader with unsynced entries, because
-        pysyncobj's commit rule would count them.
-        """
+        """Runs elections, heartbeats and new commands."""
         now = patches.monotonic()
         if now - self._last_tick > self.timing.election_min_s / 2:
             self._put_off_election()
         self._last_tick = now
-        journal = self.journal
-        if self._isLeader() and journal.durable_index < journal.last_index:
-            return
         if self.member not in self.configuration.voters:
             self._SyncObj__raftElectionDeadline = math.inf
-        before = (self.commit_index(), journal.last_index)
-        self._commit_before_tick = before[0]
+        self._commit_before_tick = self.commit_index()
         self._onTick(0.0)
-        if not self._isLeader():
-            return
-        if before != (self.commit_index(), journal.last_index):
-            # Announce the commit immediately. An acknowledged command should take effect on every node without delay,
-            # and a member that the commit removes from the configuration would otherwise never learn of it.
-            self._replicate(heartbeat=False)
+
+    @property
+    def is_election_due(self) -> bool:
+        """Whether a message has made this member's election due, so that it should not wait for the next tick."""
+        return self._SyncObj__raftElectionDeadline == -math.inf
 
     def taken(self) -> None:
         """Records that all changes so far are being written to disk. `synced` reports when they are durable."""
@@ -264,9 +258,10 @@ class BaseEngine(SyncObj):
         return self._rng.uniform(self.timing.election_min_s, self.timing.election_max_s)
 
     def _SyncObj__applyLogEntries(self) -> bool:
-        # pysyncobj calls this directly after its commit rule, before it sends anything.
-        if self.holders and self.commit_index() > self._commit_before_tick:
-            self._set_commit(max(self._commit_before_tick, self.limit_commit(self.commit_index())))
+        # pysyncobj calls this directly after its commit rule, which lets a sole voter commit its whole log. That is
+        # undone before anything is sent, because only the rule in replication.py considers the disk and the leases.
+        if self.commit_index() > self._commit_before_tick:
+            self._set_commit(self._commit_before_tick)
         return False
 
     def _SyncObj__tryLogCompaction(self) -> None:
@@ -285,7 +280,7 @@ class BaseEngine(SyncObj):
     def _win(self) -> None:
         next_index = self.journal.last_index + 1
         others = [node.id for node in self._SyncObj__otherNodes]
-        self.progress = {member: Progress(next_index) for member in [*others, *self.configuration.learners]}
+        self.progress = {member: Progress(next_index) for member in sorted([*others, *self.configuration.learners])}
         self.on_elected()
         super()._SyncObj__onBecomeLeader()
 
@@ -298,7 +293,7 @@ class BaseEngine(SyncObj):
     def _SyncObj__onLeaderChanged(self) -> None:
         self._on_uncertain(None)
 
-    def _SyncObj__onMessageReceived(self, node: Node, message: Any) -> None:
+    def _SyncObj__onMessageReceived(self, node: Peer, message: Any) -> None:
         raise AssertionError("messages come through Engine.receive")
 
 

@@ -1,9 +1,9 @@
 """Drives a Replica with trio: ticks, journal syncs in a thread, links, proposals with deadlines, and read barriers.
 
-In one *round*, the driver ticks, sends the messages that need no sync, starts one sync for everything that was written,
-and sends the remaining messages when the sync has finished. Everything that arrives during a sync is handled as one
-batch in the next round, which results in group commit. Reads are answered and entries are applied both between rounds
-and during a sync.
+In one *round*, the driver steps the replica (or ticks it, once every tick_s), sends the messages that need no sync,
+starts one sync for everything that was written, and sends the remaining messages when the sync has finished. Everything
+that arrives during a sync is handled as one batch in the next round, which results in group commit. Reads are answered
+and entries are applied both between rounds and during a sync.
 
 An iteration of trio's event loop costs as much as a round, and a timeout costs more. A message is therefore handled in
 the call that delivers it, the end of a sync is handled where it is detected, and a single timer serves all deadlines.
@@ -69,6 +69,7 @@ class RaftDriver:
         self._thread: SyncThread | None = None  # set while `run` is running
         self._syncing: Work | None = None
         self._is_round_due = False
+        self._is_tick_due = True
         self._is_flush_due = False
         self._is_flushing = False
         self._callbacks = Callbacks()
@@ -308,15 +309,19 @@ class RaftDriver:
         try:
             if self._is_round_due and self._syncing is None:
                 self._round(self._thread)
-            if replica.can_apply() and replica.apply():
+            self._serve_reads()  # first, so that other members do not wait for this one to apply a commit
+            if replica.is_apply_due() and replica.apply():
                 self._wake.set()
-            self._serve_reads()
         except Exception as error:
             self._stop(error)
 
     def _round(self, thread: SyncThread) -> None:
         replica, self._is_round_due = self._replica, False
-        replica.tick()
+        if self._is_tick_due:
+            self._is_tick_due = False
+            replica.tick()
+        else:
+            replica.step()
         work = replica.collect()
         self._release(work.early)
         if work.batch is not None:
@@ -337,7 +342,7 @@ class RaftDriver:
                 self._release(work.late)
         except Exception as error:
             self._stop(error)
-        self._is_round_due |= replica.engine.state() == LEADER or replica.wants_tick()
+        self._is_round_due |= replica.wants_tick()
         self._is_flush_due = True
 
     async def _finish_sync(self, thread: SyncThread) -> None:
@@ -363,7 +368,7 @@ class RaftDriver:
             if replica.persisting_s >= tick_s:  # during a slow sync, continue the work that needs no disk
                 self._guard(thread.check)
                 self._guard(lambda: self._release(replica.beat()))
-            self._is_round_due = self._is_flush_due = True
+            self._is_tick_due = self._is_round_due = self._is_flush_due = True
             self.flush()
 
     def _release(self, box: list[Outgoing]) -> None:
@@ -405,7 +410,8 @@ class RaftDriver:
             if self._asked_for:
                 self._ask_again_at = now + ROUND_S
                 self._replica.reads.ask(self._told)
-        self._release(self._replica.hurry())
+        if box := self._replica.hurry():
+            self._release(box)
 
     def _end_read(self, waiter: Waiter) -> None:
         """Makes the read's callback due, with its index or, if it has none, with NoQuorum."""
@@ -420,6 +426,8 @@ class RaftDriver:
         if index:
             self._barriers.passed(round_, index)
             self._ask_again_at = 0.0
+            if self._barriers.waiting:
+                self._is_flush_due = True
         else:
             self._barriers.failed(round_)
             self._ask_again_at = patches.monotonic() + PAUSE_S

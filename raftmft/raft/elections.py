@@ -1,4 +1,4 @@
-"""Elections: pre-votes, votes and leadership transfer. engine.py adds log replication.
+"""Elections: pre-votes, votes and leadership transfer. replication.py and engine.py add log replication.
 
 A member that has not heard from a leader first runs a *pre-vote* (Ongaro's dissertation, 9.6): it asks whether the
 others would vote for it in the next term. This changes no state on either side. It raises its term and becomes a
@@ -18,11 +18,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from pysyncobj.node import Node
-
 from raftmft.raft import patches
 from raftmft.raft.base import CANDIDATE, FOLLOWER, LEADER, BaseEngine
 from raftmft.raft.messages import PreVote, PreVoteReply, RequestVote, TimeoutNow, Vote
+from raftmft.raft.transport import Peer
 
 
 @dataclass(slots=True)
@@ -75,14 +74,14 @@ class Elections(BaseEngine):
         return journal.last_index, term
 
     # --- pre-votes ---------------------------------------------------------------------------------------------------
-    def _on_pre_vote(self, node: Node, message: PreVote) -> None:
+    def _on_pre_vote(self, node: Peer, message: PreVote) -> None:
         """Replies without changing any state. Like a vote, the reply waits for the sync, because a member that cannot
         write could not vote either.
         """
         granted = message.term >= self.term() and not self._hears_leader() and self._is_behind(message)
         self.outbox.late(node.id, PreVoteReply(self.term(), message.round, granted))
 
-    def _on_pre_vote_reply(self, node: Node, message: PreVoteReply) -> None:
+    def _on_pre_vote_reply(self, node: Peer, message: PreVoteReply) -> None:
         round_ = self._round
         if (not message.granted or round_ is None or round_.number != message.round or round_.term != self.term()
                 or node not in self._SyncObj__otherNodes):
@@ -107,7 +106,7 @@ class Elections(BaseEngine):
         """Whether the vote request must be ignored, including its term, because of leader stickiness."""
         return not message.handed_over and message.term > self.term() and self._hears_leader()
 
-    def _on_request_vote(self, node: Node, message: RequestVote) -> None:
+    def _on_request_vote(self, node: Peer, message: RequestVote) -> None:
         if message.term < self.term() or self.state() == LEADER:
             return
         if not (message.handed_over or not self._hears_leader()) or not self._is_behind(message):
@@ -118,7 +117,7 @@ class Elections(BaseEngine):
         self._put_off_election()
         self.outbox.late(node.id, Vote(message.term))
 
-    def _on_vote(self, node: Node, message: Vote) -> None:
+    def _on_vote(self, node: Peer, message: Vote) -> None:
         if message.term != self.term() or self.state() != CANDIDATE or node not in self._SyncObj__otherNodes:
             return
         if self._voters[0] != message.term:
@@ -136,13 +135,13 @@ class Elections(BaseEngine):
             self._SyncObj__setState(FOLLOWER)
             self._set_leader(None)
 
-    def _set_leader(self, node: Node | None) -> None:
+    def _set_leader(self, node: Peer | None) -> None:
         if self._SyncObj__raftLeader != node:
             self._SyncObj__raftLeader = node
             self._SyncObj__onLeaderChanged()
 
     # --- leadership transfer -----------------------------------------------------------------------------------------
-    def _on_timeout_now(self, node: Node, message: TimeoutNow) -> None:
+    def _on_timeout_now(self, node: Peer, message: TimeoutNow) -> None:
         if (message.term == self.term() and self._SyncObj__raftLeader == node
                 and self.member in self.configuration.voters):
             # A delayed heartbeat may still arrive, and it must not postpone this election.

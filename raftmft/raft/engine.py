@@ -1,4 +1,4 @@
-"""A safe subclass of pysyncobj's SyncObj. The library keeps its elections, terms, commit rule and step-down logic.
+"""A safe subclass of pysyncobj's SyncObj. The library keeps its elections, terms and step-down logic.
 
 The following behavior is replaced. For each item, a test in tests/raft shows the unmodified library failing.
 
@@ -7,7 +7,7 @@ The following behavior is replaced. For each item, a test in tests/raft shows th
 - Elections use pre-votes and leader stickiness (elections.py).
 - Acknowledgments and votes count only in their own term, and each voter counts once. A higher term in any message makes
   a leader or candidate step down. The library's acknowledgments carry no term.
-- A leader ticks only when its whole log is on disk, because the library's commit rule counts the leader's own copy.
+- A leader commits when an acknowledgment arrives, and counts its own copy only once it is on disk (replication.py).
 - Entries are applied in slices by replica.py, not in the tick. The library's compaction and pickling are disabled.
 - Membership is the latest configuration in the log (configuration.py). The library applies changes without safeguards.
 - Progress streams entries within a window. The library resends everything after each acknowledgment.
@@ -16,16 +16,9 @@ The following behavior is replaced. For each item, a test in tests/raft shows th
 
 from __future__ import annotations
 
-from dataclasses import replace
-
-from pysyncobj.node import Node
-
 from raftmft.raft import patches
 from raftmft.raft.base import CANDIDATE, FOLLOWER, LEADER
-from raftmft.raft.elections import Elections
 from raftmft.raft.messages import (
-    MAX_BATCH_BYTES,
-    MAX_BATCH_COUNT,
     AppendEntries,
     AppendReply,
     LogEntry,
@@ -37,10 +30,11 @@ from raftmft.raft.messages import (
     TimeoutNow,
     Vote,
 )
-from raftmft.raft.progress import Progress
+from raftmft.raft.replication import Replication
+from raftmft.raft.transport import Peer
 
 
-class Engine(Elections):
+class Engine(Replication):
     """One member's consensus logic. It synchronously turns messages and ticks into journal records and messages."""
 
     _verified = (0, 0)
@@ -56,58 +50,58 @@ class Engine(Elections):
         The sender need not be in this log's configuration, because a leader is legitimate even if this log does not
         list it yet (Ongaro's dissertation, 4.2.2). The links admit only the members that the state lists.
         """
-        node = Node(member)
         if member == self.member:
             return False
         if type(message) is PreVote:
-            self._on_pre_vote(node, message)
+            self._on_pre_vote(Peer(member), message)
             return True
         if type(message) is RequestVote and self._disturbs(message):
             return True
         self._see_term(message.term)
         if type(message) is AppendEntries:
-            return self._on_append_entries(node, message)
+            return self._on_append_entries(member, message)
         if type(message) is AppendReply:
-            return self._on_append_reply(node, message)
+            return self._on_append_reply(member, message)
         if type(message) is SnapshotOffer:
-            return self._on_snapshot_offer(node, message)
+            return self._on_snapshot_offer(member, message)
         if type(message) is RequestVote:
-            self._on_request_vote(node, message)
+            self._on_request_vote(Peer(member), message)
         elif type(message) is Vote:
-            self._on_vote(node, message)
+            self._on_vote(Peer(member), message)
         elif type(message) is PreVoteReply:
-            self._on_pre_vote_reply(node, message)
+            self._on_pre_vote_reply(Peer(member), message)
         elif type(message) is TimeoutNow:
-            self._on_timeout_now(node, message)
+            self._on_timeout_now(Peer(member), message)
         return True
 
-    def _on_append_entries(self, node: Node, message: AppendEntries) -> bool:
+    def _on_append_entries(self, member: str, message: AppendEntries) -> bool:
         journal, term = self.journal, self.term()
         if message.term < term:
             # The reply informs a deposed leader of the newer term.
-            self.outbox.late(node.id, AppendReply(term, False, message.prev_index, message.prev_index))
+            self.outbox.late(member, AppendReply(term, False, message.prev_index, message.prev_index))
             return True
         if self.state() == LEADER:
             return False
-        self._heard(node)
+        self._heard(member)
         self._SyncObj__leaderCommitIndex = message.commit_index
         prev, known = message.prev_index, journal.term_at(message.prev_index)
         if prev < journal.base_index:
             # Entries below the base are committed, so they match. The leader continues after the commit index.
-            self.outbox.late(node.id, AppendReply(term, True, prev, self.commit_index() + 1))
+            self.outbox.late(member, AppendReply(term, True, prev, self.commit_index() + 1))
             return True
         if known != message.prev_term:
-            self.outbox.late(node.id, AppendReply(term, False, prev, self._hint(prev, known)))
+            self.outbox.late(member, AppendReply(term, False, prev, self._hint(prev, known)))
             return True
-        self._merge(message.entries)
+        if message.entries:
+            self._merge(message.entries)
         verified = prev + len(message.entries)
         if self._verified[0] != term or verified > self._verified[1]:
             self._verified = (term, verified)
-        if min(message.commit_index, verified) > self.commit_index():
-            self._set_commit(min(message.commit_index, verified))
+        if (commit := min(message.commit_index, verified)) > self.commit_index():
+            self._set_commit(commit)
         if message.entries or self._owes_answer(term, verified):
             self._answered = (term, verified, patches.monotonic())
-            self.outbox.late(node.id, AppendReply(term, True, prev, verified + 1))
+            self.outbox.late(member, AppendReply(term, True, prev, verified + 1))
         return True
 
     def _owes_answer(self, term: int, verified: int) -> bool:
@@ -115,30 +109,32 @@ class Engine(Elections):
         said_term, said, at = self._answered
         return (said_term, said) < (term, verified) or patches.monotonic() - at > self.timing.heartbeat_s / 2
 
-    def _heard(self, node: Node) -> None:
+    def _heard(self, member: str) -> None:
         """Records a message from the leader of the current term."""
         self.heard_leader_at = patches.monotonic()
         if not self._SyncObj__transferInProgress:
             self._put_off_election()
-        self._set_leader(node)
-        self._SyncObj__setState(FOLLOWER)
+        if self._SyncObj__raftLeader != member:
+            self._set_leader(Peer(member))
+        if self._SyncObj__raftState != FOLLOWER:
+            self._SyncObj__setState(FOLLOWER)
 
-    def _on_snapshot_offer(self, node: Node, message: SnapshotOffer) -> bool:
+    def _on_snapshot_offer(self, member: str, message: SnapshotOffer) -> bool:
         """Treats the offer as a heartbeat and stores it in `offered`. snapshotter.py fetches the snapshot."""
         journal, term, index = self.journal, self.term(), message.index
         if message.term < term:
-            self.outbox.late(node.id, AppendReply(term, False, index, index))
+            self.outbox.late(member, AppendReply(term, False, index, index))
             return True
         if self.state() == LEADER:
             return False
-        self._heard(node)
+        self._heard(member)
         if index <= self.commit_index() or journal.term_at(index) == message.index_term:
             self.offered = None
-            self.outbox.late(node.id, AppendReply(term, True, index, max(index, self.commit_index()) + 1))
+            self.outbox.late(member, AppendReply(term, True, index, max(index, self.commit_index()) + 1))
         else:
-            self.offered = (node.id, message)
+            self.offered = (member, message)
             # This log may be longer than the leader's, if it has a tail from an older term that is not truncated yet.
-            self.outbox.late(node.id, AppendReply(term, False, index, min(index, journal.last_index + 1)))
+            self.outbox.late(member, AppendReply(term, False, index, min(index, journal.last_index + 1)))
         return True
 
     def install(self, index: int, term: int, configured: bytes) -> bool:
@@ -184,36 +180,6 @@ class Engine(Elections):
             prev -= 1
         return prev
 
-    def _on_append_reply(self, node: Node, message: AppendReply) -> bool:
-        if self.state() != LEADER or message.term != self.term():
-            return True
-        progress, last = self.progress.get(node.id), self.journal.last_index
-        if progress is None:
-            return True  # the sender has been removed from the configuration
-        if not message.ok and message.prev_index > last:
-            return True  # a reply to a message that this member sent as the leader of an earlier term
-        if message.next_index > last + 1 or message.prev_index > last or (not message.ok and message.prev_index == 1):
-            return False  # every log begins with the same entry 1
-        self._SyncObj__lastResponseTime[node] = patches.monotonic()
-        if message.ok:
-            progress.acknowledged(message.next_index - 1)
-            self._SyncObj__raftMatchIndex[node] = progress.match
-            if progress.next <= last:
-                self._send_to(node, progress, {}, heartbeat=False)
-        elif progress.refused(message.prev_index, max(2, message.next_index)):
-            self._send_to(node, progress, {}, heartbeat=True)
-        self._SyncObj__raftNextIndex[node] = progress.next
-        return True
-
-    def may_commit(self, member: str) -> bool:
-        """Whether the acknowledgments of `member` may advance this leader's commit index."""
-        progress = self.progress.get(member)
-        return progress is not None and progress.match > self.commit_index()
-
-    def _set_commit(self, index: int) -> None:
-        self._SyncObj__raftCommitIndex = index
-        self.journal.setRaftCommitIndex(index)
-
     # --- during a slow sync ------------------------------------------------------------------------------------------
     def beat(self, syncing_s: float) -> None:
         """Does the work that needs no disk. Call it about every tick_s during a sync, when no tick may run. `syncing_s`
@@ -231,7 +197,7 @@ class Engine(Elections):
                 self.hand_over()
                 self._step_down()
             elif now >= self._SyncObj__newAppendEntriesTime:
-                self._replicate(heartbeat=True)
+                self.replicate(heartbeat=True)
         elif not stalled and now >= self._alive_at + self.timing.heartbeat_s:
             self._alive_at = now
             self._say_alive()
@@ -242,73 +208,20 @@ class Engine(Elections):
         if leader is not None and index and self._hears_leader() and term == self.term() == self.durable_term:
             self.outbox.early(leader.id, AppendReply(term, True, index, index + 1))
 
-    # --- replication -------------------------------------------------------------------------------------------------
-    def _SyncObj__sendAppendEntries(self) -> None:
-        self._replicate(heartbeat=True)
-
-    def _replicate(self, heartbeat: bool) -> None:
-        """Sends the missing entries to every connected follower. With `heartbeat`, sends even if none are missing."""
-        if heartbeat:
-            self._SyncObj__newAppendEntriesTime = patches.monotonic() + self.timing.heartbeat_s
-        shared: dict[int, AppendEntries] = {}
-        for member in sorted(self.progress):
-            node, progress = Node(member), self.progress[member]
-            if node not in self._SyncObj__connectedNodes:
-                continue
-            if heartbeat:
-                progress.heartbeat()
-            self._send_to(node, progress, shared, heartbeat)
-
-    def _send_to(self, node: Node, progress: Progress, shared: dict[int, AppendEntries], heartbeat: bool) -> None:
-        journal = self.journal
-        if progress.next <= journal.base_index:
-            if heartbeat and self.offer is not None:
-                self.outbox.early(node.id, replace(self.offer, term=self.term()))
-            return
-        last, commit, told = journal.last_index, self.commit_index(), False
-        while not told or (progress.next <= last and progress.may_send()):
-            entries_too = progress.next <= last and progress.may_send()
-            if not entries_too and not heartbeat and progress.commit_told >= commit:
-                return
-            key = progress.next if entries_too else -progress.next
-            message = shared.get(key)
-            if message is None:
-                entries = self._batch(progress.next) if entries_too else []
-                prev = progress.next - 1
-                prev_term = journal.term_at(prev)
-                assert prev_term is not None
-                message = shared[key] = AppendEntries(self.term(), commit, prev, prev_term, entries)
-            if message.entries:
-                progress.sent(message.entries[-1][1], sum(len(entry[0]) for entry in message.entries))
-            progress.commit_told = commit
-            told = True
-            self.outbox.early(node.id, message, progress.lost)
-
-    def _batch(self, first: int) -> list[LogEntry]:
-        entries = self.journal.slice(first, min(self.journal.last_index, first + MAX_BATCH_COUNT - 1))
-        size = 0
-        for count, entry in enumerate(entries):
-            size += len(entry[0])
-            if size > MAX_BATCH_BYTES and count:
-                return entries[:count]
-        return entries
-
     # --- links -------------------------------------------------------------------------------------------------------
-    def _SyncObj__onNodeConnected(self, node: Node) -> None:
+    def _SyncObj__onNodeConnected(self, node: Peer) -> None:
         super()._SyncObj__onNodeConnected(node)
         self._link_changed(node)
 
-    def _SyncObj__onNodeDisconnected(self, node: Node) -> None:
+    def _SyncObj__onNodeDisconnected(self, node: Peer) -> None:
         super()._SyncObj__onNodeDisconnected(node)
         self._link_changed(node)
         if node == self._SyncObj__raftLeader:
             self._on_uncertain(None)
 
-    def _link_changed(self, node: Node) -> None:
+    def _link_changed(self, node: Peer) -> None:
         self._answered = (0, 0, float("-inf"))  # the last acknowledgment may have been lost
-        if progress := self.progress.get(node.id):
-            progress.lost()
-            progress.heartbeat()
+        super()._link_changed(node)
 
 
 __all__ = ["CANDIDATE", "FOLLOWER", "LEADER", "Engine"]

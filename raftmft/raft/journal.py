@@ -64,6 +64,8 @@ class Journal(PysyncobjJournal):
         self.path = path
         self.await_space: Callable[[bool], bool] = lambda refused: not refused
         """Called by `put` before it writes, and with True if the disk was full. May block. False fails the journal."""
+        self.last_index = 0
+        """The index of the last entry, 0 for an empty log."""
         self.durable_index = 0
         self.base_index = 0
         self.bytes_written = 0
@@ -106,11 +108,6 @@ class Journal(PysyncobjJournal):
 
     # --- the log -----------------------------------------------------------------------------------------------------
     @property
-    def last_index(self) -> int:
-        """The index of the last entry, 0 for an empty log."""
-        return self._entries[-1][1] if self._entries else 0
-
-    @property
     def size_bytes(self) -> int:
         """The size of the log on disk."""
         return sum(part.size for part in self._segments)
@@ -122,7 +119,7 @@ class Journal(PysyncobjJournal):
 
     def term_at(self, index: int) -> int | None:
         """Returns the term of the entry at `index`, or None if there is no such entry or it is below the base."""
-        if not self._terms or not max(1, self.base_index) <= index <= self.last_index:
+        if not self._terms or index < 1 or not self.base_index <= index <= self.last_index:
             return None
         first, term = self._terms[-1]
         if index >= first:
@@ -133,7 +130,7 @@ class Journal(PysyncobjJournal):
         """Returns the entries from `first` to `last`, inclusive. If `first` must be read from disk, it may return
         fewer, but at least one. Raises CorruptFile if they cannot be read.
         """
-        assert max(self.base_index, 0) < first <= last <= self.last_index
+        assert self.base_index < first <= last <= self.last_index
         start = self._entries[0][1]
         if first >= start and first > self.base_index:
             return self._entries[first - start : last + 1 - start]
@@ -160,8 +157,7 @@ class Journal(PysyncobjJournal):
         self._remember(entries)
         pending, pack = self._pending, segment.ENTRY_HEAD.pack
         for command, index, term in entries:
-            pending.append(pack(segment.ENTRY, 16 + len(command), index, term))
-            pending.append(command)
+            pending += (pack(segment.ENTRY, 16 + len(command), index, term), command)
         self._dirty(first)
 
     def truncate_from(self, index: int) -> None:
@@ -181,12 +177,14 @@ class Journal(PysyncobjJournal):
             if command[:1] == kind:
                 self.configurations.append((index, command))
         self._entries += entries
+        self.last_index = self._entries[-1][1] if self._entries else 0
 
     def _forget_from(self, index: int) -> None:
         start = self._entries[0][1]
         assert max(start, self.base_index) < index <= self.last_index
         self._memory -= sum(len(entry[0]) + ENTRY_COST_BYTES for entry in self._entries[index - start :])
         del self._entries[index - start :]
+        self.last_index = index - 1
         while self._terms[-1][0] >= index:
             self._terms.pop()
         while self.configurations and self.configurations[-1][0] >= index:
@@ -242,7 +240,7 @@ class Journal(PysyncobjJournal):
 
     def adopt_base(self, index: int, term: int, configured: bytes) -> None:
         """Empties the log in memory and makes it begin after entry `index`."""
-        self.base_index = index
+        self.base_index = self.last_index = index
         self._entries, self._memory = ([(configured or b"\x01", index, term)] if index else []), 0
         self._terms, self._stretches, self._read = ([(index, term)] if index else []), [], None
         self.configurations = [(index, configured)] if configured else []

@@ -34,7 +34,18 @@ LogEntry = tuple[bytes, int, int]
 """(command, index, term), as pysyncobj stores an entry."""
 
 
-@dataclass(frozen=True, slots=True)
+def within_bytes(entries: list[LogEntry], max_bytes: int) -> tuple[list[LogEntry], int]:
+    """Returns the first entries whose commands fit in `max_bytes`, but at least one, and the size of those commands."""
+    size_bytes = 0
+    for entry in entries:
+        grown = size_bytes + len(entry[0])
+        if grown > max_bytes and size_bytes:
+            return entries[: entry[1] - entries[0][1]], size_bytes
+        size_bytes = grown
+    return entries, size_bytes
+
+
+@dataclass(slots=True)
 class AppendEntries:
     """The leader of `term` sends the entries that follow (prev_index, prev_term), and its commit index."""
 
@@ -43,9 +54,13 @@ class AppendEntries:
     prev_index: int
     prev_term: int
     entries: list[LogEntry]
+    size_bytes: int = field(default=0, compare=False, repr=False)
+    """The size of the commands. Only the sender sets it."""
+    body: bytes = field(default=b"", compare=False, repr=False, init=False)
+    """The encoding, which the sender keeps so that a message for several followers is encoded once."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class AppendReply:
     """The reply to the AppendEntries with this `prev_index`. If `ok`, all entries below `next_index` match the leader's
     and are on the sender's disk. Otherwise, `next_index` is the index to try next. `clock_ms` is the sender's wall
@@ -254,56 +269,81 @@ def decode(body: bytes) -> Message:
     if len(body) > MAX_BODY_BYTES:
         raise FrameError(f"a raft message of {len(body)} bytes is over the limit of {MAX_BODY_BYTES}")
     value = unpack(body)
-    _need(type(value) is list and 3 <= len(value) <= 8, "not an array of 3 to 8")
-    _need(value[0] == FORMAT and type(value[0]) is int, "an unknown format")
-    kind, term, *fields = value[1:]
-    _need(type(kind) is int and kind in _DECODERS, "an unknown kind")
-    _number(term)
+    if type(value) is not list or not 3 <= (count := len(value)) <= 8:
+        raise _invalid("not an array of 3 to 8")
+    format_, kind, term, *fields = value
+    if type(format_) is not int or format_ != FORMAT:
+        raise _invalid("an unknown format")
+    if type(kind) is not int or kind not in _DECODERS:
+        raise _invalid("an unknown kind")
+    if type(term) is not int or not 0 <= term < MAX_NUMBER:
+        raise _invalid("a number out of range")
     arity, decoder = _DECODERS[kind]
-    _need(len(fields) == arity, "a wrong number of fields")
+    if count - 3 != arity:
+        raise _invalid("a wrong number of fields")
     return decoder(term, *fields)
+
+
+def _invalid(text: str) -> FrameError:
+    return FrameError(f"a raft message has {text}")
 
 
 def _need(holds: bool, text: str) -> None:
     if not holds:
-        raise FrameError(f"a raft message has {text}")
+        raise _invalid(text)
 
 
 def _number(value: Any, least: int = 0) -> int:
     if type(value) is not int or not least <= value < MAX_NUMBER:
-        raise FrameError("a raft message has a number out of range")
+        raise _invalid("a number out of range")
     return value
 
 
+def _check_numbers(*values: Any) -> None:
+    for value in values:
+        if type(value) is not int or not 0 <= value < MAX_NUMBER:
+            raise _invalid("a number out of range")
+
+
 def _append_entries(term: int, commit: Any, prev_index: Any, prev_term: Any, runs: Any, commands: Any) -> Message:
-    _number(commit)
-    _number(prev_index, 1)
-    _number(prev_term)
-    _need(prev_term <= term, "an entry newer than its leader")
-    _need(type(runs) is list and type(commands) is list and len(commands) <= MAX_BATCH_COUNT, "too many entries")
+    _check_numbers(commit, prev_index, prev_term)
+    if not prev_index:
+        raise _invalid("a number out of range")
+    if prev_term > term:
+        raise _invalid("an entry newer than its leader")
+    if type(runs) is not list or type(commands) is not list or (total := len(commands)) > MAX_BATCH_COUNT:
+        raise _invalid("too many entries")
     for command in commands:
         if type(command) is not bytes or not 0 < len(command) <= MAX_COMMAND_BYTES:
-            raise FrameError("a raft message has a command of the wrong type or size")
+            raise _invalid("a command of the wrong type or size")
         if command[0] == CONFIGURATION:
             configuration.decode(command)  # an invalid configuration must not enter the log
     entries: list[LogEntry] = []
-    newest = prev_term
+    newest, start = prev_term, 0
     for run in runs:
-        _need(type(run) is list and len(run) == 2, "a malformed run of terms")
-        run_term, count = _number(run[0]), _number(run[1], 1)
-        _need(newest <= run_term <= term, "terms that decrease or exceed the leader's")
-        start = len(entries)
-        _need(start + count <= len(commands), "more terms than entries")
+        if type(run) is not list or len(run) != 2:
+            raise _invalid("a malformed run of terms")
+        run_term, count = run
+        _check_numbers(run_term, count)
+        if not newest <= run_term <= term:
+            raise _invalid("terms that decrease or exceed the leader's")
+        if not 0 < count <= total - start:
+            raise _invalid("an empty run of terms, or more terms than entries")
         first = prev_index + 1 + start
         entries += zip(commands[start : start + count], range(first, first + count), repeat(run_term), strict=False)
-        newest = run_term
-    _need(len(entries) == len(commands), "more entries than terms")
+        newest, start = run_term, start + count
+    if start != total:
+        raise _invalid("more entries than terms")
     return AppendEntries(term, commit, prev_index, prev_term, entries)
 
 
 def _append_reply(term: int, ok: Any, prev_index: Any, next_index: Any, clock_ms: Any) -> Message:
-    _need(type(ok) is bool, "a result that is not a boolean")
-    return AppendReply(term, ok, _number(prev_index, 1), _number(next_index, 1), _number(clock_ms))
+    if type(ok) is not bool:
+        raise _invalid("a result that is not a boolean")
+    _check_numbers(prev_index, next_index, clock_ms)
+    if not prev_index or not next_index:
+        raise _invalid("a number out of range")
+    return AppendReply(term, ok, prev_index, next_index, clock_ms)
 
 
 def _request_vote(term: int, last_index: Any, last_term: Any, handed_over: Any) -> Message:
@@ -358,7 +398,12 @@ def _snapshot_offer(term: int, index: Any, index_term: Any, root: Any) -> Messag
 
 def _numbers(kind: Callable[..., Message]) -> Callable[..., Message]:
     """Returns a decoder for a message whose fields are all numbers."""
-    return lambda term, *values: kind(term, *map(_number, values))
+
+    def decoder(term: int, *values: Any) -> Message:
+        _check_numbers(*values)
+        return kind(term, *values)
+
+    return decoder
 
 
 _DECODERS: dict[int, tuple[int, Any]] = {

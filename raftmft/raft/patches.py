@@ -53,7 +53,6 @@ ATTRIBUTES = (
     "_SyncObj__raftLeader",
     "_SyncObj__raftLog",
     "_SyncObj__raftMatchIndex",
-    "_SyncObj__raftNextIndex",
     "_SyncObj__raftState",
     "_SyncObj__selfNode",
     "_SyncObj__transferInProgress",
@@ -110,18 +109,18 @@ def check_attributes(engine: SyncObj) -> None:
         assert name in engine.__dict__, f"pysyncobj {VERSION} has no attribute {name}"
 
 
-def monotonic() -> float:
-    """Returns pysyncobj's clock in seconds, which is time.monotonic unless a simulation has replaced it."""
-    return pysyncobj.syncobj.monotonicTime()
+monotonic: Callable[[], float] = pysyncobj.syncobj.monotonicTime
+"""Returns pysyncobj's clock in seconds. Call it as `patches.monotonic()`, because a simulation replaces it."""
 
 
 @contextmanager
 def use_clock(clock: Callable[[], float]) -> Iterator[None]:
     """Makes every engine in this process use `clock` within the block. The change is global, so it is for simulations.
     """
-    before = pysyncobj.syncobj.monotonicTime
-    pysyncobj.syncobj.monotonicTime = clock
+    global monotonic
+    before = monotonic
+    monotonic = pysyncobj.syncobj.monotonicTime = clock
     try:
         yield
     finally:
-        pysyncobj.syncobj.monotonicTime = before
+        monotonic = pysyncobj.syncobj.monotonicTime = before

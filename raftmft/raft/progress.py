@@ -7,16 +7,22 @@ rejection, it *probes* with one message at a time until the follower acknowledge
 
 from __future__ import annotations
 
+import math
 from collections import deque
 
 WINDOW_BYTES = 2 << 20
 WINDOW_MESSAGES = 256
+LATE_S = 0.01
+"""An acknowledgment is late after this time plus twice the follower's usual latency."""
+MAX_LATENCY_S = 0.25
+"""A longer wait counts as this much in the average, so that a follower's rank recovers soon after a stall."""
 
 
 class Progress:
     """One follower's progress. `match` is the last index known to be on its disk, and `next` is the next to send."""
 
-    __slots__ = ("match", "next", "probing", "paused", "commit_told", "_flight", "_flight_bytes")
+    __slots__ = ("match", "next", "probing", "paused", "commit_told", "due", "awaits_from", "active_until",
+                 "latency_s", "late_at", "_awaits_to", "_flight", "_flight_bytes")
 
     def __init__(self, next_index: int) -> None:
         self.match = 0
@@ -24,7 +30,19 @@ class Progress:
         self.probing = False
         self.paused = False
         self.commit_told = 0
-        self._flight: deque[tuple[int, int]] = deque()
+        """The follower has been sent everything that it needs to apply the entries up to this index."""
+        self.due = next_index - 1
+        """The entries up to this index are sent as soon as the window allows. Later ones are deferred."""
+        self.awaits_from = math.inf
+        """The first index whose commit the follower waits for and has not been sent."""
+        self.active_until = -math.inf
+        """Until this time, the follower is expected to wait for the log again."""
+        self.latency_s = 0.0
+        """The moving average of the time between sending entries and their acknowledgment."""
+        self.late_at = math.inf
+        """The time from which the follower is not relied on, unless it acknowledges its oldest message."""
+        self._awaits_to = 0
+        self._flight: deque[tuple[int, int, float]] = deque()
         self._flight_bytes = 0
 
     def may_send(self) -> bool:
@@ -33,24 +51,48 @@ class Progress:
             return not self.paused
         return self._flight_bytes < WINDOW_BYTES and len(self._flight) < WINDOW_MESSAGES
 
-    def sent(self, last_index: int, size_bytes: int) -> None:
+    def sent(self, last_index: int, size_bytes: int, now_s: float = 0.0) -> None:
         """Records that the entries up to `last_index` were sent."""
         if self.probing:
             self.paused = True
             return
         self.next = last_index + 1
-        self._flight.append((last_index, size_bytes))
+        if not self._flight:
+            self.late_at = now_s + LATE_S + 2 * self.latency_s
+        self._flight.append((last_index, size_bytes, now_s))
         self._flight_bytes += size_bytes
 
-    def acknowledged(self, index: int) -> None:
+    def awaits(self, first: int, last: int) -> None:
+        """Records that the follower waits for the commit of entries from `first` to `last`, and makes them due."""
+        if last <= self.commit_told:
+            return
+        if first < self.awaits_from:
+            self.awaits_from = first
+        if last > self._awaits_to:
+            self._awaits_to = last
+        if last > self.due:
+            self.due = last
+
+    def told(self, commit_index: int) -> None:
+        """Records that a message was sent which lets the follower apply the entries up to `commit_index`."""
+        self.commit_told = commit_index
+        if commit_index >= self.awaits_from:
+            self.awaits_from = commit_index + 1 if commit_index < self._awaits_to else math.inf
+
+    def acknowledged(self, index: int, now_s: float = 0.0) -> None:
         """Records that the follower has the entries up to `index` on disk. Late and repeated replies are harmless."""
         if index > self.match:
             self.match = index
         elif self.probing and index < self.next - 1:
             return
-        self.next = max(self.next, self.match + 1)
-        while self._flight and self._flight[0][0] <= self.match:
-            self._flight_bytes -= self._flight.popleft()[1]
+        if self.next <= self.match:
+            self.next = self.match + 1
+        flight = self._flight
+        while flight and flight[0][0] <= self.match:
+            _, size_bytes, sent_at = flight.popleft()
+            self._flight_bytes -= size_bytes
+            self.latency_s += (min(now_s - sent_at, MAX_LATENCY_S) - self.latency_s) / 4
+        self.late_at = flight[0][2] + LATE_S + 2 * self.latency_s if flight else math.inf
         self.probing = self.paused = False
 
     def refused(self, prev_index: int, hint: int) -> bool:
@@ -72,5 +114,6 @@ class Progress:
     def _probe_from(self, index: int) -> None:
         self.next = max(index, self.match + 1)
         self.probing, self.paused = True, False
+        self.commit_told, self.late_at = 0, -math.inf
         self._flight.clear()
         self._flight_bytes = 0

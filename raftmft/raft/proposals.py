@@ -19,7 +19,8 @@ from raftmft.errors import NoQuorum, NotApplied, OutcomeUnknown, RaftmftError
 MAX_PENDING = 16384
 MAX_PENDING_BYTES = 64 << 20
 MAX_FORWARDED_QUEUE = 16384
-"""The limit for commands from other members in the leader's queue."""
+MAX_FORWARDED_BYTES = 64 << 20
+"""The limits for commands from other members in the leader's queue."""
 
 
 class Stage(IntEnum):
@@ -61,7 +62,7 @@ class ProposalTable:
         self._queue: deque[Proposal | Remote] = deque()
         self._live: dict[Proposal, None] = {}
         self._live_bytes = 0
-        self._remote = 0
+        self._remote = self._remote_bytes = 0
         self._forwarded: dict[int, Proposal] = {}
         self._placed: dict[int, list[tuple[int, Proposal]]] = {}
         self._last_request = 0
@@ -86,9 +87,11 @@ class ProposalTable:
 
     def add_remote(self, member: str, request: int, payload: bytes) -> bool:
         """Queues a forwarded command. Returns False if the queue is full."""
-        if self._remote >= MAX_FORWARDED_QUEUE:
+        grown = self._remote_bytes + len(payload)
+        if self._remote >= MAX_FORWARDED_QUEUE or grown > MAX_FORWARDED_BYTES:
             return False
         self._remote += 1
+        self._remote_bytes = grown
         self._queue.append((member, request, payload))
         return True
 
@@ -97,8 +100,10 @@ class ProposalTable:
         while self._queue and max_count > 0 and max_bytes > 0:
             item = self._queue.popleft()
             if type(item) is tuple:
+                size = len(item[2])
                 self._remote -= 1
-                max_bytes -= len(item[2])
+                self._remote_bytes -= size
+                max_bytes -= size
             else:
                 assert isinstance(item, Proposal)
                 if item.stage == Stage.DONE:
@@ -113,7 +118,7 @@ class ProposalTable:
             return []
         remote = [item for item in self._queue if type(item) is tuple]
         self._queue = deque(item for item in self._queue if type(item) is not tuple)
-        self._remote = 0
+        self._remote = self._remote_bytes = 0
         return remote
 
     # --- in progress -------------------------------------------------------------------------------------------------
@@ -153,6 +158,14 @@ class ProposalTable:
     def any_placed(self) -> bool:
         """Whether any proposal has a known log position."""
         return bool(self._placed)
+
+    def placed_at(self, index: int) -> Proposal | None:
+        """Returns the latest proposal that was placed at `index`, if any."""
+        return self._placed[index][-1][1] if index in self._placed else None
+
+    def awaits_any(self, last_index: int) -> bool:
+        """Whether any proposal was placed at `last_index` or before."""
+        return bool(self._placed) and min(self._placed) <= last_index
 
     def not_sent(self, requests: list[int]) -> None:
         """Fails these forwarded proposals with NotApplied, because the link did not accept the message."""
@@ -194,7 +207,7 @@ class ProposalTable:
             error = NotApplied if proposal.stage == Stage.QUEUED else OutcomeUnknown
             self._finish(proposal, None, error(text if error is NotApplied else f"outcome unknown: {text}"))
         self._queue.clear()
-        self._remote = 0
+        self._remote = self._remote_bytes = 0
 
     def _finish(self, proposal: Proposal, outcome: Outcome | None, error: RaftmftError | None) -> None:
         self._forget(proposal)

@@ -74,6 +74,11 @@ class ReadIndex:
         if self._open and self._index and self._engine.applied() >= self._index:
             self._end(self._index)
 
+    @property
+    def is_behind(self) -> bool:
+        """Whether the question has been answered with an index that is not applied yet."""
+        return self._open and self._index > 0
+
     def _end(self, index: int) -> None:
         notify = self._notify
         self.forget()
@@ -145,6 +150,8 @@ class ReadIndex:
 
     def _answer(self, member: str, question: int, index: int) -> None:
         if member != self._engine.member:
+            if index:
+                self._engine.expedite(member, index)
             self._engine.outbox.early(member, ReadIndexReply(self._engine.term(), question, index))
         elif self._open and question == self._question:
             if not index:

@@ -4,6 +4,7 @@ It is synchronous and has no event loop, thread or real clock, so a simulation c
 (driver.py, tests/sim) must keep this order, which is called the outbox barrier:
 
     tick() -> work = collect() -> send work.early -> persist(work.batch), in a thread -> persisted() -> send work.late
+    step() may replace tick(), as long as tick() is called about every tick_s.
     apply() may be called between any of these steps, and receive() and hurry() at any time. While a batch is being
     persisted, call beat() about every tick_s instead of tick(), so that a slow disk does not stop the heartbeats.
 
@@ -21,7 +22,6 @@ from dataclasses import dataclass, field
 from functools import partial
 from random import Random
 
-from raftmft.core.commands import Envelope
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.errors import PromisesLost
@@ -46,6 +46,7 @@ from raftmft.raft.messages import (
     LeaseRequest,
     LogEntry,
     decode,
+    within_bytes,
 )
 from raftmft.raft.proposals import Proposal, ProposalTable
 from raftmft.raft.readindex import ReadIndex, ReadMessage
@@ -63,6 +64,8 @@ MAX_UNCOMMITTED_BYTES = 32 << 20
 APPLY_SLICE_S = 0.005
 MIN_APPLY, MAX_APPLY = 16, 1024
 """The bounds for the number of entries in one apply batch, which is adjusted to take about APPLY_SLICE_S."""
+MAX_APPLY_BYTES = 4 << 20
+"""The limit for the commands in one apply batch, because entries may contain file content."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,7 +131,7 @@ class Replica:
         self._uncommitted: deque[tuple[int, int]] = deque()
         self._uncommitted_bytes = 0
         self._apply_count = 64
-        self._own: dict[int, tuple[bytes, Envelope]] = {}
+        self._apply_to = 0  # the end of the committed log at the last tick
         self._more_commands = False
         self._persisting_since = 0.0
         self._wanted: tuple[Collection[str], Collection[str]] | None = None
@@ -136,9 +139,15 @@ class Replica:
 
     # --- driven from outside -----------------------------------------------------------------------------------------
     def tick(self) -> None:
-        """Runs one step of the engine. It must not be called while a batch is being persisted."""
+        """Runs the engine's timers and `step`. It must not be called while a batch is being persisted."""
         self._more_commands = False
         self.engine.tick()
+        self._apply_to = self.engine.commit_index()
+
+    def step(self) -> None:
+        """Appends or forwards the queued commands. It must not be called while a batch is being persisted."""
+        self._more_commands = False
+        self.engine.step()
 
     def collect(self) -> Work:
         """Takes the messages and journal records that were produced since the last call."""
@@ -156,6 +165,7 @@ class Replica:
     def beat(self) -> list[Outgoing]:
         """Returns the messages that may be sent while a batch is being persisted. See Engine.beat."""
         self.engine.beat(patches.monotonic() - self._persisting_since)
+        self._apply_to = self.engine.commit_index()
         return self.engine.outbox.take_early()
 
     def tick_leases(self) -> None:
@@ -165,7 +175,11 @@ class Replica:
         self._grants.tick()
 
     def hurry(self) -> list[Outgoing]:
-        """Advances reads without waiting for a tick or a sync, and returns the messages that may be sent now."""
+        """Advances reads and announces commits without waiting for a round or a sync, and returns the messages that may
+        be sent now.
+        """
+        if self.engine.is_replication_due:
+            self.engine.replicate()
         self.reads.tick()
         return self.engine.outbox.take_early()
 
@@ -184,16 +198,24 @@ class Replica:
         return patches.monotonic() - self._persisting_since if self.journal.is_writing else 0.0
 
     def wants_tick(self) -> bool:
-        """Whether a tick would find work even if no message or proposal arrives."""
-        engine = self.engine
-        if engine.state() == LEADER:
-            alone = engine.is_alone and engine.commit_index() < self.journal.last_index
-            return self._more_commands or alone or self.journal.durable_index < self.journal.last_index
-        return self._more_commands
+        """Whether a round would find work even if no message or proposal arrives."""
+        journal = self.journal
+        return self._more_commands or (journal.durable_index < journal.last_index and self.engine.state() == LEADER)
 
     def can_apply(self) -> bool:
         """Whether any entries are committed and on the local disk, but not applied yet."""
         return min(self.engine.commit_index(), self.journal.durable_index) > self.engine.applied()
+
+    def is_apply_due(self) -> bool:
+        """Whether `apply` should be called. Routine entries that nobody here waits for are left until the next tick, so
+        that they are applied in one batch.
+        """
+        engine = self.engine
+        applied, commit = engine.applied(), engine.commit_index()
+        if commit <= applied or self.journal.durable_index <= applied:
+            return False
+        return (applied < self._apply_to or applied < engine.urgent_index or self.reads.is_behind
+                or self.lease.is_held or self.table.awaits_any(commit))
 
     def propose(self, proposal: Proposal) -> None:
         """Queues a proposal for the next tick. Raises NotApplied if the queue is full."""
@@ -209,10 +231,7 @@ class Replica:
     def install(self, snapshot: SnapshotPoint, load: Callable[[], None]) -> bool:
         """See Compaction.install."""
         self.lease.drop()
-        if not self.compaction.install(snapshot, load):
-            return False
-        self._own.clear()
-        return True
+        return self.compaction.install(snapshot, load)
 
     def connected(self, member: str) -> None:
         """Records that a link to `member` was established."""
@@ -225,8 +244,8 @@ class Replica:
     def receive(self, member: str, body: bytes) -> bool:
         """Handles a message from `member`, as identified by its certificate. Invalid messages are dropped and counted.
 
-        Returns whether a tick is needed now. If not, `hurry` and `apply` do all the urgent work. That is the case for
-        reads, for commit announcements, and for acknowledgments that cannot complete a majority.
+        Returns whether a round is needed now. If not, `hurry` and `apply` do all the urgent work. That is the case for
+        reads, for commit announcements, and for acknowledgments unless commands are waiting for a commit.
 
         Raises AssertionError if a member contradicts a committed entry. The node must then stop.
         """
@@ -240,7 +259,7 @@ class Replica:
         elif type(message) is AppendReply:
             if message.clock_ms:
                 self.clocks.heard(member, message.clock_ms, patches.monotonic())
-            return self.engine.outbox.is_pending or self.engine.may_commit(member)
+            return self.engine.outbox.is_pending or self.table.has_queued()
         elif type(message) is Forward:
             self._on_forward(member, message)
         elif type(message) is ForwardReply:
@@ -263,6 +282,8 @@ class Replica:
             return
         if self.engine.state() == LEADER:
             if isinstance(message, LeaseRequest):
+                if message.nonce:  # a lease requires the whole log, so its entries cannot be deferred
+                    self.engine.expedite(member, self.journal.last_index)
                 self._grants.on_request(member, message)
         elif isinstance(message, LeaseCall):
             self.lease.on_call(member, message)
@@ -302,30 +323,35 @@ class Replica:
             self.reads.lost()
 
     def _take_commands(self) -> None:
-        """Ends a tick: sends read requests, and appends (as leader) or forwards the queued commands."""
+        """Ends a round: sends read requests, and appends (as leader) or forwards the queued commands."""
         self.reads.tick()
-        engine, leader = self.engine, self.engine.leader()
+        engine = self.engine
         if engine.state() == LEADER:
             self._append_commands()
             return
-        self._uncommitted.clear()
-        self._uncommitted_bytes = 0
+        if self._uncommitted:
+            self._uncommitted.clear()
+            self._uncommitted_bytes = 0
         self._wanted = None
+        if not self.table.has_queued():
+            return
         refused: dict[str, list[tuple[int, int]]] = {}
         for member, request, _ in self.table.drain_remote():
             refused.setdefault(member, []).append((request, 0))
         self._answer(refused)
-        if leader is not None and engine.connected_to(leader):
+        if (leader := engine.leader()) is not None and engine.connected_to(leader):
             self._forward_commands(leader)
 
     def _append_commands(self) -> None:
         wanted, self._wanted = self._wanted, None
         if wanted is not None:
             self.engine.step_towards(*wanted)
+        if not self.table.has_queued():
+            return
         commit, term = self.engine.commit_index(), self.engine.term()
         while self._uncommitted and self._uncommitted[0][0] <= commit:
             self._uncommitted_bytes -= self._uncommitted.popleft()[1]
-        if not self.table.has_queued() or self._uncommitted_bytes >= MAX_UNCOMMITTED_BYTES:
+        if self._uncommitted_bytes >= MAX_UNCOMMITTED_BYTES:
             return
         stamp_ms = self.clocks.stamp_ms(self.engine.configuration.voters, self.member, patches.monotonic())
         if stamp_ms is None:
@@ -341,16 +367,16 @@ class Replica:
             if isinstance(item, Proposal):
                 command = head + item.payload
                 self.table.place(item, index, term)
-                if item.envelope is not None:
-                    self._own[index] = command, item.envelope
             else:
                 command = head + item[2]
                 placed.setdefault(item[0], []).append((item[1], index))
             entries.append((command, index, term))
             size += len(command)
-        self.journal.extend(entries)
+        self.engine.append(entries)
         self._uncommitted.append((index, size))
         self._uncommitted_bytes += size
+        for member, pairs in placed.items():
+            self.engine.awaited(member, pairs[0][1], pairs[-1][1])
         self._answer(placed)
         self._more_commands = self.table.has_queued()
 
@@ -412,12 +438,12 @@ class Replica:
         started = patches.monotonic()  # the simulation's clock, so that a seed does not depend on the host's speed
         while (first := engine.applied() + 1) <= (limit := min(engine.commit_index(), journal.durable_index)):
             begun = patches.monotonic()
-            last = min(limit, first + self._apply_count - 1)
-            self._apply_entries(journal.slice(first, last))
+            log, _ = within_bytes(journal.slice(first, min(limit, first + self._apply_count - 1)), MAX_APPLY_BYTES)
+            self._apply_entries(log)
             now = patches.monotonic()
             if now - begun > APPLY_SLICE_S:
                 self._apply_count = max(MIN_APPLY, self._apply_count // 2)
-            elif last - first + 1 == self._apply_count and now - begun < APPLY_SLICE_S / 2:
+            elif log[-1][1] - first + 1 == self._apply_count and now - begun < APPLY_SLICE_S / 2:
                 self._apply_count = min(MAX_APPLY, self._apply_count * 2)
             if now - started > APPLY_SLICE_S:
                 break
@@ -434,9 +460,9 @@ class Replica:
             try:
                 stamp_ms = stamped.stamp_of(command)
                 # An envelope that this member encoded need not be decoded, provided that it is the committed one.
-                own = self._own.pop(index, None)
-                envelope = own[1] if own is not None and own[0] is command else stamped.envelope_of(command)
-                entries.append(Entry(index, stamp_ms, envelope))
+                own = self.table.placed_at(index)
+                envelope = own.envelope if own is not None and stamped.has_payload(command, own.payload) else None
+                entries.append(Entry(index, stamp_ms, envelope or stamped.envelope_of(command)))
             except FrameError as error:
                 # The same bytes give the same rejection on every member.
                 outcomes[index] = Outcome(index, rejection=Rejection(Code.INVALID, f"not a command: {error}"))

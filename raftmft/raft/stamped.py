@@ -8,17 +8,32 @@ Kind 1, without further fields, is a leader's no-op. Kind 2 is a configuration (
 from __future__ import annotations
 
 import struct
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
-from raftmft.core.commands import Envelope
+import msgpack
+
+from raftmft.core.commands import FILE_COMMANDS, Command, Envelope
 from raftmft.core.machine.state_machine import Entry
 from raftmft.raft import configuration
 from raftmft.raft.messages import LogEntry
-from raftmft.wire.commands import decode_envelope, encode_envelope
+from raftmft.wire.commands import VERSION, decode_envelope, encode_envelope
 from raftmft.wire.frames import FrameError
 
 NO_OP = b"\x01"
 _HEAD = struct.Struct(">BQ")
+
+
+def prefixes(kinds: Iterable[type[Command]]) -> tuple[bytes, ...]:
+    """Returns the bytes with which the envelopes of these commands begin: an array of five, the format and the kind."""
+    return tuple(sorted(b"\x95" + msgpack.packb(VERSION) + msgpack.packb(kind.wire_number) for kind in kinds))
+
+
+ROUTINE = prefixes(FILE_COMMANDS)
+
+
+def is_routine(command: bytes) -> bool:
+    """Whether the entry is file traffic, which a member may receive and apply late unless it waits for it."""
+    return command[0] == 0 and command.startswith(ROUTINE, _HEAD.size)
 
 
 def head(stamp_ms: int) -> bytes:
@@ -49,6 +64,11 @@ def stamp_of(command: bytes) -> int:
 def envelope_of(command: bytes) -> Envelope:
     """Returns the envelope of an entry. Raises FrameError if it is invalid."""
     return decode_envelope(command[_HEAD.size :])
+
+
+def has_payload(command: bytes, payload: bytes) -> bool:
+    """Whether the entry consists of a timestamp and this encoded envelope."""
+    return command[_HEAD.size :] == payload
 
 
 def decoded(log: Sequence[LogEntry]) -> list[Entry]:

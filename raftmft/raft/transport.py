@@ -14,7 +14,11 @@ from pysyncobj import SyncObj
 from pysyncobj.node import Node
 from pysyncobj.transport import Transport
 
-from raftmft.raft.messages import AppendReply, Message, RequestVote, encode
+from raftmft.raft.messages import AppendEntries, AppendReply, Message, RequestVote, encode
+
+
+class Peer(str, Node):
+    """A member id as pysyncobj's Node. It equals the plain id, so ids can be used in the library's sets and maps."""
 
 
 @dataclass(slots=True)
@@ -44,8 +48,8 @@ class Outbox(Transport):
 
     @property
     def is_pending(self) -> bool:
-        """Whether any message is waiting to be taken."""
-        return bool(self._early or self._late)
+        """Whether any message is waiting for a round, because it depends on the local disk."""
+        return bool(self._late)
 
     def send(self, node: Node, message: dict[str, Any]) -> bool:
         """Queues pysyncobj's vote requests. engine.py overrides the code that sends the library's other messages."""
@@ -70,25 +74,24 @@ class Outbox(Transport):
     def take_late(self) -> list[Outgoing]:
         """Takes the messages that may be sent once the journal batch that is taken with them is durable."""
         box, self._late = self._late, []
-        return self._encoded(box)
+        return self._encoded(box) if box else []
 
     def connected(self, member: str) -> None:
         """Notifies the engine that a link to `member` was established."""
-        self._onNodeConnected(Node(member))
+        self._onNodeConnected(Peer(member))
 
     def disconnected(self, member: str) -> None:
         """Notifies the engine that the link to `member` was lost."""
-        self._onNodeDisconnected(Node(member))
+        self._onNodeDisconnected(Peer(member))
 
     def _encoded(self, box: list[tuple[str, Message, Callable[[], None] | None]]) -> list[Outgoing]:
-        bodies: dict[int, bytes] = {}
-        # A message for several members is encoded once. `box` keeps the messages alive, so their ids are unique.
         out = []
         for member, message, lost in box:
-            body = bodies.get(id(message))
-            if body is None:
-                told = message if type(message) is not AppendReply else AppendReply(
-                    message.term, message.ok, message.prev_index, message.next_index, self.clock_ms())
-                body = bodies[id(message)] = encode(told)
+            if type(message) is AppendEntries:
+                body = message.body = message.body or encode(message)
+            else:
+                if type(message) is AppendReply:
+                    message.clock_ms = self.clock_ms()
+                body = encode(message)
             out.append(Outgoing(member, body, lost))
         return out

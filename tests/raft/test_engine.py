@@ -195,17 +195,17 @@ def test_all_are_told_of_a_commit_at_once(bench: Bench) -> None:
         ("a", AppendEntries, last), ("c", AppendEntries, last)]
 
 
-def test_of_the_acknowledgements_only_the_one_that_makes_the_majority_asks_for_a_round(bench: Bench) -> None:
+def test_an_acknowledgment_commits_without_a_round(bench: Bench) -> None:
     bench.lead()
     bench.propose()
     bench.tick()
     last, term = bench.replica.journal.last_index, bench.engine.term()
     said = encode(AppendReply(term, True, last - 1, last + 1))
-    assert bench.replica.receive("a", said)
-    bench.tick()
-    assert bench.engine.commit_index() == last
-    assert bench.replica.receive("c", encode(AppendReply(term, False, last, 2))), "entries are to be sent again"
-    bench.flush()
+    assert not bench.replica.receive("a", said) and bench.engine.commit_index() == last
+    assert [(out.member, decode(out.body)) for out in bench.replica.hurry()] == [
+        (member, AppendEntries(term, last, last, term, [])) for member in "ac"]
+    assert not bench.replica.receive("c", encode(AppendReply(term, False, last, 2)))
+    assert [out.member for out in bench.replica.hurry()] == ["c"], "entries are to be sent again"
     assert not bench.replica.receive("c", said) and not bench.replica.receive("a", said)
     assert bench.replica.receive("c", encode(RequestVote(term + 9, last, term, True)))
 

@@ -79,7 +79,7 @@ class Member:
         self.stall_s = 0.0
         self.wall_offset_ms = 0
         self.on_leave: Callable[[Outgoing], None] | None = None
-        self._woken = False
+        self._woken = self._is_tick_due = False
         self._hand_over_at = 0.0
 
     # --- its life ----------------------------------------------------------------------------------------------------
@@ -190,6 +190,7 @@ class Member:
             return
         if self.syncing is not None and self.replica is not None and self.cluster.now >= self.paused_until:
             self._release(self.replica.beat())
+        self._is_tick_due = True
         self.round(life)
         self.cluster.after(self.cluster.timing.tick_s, lambda: self._timer(life))
 
@@ -207,7 +208,7 @@ class Member:
 
     # --- as the driver does ------------------------------------------------------------------------------------------
     def round(self, life: int) -> None:
-        """Tick, collect, send, sync."""
+        """Tick or step, collect, send, sync."""
         replica, cluster = self.replica, self.cluster
         if life != self.life or replica is None or self.syncing is not None or cluster.now < self.paused_until:
             return
@@ -215,7 +216,11 @@ class Member:
         if cluster.listed is not None:
             self._lead(replica, cluster.listed)
         self.snapshots.look()
-        replica.tick()
+        if self._is_tick_due:
+            self._is_tick_due = False
+            replica.tick()
+        else:
+            replica.step()
         cluster.check_leader(self)
         work = replica.collect()
         self._release(work.early)
@@ -238,10 +243,10 @@ class Member:
     def hurry(self) -> None:
         """What needs no round, also beside a sync."""
         replica, life = self.replica, self.life
-        if replica is not None and replica.can_apply():
-            self._apply_all(replica)
-        if replica is not None and life == self.life:
+        if replica is not None:
             self._release(replica.hurry())
+        if replica is not None and life == self.life:
+            self._apply_all(replica)
 
     def _lead(self, replica: Replica, listed: set[str]) -> None:
         """As LeaderDuties does."""
@@ -276,7 +281,7 @@ class Member:
 
     def _apply_all(self, replica: Replica) -> None:
         life = self.life
-        while life == self.life and replica.apply():
+        while life == self.life and replica.is_apply_due() and replica.apply():
             pass
 
     def _release(self, box: list[Outgoing]) -> None:

@@ -9,8 +9,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from random import Random
 
+from raftmft.core.commands import NoOp, UserSet
 from raftmft.core.machine import outcome_cache
-from raftmft.raft import compaction, journal, patches
+from raftmft.raft import compaction, journal, patches, stamped
 from raftmft.raft.timing import Timing
 from tests.sim.clients import Clients
 from tests.sim.cluster import Cluster
@@ -20,9 +21,10 @@ from tests.sim.nemesis import Nemesis
 SECONDS, COMMANDS, FAULTS = 60.0, 500, 10
 MAX_SECONDS = 240.0
 SMALL = {(outcome_cache, "MAX_KEPT"): 16, (journal, "SEGMENT_BYTES"): 4 << 10, (journal, "MEMORY_BYTES"): 16 << 10,
-         (compaction, "SNAPSHOT_ENTRIES"): 60, (compaction, "KEEP_BYTES"): 4 << 10}
+         (compaction, "SNAPSHOT_ENTRIES"): 60, (compaction, "KEEP_BYTES"): 4 << 10,
+         (stamped, "ROUTINE"): stamped.prefixes([NoOp, UserSet])}
 """Bounds that are small here, so that they are met: outcomes kept, bytes of a segment, of the log in memory, entries
-between snapshots, bytes of log that are kept though a snapshot has them.
+between snapshots, bytes of log that are kept though a snapshot has them. The clients' writes count as file traffic.
 """
 COVERED = ("elections", "truncations", "membership changes", "installs")
 LEAST_SHARE = 0.2

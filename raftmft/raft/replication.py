@@ -1,0 +1,241 @@
+"""The leader's side of log replication: which follower is sent what and when, and the commit rule.
+
+Most entries are *routine*: the file commands of sessions (stamped.py). Only the member that proposed one waits for it,
+and every other member passes a read barrier before it answers from its state. The leader therefore sends a routine
+entry immediately only to
+
+- the followers whose sessions are waiting for the log or have just done so, and those that hold a read lease, and
+- as many of the quickest voters as a majority needs in addition.
+
+The others receive it with the next heartbeat, so they pay for one message and one sync per batch. A follower whose
+acknowledgment is late is replaced in the next round, and in the next tick everybody is sent the entries. Likewise, a
+new commit index is sent on its own only to a follower that waits for it. The others learn it with their next message.
+
+All other entries, such as bans, logins and changes of membership, are *urgent*: they and their commit are sent to
+everybody immediately. None of this affects safety, because Raft tolerates any delay of a message.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from operator import attrgetter
+
+from raftmft.raft import patches
+from raftmft.raft.base import LEADER
+from raftmft.raft.elections import Elections
+from raftmft.raft.messages import MAX_BATCH_BYTES, MAX_BATCH_COUNT, AppendEntries, AppendReply, within_bytes
+from raftmft.raft.progress import Progress
+from raftmft.raft.transport import Peer
+
+MAX_DEFERRED_ENTRIES = 64
+"""A follower is sent its batch before the next heartbeat once it lacks this many entries."""
+SLACK_S = 0.005
+"""A follower that is sent entries anyway replaces a quicker one in the majority if it is at most this much slower."""
+
+Shared = dict[int, AppendEntries]
+"""The messages of one round by their first index, negative for those without entries, so that each is encoded once."""
+
+
+class Replication(Elections):
+    """Sends entries and commit indexes as the leader, and counts the acknowledgments."""
+
+    is_replication_due = False
+    """Whether `replicate` may have something to send even if no entry is appended."""
+    _planned = 0
+    """The followers that need the entries up to this index immediately have been chosen."""
+    _ranked: tuple[Progress, ...] = ()
+    """The connected voters, quickest first."""
+    _quick_s = 0.0
+    """The highest latency with which a follower is relied on for a majority, as long as enough others are on time."""
+    _sends_to_all_until = float("-inf")
+
+    # --- rounds ------------------------------------------------------------------------------------------------------
+    def tick(self) -> None:
+        """Runs pysyncobj's tick, with its elections and heartbeats, and everything that `step` does."""
+        if self.state() == LEADER:
+            self._advance_commit()
+            self._rank()
+        super().tick()
+        if self.state() == LEADER:
+            self.replicate()
+
+    def step(self) -> None:
+        """Appends or forwards new commands and sends what is due. It leaves everything that is timed to `tick`."""
+        if self.state() == LEADER:
+            self._on_append()
+            self.replicate()
+        elif self.is_election_due:
+            self.tick()
+        else:
+            self._on_append()
+
+    def synced(self) -> None:
+        """Also counts the leader's own copy of the entries that have become durable."""
+        super().synced()
+        if self.state() == LEADER:
+            self._advance_commit()
+
+    def hand_over(self, to: str | None = None) -> str | None:
+        """Also stops deferring entries for a while, because only a follower with the whole log can take over."""
+        self._sends_to_all_until = patches.monotonic() + self.timing.election_max_s
+        self._widen()
+        return super().hand_over(to)
+
+    # --- acknowledgments ---------------------------------------------------------------------------------------------
+    def _on_append_reply(self, member: str, message: AppendReply) -> bool:
+        if self.state() != LEADER or message.term != self.term():
+            return True
+        progress, last = self.progress.get(member), self.journal.last_index
+        if progress is None:
+            return True  # the sender has been removed from the configuration
+        if not message.ok and message.prev_index > last:
+            return True  # a reply to a message that this member sent as the leader of an earlier term
+        if message.next_index > last + 1 or message.prev_index > last or (not message.ok and message.prev_index == 1):
+            return False  # every log begins with the same entry 1
+        now = self._SyncObj__lastResponseTime[member] = patches.monotonic()
+        if message.ok:
+            progress.acknowledged(message.next_index - 1, now)
+            if progress.match > self._SyncObj__raftCommitIndex:
+                self._advance_commit()
+            if progress.next <= progress.due:
+                self._send_to(member, progress, {}, heartbeat=False)
+        elif progress.refused(message.prev_index, max(2, message.next_index)):
+            progress.due = last
+            self._send_to(member, progress, {}, heartbeat=True)
+        return True
+
+    def _advance_commit(self) -> None:
+        """Commits the last entry of this term that is on the disks of a majority, including the leader's own, and of
+        all lease holders.
+        """
+        index = self.journal.durable_index
+        if index <= self._SyncObj__raftCommitIndex:
+            return
+        if self.followers_needed:
+            matches = sorted([self.progress[voter].match for voter in self._SyncObj__otherNodes])
+            index = min(index, matches[-self.followers_needed])
+        if self.holders:
+            index = self.limit_commit(index)
+        if index > self._SyncObj__raftCommitIndex and self.journal.term_at(index) == self.term():
+            self._set_commit(index)
+            self.is_replication_due = True
+
+    # --- choosing the followers --------------------------------------------------------------------------------------
+    def awaited(self, member: str, first: int, last: int) -> Progress | None:
+        """Records that the follower waits for the commit of the entries at `first` and `last`, and of some between."""
+        progress = self.progress.get(member)
+        if progress is not None:
+            progress.active_until = patches.monotonic() + self.timing.heartbeat_s
+            progress.awaits(first, last)
+        return progress
+
+    def expedite(self, member: str, index: int) -> None:
+        """Sends the follower what it still needs in order to apply the entry at `index`, as soon as possible."""
+        progress = self.awaited(member, index, index)
+        if progress is not None and progress.commit_told < index and member in self._SyncObj__connectedNodes:
+            self._send_to(member, progress, {}, heartbeat=False)
+
+    def _rank(self) -> None:
+        """Orders the voters by their latency, and sends to everybody if a commit is waiting for a late one."""
+        now, connected, needed = patches.monotonic(), self._SyncObj__connectedNodes, self.followers_needed
+        voters = [progress for member, progress in self.progress.items()
+                  if member in connected and member in self._SyncObj__otherNodes]
+        self._ranked = tuple(sorted(voters, key=attrgetter("latency_s")))
+        on_time = [progress for progress in self._ranked if progress.late_at > now]
+        self._quick_s = on_time[:needed][-1].latency_s + SLACK_S if on_time and needed else 0.0
+        last = self.journal.last_index
+        if self.commit_index() < last and len([progress for progress in on_time if progress.due >= last]) < needed:
+            self._widen()
+
+    def _widen(self) -> None:
+        """Makes the whole log due for every follower."""
+        for progress in self.progress.values():
+            progress.due = self.journal.last_index
+        self.is_replication_due = True
+
+    def _plan(self) -> None:
+        """Chooses the followers to which the new entries are due."""
+        now, last, first = patches.monotonic(), self.journal.last_index, self._planned + 1
+        self._planned = last
+        is_urgent = self.urgent_index >= first
+        if is_urgent:
+            for progress in self.progress.values():
+                progress.awaits(first, self.urgent_index)
+        if is_urgent or now < self._sends_to_all_until:
+            self._widen()
+            return
+        for member, progress in self.progress.items():
+            if now < progress.active_until or member in self.holders or last - progress.next >= MAX_DEFERRED_ENTRIES:
+                progress.due = last
+        missing = self.followers_needed
+        for progress in self._ranked:
+            if progress.due == last and progress.late_at > now and progress.latency_s <= self._quick_s:
+                missing -= 1
+        for progress in self._ranked:
+            if missing > 0 and progress.late_at > now and (progress.due < last or progress.latency_s > self._quick_s):
+                progress.due = last
+                missing -= 1
+        if missing > 0:
+            self._widen()
+
+    def _win(self) -> None:
+        self._planned, self._ranked = self.journal.last_index, ()
+        self.urgent_index = self._planned + 1  # the no-op that pysyncobj appends
+        super()._win()
+
+    # --- sending -----------------------------------------------------------------------------------------------------
+    def _SyncObj__sendAppendEntries(self) -> None:
+        self.replicate(heartbeat=True)
+
+    def replicate(self, *, heartbeat: bool = False) -> None:
+        """Sends the connected followers what is due. With `heartbeat`, sends each a message with all that it lacks."""
+        if self.progress and self._planned != self.journal.last_index:
+            self._plan()
+        if heartbeat:
+            self._SyncObj__newAppendEntriesTime = patches.monotonic() + self.timing.heartbeat_s
+            self._widen()
+        self.is_replication_due = False
+        commit, connected = self._SyncObj__raftCommitIndex, self._SyncObj__connectedNodes
+        shared: Shared = {}
+        for member, progress in self.progress.items():
+            if member in connected and (heartbeat or progress.next <= progress.due or progress.awaits_from <= commit):
+                if heartbeat:
+                    progress.heartbeat()
+                self._send_to(member, progress, shared, heartbeat)
+
+    def _send_to(self, member: str, progress: Progress, shared: Shared, heartbeat: bool) -> None:
+        if progress.next <= self.journal.base_index:
+            if heartbeat and self.offer is not None:
+                self.outbox.early(member, replace(self.offer, term=self.term()))
+            return
+        commit = self._SyncObj__raftCommitIndex
+        # A message shows the follower only which of the entries up to its own end are committed.
+        must_send = heartbeat or (progress.awaits_from <= commit and progress.awaits_from < progress.next)
+        while (with_entries := progress.next <= progress.due and progress.may_send()) or must_send:
+            key = progress.next if with_entries else -progress.next
+            if key not in shared:
+                shared[key] = self._message(progress.next, with_entries)
+            message = shared[key]
+            end = message.prev_index
+            if with_entries:
+                end = message.entries[-1][1]
+                progress.sent(end, message.size_bytes, patches.monotonic())
+            progress.told(commit if commit < end else end)
+            self.outbox.early(member, message, progress.lost)
+            must_send = False
+
+    def _message(self, first: int, with_entries: bool) -> AppendEntries:
+        journal, prev_term = self.journal, self.journal.term_at(first - 1)
+        assert prev_term is not None
+        message = AppendEntries(self.term(), self.commit_index(), first - 1, prev_term, [])
+        if with_entries:
+            entries = journal.slice(first, min(journal.last_index, first + MAX_BATCH_COUNT - 1))
+            message.entries, message.size_bytes = within_bytes(entries, MAX_BATCH_BYTES)
+        return message
+
+    # --- links -------------------------------------------------------------------------------------------------------
+    def _link_changed(self, node: Peer) -> None:
+        if progress := self.progress.get(node):
+            progress.lost()
+            progress.heartbeat()
+            self._rank()
