@@ -77,16 +77,25 @@ class LineFormatter(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         """Returns the line without a trailing newline."""
-        time = datetime.fromtimestamp(record.created, UTC).strftime("%Y-%m-%dT%H:%M:%S.%f")[:-3] + "Z"
+        time = datetime.fromtimestamp(record.created, UTC).isoformat(timespec="milliseconds")[:23] + "Z"
         level, event = record.levelname.lower(), _safe(record.getMessage())
-        more = {key: _field(value) for key, value in getattr(record, "fields", {}).items()}
+        more = getattr(record, "fields", {})
         exception = _safe(self.formatException(record.exc_info)) if record.exc_info else ""
         if self._as_json:
             fields = {"time": time, "level": level, "process": self._process, "logger": record.name, "event": event}
             return json.dumps({**fields, **({"exception": exception} if exception else {}), **{
-                key: value for key, value in more.items() if key not in fields}})
-        text = "".join([f" {key}={_quoted(value)}" for key, value in more.items()])
+                key: _field(value) for key, value in more.items() if key not in fields}})
+        text = _pairs(more)
         return f"{time} {level} {self._process} {record.name}: {event}{text}{' | ' if exception else ''}{exception}"
+
+
+def _pairs(more: dict[str, Any]) -> str:
+    """Returns " key=value" for each field. Values rarely need escaping, which one check of the whole text shows."""
+    text = "".join([f" {key}={value!s}" for key, value in more.items()])
+    if (text.isprintable() and text.count(" ") == text.count("=") == len(more) and '"' not in text
+            and "= " not in f"{text} " and len(text) <= MAX_EVENT_CHARS):
+        return text
+    return "".join([f" {key}={_quoted(_field(value))}" for key, value in more.items()])
 
 
 def _field(value: Any) -> int | float | str:
@@ -100,5 +109,6 @@ def _quoted(value: float | str) -> str:
 
 
 def _safe(text: str) -> str:
-    text = one_line(text.encode("utf-8", "backslashreplace").decode())
+    if not text.isprintable():
+        text = one_line(text.encode("utf-8", "backslashreplace").decode())
     return text if len(text) <= MAX_EVENT_CHARS else text[: MAX_EVENT_CHARS - 1] + "\u2026"
