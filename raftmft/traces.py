@@ -20,7 +20,10 @@ PARENT = "traceparent"
 """The key under which a worker's request names its parent span (W3C Trace Context)."""
 _SESSION_PLUGINS = ("OTEL_PYTHON_EXPORTER_OTLP_HTTP_CREDENTIAL_PROVIDER",
                     "OTEL_PYTHON_EXPORTER_OTLP_HTTP_TRACES_CREDENTIAL_PROVIDER")
+Span = Any
+"""A span of the library."""
 _NOTHING = nullcontext()
+_api: Any = None
 _carrier: Any = None
 tracer: Any = None
 """None while traces are off."""
@@ -28,8 +31,9 @@ tracer: Any = None
 
 def start(endpoint: str, service: str, member: str) -> None:
     """Starts sending spans to a collector (OTLP over HTTP). Raises ConfigError if the library is not installed."""
-    global tracer, _carrier
+    global tracer, _api, _carrier
     try:
+        from opentelemetry import trace
         from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
         from opentelemetry.sdk.resources import Resource
         from opentelemetry.sdk.trace import TracerProvider
@@ -45,6 +49,7 @@ def start(endpoint: str, service: str, member: str) -> None:
     provider = TracerProvider(resource=Resource.create(about), shutdown_on_exit=False)
     exporter = OTLPSpanExporter(endpoint, session=_session(endpoint))
     provider.add_span_processor(BatchSpanProcessor(exporter, schedule_delay_millis=SEND_EVERY_MS))
+    _api = trace
     tracer, _carrier = provider.get_tracer("raftmft"), TraceContextTextMapPropagator()
 
 
@@ -76,8 +81,29 @@ def carried(args: dict[str, Any]) -> dict[str, Any]:
     return args
 
 
-def continued(name: str, args: Mapping[str, Any]) -> AbstractContextManager[object]:
-    """Returns a context manager for a child of the span that a request names. It does nothing if there is none."""
+def begin(name: str, parent: Span | None, **attributes: str | int) -> Span:
+    """Starts a child of `parent`, or of this task's current span. Call this only while tracing is on, and `end` later.
+    """
+    with within(parent):
+        return tracer.start_span(name, attributes=attributes)
+
+
+def continued(name: str, args: Mapping[str, Any]) -> Span | None:
+    """Starts a child of the span that a request names, or returns None if there is none. Call `end` later."""
     if tracer is None or not isinstance(args.get(PARENT), str):
+        return None
+    return tracer.start_span(name, _carrier.extract({PARENT: args[PARENT]}))
+
+
+def within(begun: Span | None) -> AbstractContextManager[object]:
+    """Returns a context manager in which the span, if any, is this task's current span."""
+    if begun is None:
         return _NOTHING
-    return tracer.start_as_current_span(name, _carrier.extract({PARENT: args[PARENT]}), record_exception=False)
+    return _api.use_span(begun, record_exception=False, set_status_on_exception=False)
+
+
+def end(begun: Span, result: object) -> None:
+    """Ends a span from `begin` or `continued`. It has failed if `result` is an exception."""
+    if isinstance(result, Exception):
+        begun.set_status(_api.StatusCode.ERROR, f"{type(result).__name__}: {result}")
+    begun.end()

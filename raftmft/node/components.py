@@ -296,7 +296,7 @@ class Components:
         self.workers = Workers(self.settings.worker_count, self.dispatch.handle, self._worker_gone,
                                lambda start: f"worker{self.run_name}x{start}",
                                ("--log-level", self.settings.log_level, "--log-format", self.settings.log_format),
-                               self._log_fd, (self.board.descriptor,))
+                               self._log_fd, (self.board.descriptor,), self.poller)
         self.client_listener = ClientListener(self.me, self.workers, ReplicatedPolicy(self.state), self.view.choose,
                                               self._relay, can_serve=lambda: self.epoch.is_valid)
         self.limit_waiter = SessionLimitWaiter(self.me, self.state.machine, self.links, self.epoch, self.workers,

@@ -28,12 +28,13 @@ from raftmft.core.features import FIRST
 from raftmft.core.identity.credentials.commands import TotpTry
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.outcome import Code, Outcome, Rejection
-from raftmft.errors import NotApplied, OutcomeUnknown
+from raftmft.errors import NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node import meters, oplog
 from raftmft.node.errors import value_of
+from raftmft.raft.callbacks import Reply
 from raftmft.raft.driver import RaftDriver
-from raftmft.raft.proposer import EpochOver, Proposer
+from raftmft.raft.proposer import Done, EpochOver, Proposer
 
 log = logging.getLogger(__name__)
 
@@ -145,25 +146,41 @@ class Epoch:
                 raise EpochOver("this node was declared dead during the login; log in again with a new one-time code")
 
     async def _propose(self, command: Command, timeout_s: float) -> Outcome:
+        reply: Reply[Outcome] = Reply()
+        outcome = await reply.wait(self.submit(command, reply.set, timeout_s=timeout_s))
+        oplog.committed(outcome.index)
+        return outcome
+
+    def submit(self, command: Command, done: Done, *, timeout_s: float = OPERATION_LIMIT_S,
+               parent: traces.Span | None = None) -> Callable[[], None]:
+        """Like `execute`, but calls `done` exactly once with the outcome or the error, possibly before returning.
+
+        It does not wait for an epoch, so it is not for logins or for a node that is starting. `done` must not raise.
+        `parent` is the trace span of the request. Returns a function that abandons the command.
+        """
         level = features.CURRENT.level_of(type(command))
         if level > self._level():
-            return Outcome(0, rejection=Rejection(Code.CONFLICT, features.not_yet(level, self._level())))
+            done(Outcome(0, rejection=Rejection(Code.CONFLICT, features.not_yet(level, self._level()))))
+            return _nothing
         if self._proposer is None:
-            raise NotApplied(NOT_JOINED)
+            done(NotApplied(NOT_JOINED))
+            return _nothing
         over = self.over  # a late rejection must not end the next epoch
         began_s = time.monotonic()
-        try:
-            with traces.span("raft commit", command=type(command).__name__):
-                outcome = await self._proposer.execute(command, timeout_s=timeout_s)
-        except EpochOver:
-            over.set()
-            raise
-        finally:
+        span = None if traces.tracer is None else traces.begin("raft commit", parent, command=type(command).__name__)
+
+        def ended(result: Outcome | RaftmftError) -> None:
             meters.COMMITS.observe(time.monotonic() - began_s)
-        oplog.committed(outcome.index)
-        if outcome.rejection is not None and outcome.rejection.code == Code.STALE_EPOCH:
-            over.set()
-        return outcome
+            if span is not None:
+                traces.end(span, result)
+            if isinstance(result, Outcome):
+                if result.rejection is not None and result.rejection.code == Code.STALE_EPOCH:
+                    over.set()
+            elif isinstance(result, EpochOver):
+                over.set()
+            done(result)
+
+        return self._proposer.submit(command, timeout_s, ended).withdraw
 
     async def value(self, command: Command, *, timeout_s: float = OPERATION_LIMIT_S) -> dict[str, Any]:
         """Like `execute`, but returns the outcome's value. Raises Rejected."""
@@ -174,9 +191,34 @@ class Epoch:
 
         If `timed`, the state's time is also brought up to date.
         """
+        await trio.lowlevel.checkpoint_if_cancelled()
+        reply: Reply[int] = Reply()
+        await reply.wait(self.read_then(reply.set, timed=timed))
+
+    def read_then(self, done: Callable[[int | RaftmftError], None], *, timed: bool = False,
+                  parent: traces.Span | None = None) -> Callable[[], None]:
+        """Like `barrier`, but calls `done` with the index that was reached, or with the error. See `submit`."""
         began_s = time.monotonic()
-        try:
-            with traces.span("raft read"):
-                await self._driver.barrier(timeout_s=OPERATION_LIMIT_S, timed=timed)
-        finally:
+        span = None if traces.tracer is None else traces.begin("raft read", parent)
+        is_over = False
+
+        def ended(result: int | RaftmftError) -> None:
+            nonlocal is_over
+            if is_over:
+                return
+            is_over = True
             meters.READS.observe(time.monotonic() - began_s)
+            if span is not None:
+                traces.end(span, result)
+            done(result)
+
+        def abandon() -> None:
+            self._driver.withdraw_read(waiter)
+            ended(NotApplied("the read was abandoned"))
+
+        waiter = self._driver.read_then(OPERATION_LIMIT_S, ended, timed=timed)
+        return abandon
+
+
+def _nothing() -> None:
+    """Abandons a command that has already ended."""

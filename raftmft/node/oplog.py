@@ -1,25 +1,22 @@
 """Logs one line for each namespace operation when its outcome is known, linking the client's request to a Raft index.
 
-The worker creates the operation's id (files/operation_ids.py) and sends it with its request. The code that proposes the
-command reports the index by calling `committed` in the same task. This module affects no outcome, and formats nothing
-if the log level is disabled. READ and WRITE are not namespace operations, and are not logged.
+The worker creates the operation's id (files/operation_ids.py) and sends it with its request. The request's responder
+(workers/responder.py) collects the index, which a task reports by calling `committed`. This module affects no outcome,
+and formats nothing if the log level is disabled. READ and WRITE are not namespace operations, and are not logged.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable
+import time
 from contextvars import ContextVar
-from typing import Any
-
-import trio
+from typing import Any, Protocol
 
 from raftmft.core.names import path_text
 from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.logs.lines import MAX_USER_CHARS
 from raftmft.node.errors import Rejected
 from raftmft.text.display import clipped
-from raftmft.wire.frames import NONSENSE
 from raftmft.wire.worker.message import Message
 
 log = logging.getLogger("raftmft.operations")
@@ -37,77 +34,73 @@ NAMES = {"fs.open": "open", "fs.begin": "open to write", "fs.end": "end upload",
 MAX_ID_CHARS = 32
 
 
-class _Note:
-    """Collects the Raft index while an operation is in progress."""
+class Operation(Protocol):
+    """A request of a worker, and its result once it has ended."""
 
-    __slots__ = ("index",)
+    message: Message
+    index: int
+    value: object
+    error: Exception | None
 
-    def __init__(self) -> None:
-        self.index = 0
 
-
-_NOTE: ContextVar[_Note | None] = ContextVar("raftmft_operation_note", default=None)
+CURRENT: ContextVar[Operation | None] = ContextVar("raftmft_operation", default=None)
+"""The operation for which the current task works."""
+_RECORD = vars(log.makeRecord(log.name, logging.INFO, __file__, 0, "", (), None))
+"""The attributes that all lines share. Finding them for each record would take longer than formatting the line."""
+_LEVEL_NAMES = {level: logging.getLevelName(level) for level in (logging.DEBUG, logging.INFO)}
 
 
 def committed(index: int) -> None:
     """Records the Raft index for the current task's operation. A later call replaces an earlier one."""
-    note = _NOTE.get()
-    if note is not None:
-        note.index = index
+    operation = CURRENT.get()
+    if operation is not None:
+        operation.index = index
 
 
 def is_logged(operation: str) -> bool:
     """Whether this operation is logged at the current log level."""
-    level = LEVELS.get(operation)
-    return level is not None and log.isEnabledFor(level)
+    return operation in LEVELS and log.isEnabledFor(LEVELS[operation])
 
 
-async def logged(request: Message, operation_id: str, who: tuple[str, str], work: Awaitable[object]) -> object:
-    """Awaits `work`, logs its outcome, and returns its result or raises its exception.
+def write(operation: Operation, operation_id: str, who: tuple[str, str], began_s: float) -> None:
+    """Logs an operation that has ended, and for which `is_logged` was true.
 
-    `who` is the session's user and address, if known. If this is cancelled, the outcome is logged as unknown.
+    `who` is the session's user and address, if known. `began_s` is a value of time.monotonic.
     """
-    note, begun = _Note(), trio.current_time()
-    token = _NOTE.set(note)
-    value, outcome = None, "outcome unknown"
-    try:
-        value = await work
-        outcome = "ok"
-        return value
-    except Rejected as refusal:
-        outcome = refusal.code
-        raise
-    except NoQuorum:
-        outcome = "no quorum"
-        raise
-    except OutcomeUnknown:
-        raise
-    except RaftmftError:
-        outcome = "failed"
-        raise
-    except NONSENSE:
-        outcome = "internal"
-        raise
-    finally:
-        _NOTE.reset(token)
-        name = NAMES.get(request.NAME) or request.NAME.removeprefix("fs.")
-        log.log(LEVELS[request.NAME], "%s", name, extra={"fields": _fields(
-            request, operation_id, who, value, note.index, outcome, (trio.current_time() - begun) * 1000)})
+    request, error = operation.message, operation.error
+    name, level = request.NAME, LEVELS[request.NAME]
+    fields = _fields(request, operation_id, who, operation.value, operation.index,
+                     "ok" if error is None else _outcome(error), (time.monotonic() - began_s) * 1000)
+    record = logging.LogRecord.__new__(logging.LogRecord)
+    record.__dict__ = {**_RECORD, "msg": NAMES[name] if name in NAMES else name.removeprefix("fs."), "fields": fields,
+                       "levelno": level, "levelname": _LEVEL_NAMES[level], "created": time.time()}
+    log.handle(record)
 
 
-def _fields(request: Message, operation_id: str, who: tuple[str, str], reply: object, index: int, outcome: str,
+def _outcome(error: Exception) -> str:
+    if isinstance(error, Rejected):
+        return error.code
+    if isinstance(error, NoQuorum):
+        return "no quorum"
+    if isinstance(error, OutcomeUnknown):
+        return "outcome unknown"
+    return "failed" if isinstance(error, RaftmftError) else "internal"
+
+
+def _fields(request: Any, operation_id: str, who: tuple[str, str], reply: object, index: int, outcome: str,
             took_ms: float) -> dict[str, Any]:
     """Returns the fields of the line. They are read by name from whichever requests and replies have them."""
-    def asked(name: str) -> Any:
-        return getattr(request, name, None)
-
+    has = request.__dataclass_fields__
+    path = request.path if "path" in has else request.source if "source" in has else None
     fields: dict[str, Any] = {
-        "op": operation_id[:MAX_ID_CHARS], "session": asked("session") or getattr(reply, "session", None),
-        "user": clipped(who[0] or asked("user") or "", MAX_USER_CHARS),
-        "address": who[1] or asked("address"),
-        "path": "" if asked("file") else _text(getattr(request, "path", asked("source"))),
-        "target": _text(asked("target")),
-        "upload": asked("upload") or getattr(reply, "upload", None), "reason": asked("reason"),
+        "op": operation_id[:MAX_ID_CHARS],
+        "session": "session" in has and request.session or getattr(reply, "session", None),
+        "user": clipped(who[0] or "user" in has and request.user or "", MAX_USER_CHARS),
+        "address": who[1] or "address" in has and request.address,
+        "path": "" if "file" in has and request.file else _text(path),
+        "target": "target" in has and _text(request.target),
+        "upload": "upload" in has and request.upload or getattr(reply, "upload", None),
+        "reason": "reason" in has and request.reason,
         "index": index, "outcome": outcome, "ms": round(took_ms, 1)}
     return {key: field for key, field in fields.items() if field or key == "ms"}
 

@@ -1,16 +1,20 @@
 """Proposes commands with unique ids, so that a retried command is applied exactly once (docs/contract.md, promise 4).
+
+A command needs a task only while it waits for a free slot or pauses between two attempts, both of which are rare.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from typing import Protocol
+from collections.abc import Callable
+from typing import Any, Protocol
 
 import trio
 
 from raftmft.core.commands import Command, CommandId, Envelope
 from raftmft.core.outcome import Code, Outcome
 from raftmft.errors import NoQuorum, NotApplied, OutcomeUnknown, RaftmftError
+from raftmft.raft.callbacks import Reply
 
 MAX_IN_FLIGHT = 4096
 """The limit for this member's unfinished commands. Further callers wait, up to their own deadline."""
@@ -20,12 +24,17 @@ PAUSE_S = 0.02
 """The first pause between attempts. It doubles up to MAX_PAUSE_S."""
 MAX_PAUSE_S = 0.2
 
+Done = Callable[[Outcome | RaftmftError], None]
+
 
 class Driver(Protocol):
     """The part of RaftDriver that a Proposer needs."""
 
-    async def propose(self, envelope: Envelope, *, timeout_s: float) -> Outcome:
-        """See RaftDriver.propose."""
+    def submit(self, envelope: Envelope, timeout_s: float, done: Done) -> Any:
+        """See RaftDriver.submit."""
+
+    def withdraw(self, proposal: Any) -> None:
+        """See RaftDriver.withdraw."""
 
 
 class EpochOver(OutcomeUnknown):
@@ -101,51 +110,97 @@ class Proposer:
         self._driver = driver
         self._numbers = Numbers(member, epoch)
         self._slots = trio.Semaphore(MAX_IN_FLIGHT)
+        self._now = trio.lowlevel.current_clock().current_time
 
     @property
     def acked_below(self) -> int:
         """See Numbers."""
         return self._numbers.acked_below
 
-    async def execute(self, command: Command, *, timeout_s: float = 5.0) -> Outcome:
-        """Returns the command's outcome. The command is applied only once, however often it has to be proposed.
+    def submit(self, command: Command, timeout_s: float, done: Done) -> Submission:
+        """Calls `done` exactly once with the command's outcome, possibly before returning. `done` must not raise.
 
-        After `timeout_s`, raises NoQuorum if the command will certainly never be applied, and OutcomeUnknown if it may
-        be. It is not proposed again after that. After cancellation, the outcome is unknown.
+        The command is applied only once, however often it has to be proposed. After `timeout_s`, `done` receives
+        NoQuorum if the command will certainly never be applied, and OutcomeUnknown if it may be. It is not proposed
+        again after that.
         """
-        deadline = trio.current_time() + timeout_s
+        return Submission(self, command, timeout_s, done)
+
+    async def execute(self, command: Command, *, timeout_s: float = 5.0) -> Outcome:
+        """Returns or raises the result of `submit`. After cancellation, the outcome is unknown."""
+        reply: Reply[Outcome] = Reply()
+        return await reply.wait(self.submit(command, timeout_s, reply.set).withdraw)
+
+
+class Submission:
+    """One command of a Proposer, from its wait for a slot to its result."""
+
+    __slots__ = ("_proposer", "_deadline", "_done", "_attempts", "_envelope", "_proposal", "_waiting")
+
+    def __init__(self, proposer: Proposer, command: Command, timeout_s: float, done: Done) -> None:
+        self._proposer, self._deadline = proposer, proposer._now() + timeout_s
+        self._done: Done | None = done
+        self._attempts = Attempts()
+        self._envelope: Envelope | None = None  # set once the command has a slot
+        self._proposal: object = None
+        self._waiting: trio.CancelScope | None = None
         try:
-            self._slots.acquire_nowait()
+            proposer._slots.acquire_nowait()
         except trio.WouldBlock:
-            # Cancel only the wait for a slot. An attempt observes the deadline itself, so it can report its result.
-            with trio.move_on_at(deadline) as wait:
-                await self._slots.acquire()
-            if wait.cancelled_caught:
-                raise NoQuorum("no quorum: too many commands were waiting, so this one was not proposed") from None
-        try:
-            return await self._execute(command, deadline)
-        finally:
-            self._slots.release()
+            self._waiting = trio.CancelScope(deadline=self._deadline)
+            trio.lowlevel.spawn_system_task(self._wait_for_slot, command, self._waiting)
+        else:
+            self._envelope = proposer._numbers.begin(command)
+            self._attempt(self._envelope, timeout_s)
 
-    async def _execute(self, command: Command, deadline: float) -> Outcome:
-        envelope = self._numbers.begin(command)
-        try:
-            result = await self._attempts(envelope, deadline)
-        finally:
-            self._numbers.end(envelope)
-        if isinstance(result, Outcome):
-            return result
-        raise result
+    def withdraw(self) -> None:
+        """Stops proposing the command. Unless it has already ended, it ends with OutcomeUnknown."""
+        if self._waiting is not None:
+            self._waiting.cancel()
+        if self._proposal is not None:
+            self._proposer._driver.withdraw(self._proposal)
+        self._end(OutcomeUnknown("outcome unknown: the change was abandoned; it may have been applied"))
 
-    async def _attempts(self, envelope: Envelope, deadline: float) -> Outcome | RaftmftError:
-        attempts = Attempts()
-        while (left_s := deadline - trio.current_time()) > 0:
-            pause_s = attempts.pause_s
-            try:
-                end = attempts.judge(await self._driver.propose(envelope, timeout_s=min(left_s, ATTEMPT_S)))
-            except RaftmftError as error:
-                end = attempts.judge(error)
-            if end is not None:
-                return end
-            await trio.sleep(min(pause_s, max(0.0, deadline - trio.current_time())))
-        return attempts.given_up()
+    async def _wait_for_slot(self, command: Command, waiting: trio.CancelScope) -> None:
+        proposer = self._proposer
+        with waiting:
+            await proposer._slots.acquire()
+        if waiting.cancelled_caught:
+            self._end(NoQuorum("no quorum: too many commands were waiting, so this one was not proposed"))
+        elif self._done is None:  # withdrawn after the slot was granted
+            proposer._slots.release()
+        else:
+            self._envelope = proposer._numbers.begin(command)
+            self._attempt(self._envelope, self._deadline - proposer._now())
+
+    def _attempt(self, envelope: Envelope, left_s: float) -> None:
+        if left_s <= 0:
+            return self._end(self._attempts.given_up())
+        proposal = self._proposer._driver.submit(envelope, min(left_s, ATTEMPT_S), self._attempted)
+        if self._done is not None:
+            self._proposal = proposal
+
+    def _attempted(self, result: Outcome | RaftmftError) -> None:
+        if self._done is None:
+            return
+        pause_s = self._attempts.pause_s
+        end = self._attempts.judge(result)
+        if end is None:
+            trio.lowlevel.spawn_system_task(self._retry_after, pause_s)
+        else:
+            self._end(end)
+
+    async def _retry_after(self, pause_s: float) -> None:
+        await trio.sleep_until(min(self._proposer._now() + pause_s, self._deadline))
+        if self._done is not None and self._envelope is not None:
+            self._attempt(self._envelope, self._deadline - self._proposer._now())
+
+    def _end(self, result: Outcome | RaftmftError) -> None:
+        done, self._done = self._done, None
+        if done is None:
+            return
+        self._proposal = None  # it refers to this object
+        if self._envelope is not None:
+            self._proposer._numbers.end(self._envelope)
+            self._proposer._slots.release()
+        done(result)

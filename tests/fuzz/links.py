@@ -28,6 +28,7 @@ from raftmft.node.services.dispatch import Dispatch
 from raftmft.node.services.files import Files
 from raftmft.node.services.reads import End
 from raftmft.node.workers.link import Link
+from raftmft.node.workers.responder import Responder
 from raftmft.wire import frames
 from raftmft.wire import link as wire
 from raftmft.wire.commands import decode_envelope, encode_envelope
@@ -138,6 +139,15 @@ class Node:
 
     # Epoch
     async def execute(self, command: c.Command, timeout_s: float = 0) -> Outcome:
+        return self._apply(command)
+
+    def submit(self, command: c.Command, done: Any, **_: object) -> None:
+        done(self._apply(command))
+
+    def read_then(self, done: Any, **_: object) -> None:
+        done(1)
+
+    def _apply(self, command: c.Command) -> Outcome:
         self.commands += 1
         if isinstance(command, c.Logout):
             return Outcome(1)  # the next input needs the session
@@ -149,8 +159,8 @@ class Node:
     async def barrier(self) -> None: ...
 
     # Reads
-    async def open(self, session: int, path: c.Path) -> dict[str, Any]:
-        return await self.value(c.OpenRead(session, path))
+    def open(self, session: int, path: c.Path, reply: Any, opened: Any, rejected: Any) -> None:
+        reply.after_commit(self, c.OpenRead(session, path), opened, rejected=rejected)
 
     async def settle(self, session: int) -> None: ...
 
@@ -253,13 +263,14 @@ async def _node_hears(messages: list[bytes]) -> None:
     there = trio.SocketStream(trio.socket.from_stdlib_socket(other))
     link, worker, lacking = Link(here), node.worker(), list[str | None]()
 
-    async def handle(message: Message, call: wire.Call) -> object:
-        try:
-            return await node.dispatch.handle(worker, message, call)
-        except AttributeError as error:  # the link would answer it as a bad request, and nothing behind it be tried
-            if error.obj is node or error.obj is worker:
-                lacking.append(error.name)
-            raise
+    def note_lacking(error: Exception | None) -> None:
+        # The link would answer it as a bad request, and nothing behind it be tried.
+        if isinstance(error, AttributeError) and (error.obj is node or error.obj is worker):
+            lacking.append(error.name)
+
+    def handle(reply: Responder[Any]) -> None:
+        reply.on_end(lambda: note_lacking(reply.error))
+        node.dispatch.handle(worker, reply)
 
     async with there, trio.open_nursery() as nursery:
         nursery.start_soon(link.run, handle)

@@ -12,6 +12,7 @@ import trio
 from raftmft.core.commands import Mkdir
 from raftmft.wire import link
 from raftmft.wire.worker.names import ListDirectory
+from raftmft.wire.worker.routing import Routes
 from tests.fuzz import links
 from tests.fuzz.links import SESSION, UPLOAD
 from tests.fuzz.mutate import mutants
@@ -19,6 +20,7 @@ from tests.fuzz.sftp import HOUSE
 from tests.fuzz.soak import usage
 from tests.fuzz.target import MAX_CPU_S, Target, for_choice
 from tests.fuzz.targets import TARGETS
+from tests.node.serving import served
 
 COUNTS = {"session": 150, "scp": 150, "link": 800, "sftp": 800, "pgp": 800}
 """These do more for each input than the others, which get 4000."""
@@ -71,6 +73,6 @@ def test_a_page_of_names_has_a_limit_whatever_a_worker_asks_for() -> None:
     for name in (b"x", b"y", b"z"):
         node.world.ok(Mkdir(SESSION, (name,), None))
 
-    page = trio.run(node.files._list, node.worker(), ListDirectory(SESSION, (), None, limit=-9))
+    page = trio.run(served, Routes(node.files), node.worker(), ListDirectory(SESSION, (), None, limit=-9))
     assert [row[0] for row in page.rows] == [b".", b"..", b"x"]
     node.world.machine.close()

@@ -52,7 +52,7 @@ async def test_only_of_the_own_users_present_files_a_worker_is_believed(tmp_path
     worker: Any = SimpleNamespace(sessions={ann: "ann", bob: "bob"})
 
     async def tell(session: int, file: int, version: int) -> bool:
-        await files._digest_computed(worker, DigestComputed(session, file, version, "md5", MD5))
+        files._digest_computed(worker, DigestComputed(session, file, version, "md5", MD5))
         return bool(files._digests.known(file, version))
 
     assert not await tell(bob, first["file"], first["version"])

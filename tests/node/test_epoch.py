@@ -19,11 +19,12 @@ from raftmft.node.app import Node
 from raftmft.node.epoch import OPERATION_LIMIT_S, Epoch
 from raftmft.node.members.quorum import QuorumWatch
 from tests.next_level import FEATURES, NEXT, MarkedMkdir
+from tests.raft.callback_driver import CallbackDriver
 
 STALE = Outcome(9, rejection=Rejection(Code.STALE_EPOCH, "the member's epoch is 8"))
 
 
-class FakeDriver:
+class FakeDriver(CallbackDriver):
     """Boots at once; then answers by script."""
 
     def __init__(self, *answers: Outcome | OutcomeUnknown) -> None:
@@ -98,7 +99,7 @@ async def test_a_node_invites_no_clients_between_two_epochs() -> None:
 LOGIN = Login("m", 1, "ann", "192.0.2.1:5000", "publickey", 4)
 
 
-class Leader:
+class Leader(CallbackDriver):
     """Keeps the member's epoch as the state machine does. A command is applied at once and answered after a second."""
 
     def __init__(self) -> None:

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import socket
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 import trio
+import trio.testing
 
 from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.node.errors import Rejected
-from raftmft.node.workers.link import MAX_FRAME_BYTES, Link
+from raftmft.node.workers.link import MAX_FRAME_BYTES, MAX_REQUESTS, Link
+from raftmft.node.workers.responder import Responder
 from raftmft.wire import frames
 from raftmft.wire import link as wire
 from raftmft.wire.worker.chunks import FetchChunk
@@ -25,6 +28,10 @@ from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
 def pair() -> tuple[Link, trio.SocketStream]:
     here, there = socket.socketpair()
     return Link(here), trio.SocketStream(trio.socket.from_stdlib_socket(there))
+
+
+def in_task(handler: Any) -> Any:
+    return lambda reply: reply.in_task(handler, reply.message, reply.call)
 
 
 async def answers(stream: trio.SocketStream, count: int) -> list[Any]:
@@ -53,7 +60,7 @@ async def test_errors_become_statuses(error: Exception, status: str, value: Any)
 
     with trio.fail_after(GUARD_S):
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(link.run, handler)
+            nursery.start_soon(link.run, in_task(handler))
             await worker.send_all(wire.request(7, Stat(1, (), True, [])))
             [answer] = await answers(worker, 1)
             assert answer[:3] == [1, 7, status]
@@ -70,7 +77,7 @@ async def test_notifications_are_served_in_order_before_later_requests() -> None
 
     with trio.fail_after(GUARD_S):
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(link.run, handler)
+            nursery.start_soon(link.run, in_task(handler))
             await worker.send_all(
                 b"".join(wire.notification(ReadEnded(n, 1, 0, 0, "closed", ())) for n in range(50))
                 + wire.request(1, EndSession(50, "closed"))
@@ -92,7 +99,7 @@ async def test_garbage_ends_the_link_and_nothing_else(garbage: bytes) -> None:
 
     with trio.fail_after(GUARD_S):
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(link.run, handler)
+            nursery.start_soon(link.run, in_task(handler))
             await worker.send_all(garbage)
             assert await worker.receive_some(10) == b""
 
@@ -108,7 +115,7 @@ async def test_a_malformed_request_fails_and_the_next_one_is_served(name: str, t
 
     with trio.fail_after(GUARD_S):
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(link.run, handler)
+            nursery.start_soon(link.run, in_task(handler))
             await worker.send_all(frames.encode([0, 1, name, [1, "no path", True, []], "", {}]))
             assert await answers(worker, 1) == [[1, 1, "failed", text]]
             await worker.send_all(wire.request(2, EndSession(1, "closed"), "7f3a.12"))
@@ -124,7 +131,7 @@ async def test_a_request_to_a_worker_that_dies_ends() -> None:
 
     with trio.fail_after(GUARD_S):
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(link.run, handler)
+            nursery.start_soon(link.run, in_task(handler))
 
             async def die() -> None:
                 await answers(worker, 1)
@@ -147,10 +154,80 @@ async def test_what_the_kernel_does_not_take_waits_but_not_for_ever(reads: bool,
 
     with trio.fail_after(30):
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(link.run, handler)
+            nursery.start_soon(link.run, in_task(handler))
             await worker.send_all(b"".join(wire.request(n, FetchChunk(bytes([n]))) for n in (1, 2, 3)))
             if reads:
                 assert await answers(worker, 3) == [[1, n, "ok", bytes([n]) * (1 << 20)] for n in (1, 2, 3)]
                 await worker.aclose()
     with pytest.raises(trio.BrokenResourceError):
         await link.request(Drain(1))
+
+
+async def test_handlers_begin_in_order_and_after_the_end_of_earlier_notifications() -> None:
+    link, worker = pair()
+    seen: list[int] = []
+
+    async def slowly(number: int, is_notification: bool) -> None:
+        for _ in range(3 * is_notification):
+            await trio.lowlevel.checkpoint()
+        seen.append(number)
+
+    def handler(reply: Responder[None]) -> None:
+        number = reply.message.session
+        if number % 3:
+            reply.in_task(slowly, number, reply.call.id is None)
+        else:
+            reply.send(seen.append(number))
+
+    with trio.fail_after(GUARD_S):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(link.run, handler)
+            for n in range(60):
+                await worker.send_all(wire.request(n, EndSession(n, "")) if n % 4 else
+                                      wire.notification(ReadEnded(n, 1, 0, 0, "closed", ())))
+            await answers(worker, 45)
+            nursery.cancel_scope.cancel()
+    assert seen == list(range(60))
+
+
+async def test_requests_in_progress_are_bounded_and_are_released_when_the_worker_dies() -> None:
+    link, worker = pair()
+    begun: list[Responder[None]] = []
+    released: list[object] = []
+
+    def handler(reply: Responder[None]) -> None:
+        begun.append(reply)
+        reply.on_end(lambda: released.append(type(reply.error)))
+
+    with trio.fail_after(GUARD_S):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(link.run, handler)
+            for numbers in (range(MAX_REQUESTS + 1), [MAX_REQUESTS + 1]):
+                await worker.send_all(b"".join(wire.request(n, EndSession(n, "")) for n in numbers))
+                await trio.testing.wait_all_tasks_blocked()
+                assert len(begun) == MAX_REQUESTS
+            for number in (0, 1):
+                begun[number].send(None)
+                assert await answers(worker, 1) == [[1, number, "ok", None]]
+                await trio.testing.wait_all_tasks_blocked()
+                assert len(begun) == MAX_REQUESTS + 1 + number
+            await worker.aclose()
+    assert released == [type(None)] * 2 + [OutcomeUnknown] * MAX_REQUESTS
+
+
+async def test_a_bug_in_a_step_stops_the_node_and_is_not_raised_in_the_raft_driver() -> None:
+    link, worker = pair()
+    barriers: list[Any] = []
+    epoch: Any = SimpleNamespace(read_then=lambda done, parent: barriers.append(done))
+
+    def step() -> None:
+        raise AssertionError("a bug")
+
+    with trio.fail_after(GUARD_S), pytest.raises(ExceptionGroup) as raised:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(link.run, lambda reply: reply.after_barrier(epoch, step))
+            await worker.send_all(wire.request(1, EndSession(1, "")))
+            await trio.testing.wait_all_tasks_blocked()
+            barriers.pop()(7)
+            epoch.has_returned = True
+    assert raised.group_contains(AssertionError, match="a bug") and epoch.has_returned

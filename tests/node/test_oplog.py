@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import logging
+import time
+from functools import partial
 from typing import Any
 
 import pytest
@@ -14,16 +16,22 @@ from raftmft.core.outcome import Code
 from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.node import oplog
 from raftmft.node.errors import Rejected
+from raftmft.node.workers.responder import Responder
 from raftmft.wire.worker.logins import LoggedIn, LogInByPassword
 from raftmft.wire.worker.message import Message
 from raftmft.wire.worker.names import MakeDirectory, Rename, SetAttrs, Symlink
 from raftmft.wire.worker.uploads import Base, BeginUpload, Begun
+from tests.node.serving import responded
 
 MKDIR = MakeDirectory(41, (b"a",), None)
 
 
 async def told(work: Any, request: Message = MKDIR, operation_id: str = "7f3a.12") -> Any:
-    return await oplog.logged(request, operation_id, ("anna", "192.0.2.1:7"), work)
+    def begin(reply: Responder[Any]) -> None:
+        reply.on_end(partial(oplog.write, reply, operation_id, ("anna", "192.0.2.1:7"), time.monotonic()))
+        reply.in_task(lambda: work)
+
+    return await responded(begin, request)
 
 
 async def apply(index: int, value: Any = None, error: Exception | None = None) -> Any:
@@ -54,14 +62,6 @@ async def test_each_end_has_its_word(error, outcome, caplog):
     with pytest.raises(type(error)):
         await told(apply(7, error=error))
     assert [(r.fields["outcome"], r.fields["index"]) for r in caplog.records] == [(outcome, 7)]
-
-
-async def test_one_that_is_cancelled_is_told_as_unknown(caplog):
-    caplog.set_level(logging.INFO)
-    with trio.CancelScope() as scope:
-        scope.cancel()
-        await told(trio.sleep_forever())
-    assert [r.fields["outcome"] for r in caplog.records] == ["outcome unknown"]
 
 
 async def test_two_at_once_do_not_take_each_others_index(caplog):

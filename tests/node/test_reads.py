@@ -17,11 +17,12 @@ from raftmft.node.errors import Rejected, value_of
 from raftmft.node.services import reads as module
 from raftmft.node.services.reads import End, Reads
 from tests.core.machine_world import World, path
+from tests.node.serving import CallbackEpoch, responded
 
 ME = "id-n1"
 
 
-class Log:
+class Log(CallbackEpoch):
     """A cluster of one for Reads: its state and its epoch. `trouble` is raised instead of, or after, applying."""
 
     def __init__(self, world: World) -> None:
@@ -75,6 +76,10 @@ def reads(log: Log) -> Reads:
     return Reads(log, log, ME)  # type: ignore[arg-type]
 
 
+async def open_file(reads: Reads, session: int, name: c.Path) -> dict[str, Any]:
+    return await responded(lambda reply: reads.open(session, name, reply, reply.send, reply.fail))
+
+
 def relax(log: Log, value: str = "relaxed") -> None:
     log.world.ok(c.ConfigSet("audit.opens", value))
 
@@ -90,7 +95,7 @@ def until(condition: Any, within_s: float) -> Any:
 
 async def test_a_strict_open_is_in_the_log_before_its_answer(log: Log, reads: Reads) -> None:
     session = log.world.login()
-    value = await reads.open(session, path("f"))
+    value = await open_file(reads, session, path("f"))
     (record,) = log.records()
     assert (record["index"], record["session"], record["outcome"]) == (value["open"], session, "ok")
     assert log.barriers == 0 and log.batches() == []
@@ -103,7 +108,7 @@ async def test_a_relaxed_open_is_answered_behind_a_barrier_and_recorded_within_a
     strict = log.world.ok(c.OpenRead(session, path("f")))
     async with trio.open_nursery() as nursery:
         nursery.start_soon(reads.run)
-        first, second = [await reads.open(session, path("f")) for _ in range(2)]
+        first, second = [await open_file(reads, session, path("f")) for _ in range(2)]
         assert (first["open"], second["open"], log.barriers) == (-1, -2, 2)
         assert {**first, "open": strict["open"]} == strict, "but for its id, what the command would give"
         assert len(log.records()) == 1
@@ -119,7 +124,7 @@ async def test_the_end_of_a_read_is_recorded_within_a_second_and_after_its_open(
     session = log.world.login()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(reads.run)
-        value = await reads.open(session, path("f"))
+        value = await open_file(reads, session, path("f"))
         reads.ended(End(session, value["open"], 10, 10, "closed", ((0, 10),)))
         await until(lambda: log.records("read_end"), 1.0)
         nursery.cancel_scope.cancel()
@@ -137,7 +142,7 @@ async def test_what_cannot_be_recorded_waits_and_is_recorded_once(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(reads.run)
         for _ in range(3):
-            value = await reads.open(session, path("f"))
+            value = await open_file(reads, session, path("f"))
             reads.ended(End(session, value["open"], 1, 10, "closed", ((0, 1),)))
         await trio.sleep(5)  # of the clock that jumps: many attempts
         assert len(log.records()) == (3 if applies else 0) and not log.records("read_end")
@@ -154,7 +159,7 @@ async def test_beyond_the_bound_opens_are_strict_and_none_is_dropped(log: Log, r
     monkeypatch.setattr(module, "MAX_WAITING", 2)
     relax(log)
     session = log.world.login()
-    ids = [(await reads.open(session, path("f")))["open"] for _ in range(3)]
+    ids = [(await open_file(reads, session, path("f")))["open"] for _ in range(3)]
     assert ids[:2] == [-1, -2] and ids[2] > 0
     assert [r["outcome"] for r in log.records()] == ["ok"]
     await reads.finish()
@@ -169,7 +174,7 @@ async def test_many_go_at_once_in_batches_of_a_bounded_size(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(reads.run)
         for _ in range(10):
-            await reads.open(session, path("f"))
+            await open_file(reads, session, path("f"))
         await until(lambda: len(log.records()) >= 8, module.RECORD_DELAY_S / 2)  # not after the delay
         await until(lambda: len(log.records()) == 10, 1.0)
         nursery.cancel_scope.cancel()
@@ -177,7 +182,7 @@ async def test_many_go_at_once_in_batches_of_a_bounded_size(
         log.commands[1].opens[0][-1], log.commands[2].opens[0][-1], log.world.index - 1]
     monkeypatch.setattr(module, "RECORD_BYTES_AT_ONCE", 1)
     for _ in range(2):
-        await reads.open(session, path("f"))
+        await open_file(reads, session, path("f"))
     await reads.record()
     assert log.batches()[3:] == [1, 1]
 
@@ -186,16 +191,16 @@ async def test_a_switch_while_an_open_waits_for_its_barrier(log: Log, reads: Rea
     relax(log)
     session = log.world.login()
     log.at_barrier = lambda: relax(log, "strict")
-    assert (await reads.open(session, path("f")))["open"] > 0, "the state that it would read is strict already"
+    assert (await open_file(reads, session, path("f")))["open"] > 0, "the state that it would read is strict already"
     log.at_barrier = lambda: None
     relax(log)
-    assert (await reads.open(session, path("f")))["open"] == -1
+    assert (await open_file(reads, session, path("f")))["open"] == -1
 
 
 async def test_what_a_session_has_open_is_settled_before_a_command_that_refers_to_it(log: Log, reads: Reads) -> None:
     relax(log)
     one, two = log.world.login(), log.world.login()
-    value = await reads.open(one, path("f"))
+    value = await open_file(reads, one, path("f"))
     await reads.settle(two)
     assert not log.records()
     await reads.settle(one)
@@ -208,11 +213,11 @@ async def test_refusals_are_as_the_command_gives_them_and_nothing_waits(log: Log
     session = log.world.login()
     for name, code in (("none", Code.NOT_FOUND), ("", Code.IS_A_DIRECTORY)):
         with pytest.raises(Rejected) as refusal:
-            await reads.open(session, path(name))
+            await open_file(reads, session, path(name))
         assert refusal.value.code == code
     log.world.ok(c.Logout(session))
     with pytest.raises(Rejected) as refusal:
-        await reads.open(session, path("f"))
+        await open_file(reads, session, path("f"))
     assert refusal.value.code == Code.NO_SESSION
     await reads.record()
     assert log.batches() == []
@@ -220,11 +225,11 @@ async def test_refusals_are_as_the_command_gives_them_and_nothing_waits(log: Log
 
 async def test_numbers_go_on_where_the_process_before_left_them(log: Log, reads: Reads) -> None:
     relax(log)
-    await reads.open(log.world.login(), path("f"))
+    await open_file(reads, log.world.login(), path("f"))
     await reads.finish()
     log.world.boot(ME)
     again = Reads(log, log, ME)  # type: ignore[arg-type]
-    assert (await again.open(log.world.login(), path("f")))["open"] == -2
+    assert (await open_file(again, log.world.login(), path("f")))["open"] == -2
     await again.finish()
     assert len(log.records()) == 2
 

@@ -38,7 +38,7 @@ async def test_a_stop_is_clean_though_a_worker_is_not_ready_yet() -> None:
 async def test_what_was_moved_counts_on_when_workers_end() -> None:
     seen: list[tuple[int, int]] = []
 
-    async def handle(worker: Worker, *_: object) -> None:
+    def handle(worker: Worker, *_: object) -> None:
         seen.append(workers.moved)
         worker.bytes_in, worker.bytes_out = 1000, 10
         seen.append(workers.moved)

@@ -13,9 +13,10 @@ from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.errors import NoQuorum, NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.raft import proposer
 from raftmft.raft.proposer import EpochOver, Proposer
+from tests.raft.callback_driver import CallbackDriver
 
 
-class FakeDriver:
+class FakeDriver(CallbackDriver):
     """Answers by script: an Outcome, an error, or None to let the attempt time out as unknown."""
 
     def __init__(self, answer: Callable[[int], Outcome | RaftmftError | None]) -> None:
@@ -73,7 +74,7 @@ async def test_a_lost_attempt_is_repeated_well_before_the_deadline(autojump_cloc
 async def test_acked_below_follows_the_oldest_open_command(autojump_clock: trio.testing.MockClock) -> None:
     gates = {seq: trio.Event() for seq in (1, 2, 3)}
 
-    class Gated:
+    class Gated(CallbackDriver):
         async def propose(self, envelope: Envelope, *, timeout_s: float) -> Outcome:
             assert envelope.id is not None
             marks.append((envelope.id.seq, envelope.acked_below))
@@ -121,8 +122,33 @@ async def test_the_number_in_flight_is_bounded(
         nursery.cancel_scope.cancel()
 
 
+async def test_a_freed_slot_goes_to_the_next_command_that_still_waits(
+        autojump_clock: trio.testing.MockClock, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(proposer, "MAX_IN_FLIGHT", 1)
+    driver = FakeDriver(lambda n: None if n == 1 else Outcome(n))
+    it, results = Proposer(driver, "m", 1), []
+    submissions = []
+    for _ in range(4):
+        submissions.append(it.submit(NoOp(), 5, results.append))
+        await trio.testing.wait_all_tasks_blocked()
+    for number in (1, 0, 2):  # the last of these has just been granted the slot
+        submissions[number].withdraw()
+    await trio.sleep(10)
+    assert [type(result) for result in results] == [OutcomeUnknown] * 3 + [Outcome]
+    assert len(driver.seen) == 2 and it.acked_below == 3
+
+
+async def test_a_command_that_is_withdrawn_during_a_pause_is_not_proposed_again(
+        autojump_clock: trio.testing.MockClock) -> None:
+    driver = FakeDriver(lambda n: NotApplied("no leader"))
+    with trio.move_on_after(proposer.PAUSE_S / 2):
+        await Proposer(driver, "m", 1).execute(NoOp())
+    await trio.sleep(10)
+    assert len(driver.seen) == 1
+
+
 async def test_a_command_whose_outcome_is_forgotten_is_unknown_not_refused() -> None:
-    class Forgetful:
+    class Forgetful(CallbackDriver):
         async def propose(self, envelope: Envelope, *, timeout_s: float) -> Outcome:
             return Outcome(9, rejection=Rejection(Code.STALE_COMMAND, "its outcome was forgotten"))
 

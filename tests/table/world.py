@@ -38,6 +38,7 @@ from raftmft.wire.worker.reads import ReadEnded
 from raftmft.wire.worker.routing import Routes
 from raftmft.worker.connections import Connections
 from tests.core.machine_world import World
+from tests.node.serving import CallbackEpoch, served
 from tests.sftp.raw_client import RawSftp, Status
 
 SEGMENT_BYTES = 64 << 20
@@ -134,7 +135,7 @@ class Node:
     async def serve(self, request: Message) -> object:
         """A request of the worker."""
         if request in self._routes:
-            return await self._routes.handler_of(request)(self.worker, request)
+            return await served(self._routes, self.worker, request)
         if isinstance(request, EndSession):
             self.worker.sessions.pop(request.session)
             self.cluster.apply(c.Logout(request.session, request.reason))
@@ -266,7 +267,7 @@ def _arrived(frame: bytes) -> Any:
     return wire.parse(frames.unpack(frame[4:]))
 
 
-class _Epoch:
+class _Epoch(CallbackEpoch):
     """Commits at once."""
 
     def __init__(self, cluster: TwoNodes) -> None:
@@ -286,8 +287,8 @@ class _Reads:
     def __init__(self, epoch: _Epoch) -> None:
         self._epoch = epoch
 
-    async def open(self, session: int, path: c.Path) -> dict[str, Any]:
-        return await self._epoch.value(c.OpenRead(session, path))
+    def open(self, session: int, path: c.Path, reply: Any, opened: Any, rejected: Any) -> None:
+        reply.after_commit(self._epoch, c.OpenRead(session, path), opened, rejected=rejected)
 
     async def settle(self, session: int) -> None:
         """Nothing waits."""

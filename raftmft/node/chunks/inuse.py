@@ -81,16 +81,27 @@ class InUse:
         self.collect_opens: Callable[[], Awaitable[None]] | None = None
         """Reports the opens that workers have answered themselves through `opened`, or raises RaftmftError."""
 
-    @contextmanager
-    def asking(self) -> Iterator[None]:
-        """Marks a worker's request that may return content. Queries wait until that content is recorded as in use."""
+    def ask(self) -> Callable[[], None]:
+        """Marks a worker's request that may return content. Queries wait until that content is recorded as in use.
+
+        Returns the function that ends the mark, which must be called exactly once.
+        """
+        def answered() -> None:
+            del self._asking[over]
+            over.set()
+
         over = trio.Event()
         self._asking[over] = None
+        return answered
+
+    @contextmanager
+    def asking(self) -> Iterator[None]:
+        """Like `ask`, for the duration of a block."""
+        answered = self.ask()
         try:
             yield
         finally:
-            del self._asking[over]
-            over.set()
+            answered()
 
     # --- uploads ---------------------------------------------------------------------------------
     def begun(self, upload: int, content: Manifest = EMPTY) -> None:

@@ -75,13 +75,17 @@ class InspectionRunner:
         finally:
             self._waiting -= 1
 
+    def is_pending(self, user: str, path: Path) -> bool:
+        """Returns whether `settled` has anything to wait for."""
+        return self._machine.inspection.pending.own(user, path) is not None
+
     async def settled(self, user: str, path: Path) -> None:
         """Waits briefly for the verdict on the user's pending file, because clients reopen files right after CLOSE."""
-        if self._waiting < MAX_WAITING and self._machine.inspection.pending.own(user, path):
+        if self._waiting < MAX_WAITING and self.is_pending(user, path):
             self._waiting += 1
             try:
                 with trio.move_on_after(SETTLE_LIMIT_S):
-                    while self._machine.inspection.pending.own(user, path):
+                    while self.is_pending(user, path):
                         await trio.sleep(PAUSE_S)
             finally:
                 self._waiting -= 1

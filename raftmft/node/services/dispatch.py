@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import logging
+import time
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any
 
 import trio
@@ -20,8 +22,8 @@ from raftmft.node.errors import Rejected
 from raftmft.node.services.bandwidth import Bandwidth
 from raftmft.node.services.files import Files
 from raftmft.node.services.logins import Logins
+from raftmft.node.workers.responder import Responder
 from raftmft.node.workers.workers import Worker
-from raftmft.wire.link import Call
 from raftmft.wire.worker.control import AwaitSettings, Greeting, Hello, Load
 from raftmft.wire.worker.logins import (
     CheckKey,
@@ -34,7 +36,6 @@ from raftmft.wire.worker.logins import (
     LoginRefused,
     Verdict,
 )
-from raftmft.wire.worker.message import Message
 from raftmft.wire.worker.routing import Routes, handles
 
 log = logging.getLogger(__name__)
@@ -56,15 +57,17 @@ class Dispatch:
         """The number of client requests, as reported by the workers."""
         self._routes = Routes(self, files, chunks, bandwidth)
 
-    async def handle(self, worker: Worker, message: Message, call: Call) -> object:
-        """Returns the reply to a message. The link reports Rejected and any other RaftmftError to the worker."""
-        handler = self._routes.handler_of(message)
-        with traces.continued(message.NAME, call.trace):
-            if not oplog.is_logged(message.NAME):
-                return await handler(worker, message)
+    def handle(self, worker: Worker, reply: Responder[Any]) -> None:
+        """Begins to serve a message. The link reports Rejected and any other RaftmftError to the worker."""
+        message, call = reply.message, reply.call
+        route = self._routes.route_of(message)
+        if call.trace:
+            reply.span = traces.continued(message.NAME, call.trace)
+        if oplog.is_logged(message.NAME):
             session = getattr(message, "session", 0)
             who = worker.sessions.get(session, ""), worker.addresses.get(session, "")
-            return await oplog.logged(message, call.operation_id, who, handler(worker, message))
+            reply.on_end(partial(oplog.write, reply, call.operation_id, who, time.monotonic()))
+        reply.serve(route, worker)
 
     async def worker_gone(self, worker: Worker) -> None:
         """Ends the sessions of a worker that has crashed. Their checkpoints are kept."""
@@ -88,7 +91,7 @@ class Dispatch:
             await self._settled()
 
     @handles
-    async def _load(self, worker: Worker, load: Load) -> None:
+    def _load(self, worker: Worker, load: Load) -> None:
         # These are counters, so they must never decrease, whatever a worker reports.
         worker.bytes_in = max(worker.bytes_in, load.bytes_in)
         worker.bytes_out = max(worker.bytes_out, load.bytes_out)
@@ -96,7 +99,7 @@ class Dispatch:
         meters.transferred(load.transfers)
 
     @handles
-    async def _connection_end(self, worker: Worker, ended: ConnectionEnded) -> None:
+    def _connection_end(self, worker: Worker, ended: ConnectionEnded) -> None:
         worker.half_open.pop(ended.connection, None)
 
     @handles
@@ -121,7 +124,7 @@ class Dispatch:
         return self._entered(worker, user, value, request)
 
     @handles
-    async def _refused(self, _: Worker, refused: LoginRefused) -> None:
+    def _refused(self, _: Worker, refused: LoginRefused) -> None:
         self._logins.refused(refused.user, refused.address, refused.reason)
 
     def _entered(self, worker: Worker, user: str, value: dict[str, Any], request: LogIn | LogInByPassword) -> LoggedIn:

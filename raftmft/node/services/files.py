@@ -2,6 +2,8 @@
 
 The state machine makes all decisions. This module validates each request, ensures that a worker acts only for its own
 sessions, and adds the locations of local chunks to the reply. reads.py handles opens for reading.
+
+The frequent requests are served without a task (workers/responder.py).
 """
 
 from __future__ import annotations
@@ -30,6 +32,7 @@ from raftmft.node.services.digests import Digests
 from raftmft.node.services.reads import End, Reads
 from raftmft.node.services.takeovers import Takeovers
 from raftmft.node.state import ReplicatedState
+from raftmft.node.workers.responder import Responder
 from raftmft.node.workers.workers import Worker
 from raftmft.wire.worker import answers, names, reads, uploads
 from raftmft.wire.worker.routing import handles
@@ -78,47 +81,56 @@ class Files:
         await self._reads.finish()
 
     @handles
-    async def _stat(self, worker: Worker, request: names.Stat) -> names.Found:
+    def _stat(self, worker: Worker, request: names.Stat, reply: Responder[names.Found]) -> None:
         user = _user(worker, request.session)
-        await self._epoch.barrier()
-        return _answer(self._answers.stat(user, request, now_ms()))
+        reply.after_barrier(self._epoch, lambda: reply.send(_answer(self._answers.stat(user, request, now_ms()))))
 
     @handles
-    async def _list(self, worker: Worker, request: names.ListDirectory) -> names.Page:
+    def _list(self, worker: Worker, request: names.ListDirectory, reply: Responder[names.Page]) -> None:
+        def send_page() -> None:
+            reply.send(_answer(self._answers.page(user, request)))
+
         user = _user(worker, request.session)
         if request.after is None:
-            await self._epoch.barrier()  # later pages rely on the barrier of the first
-        return _answer(self._answers.page(user, request))
+            reply.after_barrier(self._epoch, send_page)
+        else:
+            send_page()  # later pages rely on the barrier of the first
 
     @handles
-    async def _open(self, worker: Worker, request: reads.OpenFile) -> reads.Opened:
-        session, in_use = _session(worker, request.session), self._chunks.in_use
-        await self._settled(worker, request)
-        with in_use.asking():
-            value = await self._open_version(worker, request)
-            file, version, content = value["file"], value["version"], answers.content_of(value)
-            in_use.opened(session, value["open"], file, version, content)
-        return answers.opened(value["open"], value, content, self._chunks.locate(content.id_list()),
-                              self._digests.known(file, version))
+    def _open(self, worker: Worker, request: reads.OpenFile, reply: Responder[reads.Opened]) -> None:
+        user, runner = _user(worker, request.session), self._inspection_runner
+        if runner and runner.is_pending(user, request.path):
+            reply.in_task(runner.settled, user, request.path, then=lambda _: self._open_version(worker, request, reply))
+        else:
+            self._open_version(worker, request, reply)
 
-    async def _open_version(self, worker: Worker, request: reads.OpenFile) -> dict[str, Any]:
+    def _open_version(self, worker: Worker, request: reads.OpenFile, reply: Responder[reads.Opened]) -> None:
         """Opens a version. A sender may also open its recent upload for a checksum only.
 
         That works by name, or through a handle if the sender has the right to read there.
         """
-        session, path = _session(worker, request.session), request.path
-        try:
-            return await self._reads.open(session, path)
-        except Rejected as refusal:
+        session, path, in_use = _session(worker, request.session), request.path, self._chunks.in_use
+
+        def opened(value: dict[str, Any]) -> None:
+            file, version, content = value["file"], value["version"], answers.content_of(value)
+            in_use.opened(session, value["open"], file, version, content)
+            reply.send(answers.opened(value["open"], value, content, self._chunks.locate(content.id_list()),
+                                      self._digests.known(file, version)))
+
+        def rejected(refusal: Rejected) -> None:
             allowed = (Code.NOT_FOUND, Code.PERMISSION) if request.checksum else (Code.NOT_FOUND,)
             if refusal.code not in allowed or not self._state.machine.senders.may_checksum(
                     _user(worker, session), path, now_ms()):
-                raise
-        return await self._epoch.value(OpenChecksum(session, path))
+                raise refusal
+            reply.after_commit(self._epoch, OpenChecksum(session, path), opened)
+
+        reply.on_end(in_use.ask())
+        self._reads.open(session, path, reply, opened, rejected)
 
     @handles
     async def _begin(self, worker: Worker, request: uploads.BeginUpload) -> uploads.Begun:
-        await self._settled(worker, request)
+        if self._inspection_runner:
+            await self._inspection_runner.settled(_user(worker, request.session), request.path)
         with self._chunks.in_use.asking():
             value = await self._epoch.value(c.BeginUpload(
                 _session(worker, request.session), request.path, create=request.create, truncate=request.truncate,
@@ -166,20 +178,14 @@ class Files:
                 raise
         return await self._publish_inspected(plain, attempts - 1)
 
-    async def _rename_inspected(self, plain: c.Rename) -> Any:
-        try:
-            return await self._epoch.value(plain)
-        except Rejected as refusal:
-            case = self._state.machine.guards.case_of_rename(plain) if refusal.code == Code.UNINSPECTED else None
-            if case is None or self._inspection_runner is None:
-                raise
-        return _unless_refused(await self._epoch.value(ScreenedRename(
+    async def _rename_inspected(self, plain: c.Rename, refusal: Rejected) -> None:
+        """Repeats a rename with a verdict if it was refused for the lack of one. Otherwise raises the refusal."""
+        case = self._state.machine.guards.case_of_rename(plain) if refusal.code == Code.UNINSPECTED else None
+        if case is None or self._inspection_runner is None:
+            raise refusal
+        _unless_refused(await self._epoch.value(ScreenedRename(
             plain.session, plain.source, plain.target, plain.replace, case.version,
             await self._inspection_runner.verdict(case))))
-
-    async def _settled(self, worker: Worker, request: reads.OpenFile | uploads.BeginUpload) -> None:
-        if self._inspection_runner:
-            await self._inspection_runner.settled(_user(worker, request.session), request.path)
 
     async def _under_one_placement(self, upload: int, manifest: Manifest, command: Callable[[int], c.Command], *,
                                    is_prefix: bool = False) -> Any:
@@ -204,7 +210,7 @@ class Files:
         await self._epoch.value(c.EndUpload(_session(worker, request.session), upload, request.keep))
 
     @handles
-    async def _release(self, worker: Worker, request: uploads.ReleaseUpload) -> None:
+    def _release(self, worker: Worker, request: uploads.ReleaseUpload) -> None:
         """Ends an unchanged upload, such as one closed after a sync. No client can see that, so it is batched."""
         command = c.EndUpload(_session(worker, request.session), request.upload, False)
         self._chunks.end(command.upload)
@@ -220,46 +226,54 @@ class Files:
                 nursery.start_soon(end, command)
 
     @handles
-    async def _mkdir(self, worker: Worker, request: names.MakeDirectory) -> None:
-        await self._epoch.value(
-            c.Mkdir(_session(worker, request.session), request.path, _mode_of_new(request.mode)))
+    def _mkdir(self, worker: Worker, request: names.MakeDirectory, reply: Responder[None]) -> None:
+        reply.after_commit(
+            self._epoch, c.Mkdir(_session(worker, request.session), request.path, _mode_of_new(request.mode)))
 
     @handles
-    async def _rmdir(self, worker: Worker, request: names.RemoveDirectory) -> None:
-        await self._epoch.value(c.Rmdir(_session(worker, request.session), request.path))
+    def _rmdir(self, worker: Worker, request: names.RemoveDirectory, reply: Responder[None]) -> None:
+        reply.after_commit(self._epoch, c.Rmdir(_session(worker, request.session), request.path))
 
     @handles
-    async def _remove(self, worker: Worker, request: names.Remove) -> list[int]:
-        value = await self._epoch.value(c.Remove(_session(worker, request.session), request.path))
-        return list(value.get("uploads") or ())
+    def _remove(self, worker: Worker, request: names.Remove, reply: Responder[list[int]]) -> None:
+        reply.after_commit(self._epoch, c.Remove(_session(worker, request.session), request.path),
+                           lambda value: reply.send(list(value.get("uploads") or ())))
 
     @handles
-    async def _rename(self, worker: Worker, request: names.Rename) -> None:
+    def _rename(self, worker: Worker, request: names.Rename, reply: Responder[None]) -> None:
         command = c.Rename(_session(worker, request.session), request.source, request.target, request.replace)
+        reply.after_commit(self._epoch, command,
+                           rejected=lambda refusal: reply.in_task(self._rename_again, command, refusal))
+
+    async def _rename_again(self, command: c.Rename, refusal: Rejected) -> None:
+        """Repeats a refused rename if this node can remove the cause. Otherwise raises the refusal."""
         try:
-            await self._rename_inspected(command)
-            return
-        except Rejected as refusal:
-            if refusal.code != Code.CONFLICT:
+            return await self._rename_inspected(command, refusal)
+        except Rejected as again:
+            if again.code != Code.CONFLICT:
                 raise
         await self._released.finish()  # a closed upload whose end is not committed blocks a move to another tree
-        await self._rename_inspected(command)
+        try:
+            await self._epoch.value(command)
+        except Rejected as again:
+            await self._rename_inspected(command, again)
 
     @handles
-    async def _setstat(self, worker: Worker, request: names.SetAttrs) -> None:
-        if request.file:
-            # the state machine must know what the session has open
-            await self._reads.settle(_session(worker, request.session))
-        await self._epoch.value(c.SetStat(
-            _session(worker, request.session), request.path, request.attrs, request.file, request.follow))
+    def _setstat(self, worker: Worker, request: names.SetAttrs, reply: Responder[None]) -> None:
+        command = c.SetStat(
+            _session(worker, request.session), request.path, request.attrs, request.file, request.follow)
+        if request.file:  # the state machine must know what the session has open
+            reply.in_task(self._reads.settle, command.session, then=lambda _: reply.after_commit(self._epoch, command))
+        else:
+            reply.after_commit(self._epoch, command)
 
     @handles
-    async def _symlink(self, worker: Worker, request: names.Symlink) -> None:
-        await self._epoch.value(c.Symlink(_session(worker, request.session), request.path, request.target))
+    def _symlink(self, worker: Worker, request: names.Symlink, reply: Responder[None]) -> None:
+        reply.after_commit(self._epoch, c.Symlink(_session(worker, request.session), request.path, request.target))
 
     @handles
-    async def _link(self, worker: Worker, request: names.HardLink) -> None:
-        await self._epoch.value(c.Link(_session(worker, request.session), request.source, request.target))
+    def _link(self, worker: Worker, request: names.HardLink, reply: Responder[None]) -> None:
+        reply.after_commit(self._epoch, c.Link(_session(worker, request.session), request.source, request.target))
 
     @handles
     async def _copy(self, worker: Worker, request: uploads.CopyData) -> None:
@@ -306,13 +320,13 @@ class Files:
         return names.Space(total, free, quota.files, bool(read_only))
 
     @handles
-    async def _read_end(self, worker: Worker, request: reads.ReadEnded) -> None:
+    def _read_end(self, worker: Worker, request: reads.ReadEnded) -> None:
         session, number = _session(worker, request.session), request.open
         self._chunks.in_use.closed(session, number)
         self._reads.ended(End.of(request, number))
 
     @handles
-    async def _digest_computed(self, worker: Worker, request: reads.DigestComputed) -> None:
+    def _digest_computed(self, worker: Worker, request: reads.DigestComputed) -> None:
         row = self._state.machine.users.get(_user(worker, request.session))
         file, version = request.file, request.version
         # Ignore digests of other users' files and of outdated versions.

@@ -33,6 +33,7 @@ from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
 from raftmft.node.services.batches import Batcher
 from raftmft.node.state import ReplicatedState
+from raftmft.node.workers.responder import Responder
 from raftmft.wakeups import beat
 from raftmft.wire.worker.reads import ReadEnded
 
@@ -136,18 +137,31 @@ class Reads:
             nursery.start_soon(self._run_records)
             nursery.start_soon(self._report_position)
 
-    async def open(self, session: int, path: Path) -> dict[str, Any]:
-        """Opens a file and returns the result of OpenRead. In relaxed mode, the open is recorded later.
+    def open(self, session: int, path: Path, reply: Responder[Any], opened: Callable[[dict[str, Any]], object],
+             rejected: Callable[[Rejected], object]) -> None:
+        """Opens a file and calls the step `opened` with the result of OpenRead, or the step `rejected`.
 
-        Raises Rejected, NoQuorum or another RaftmftError. If the call is cancelled, the open may still be recorded
+        In relaxed mode, the open is recorded later. If the request is abandoned, the open may still be recorded
         although nothing was read.
         """
         machine = self._state.machine
+
+        def commit() -> None:
+            reply.after_commit(self._epoch, OpenRead(session, path), opened, rejected=rejected)
+
+        def read() -> object:
+            if not machine.options.opens_are_relaxed:  # check again in the state that is read (core/fs/opens.py)
+                return commit()
+            try:
+                value = self._answer(session, path)
+            except Rejected as refusal:
+                return rejected(refusal)
+            return opened(value)
+
         if machine.options.opens_are_relaxed and not self.is_full:
-            await self._epoch.barrier()
-            if machine.options.opens_are_relaxed:  # check again in the state that is read (core/fs/opens.py)
-                return self._answer(session, path)
-        return await self._epoch.value(OpenRead(session, path))
+            reply.after_barrier(self._epoch, read)
+        else:
+            commit()
 
     def answered(self, session: int, user: str, address: str, file: int, version: int, path: str, size: int,
                  digest: str, at: int) -> int:

@@ -1,26 +1,33 @@
 """The node's end of the link to one worker: requests in both directions over a local stream socket (wire/link.py).
 
-At most MAX_REQUESTS of the worker's requests are in progress. Beyond that, the link is not read, which slows the worker
-down. A frame is written to the socket immediately, and a background task sends any remainder. The worker's own limit on
-requests and STALL_LIMIT_S bound the size of that remainder.
+Messages are handled in a callback of the poller (polling.py), and a request has a task only if its handler needs one
+(responder.py). Handlers begin in the order in which their messages arrived, and a notification ends before the next
+message begins, so that the end of a read precedes the end of its session. At most MAX_REQUESTS of the worker's requests
+are in progress. A message that must wait for one of these reasons stays in the *backlog*. While there is a backlog, the
+link is not read, which slows the worker down.
+
+The frames of one batch of the poller share a write, and any other frame is written immediately. A background task sends
+what the kernel does not accept. The worker's own limit on requests and STALL_LIMIT_S bound the size of that remainder.
 """
 
 from __future__ import annotations
 
 import logging
 import socket
+from collections import deque
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import trio
 
 from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.errors import Rejected
+from raftmft.node.workers.responder import Responder
+from raftmft.polling import Poller, Watch
 from raftmft.wire import frames
 from raftmft.wire import link as wire
-from raftmft.wire.worker.message import Message, Notification, Request
+from raftmft.wire.worker.message import Notification, Request, decode_message
 
 log = logging.getLogger(__name__)
 
@@ -33,17 +40,28 @@ MAX_FRAME_BYTES = (1 << 20) + (64 << 10)
 decoded frame can use 70 times its size.
 """
 
-Handler = Callable[[Message, wire.Call], Awaitable[object]]
-"""Returns the reply to a message. The call in which it arrived has its operation id and trace context."""
+Handler = Callable[[Responder[Any]], None]
+"""Begins to serve the responder's message. An exception becomes the reply."""
 _Reply = TypeVar("_Reply")
 
 
 class Link:
     """The link to one worker. `run` serves the worker's requests, and `request` and `notify` send to it."""
 
-    def __init__(self, sock: socket.socket) -> None:
+    _handler: Handler
+    _nursery: trio.Nursery
+
+    def __init__(self, sock: socket.socket, poller: Poller | None = None) -> None:
         sock.setblocking(False)
-        self._sock = sock
+        self._sock, self._poller = sock, poller or Poller()
+        self._watch: Watch | None = None
+        self._reader = frames.FrameReader(MAX_FRAME_BYTES)
+        self._backlog: deque[object] = deque()
+        self._is_blocked = False  # the backlog waits for `_may_continue`
+        self._may_continue = trio.Event()
+        self._in_progress: dict[Responder[Any], None] = {}
+        self._awaited: Responder[Any] | None = None  # a notification that has not ended
+        self._starting = 0  # the tasks that have not run yet; trio would run them in any order
         self._unsent, self._has_unsent = bytearray(), trio.Event()
         self._next_id = 0
         self._replies: dict[int, wire.Success | wire.Failure] = {}
@@ -51,18 +69,20 @@ class Link:
         self._gone = False
 
     async def run(self, handler: Handler) -> None:
-        """Serves requests until the link ends or the call is cancelled, and then cancels those in progress."""
-        reader = frames.FrameReader(MAX_FRAME_BYTES)
-        slots = trio.Semaphore(MAX_REQUESTS)
+        """Serves requests until the link ends or the call is cancelled, and then abandons those in progress."""
+        self._handler = handler
         try:
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._write_rest)
-                while data := await self._receive():
-                    for number, frame in enumerate(reader.feed(data)):
-                        if number:  # trio runs tasks that were started in the same iteration in any order
-                            await trio.lowlevel.checkpoint()
-                        await self._take(wire.parse(frame), handler, nursery, slots)
-                nursery.cancel_scope.cancel()
+            async with trio.open_nursery() as self._nursery:
+                watch = self._watch = self._poller.watch(self._sock.fileno(), self._receive)
+                self._nursery.start_soon(self._write_rest)
+                self._nursery.start_soon(self._serve_backlog, watch)
+                try:
+                    await watch.wait()
+                finally:
+                    self._gone = True
+                    for responder in list(self._in_progress):
+                        responder.fail(OutcomeUnknown("the link to the worker has ended"))
+                self._nursery.cancel_scope.cancel()
         except* (trio.BrokenResourceError, trio.ClosedResourceError):
             pass  # the worker died with data in transit; treat it as EOF
         except* frames.FrameError as group:
@@ -99,63 +119,95 @@ class Link:
     def notify(self, message: Notification) -> None:
         """Sends a notification, in order with other messages. It is lost if the worker is gone."""
         if not self._gone:
-            with suppress(trio.BrokenResourceError):
-                self._send(wire.notification(message))
+            self._send(wire.notification(message))
 
-    async def _take(self, arrived: wire.Call | wire.Success | wire.Failure, handler: Handler, nursery: trio.Nursery,
-                    slots: trio.Semaphore) -> None:
-        if isinstance(arrived, wire.Call):
-            await _take_slot(slots)
-            if arrived.id is None:
-                # Notifications are handled in order, so that the end of a read precedes the end of its session.
-                await self._serve(arrived, handler, slots)
-            else:
-                nursery.start_soon(self._serve, arrived, handler, slots)
-        elif arrived.id in self._arrived:
-            self._replies[arrived.id] = arrived
-            self._arrived[arrived.id].set()
-
-    async def _serve(self, call: wire.Call, handler: Handler, slots: trio.Semaphore) -> None:
-        number, message = call.id or 0, None
+    # --- for responders -----------------------------------------------------------------------------------------------
+    def answer(self, responder: Responder[Any]) -> None:
+        """Sends the reply to a request that has ended. An unexpected error is raised by `run`, which stops the node."""
+        del self._in_progress[responder]
+        if self._gone:
+            return
+        if responder is self._awaited:
+            self._awaited = None
+        if self._is_blocked:
+            self._may_continue.set()
         try:
-            message = call.message()
-            reply = wire.success(number, message, await handler(message, call))
-        except Rejected as refusal:
-            reply = wire.failure(number, wire.REJECTED, str(refusal), refusal.code)
-        except NoQuorum as error:
-            reply = wire.failure(number, wire.NO_QUORUM, str(error))
-        except OutcomeUnknown as error:
-            reply = wire.failure(number, wire.UNKNOWN, str(error))
-        except RaftmftError as error:
-            reply = wire.failure(number, wire.FAILED, str(error))
-        except frames.NONSENSE as error:
-            # This is a malformed request or a bug. Log it and fail only this request.
-            log.exception("request %s from a worker failed", call.name, extra=fields(
-                request=call.name, op=call.operation_id, session=getattr(message, "session", None),
-                upload=getattr(message, "upload", None)))
-            reply = wire.failure(
-                number, wire.FAILED, f"{call.name} failed inside the node ({type(error).__name__}); see its log")
-        finally:
-            slots.release()
-        if call.id is not None:
-            self._send(reply)
+            frame = _frame_of(responder)
+        except Exception as error:
+            return self._stop(error)
+        if responder.call.id is not None:
+            self._send(frame)
 
-    async def _receive(self) -> bytes:
+    def start_task(self, work: Callable[[], Awaitable[None]]) -> None:
+        """Runs `work` in a task. Later messages wait until that has begun."""
+        async def task() -> None:
+            self._starting -= 1
+            if self._is_blocked:
+                self._may_continue.set()
+            await work()
+
+        self._starting += 1
+        self._nursery.start_soon(task)
+
+    # --- receiving ----------------------------------------------------------------------------------------------------
+    def _receive(self) -> None:
+        assert self._watch is not None
+        if self._backlog:
+            return self._watch.pause()
+        try:
+            data = self._sock.recv(READ_BYTES)
+        except BlockingIOError:
+            return
+        except OSError:
+            data = b""
+        if not data:
+            return self._watch.stop()
+        self._backlog += self._reader.feed(data)
+        self._take_backlog(self._watch)
+
+    async def _serve_backlog(self, watch: Watch) -> None:
         while True:
-            await trio.lowlevel.wait_readable(self._sock)
-            try:
-                return self._sock.recv(READ_BYTES)
-            except BlockingIOError:
-                continue
-            except OSError:
-                return b""
+            await self._may_continue.wait()
+            self._may_continue = trio.Event()
+            self._take_backlog(watch)
+            if not self._backlog:
+                watch.resume()
 
+    def _take_backlog(self, watch: Watch) -> None:
+        """Handles the frames that have arrived, as far as their order and MAX_REQUESTS allow."""
+        backlog, self._is_blocked = self._backlog, False
+        while backlog and not (self._starting or self._awaited or watch.is_stopped):
+            arrived = wire.parse(backlog[0])
+            if not isinstance(arrived, wire.Call):
+                del backlog[0]
+                if arrived.id in self._arrived:
+                    self._replies[arrived.id] = arrived
+                    self._arrived[arrived.id].set()
+                continue
+            if len(self._in_progress) >= MAX_REQUESTS:
+                break
+            del backlog[0]
+            responder: Responder[Any] = Responder(self, arrived)
+            self._in_progress[responder] = None
+            if arrived.id is None:
+                self._awaited = responder
+            try:
+                responder.message = decode_message(arrived.name, arrived.fields)
+                self._handler(responder)
+            except Exception as error:
+                responder.fail(error)
+        self._is_blocked = bool(backlog)
+
+    def _stop(self, error: Exception) -> None:
+        if self._watch is not None:
+            self._watch.stop(error)
+
+    # --- sending ------------------------------------------------------------------------------------------------------
     def _send(self, frame: bytes) -> None:
+        is_first = not self._unsent  # otherwise, a write is already deferred or waiting for the socket
         self._unsent += frame
-        if not self._has_unsent.is_set():
+        if is_first and not (self._watch is not None and self._watch.defer(self._write)):
             self._write()
-            if self._unsent:
-                self._has_unsent.set()
 
     def _write(self) -> None:
         try:
@@ -163,7 +215,10 @@ class Link:
         except BlockingIOError:
             pass
         except OSError:
-            raise trio.BrokenResourceError("the worker is gone") from None
+            self._unsent.clear()
+            self._stop(trio.BrokenResourceError("the worker is gone"))
+        if self._unsent:
+            self._has_unsent.set()
 
     async def _write_rest(self) -> None:
         while True:
@@ -177,8 +232,29 @@ class Link:
             self._has_unsent = trio.Event()
 
 
-async def _take_slot(slots: trio.Semaphore) -> None:
-    if slots.value:
-        slots.acquire_nowait()  # `acquire` would yield to the event loop even though a slot is free
-    else:
-        await slots.acquire()
+def _frame_of(responder: Responder[Any]) -> bytes:
+    """Returns the reply of a request that has ended. Raises its error if that must stop the node."""
+    call, error = responder.call, responder.error
+    number = call.id or 0
+    if error is None:
+        try:
+            return b"" if call.id is None else wire.success(number, responder.message, responder.value)
+        except frames.NONSENSE as unencodable:
+            error = unencodable
+    if isinstance(error, Rejected):
+        return wire.failure(number, wire.REJECTED, str(error), error.code)
+    if isinstance(error, NoQuorum):
+        return wire.failure(number, wire.NO_QUORUM, str(error))
+    if isinstance(error, OutcomeUnknown):
+        return wire.failure(number, wire.UNKNOWN, str(error))
+    if isinstance(error, RaftmftError):
+        return wire.failure(number, wire.FAILED, str(error))
+    if not isinstance(error, frames.NONSENSE):
+        raise error
+    # This is a malformed request or a bug. Log it and fail only this request.
+    message = getattr(responder, "message", None)
+    log.error("request %s from a worker failed", call.name, exc_info=error, extra=fields(
+        request=call.name, op=call.operation_id, session=getattr(message, "session", None),
+        upload=getattr(message, "upload", None)))
+    return wire.failure(
+        number, wire.FAILED, f"{call.name} failed inside the node ({type(error).__name__}); see its log")

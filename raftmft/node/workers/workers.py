@@ -21,11 +21,11 @@ from raftmft.errors import RaftmftError
 from raftmft.interpreter import python_command
 from raftmft.logs.lines import fields
 from raftmft.node.workers.link import Link
-from raftmft.wire.link import Call
+from raftmft.node.workers.responder import Responder
+from raftmft.polling import Poller
 from raftmft.wire.worker import handover
 from raftmft.wire.worker.control import Drain, Hello
 from raftmft.wire.worker.logins import KillConnections, KillSession
-from raftmft.wire.worker.message import Message
 
 log = logging.getLogger(__name__)
 
@@ -44,7 +44,7 @@ default, freeing the first one raises glibc's threshold, and later ones leave sp
 at least 40 MiB in a worker with eight sessions (bench/transfer/memory.py). Packets stay below the threshold, and the
 heap keeps some free space for them, because new pages for each packet would cost more than encrypting it.
 """
-Handler = Callable[["Worker", Message, Call], Awaitable[object]]
+Handler = Callable[["Worker", Responder[Any]], None]
 
 
 class Worker:
@@ -136,7 +136,8 @@ class Workers:
 
     def __init__(self, count: int, handler: Handler, on_gone: Callable[[Worker], Awaitable[None]],
                  name_of: Callable[[int], str], options: tuple[str, ...] = (), log_fd: int | None = None,
-                 inherited_fds: tuple[int, ...] = ()) -> None:
+                 inherited_fds: tuple[int, ...] = (), poller: Poller | None = None) -> None:
+        self._poller = poller
         self._count, self._handler, self._on_gone, self._name_of = count, handler, on_gone, name_of
         self._options, self._log_fd, self._inherited_fds = options, log_fd, inherited_fds
         self._started: set[Worker] = set()
@@ -259,14 +260,14 @@ class Workers:
         finally:
             link_there.close()
             handover_there.close()
-        link = Link(link_here)
+        link = Link(link_here, self._poller)
         worker = Worker(number, self._name_of(self._starts), process, link,
                         trio.socket.from_stdlib_socket(handover_here))
 
-        async def handle(message: Message, call: Call) -> object:
-            if type(message) is Hello:
+        def handle(reply: Responder[Any]) -> None:
+            if type(reply.message) is Hello:
                 self.live[number] = worker
-            return await self._handler(worker, message, call)
+            self._handler(worker, reply)
 
         self._started.add(worker)
         try:

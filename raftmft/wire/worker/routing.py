@@ -2,22 +2,34 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from functools import cache
-from inspect import getmembers_static
-from typing import TypeVar, get_type_hints
+from inspect import getmembers_static, iscoroutinefunction
+from typing import Any, NamedTuple, TypeVar, get_args, get_type_hints
 
 from raftmft.wire.worker.message import Message, UnknownOperation
 
-Handler = Callable[..., Awaitable[object]]
+Handler = Callable[..., Any]
 _Handler = TypeVar("_Handler", bound=Handler)
 _MARK = "is_message_handler"
 
 
 def handles(method: _Handler) -> _Handler:
-    """Marks an async method as the handler of the message class with which its last parameter is annotated."""
+    """Marks a method as the handler of the message class with which its last parameter is annotated.
+
+    The method returns the reply, and may be async. In a node, a plain method may instead take a further parameter,
+    `Responder[type of the reply]`, and reply through that later (node/workers/responder.py).
+    """
     setattr(method, _MARK, True)
     return method
+
+
+class Route(NamedTuple):
+    """A bound method that handles a message, and its form."""
+
+    handler: Handler
+    is_async: bool
+    takes_responder: bool
 
 
 class Routes:
@@ -27,31 +39,40 @@ class Routes:
     """
 
     def __init__(self, *services: object) -> None:
-        self._handlers: dict[type[Message], Handler] = {}
+        self._routes: dict[type[Message], Route] = {}
         for service in services:
             service_class: type = type(service)
-            for kind, name in _marked_methods(service_class):
+            for kind, name, takes_responder in _marked_methods(service_class):
                 handler = getattr(service, name)
-                if self._handlers.setdefault(kind, handler) != handler:
+                route = Route(handler, iscoroutinefunction(handler), takes_responder)
+                if self._routes.setdefault(kind, route) != route:
                     raise TypeError(f"{kind.NAME} has two handlers")
 
     def __contains__(self, message: Message) -> bool:
-        return type(message) in self._handlers
+        return type(message) in self._routes
+
+    def route_of(self, message: Message) -> Route:
+        """Returns the route of the message. Raises UnknownOperation."""
+        try:
+            return self._routes[type(message)]
+        except KeyError:
+            raise UnknownOperation(message.NAME) from None
 
     def handler_of(self, message: Message) -> Handler:
         """Returns the bound method that handles the message. Raises UnknownOperation."""
-        handler = self._handlers.get(type(message))
-        if handler is None:
-            raise UnknownOperation(message.NAME)
-        return handler
+        return self.route_of(message).handler
 
 
 @cache
-def _marked_methods(service: type) -> list[tuple[type[Message], str]]:
+def _marked_methods(service: type) -> list[tuple[type[Message], str, bool]]:
     found = []
     for name, method in getmembers_static(service, lambda member: hasattr(member, _MARK)):
-        *_, kind, reply = get_type_hints(method).values()
+        *parameters, reply = get_type_hints(method).values()
+        takes_responder = bool(get_args(parameters[-1]))
+        if takes_responder:
+            (reply,) = get_args(parameters.pop())
+        kind = parameters[-1]
         if reply != kind.REPLY:
             raise TypeError(f"{service.__name__}.{name} must return {kind.REPLY}, the reply to {kind.NAME}")
-        found.append((kind, name))
+        found.append((kind, name, takes_responder))
     return found

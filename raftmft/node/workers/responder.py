@@ -1,0 +1,149 @@
+"""Follows one request of a worker from its arrival to its reply, without a task.
+
+A handler that takes a `Responder` is a chain of plain functions, called *steps*. Each step ends by sending the reply,
+by raising an error, which becomes the reply, or by naming the next step in `after_barrier`, `after_commit` or
+`in_task`. A step runs in the callback in which its barrier or command has ended, so it must not block.
+
+When the link ends, its requests are abandoned and their remaining steps are skipped. Anything that must be released in
+every case is therefore registered with `on_end`.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any, Generic, Protocol, TypeVar
+
+from raftmft import traces
+from raftmft.core.commands import Command
+from raftmft.core.outcome import Outcome
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
+from raftmft.node import oplog
+from raftmft.node.epoch import Epoch
+from raftmft.node.errors import Rejected
+from raftmft.wire.link import Call
+from raftmft.wire.worker.message import Message
+from raftmft.wire.worker.routing import Route
+
+log = logging.getLogger(__name__)
+_Reply = TypeVar("_Reply")
+
+
+class Owner(Protocol):
+    """What a Responder needs from its link."""
+
+    def answer(self, responder: Responder[Any]) -> None:
+        """Sends the responder's `value` or `error`. Called once, and never raises."""
+
+    def start_task(self, work: Callable[[], Awaitable[None]]) -> None:
+        """Runs `work` in a task that is cancelled when the link ends."""
+
+
+class Responder(Generic[_Reply]):
+    """Answers one request or notification. Only the first result counts, and no method raises."""
+
+    __slots__ = ("call", "message", "value", "error", "index", "span", "is_over", "_owner", "_at_end")
+    message: Message
+
+    def __init__(self, owner: Owner, call: Call) -> None:
+        self._owner, self.call = owner, call
+        self.value: object = None
+        self.error: Exception | None = None
+        self.index = 0
+        """The Raft index of the request's latest command, for the operation log."""
+        self.span: traces.Span | None = None
+        self.is_over = False
+        self._at_end: tuple[Callable[[], object], ...] = ()
+
+    def serve(self, route: Route, worker: object) -> None:
+        """Calls the handler of `message` in the way that its form requires."""
+        if route.is_async:
+            return self.in_task(route.handler, worker, self.message)
+        try:
+            if route.takes_responder:
+                route.handler(worker, self.message, self)
+            else:
+                self._end(route.handler(worker, self.message), None)
+        except Exception as error:
+            self.fail(error)
+
+    def send(self, value: _Reply) -> None:
+        """Ends the request with this reply."""
+        self._end(value, None)
+
+    def fail(self, error: Exception) -> None:
+        """Ends the request with an error, as if a step had raised it."""
+        if self.is_over and not isinstance(error, RaftmftError):
+            log.error("request %s from a worker failed after it had ended", self.call.name, exc_info=error,
+                      extra=fields(request=self.call.name, op=self.call.operation_id))
+        self._end(None, error)
+
+    def on_end(self, release: Callable[[], object]) -> None:
+        """Calls `release` before the reply is sent, or when the request is abandoned. It must not raise."""
+        self._at_end += (release,)
+
+    def after_barrier(self, epoch: Epoch, step: Callable[[], object]) -> None:
+        """Calls `step` after a read barrier, or ends the request with the barrier's error."""
+        def passed(result: int | RaftmftError) -> None:
+            if isinstance(result, RaftmftError):
+                self.fail(result)
+            elif not self.is_over:
+                try:
+                    step()
+                except Exception as error:
+                    self.fail(error)
+
+        epoch.read_then(passed, parent=self.span)
+
+    def after_commit(self, epoch: Epoch, command: Command, step: Callable[[dict[str, Any]], object] | None = None, *,
+                     rejected: Callable[[Rejected], object] | None = None) -> None:
+        """Executes the command, and calls `step` with its value. Without a step, the reply is None.
+
+        A rejection is passed to the step `rejected`, if given. Otherwise it ends the request, as any other error does.
+        """
+        def committed(result: Outcome | RaftmftError) -> None:
+            if self.is_over:
+                return
+            if not isinstance(result, Outcome):
+                return self.fail(result)
+            self.index = result.index
+            try:
+                if result.rejection is not None:
+                    (rejected or self.fail)(Rejected(result.rejection.code, result.rejection.text))
+                elif step is None:
+                    self._end(None, None)
+                else:
+                    step(result.value)
+            except Exception as error:
+                self.fail(error)
+
+        epoch.submit(command, committed, parent=self.span)
+
+    def in_task(self, work: Callable[..., Awaitable[Any]], *args: object,
+                then: Callable[[Any], object] | None = None) -> None:
+        """Awaits `work(*args)` in a task, and calls the step `then` with its result, which is otherwise the reply."""
+        if not self.is_over:
+            self._owner.start_task(partial(self._work, partial(work, *args), then or self.send))
+
+    async def _work(self, work: Callable[[], Awaitable[object]], then: Callable[[Any], object]) -> None:
+        oplog.CURRENT.set(self)
+        try:
+            with traces.within(self.span):
+                result = await work()
+            if not self.is_over:
+                then(result)
+        except Exception as error:
+            self.fail(error)
+
+    def _end(self, value: object, error: Exception | None) -> None:
+        if self.is_over:
+            return
+        self.is_over, self.value, self.error = True, value, error
+        at_end, self._at_end = self._at_end, ()  # they may refer to this object
+        for release in at_end:
+            release()
+        if self.span is not None:
+            traces.end(self.span, error)
+        self._owner.answer(self)

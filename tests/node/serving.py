@@ -1,0 +1,77 @@
+"""Calls the node's handlers without a link. All steps run in the caller's task, under trio or asyncio."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Awaitable, Callable
+from contextvars import ContextVar
+from typing import Any
+
+from raftmft.core.outcome import Code, Outcome, Rejection
+from raftmft.errors import RaftmftError
+from raftmft.node.errors import Rejected
+from raftmft.node.workers.responder import Responder
+from raftmft.wire.link import Call
+from raftmft.wire.worker.message import Message
+from raftmft.wire.worker.routing import Routes
+
+
+class _Steps:
+    """The owner of one responder."""
+
+    def __init__(self) -> None:
+        self.waiting: deque[Callable[[], Awaitable[None]]] = deque()
+        self.start_task = self.waiting.append
+
+    def answer(self, responder: Responder[Any]) -> None:
+        """`responded` reads the result."""
+
+
+_STEPS: ContextVar[_Steps] = ContextVar("steps")
+
+
+async def responded(begin: Callable[[Responder[Any]], object], message: Any = None) -> Any:
+    """Calls `begin` with a responder, and returns or raises its result."""
+    steps = _Steps()
+    _STEPS.set(steps)
+    reply: Responder[Any] = Responder(steps, Call(1, "test", None, "", {}))
+    reply.message = message
+    try:
+        begin(reply)
+        while not reply.is_over:
+            await steps.waiting.popleft()()
+    finally:
+        reply.fail(RaftmftError("abandoned"))
+    if reply.error is not None:
+        raise reply.error
+    return reply.value
+
+
+async def served(routes: Routes, worker: object, message: Message) -> Any:
+    """Returns or raises the result of the message's handler."""
+    return await responded(lambda reply: reply.serve(routes.route_of(message), worker), message)
+
+
+class CallbackEpoch:
+    """Adds the callback forms to a fake epoch that has an async `value` and `barrier`. Use it within `responded`."""
+
+    def start_step(self, step: Callable[[], Awaitable[None]]) -> None:
+        _STEPS.get().start_task(step)
+
+    def submit(self: Any, command: Any, done: Callable[[Any], None], **_: object) -> None:
+        async def step() -> None:
+            try:
+                done(Outcome(1, await self.value(command)))
+            except Rejected as refusal:
+                done(Outcome(1, rejection=Rejection(Code(refusal.code), str(refusal))))
+            except RaftmftError as error:
+                done(error)
+
+        self.start_step(step)
+
+    def read_then(self: Any, done: Callable[[Any], None], **_: object) -> None:
+        async def step() -> None:
+            await self.barrier()
+            done(1)
+
+        self.start_step(step)
