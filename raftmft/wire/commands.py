@@ -65,7 +65,7 @@ _PACKERS = _Packers()
 
 def encode_envelope(envelope: Envelope) -> bytes:
     """Encodes an envelope. Raises FrameError if a field has the wrong type or the result exceeds MAX_COMMAND."""
-    cls = type(envelope.command)
+    cls: type = type(envelope.command)
     if cls not in _KINDS:
         raise FrameError(f"{cls.__name__} is no command")
     identity, acked_below = _convert((envelope.id, envelope.acked_below), _HEADER_TO_WIRE)
@@ -86,7 +86,8 @@ def decode_envelope(body: bytes | memoryview) -> Envelope:
             kind, identity, acked_below = _convert((kind, identity, acked_below), _HEADER_FROM_WIRE)
             if kind not in COMMANDS:
                 raise FrameError(f"no command has the number {kind}")
-            return Envelope(_decoder(COMMANDS[kind])(fields), identity, acked_below)
+            cls: type = COMMANDS[kind]
+            return Envelope(_decoder(cls)(fields), identity, acked_below)
         case _:
             raise FrameError("a command of no known shape")
 
