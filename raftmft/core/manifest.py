@@ -68,7 +68,9 @@ class Manifest:
             return f"size must be 0..{MAX_FILE_SIZE}, not {self.size!r}"
         if self.depth not in (0, 1, 2) or not isinstance(self.ids, bytes):
             return f"depth must be 0, 1 or 2 and ids bytes, not {self.depth!r}"
-        index, data = index_count(self.indexed), self.chunk_count - self.indexed
+        chunks = chunk_count(self.size)
+        listed = indexed(chunks, self.depth)
+        index, data = index_count(listed), chunks - listed
         if index > INLINE_IDS or data > INLINE_IDS or len(self.ids) != (index + data) * ID_SIZE or (
                 self.depth == 2 and not index):
             return f"{len(self.ids)} bytes of ids do not fit size {self.size} at depth {self.depth}"

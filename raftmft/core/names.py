@@ -63,7 +63,7 @@ def bytes_of(text: str) -> bytes:
 
 def path_text(path: Path) -> str:
     """Returns the path as its user sees it, such as "/a/b", or "/" for the root."""
-    return "/" + "/".join([text_of(name) for name in path])
+    return text_of(b"/" + b"/".join(path))
 
 
 def user_name_problem(name: str) -> str | None:

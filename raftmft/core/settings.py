@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from functools import cached_property
 from typing import TypeVar
 
 from raftmft.core.features import FIRST, LEVEL
@@ -21,8 +22,6 @@ class Settings:
 
     def __init__(self, state: State) -> None:
         self._state = state
-        self._placement: int | None = None
-        self._level: int | None = None
 
     def get(self, key: str, default: T) -> T:
         """Returns the value of a setting, which has the same type as `default`, or `default` if it is not set."""
@@ -81,12 +80,10 @@ class Settings:
         """The number of copies that the cluster was created with, which is the default for R."""
         return self.get("first_replicas", 3)
 
-    @property
+    @cached_property
     def placement(self) -> int:
         """The placement epoch: the Raft index of the last change to R or the storing members; 0 before bootstrap."""
-        if self._placement is None:
-            self._placement = self.get("placement", 0)
-        return self._placement
+        return self.get("placement", 0)
 
     @property
     def key(self) -> str:
@@ -98,16 +95,14 @@ class Settings:
         """The Raft index at which a host that knew the current cluster key last lost its access, or 0 if none did."""
         return self.get("owes_rotation", 0)
 
-    @property
+    @cached_property
     def level(self) -> int:
         """The current feature level (features.py)."""
-        if self._level is None:
-            self._level = self.get(LEVEL, FIRST)
-        return self._level
+        return self.get(LEVEL, FIRST)
 
     def raise_level(self, level: int) -> None:
         """Stores a new feature level."""
-        self._level = level
+        self.level = level
         self.put(LEVEL, level)
 
     def put(self, key: str, value: str | int | bytes) -> None:
@@ -116,18 +111,19 @@ class Settings:
 
     def move_placement(self) -> None:
         """Starts a new placement epoch, because this entry changed the storing members, their weights or zones."""
-        self._placement = self._state.index
-        self.put("placement", self._placement)
+        self.placement = self._state.index
+        self.put("placement", self.placement)
 
     def forget(self) -> None:
         """Drops the cached values. Called after a rollback."""
-        self._placement = self._level = None
+        for name in ("placement", "level"):
+            vars(self).pop(name, None)
 
     def replicas_changed(self, replicas: int) -> None:
         """Stores a new R and starts a new placement epoch, because R determines the owners of each chunk."""
         self._state.db.executemany("UPDATE settings SET value = ? WHERE key = ?",
                                    ((replicas, "replicas"), (self._state.index, "placement")))
-        self._placement = self._state.index
+        self.placement = self._state.index
 
     def host_keys_changed(self) -> None:
         """Records that this entry changed the host keys."""
@@ -149,4 +145,4 @@ class Settings:
                   "replicas": command.replicas, "first_replicas": command.replicas, "placement": self._state.index}
         self._state.db.executemany("INSERT INTO settings VALUES (?, ?)", values.items())
         self.only_host_key(command.host_public_key)
-        self._placement = self._state.index
+        self.placement = self._state.index

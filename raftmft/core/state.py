@@ -14,6 +14,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from raftmft.core.outcome import Code, Rejection
+from raftmft.core.row_cache import RowCache
 
 _COUNTS = struct.Struct(">QQQQ")
 _IDS_AT_ONCE = 500
@@ -40,8 +41,8 @@ class State:
     the previous entry. `now_ms`, the *state's time*, is the latest timestamp so far and never decreases.
     """
 
-    __slots__ = ("applied", "audit_count", "audit_head", "audit_rows", "chain", "db", "index", "next_sweep_ms",
-                 "next_uid", "now_ms", "stamp_ms")
+    __slots__ = ("applied", "audit_count", "audit_head", "audit_rows", "cache", "chain", "db", "index",
+                 "next_sweep_ms", "next_uid", "now_ms", "stamp_ms")
     applied: int
     now_ms: int
     next_sweep_ms: int
@@ -55,7 +56,7 @@ class State:
 
     def reopen(self, db: sqlite3.Connection) -> None:
         """Switches to another database. References to this State stay valid, but references to the old `db` do not."""
-        self.db = db
+        self.db, self.cache = db, RowCache(db)
         (self.applied, self.now_ms, self.next_sweep_ms, self.next_uid, self.audit_count, self.audit_head,
          self.chain) = db.execute("SELECT applied, time_ms, next_sweep_ms, next_uid, audit_count, audit_head, chain "
                                   "FROM clock").fetchone()
@@ -85,6 +86,7 @@ class State:
         """Undoes all in-memory changes since `mark`. The caller rolls back its savepoint."""
         self.next_sweep_ms, self.next_uid, self.audit_count, self.audit_head, rows = mark
         del self.audit_rows[rows:]
+        self.cache.forget()
 
     def extend_chain(self, encoded: bytes) -> None:
         """Adds the entry's encoded outcome and the resulting clock values to the rolling digest."""

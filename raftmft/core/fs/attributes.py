@@ -15,8 +15,7 @@ MAX_TIME_S = 1 << 40
 
 def check_attrs(attrs: Attrs, *, uid: int, gid: int) -> None:
     """Raises Refuse(INVALID) if a value is out of range, or Refuse(PERMISSION) if the owner or group would change."""
-    for what in ("atime", "mtime"):
-        value = getattr(attrs, what)
+    for what, value in (("atime", attrs.atime), ("mtime", attrs.mtime)):
         if value is not None and not 0 <= value < MAX_TIME_S:
             raise Refuse(Code.INVALID, f"{what} must be seconds since 1970, not {value}")
     if attrs.mode is not None and attrs.mode < 0:

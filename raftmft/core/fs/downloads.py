@@ -77,7 +77,11 @@ class Downloads:
         if read.ending == CHECKSUM or (read.ending != UNKNOWN and read.size and not read.ranges):
             return False
         db, key = self._state.db, (read.version, read.user)
-        row = db.execute("SELECT progress FROM downloads WHERE version = ? AND user = ?", key).fetchone()
+        row = None
+        if self._state.cache.may_have_rows["downloads"]:
+            row = db.execute("SELECT progress FROM downloads WHERE version = ? AND user = ?", key).fetchone()
+        if row is None and read.ending == CLOSED and read.size > 0 and read.ranges == ((0, read.size),):
+            return True
         progress = _Progress(**json.loads(row[0])) if row else _Progress()
         progress.size = max(progress.size, read.size)
         if read.ending == CLOSED:

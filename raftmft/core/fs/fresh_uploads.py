@@ -76,7 +76,7 @@ class FreshUploads:
         With `is_being_written`, the period is ignored, because it does not end for a sender who reopened the file in
         time.
         """
-        if not file or not self.is_on:
+        if not file or not self._state.cache.may_have_rows["fresh"] or not self.is_on:
             return None
         row = self._state.db.execute(
             "SELECT f.uid, session, gid, size, until_ms - period_ms FROM fresh f JOIN inodes i ON id = file AND "
@@ -123,6 +123,9 @@ class FreshUploads:
         """Marks the file's current content as a fresh upload. This is skipped if it cannot matter: when the user has
         all rights, no rules exist, and the tree has no retention policy.
         """
+        may_have_rows = self._state.cache.may_have_rows
+        if rights == ALL and not (may_have_rows["rules"] or may_have_rows["policies"]):
+            return
         if self.is_on and (rights != ALL or self._state.db.execute(
                 "SELECT 1 FROM rules UNION ALL SELECT 1 FROM policies JOIN inodes ON tree = uid WHERE id = ? LIMIT 1",
                 (file,)).fetchone()):

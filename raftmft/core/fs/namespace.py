@@ -194,6 +194,8 @@ class Namespace:
             # A drop box hides other users' files. Users can stat their own, because clients check their uploads.
             is_seen = resolved.kind == DIRECTORY or resolved.rights & ~MAKING or self.maker(resolved.inode) == uid
             return resolved, self._entry(view, resolved.inode) if is_seen else None
+        if not self._state.cache.may_have_rows["partials"]:
+            return resolved, None
         partial = self._state.db.execute(
             "SELECT size, mode, touched_ms, version FROM partials WHERE uid=? AND parent=? AND name=?",
             (uid, resolved.parent, resolved.name)).fetchone()
@@ -268,8 +270,13 @@ class Namespace:
 
     def lookup(self, parent: int, name: bytes) -> tuple[int, int] | None:
         """Returns (inode, kind) of a published name, or None."""
+        cache, key = self._state.cache, (parent, name)
+        if key in cache.directories:
+            return cache.directories[key]
         row: tuple[int, int] | None = self._state.db.execute(
-            "SELECT inode, kind FROM dentries WHERE parent = ? AND name = ?", (parent, name)).fetchone()
+            "SELECT inode, kind FROM dentries WHERE parent = ? AND name = ?", key).fetchone()
+        if row is not None and row[1] == DIRECTORY:
+            cache.keep(cache.directories, key, row)
         return row
 
     def find(self, user: Viewer, path: Path, *, follow: bool = True) -> Resolved:
@@ -329,7 +336,7 @@ class Namespace:
         else:  # the root, or a link target that ends with "..", is always a directory
             inode, kind = chain.pop() if names else chain[0], DIRECTORY
         rule = view.rule(names)
-        if any(mount.folder and mount != rule.mount for mount in bounds):
+        if bounds and any(mount.folder and mount != rule.mount for mount in bounds):
             raise Refuse(Code.PERMISSION, "a link in a shared folder does not lead out of it")
         return Resolved(tuple(names), chain, chain[-1], names[-1] if names else b"", inode, kind, rule)
 
@@ -352,7 +359,7 @@ class Namespace:
         """
         view, names = self.view(user), [name]
         while directory != view.home and directory > 0:
-            row = self._state.db.execute("SELECT parent, name FROM dentries WHERE inode = ?", (directory,)).fetchone()
+            row = self._location(directory)
             if row is None or len(names) > MAX_TEXT_LEVELS:
                 is_home = row is None or self.tree_of(directory) == view.uid
                 names.append(b"...")
@@ -366,6 +373,19 @@ class Namespace:
             rights |= view.rule(path).rights
         return Place(path_text(paths[0] if paths else inside), view.label(paths[0]) if paths else None, rights,
                      view.uid if directory == view.home else directory)
+
+    def _location(self, inode: int) -> tuple[int, bytes] | None:
+        """Returns (parent, name) of a directory, or None if it is a root or does not exist."""
+        cache = self._state.cache
+        if inode in cache.locations:
+            return cache.locations[inode]
+        row = self._state.db.execute("SELECT parent, name, kind FROM dentries WHERE inode = ?", (inode,)).fetchone()
+        if row is None:
+            return None
+        location = row[0], row[1]
+        if row[2] == DIRECTORY:
+            cache.keep(cache.locations, inode, location)
+        return location
 
     def tree_of(self, inode: int) -> int:
         """Returns the home or folder that contains the inode."""
@@ -459,7 +479,7 @@ class Namespace:
         """Deletes an inode if it has no name and no open read or upload refers to it."""
         self._state.db.execute(
             "DELETE FROM inodes WHERE id = ?1 AND nlink = 0 AND NOT EXISTS (SELECT 1 FROM opens WHERE inode = ?1) "
-            "AND NOT EXISTS (SELECT 1 FROM uploads WHERE file = ?1 AND file > 0)", (inode,))
+            "AND NOT EXISTS (SELECT 1 FROM uploads WHERE file = +?1 AND file > 0)", (inode,))
 
 
 def not_found(path: Path) -> Refuse:

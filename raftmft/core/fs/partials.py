@@ -40,6 +40,8 @@ class Partials:
 
     def get(self, uid: int, parent: int, name: bytes) -> Partial | None:
         """Returns the user's partial upload to a name, or None."""
+        if not self._state.cache.may_have_rows["partials"]:
+            return None
         row = self._state.db.execute(
             "SELECT upload, begun, size, depth, ids, mode FROM partials WHERE uid=? AND parent=? AND name=?",
             (uid, parent, name)).fetchone()
@@ -72,6 +74,8 @@ class Partials:
 
     def drop_all(self, **where: int | bytes) -> None:
         """Deletes all partial uploads that match the given values of `uid`, `parent` and `name`."""
+        if not self._state.cache.may_have_rows["partials"]:
+            return
         for row in self._state.db.execute(
                 f"SELECT uid, parent, name FROM partials WHERE {' AND '.join([f'{key}=:{key}' for key in where])}",
                 where).fetchall():
@@ -87,10 +91,10 @@ class Partials:
         """Detaches the partial upload from an upload that has ended, and starts its expiry period. Returns its size, or
         None if the upload has none.
         """
-        row = self._state.db.execute("SELECT size FROM partials WHERE upload=? AND upload>0", (upload,)).fetchone()
+        row = self._state.db.execute("SELECT size FROM partials WHERE upload=+? AND upload>0", (upload,)).fetchone()
         if row is None:
             return None
-        self._state.db.execute("UPDATE partials SET upload=0, touched_ms=? WHERE upload=? AND upload>0",
+        self._state.db.execute("UPDATE partials SET upload=0, touched_ms=? WHERE upload=+? AND upload>0",
                                (self._state.now_ms, upload))
         return int(row[0])
 

@@ -82,7 +82,7 @@ class Uploads:
     def is_written(self, file: int) -> bool:
         """Returns whether a live upload is bound to the file."""
         return self._state.db.execute(
-            "SELECT 1 FROM uploads WHERE file = ? AND file > 0 LIMIT 1", (file,)).fetchone() is not None
+            "SELECT 1 FROM uploads WHERE file = +? AND file > 0 LIMIT 1", (file,)).fetchone() is not None
 
     def count(self) -> int:
         """Returns the number of live uploads."""
@@ -261,7 +261,7 @@ class Uploads:
         """Detaches the uploads of a file that a rule is moving or deleting. Instead of overwriting that file, they will
         create a new one at its former name.
         """
-        self._state.db.execute("UPDATE uploads SET file = 0, parent = ?, name = ? WHERE file = ? AND file > 0",
+        self._state.db.execute("UPDATE uploads SET file = 0, parent = ?, name = ? WHERE file = +? AND file > 0",
                                (parent, name, file))
 
     def revoke(self, upload: int) -> None:
@@ -276,7 +276,7 @@ class Uploads:
         """Returns the IDs of the session's live uploads to a new name, or to the existing `file` if that is not 0."""
         rows = self._state.db.execute(
             "SELECT id FROM uploads WHERE session = ? AND ((file = 0 AND parent = ? AND name = ?) OR "
-            "(file > 0 AND file = ?)) ORDER BY id", (session, parent, name, file))
+            "(file > 0 AND file = +?)) ORDER BY id", (session, parent, name, file))
         return [row[0] for row in rows]
 
     def _check_unwritten(self, parent: int, name: bytes) -> None:
@@ -287,7 +287,7 @@ class Uploads:
 
     def check_settled(self, parent: int, name: bytes) -> None:
         """Raises Refuse(CONFLICT) if a file that is pending inspection has reserved this name."""
-        if self._settings.level >= FIFTH and self._state.db.execute(
+        if self._state.cache.may_have_rows["held"] and self._settings.level >= FIFTH and self._state.db.execute(
                 "SELECT 1 FROM held WHERE parent = ? AND name = ?", (parent, name)).fetchone() is not None:
             raise Refuse(Code.CONFLICT, f"{text_of(name)} waits for its inspection; try again later")
 
@@ -388,4 +388,5 @@ class Uploads:
             return
         db = self._state.db
         db.execute("DELETE FROM uploads WHERE id = ?", (upload,))
-        db.execute("DELETE FROM sources WHERE upload = ?", (upload,))
+        if self._state.cache.may_have_rows["sources"]:
+            db.execute("DELETE FROM sources WHERE upload = ?", (upload,))

@@ -93,7 +93,7 @@ class PendingFiles:
 
     def is_empty(self) -> bool:
         """Returns whether there are no pending files. This is cheaper than `count`."""
-        return not self._rows("SELECT 1 FROM held LIMIT 1")
+        return not (self._state.cache.may_have_rows["held"] and self._rows("SELECT 1 FROM held LIMIT 1"))
 
     def owners(self) -> dict[int, str]:
         """Maps the ID of each pending file to the member that received it, oldest first."""

@@ -63,6 +63,7 @@ log = logging.getLogger(__name__)
 MAX_TIME_MS = 1 << 53
 """Timestamps are capped at this value (around the year 287,000), so that they fit into the database."""
 _ENDS_EPOCH = (MemberBoot, ExpireMember, MemberRemove, MemberReturn)
+_MAY_END_EPOCH = frozenset({*_ENDS_EPOCH, MemberAdmit, Refound})
 SWEEP_EVERY_MS = 60_000
 """How often, in the state's time, expired rows such as partial uploads, bans and join tokens are removed."""
 
@@ -246,7 +247,7 @@ class Machine:
         If the batch crosses a comparison point (divergence.py), the transaction is committed before the first entry at
         or beyond that point, `on_point` is called, and a new transaction begins.
 
-        The caller limits the size of the batch; an entry takes about 50 microseconds. An entry at or below `applied` is
+        The caller limits the size of the batch; an entry takes about 100 microseconds. An entry at or below `applied` is
         skipped, and yields its stored outcome or, if there is none, Rejection(STALE_COMMAND).
 
         When this returns, the batch is committed to the database but not synced. If it raises, the current transaction
@@ -271,7 +272,11 @@ class Machine:
                                "start it again")
         state, db = self._state, self._db
         try:
-            db.execute("BEGIN")
+            if not state.cache.is_active:
+                state.cache.activate()
+            # A reader in another process can hold the write lock for a moment. SQLite waits for that lock only if the
+            # transaction has not read anything yet.
+            db.execute("BEGIN IMMEDIATE")
             outcomes = [self._apply(entry) if entry.index > state.index else self._skipped(entry)
                         for entry in entries]
             self._outcomes.save()
@@ -280,6 +285,7 @@ class Machine:
         except BaseException as error:
             self._failed = True
             self._roll_back()
+            state.cache.deactivate()
             if isinstance(error, sqlite3.OperationalError):
                 raise RaftmftError(f"{self.path} cannot be written ({error}); check the disk and its free space, "
                                    "then restart the node") from error
@@ -297,9 +303,9 @@ class Machine:
                 Code.CONFLICT, features.not_yet(level, self.settings.level)))
         if type(entry.envelope.command) is AuditPack:
             state.save_audit()  # on a member that is catching up, the packed records may be from this batch
-        state.index, state.stamp_ms = entry.index, min(entry.stamp_ms, MAX_TIME_MS)
-        if entry.stamp_ms > state.now_ms:
-            state.now_ms = min(entry.stamp_ms, MAX_TIME_MS)
+        state.index, state.stamp_ms = entry.index, entry.stamp_ms if entry.stamp_ms < MAX_TIME_MS else MAX_TIME_MS
+        if state.stamp_ms > state.now_ms:
+            state.now_ms = state.stamp_ms
         if state.now_ms >= state.next_sweep_ms:
             self._sweep()
         envelope = entry.envelope
@@ -329,7 +335,8 @@ class Machine:
             return outcome, self._encode(outcome)
         db = self._db
         mark = self._state.mark()
-        epoch = self.members.epoch(command.member) if isinstance(command, _ENDS_EPOCH) else 0
+        may_end_epoch = kind in _MAY_END_EPOCH
+        epoch = self.members.epoch(command.member) if may_end_epoch and isinstance(command, _ENDS_EPOCH) else 0
         db.execute("SAVEPOINT entry")
         try:
             outcome = Outcome(index, self._handlers[kind](command))
@@ -354,13 +361,18 @@ class Machine:
             encoded = self._encode(outcome)
         else:
             db.execute("RELEASE entry")
-            if isinstance(command, _ENDS_EPOCH) and epoch != self.members.epoch(command.member):
-                self._outcomes.forget(command.member)
-            elif isinstance(command, MemberAdmit) and command.replaces:
-                self._outcomes.forget(command.replaces)
-            elif kind is Refound:
-                self._outcomes.forget_all()
+            if may_end_epoch:
+                self._forget_outcomes(command, epoch)
         return outcome, encoded
+
+    def _forget_outcomes(self, command: Command, epoch_before: int) -> None:
+        """Drops the stored outcomes of the boot epochs that a command has ended."""
+        if isinstance(command, _ENDS_EPOCH) and epoch_before != self.members.epoch(command.member):
+            self._outcomes.forget(command.member)
+        elif isinstance(command, MemberAdmit) and command.replaces:
+            self._outcomes.forget(command.replaces)
+        elif isinstance(command, Refound):
+            self._outcomes.forget_all()
 
     def _sweep(self) -> None:
         """Removes a bounded number of expired rows. If more remain, it runs again with the next entry."""

@@ -43,6 +43,7 @@ class FeatureUpgrade:
             raise Refuse(Code.CONFLICT, f"feature level {wanted} is not known to {', '.join(behind)}")
         if wanted > self._known.newest:
             raise ProgramTooOld(features.too_old(wanted, self._known.newest))
+        self._state.cache.deactivate()
         for level in self._known.between(present, wanted):
             for statement in level.changes:
                 self._state.db.execute(statement)

@@ -132,7 +132,7 @@ class Expiry:
 
     def _try_expire(self, policy: Policy, file: int) -> str:
         """Deletes or archives a file. Returns "" on success, and otherwise the reason why the file is unchanged."""
-        if self._rows("SELECT 1 FROM uploads WHERE file = ? AND file > 0 LIMIT 1", file):
+        if self._rows("SELECT 1 FROM uploads WHERE file = +? AND file > 0 LIMIT 1", file):
             return "it is being written"
         db, mark, error = self._state.db, self._state.mark(), ""
         db.execute("SAVEPOINT expiry")

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from functools import cached_property
 from typing import Any, NamedTuple
 
 from raftmft.core.audit.log import AuditWriter
@@ -50,20 +51,19 @@ class RuleRegistry:
     def __init__(self, state: State, settings: Settings, profiles: Profiles, audit: AuditWriter) -> None:
         self._settings = settings
         self._state, self._profiles, self._rows, self._audit = state, profiles, profiles.catalog.rows, audit
-        self._rules: dict[str, Rule] | None = None
         self.handlers: Handlers = {RuleSet: self.set}
 
-    @property
+    @cached_property
     def all(self) -> dict[str, Rule]:
         """All rules by name. Below feature level 5, there are none."""
-        if self._rules is None:
-            rows = [] if self._settings.level < FIFTH else self._rows(
-                "SELECT name, version, since_ms, spec FROM rules JOIN rule_specs USING (version) ORDER BY name")
-            self._rules = {name: Rule(name, version, since, json.loads(spec)) for name, version, since, spec in rows}
-        return self._rules
+        rows = [] if self._settings.level < FIFTH else self._rows(
+            "SELECT name, version, since_ms, spec FROM rules JOIN rule_specs USING (version) ORDER BY name")
+        return {name: Rule(name, version, since, json.loads(spec)) for name, version, since, spec in rows}
 
     def on(self, trigger: str) -> list[Rule]:
         """Returns the enabled rules that have this trigger."""
+        if not self.all:
+            return []
         return [rule for rule in self.all.values() if rule.spec["enabled"] and trigger in rule.spec["on"]]
 
     def matching(self, trigger: str, facts: Facts) -> list[Rule]:
@@ -110,7 +110,7 @@ class RuleRegistry:
 
     def forget(self) -> None:
         """Clears the cache of rules."""
-        self._rules = None
+        vars(self).pop("all", None)
 
     def set(self, command: RuleSet) -> dict[str, Any]:
         """Applies RuleSet. A rule with unfinished events cannot be removed, so that no event is lost unnoticed."""

@@ -116,7 +116,7 @@ class UploadEvents:
         new name. Returns whether the file has such an event.
         """
         db = self._state.db
-        rows = db.execute("SELECT upload, facts FROM uploads JOIN unclosed ON upload = id WHERE file = ? AND file > 0",
+        rows = db.execute("SELECT upload, facts FROM uploads JOIN unclosed ON upload = id WHERE file = +? AND file > 0",
                           (file,)).fetchall()
         for upload, text in rows:
             moved = {**json.loads(text), **{key: facts[key] for key in ("path", "file", "name", "folder")}}

@@ -43,10 +43,16 @@ _WHO = """SELECT s.id, s.member, s.address, u.uid, u.name, u.read_only, u.enable
 
 def session_of(state: State, session: int) -> Principal:
     """Returns a live session, or raises Refuse(NO_SESSION). Accepts a disabled user, who may still close things."""
+    known = state.cache.principals
+    if session in known:
+        principal: Principal = known[session]
+        return principal
     row = state.db.execute(_WHO, (session,)).fetchone()
     if row is None:
         raise Refuse(Code.NO_SESSION, "the session has ended; connect again")
-    return Principal._make(row)
+    principal = Principal._make(row)
+    state.cache.keep(known, session, principal)
+    return principal
 
 
 def reader(state: State, session: int) -> Principal:

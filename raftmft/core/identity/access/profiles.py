@@ -55,8 +55,9 @@ class Profile:
 
     def check_name(self, name: bytes) -> None:
         """Raises Refuse(PERMISSION) unless the user may give a file this name."""
-        if not all(name_fits(patterns, name) for patterns in self._names):
-            raise Refuse(Code.PERMISSION, f"the name {text_of(name)} is not allowed")
+        for patterns in self._names:
+            if not name_fits(patterns, name):
+                raise Refuse(Code.PERMISSION, f"the name {text_of(name)} is not allowed")
 
     def check_size(self, size: int) -> None:
         """Raises Refuse(LIMIT) unless the user may write a file of this size."""
@@ -86,6 +87,8 @@ class Profiles:
 
     def of(self, user: str) -> Profile:
         """Returns the user's profile. Raises Refuse(NO_USER) if the user does not exist."""
+        if user in self._kept and not self._replaced:
+            return self._kept[user]
         profile = self.get(user)
         if profile is None:
             raise Refuse(Code.NO_USER, "there is no such user")

@@ -71,6 +71,8 @@ class View:
 
     def paths(self, root: int, names: Path) -> list[Path]:
         """Returns all paths in the view at which the user sees the entry `names` of the tree with this root."""
+        if not self.depth and not self.mounts[()].below:  # the only mount shows its whole tree
+            return [names] if self.mounts[()].root == root else []
         paths = [(mount, at + names[len(mount.below):]) for at, mount in self.mounts.items()
                  if mount.root == root and names[: len(mount.below)] == mount.below]
         return sorted(path for mount, path in paths if self.rule(path).mount == mount)

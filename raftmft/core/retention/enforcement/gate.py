@@ -165,7 +165,10 @@ class RetentionGate:
 
     def arrived(self, file: int, directory: int) -> Policy | None:
         """Starts a file's age if it is new to the tree of `directory`. Returns that tree's policy, or None."""
-        policy, before = self.policies.over(directory), self._rows("SELECT tree FROM ages WHERE file = ?", file)
+        policy = self.policies.over(directory)
+        if policy is None and not self._state.cache.may_have_rows["ages"]:
+            return None
+        before = self._rows("SELECT tree FROM ages WHERE file = ?", file)
         if policy is None or before != [(policy.tree,)]:
             if before:
                 self._leave([(file, None)], self.policies.clock_ms())
@@ -218,7 +221,7 @@ class RetentionGate:
 
     def trim(self, policy: Policy, file: int) -> None:
         """Moves the versions that exceed the policy's number to the trash, oldest first."""
-        self._rows("UPDATE kept SET file = 0 WHERE version IN (SELECT version FROM kept WHERE file = ? AND file > 0 "
+        self._rows("UPDATE kept SET file = 0 WHERE version IN (SELECT version FROM kept WHERE file = +? AND file > 0 "
                    f"{_LATEST} LIMIT -1 OFFSET ?)", file, policy.versions)
 
     def path_of(self, inode: int) -> Path:

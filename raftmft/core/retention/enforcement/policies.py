@@ -96,6 +96,8 @@ class Policies:
 
     def over(self, inode: int) -> Policy | None:
         """Returns the policy of the tree that contains an inode, or None."""
+        if not self._state.cache.may_have_rows["policies"]:
+            return None
         rows = self.rows("SELECT p.* FROM inodes i JOIN policies p ON p.tree = i.uid WHERE i.id = ?", inode)
         return Policy(*rows[0]) if rows else None
 

@@ -169,7 +169,7 @@ class Senders:
         """Returns the sender's fresh, empty file that the rename would replace, or 0. Some clients reserve the final
         name with such a file.
         """
-        if not command.replace:
+        if not command.replace or not self._state.cache.may_have_rows["fresh"]:
             return 0
         with suppress(Refuse):
             principal = writer(self._state, command.session)

@@ -82,7 +82,9 @@ class Tombstones:
 
     def is_empty(self) -> bool:
         """Returns whether there are no tombstones, including expired ones."""
-        return not self._fresh.is_on or self._state.db.execute("SELECT 1 FROM tombstones LIMIT 1").fetchone() is None
+        if not self._state.cache.may_have_rows["tombstones"] or not self._fresh.is_on:
+            return True
+        return self._state.db.execute("SELECT 1 FROM tombstones LIMIT 1").fetchone() is None
 
     def has_expired(self, now_ms: int) -> bool:
         """Returns whether TombstonesExpire would delete any tombstones."""

@@ -1,0 +1,114 @@
+"""Keeps rarely changing rows in memory, because most commands and lookups would otherwise read them again.
+
+SQLite itself invalidates the cache: temporary triggers call back whenever a statement changes a cached row, so code
+that writes the tables does not need to know of the cache. Temporary triggers belong to the connection. They are not in
+the file, its snapshots or its digest. A rollback fires no triggers, so `State.rewind` calls `forget` after one.
+
+Nothing is cached until `activate` has created the triggers. That happens only on the writing connection, because no
+trigger would report the changes of one connection to another. An inactive cache misses every time, so the cache never
+affects a result.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from typing import Any, TypeVar
+
+MAX_ROWS = 8192
+"""The size of each dictionary. A full one is emptied."""
+USUALLY_EMPTY = ("ages", "downloads", "fresh", "held", "partials", "policies", "rules", "sources", "tombstones")
+"""The tables for which `may_have_rows` can be False."""
+
+_TRIGGERS = [
+    # (table, event, condition, call)
+    ("sessions", "INSERT", "1", "forget_principal(new.id)"),
+    ("sessions", "UPDATE OF id, member, address, uid", "1", "forget_principals()"),
+    ("sessions", "DELETE", "1", "forget_principal(old.id)"),
+    ("users", "INSERT", "1", "forget_principals()"),
+    ("users", "UPDATE OF uid, name, read_only, enabled", "1", "forget_principals()"),
+    ("users", "DELETE", "1", "forget_principals()"),
+    # Kind 0 is a directory.
+    ("dentries", "INSERT", "new.kind = 0", "forget_directories()"),
+    ("dentries", "UPDATE", "1", "forget_directories()"),
+    ("dentries", "DELETE", "old.kind = 0", "forget_directories()"),
+    *((table, "INSERT", "1", f"recount('{table}', 1)") for table in USUALLY_EMPTY),
+    *((table, "DELETE", "1", f"recount('{table}', 0)") for table in USUALLY_EMPTY),
+]
+_K = TypeVar("_K")
+_V = TypeVar("_V")
+
+
+class _Occupancy(dict[str, bool]):
+    """Maps the name of a table to False if the table is known to be empty."""
+
+    def __init__(self, db: sqlite3.Connection) -> None:
+        self._db = db
+        self.watched: frozenset[str] = frozenset()
+
+    def __missing__(self, table: str) -> bool:
+        if table not in self.watched:
+            return True
+        self[table] = self._db.execute(f"SELECT 1 FROM {table} LIMIT 1").fetchone() is not None
+        return self[table]
+
+    def recount(self, table: str, was_inserted: int) -> None:
+        if was_inserted:
+            self[table] = True
+        else:
+            self.pop(table, None)
+
+
+class RowCache:
+    """The cached rows of one connection. Read the dictionaries directly, and add to them only with `keep`."""
+
+    def __init__(self, db: sqlite3.Connection) -> None:
+        self._db = db
+        self.is_active = False
+        self.may_have_rows = _Occupancy(db)
+        self.principals: dict[int, Any] = {}
+        """The Principal (identity/access/permissions.py) of a live session."""
+        self.directories: dict[tuple[int, bytes], tuple[int, int]] = {}
+        """The (inode, kind) of a (parent, name) that is a directory."""
+        self.locations: dict[int, tuple[int, bytes]] = {}
+        """The (parent, name) of a directory."""
+
+    def keep(self, rows: dict[_K, _V], key: _K, row: _V) -> None:
+        """Adds a row that was just read to one of the dictionaries."""
+        if self.is_active:
+            if len(rows) >= MAX_ROWS:
+                rows.clear()
+            rows[key] = row
+
+    def activate(self) -> None:
+        """Creates the triggers for the tables that exist. Call it outside a transaction, which could undo them."""
+        db = self._db
+        db.create_function("forget_principal", 1, self._forget_principal)
+        db.create_function("forget_principals", 0, self.principals.clear)
+        db.create_function("forget_directories", 0, self._forget_directories)
+        db.create_function("recount", 2, self.may_have_rows.recount)
+        for name, in db.execute("SELECT name FROM sqlite_temp_master WHERE type = 'trigger'").fetchall():
+            db.execute(f"DROP TRIGGER temp.{name}")
+        tables = frozenset(name for name, in db.execute("SELECT name FROM sqlite_master WHERE type = 'table'"))
+        for number, (table, event, condition, call) in enumerate(_TRIGGERS):
+            if table in tables:
+                db.execute(f"CREATE TEMP TRIGGER cache_{number} AFTER {event} ON main.{table} WHEN {condition} "
+                           f"BEGIN SELECT {call}; END")
+        self.is_active, self.may_have_rows.watched = True, tables.intersection(USUALLY_EMPTY)
+
+    def deactivate(self) -> None:
+        """Stops caching until the next `activate`. Call it before the layout of the database changes."""
+        self.is_active, self.may_have_rows.watched = False, frozenset()
+        self.forget()
+
+    def forget(self) -> None:
+        """Drops all rows."""
+        self.may_have_rows.clear()
+        self.principals.clear()
+        self._forget_directories()
+
+    def _forget_principal(self, session: int) -> None:
+        self.principals.pop(session, None)
+
+    def _forget_directories(self) -> None:
+        self.directories.clear()
+        self.locations.clear()

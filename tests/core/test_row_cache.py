@@ -1,0 +1,176 @@
+"""The row cache never affects a result, and frequent commands stay within their number of SQL statements."""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+import tempfile
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+import pytest
+from hypothesis import HealthCheck, given, settings
+from machine_world import MEMBERS, World, content, open_machine, path
+from test_state_properties import STEPS, Author
+
+from raftmft.core import commands as c
+from raftmft.core import row_cache
+from raftmft.core.features import CURRENT
+from raftmft.core.identity.access.permissions import session_of
+from raftmft.core.machine.database import open_reader
+from raftmft.core.machine.state_machine import Entry, Machine
+from raftmft.core.outcome import Code
+from raftmft.core.row_cache import RowCache
+from raftmft.core.rules.registry import READ_HERE
+from raftmft.core.state import Refuse, State
+from tests.tiers import scaled
+
+
+@pytest.fixture
+def ready(tmp_path: Path) -> Any:
+    """A world at the newest level, and a session of ann, who has the directory d."""
+    world = World(tmp_path / "ready")
+    world.rise()
+    world.user()
+    session = world.login()
+    world.ok(c.Mkdir(session, path("d")))
+    yield world, session
+    world.machine.close()
+
+
+def assert_is_current(machine: Machine) -> None:
+    cache, db, uncached = machine._state.cache, machine._db, State(machine._db)
+    for session, principal in cache.principals.items():
+        assert principal == session_of(uncached, session)
+    directories = db.execute("SELECT parent, name, inode FROM dentries WHERE kind = 0").fetchall()
+    assert cache.directories.items() <= {(parent, name): (inode, 0) for parent, name, inode in directories}.items()
+    assert cache.locations.items() <= {inode: (parent, name) for parent, name, inode in directories}.items()
+    for table, may_have_rows in cache.may_have_rows.items():
+        assert may_have_rows == bool(db.execute(f"SELECT count(*) FROM {table}").fetchone()[0]), table
+
+
+def assert_same_without_cache(world: World, folder: Path) -> None:
+    """Applies the world's entries as one batch, with and without the cache."""
+    with closing(open_machine(folder / "with")) as cached, closing(open_machine(folder / "without")) as uncached:
+        outcomes = cached.apply_batch(world.entries)
+        with mock.patch.object(RowCache, "activate"):
+            assert uncached.apply_batch(world.entries) == outcomes
+        assert cached.digest() == uncached.digest() == world.machine.digest()
+
+
+@settings(max_examples=scaled(15, 60), deadline=None, suppress_health_check=list(HealthCheck))
+@given(steps=STEPS)
+def test_the_cache_matches_the_database_after_every_entry(steps: list[tuple[str, int, int, bool]]) -> None:
+    with tempfile.TemporaryDirectory() as name:
+        author = Author(World(Path(name) / "author", bootstrap=False))
+        with closing(author.world.machine) as machine:
+            author.world.rise()
+            for number in range(4):
+                author.step("login", number, 1, True)
+            for step in steps:
+                author.step(*step)
+                assert_is_current(machine)
+            assert_same_without_cache(author.world, Path(name))
+
+
+@pytest.mark.parametrize(("change", "code"), [
+    (lambda session: c.UserSet("ann", enabled=False), Code.DISABLED),
+    (lambda session: c.UserSet("ann", read_only=True), Code.READ_ONLY),
+    (lambda session: c.Logout(session, "closed"), Code.NO_SESSION),
+    (lambda session: c.Rename(session, path("d"), path("e")), Code.NOT_FOUND),
+    (lambda session: c.Rmdir(session, path("d")), Code.NOT_FOUND)])
+def test_a_change_applies_to_the_next_entry_of_the_same_batch(ready: Any, change: Any, code: Code) -> None:
+    world, session = ready
+    probe = c.BeginUpload(session, path("d/f"))
+    commands = [probe, c.EndUpload(session, world.index + 1), change(session), probe]
+    *before, last = world.machine.apply_batch(
+        [Entry(world.index + at, world.now_ms, c.Envelope(command)) for at, command in enumerate(commands, 1)])
+    assert all(outcome.ok for outcome in before)
+    assert last.rejection.code == code
+
+
+def test_a_rollback_drops_the_rows_that_it_has_undone(ready: Any) -> None:
+    world, session = ready
+    mkdir = world.machine._handlers[c.Mkdir]
+
+    def refuse_afterward(command: c.Mkdir) -> dict[str, Any]:
+        mkdir(command)
+        assert world.stat("e")["kind"] == "dir"
+        raise Refuse(Code.CONFLICT, "refused")
+
+    world.machine._handlers[c.Mkdir] = refuse_afterward
+    world.refused(c.Mkdir(session, path("e")))
+    assert world.stat("e") == Code.NOT_FOUND
+
+
+def test_tables_of_a_level_that_is_raised_in_the_same_batch_are_not_taken_for_empty(tmp_path: Path) -> None:
+    world = World(tmp_path / "state")
+    with closing(world.machine):
+        world.user()
+        for member in MEMBERS:
+            world.ok(c.MemberBoot(member.id, b"boot", "1.0", CURRENT.newest))
+        session = world.login()
+        world.put(session, "before")
+        world.ok(c.FeatureRaise(CURRENT.newest))
+        world.put(session, "between")
+        world.ok(c.RuleSet("r", json.dumps({**READ_HERE, "on": ["upload"], "actions": [{"line": "1"}]}), 0))
+        assert world.machine.namespace.fresh.get(world.put(session, "after")["file"]) is not None
+        assert_same_without_cache(world, tmp_path)
+
+
+def test_a_snapshot_replaces_the_cached_rows(ready: Any, tmp_path: Path) -> None:
+    world, session = ready
+    world.machine.copy_to(str(tmp_path / "snapshot"))
+    world.ok(c.Mkdir(session, path("e")))
+    assert world.stat("e")["kind"] == "dir"
+    world.machine.load(str(tmp_path / "snapshot"))
+    assert world.stat("e") == Code.NOT_FOUND
+    world.ok(c.Rmdir(session, path("d")))
+    assert world.stat("d") == Code.NOT_FOUND
+
+
+def test_another_connection_caches_nothing(ready: Any) -> None:
+    world, session = ready
+    with closing(open_reader(world.file)) as reader:
+        state = State(reader)
+        assert session_of(state, session).enabled
+        world.ok(c.UserSet("ann", enabled=False))
+        assert not session_of(state, session).enabled
+
+
+def test_the_cache_is_bounded(ready: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    world, session = ready
+    monkeypatch.setattr(row_cache, "MAX_ROWS", 2)
+    for name in "abc":
+        world.ok(c.Mkdir(session, path(name)))
+    assert [world.stat(name)["kind"] for name in "abcd"] == ["dir"] * 4
+    assert 0 < len(world.machine._state.cache.directories) <= 2
+
+
+def test_a_small_file_takes_few_statements_and_compiles_none_again(ready: Any) -> None:
+    world, session = ready
+    statements: list[str] = []
+    compiled: list[int] = []
+    counts: dict[str, int] = {}
+
+    def apply(command: c.Command) -> dict[str, Any]:
+        statements.clear()
+        value: dict[str, Any] = world.ok(command)
+        counts[type(command).__name__] = len(set(statements))  # a statement is reported again for each trigger
+        return value
+
+    world.machine._db.set_trace_callback(statements.append)
+    world.machine._db.set_authorizer(lambda action, *_: compiled.append(action) or sqlite3.SQLITE_OK)
+    for name in ("d/first", "d/second"):
+        compiled.clear()
+        target = world.machine.inline_uploads.prepare(session, path(name), truncate=True, mode=None).target
+        apply(c.PutFile(session, target, content(10), bytes(10), "digest", c.Attrs()))
+        apply(c.SetStat(session, path(name), c.Attrs(mode=0o600)))
+        opened = apply(c.OpenRead(session, path(name)))["open"]
+        apply(c.ReadReport(((session, opened, 10, 10, "closed", ((0, 10),)),)))
+        apply(c.Rename(session, path(name), path("d/renamed")))
+        apply(c.Remove(session, path("d/renamed")))
+    assert not compiled
+    assert counts == {"PutFile": 13, "SetStat": 9, "OpenRead": 10, "ReadReport": 10, "Rename": 13, "Remove": 15}
