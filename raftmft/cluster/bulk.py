@@ -39,7 +39,8 @@ Alternating between two costs about 10% more CPU, because their buffers drop out
 """
 DIAL_PAUSE_S = 0.25
 """After a failed dial, requests fail immediately for this long instead of dialing again."""
-MAX_WRITE_BYTES = 1 << 20
+MAX_WRITE_BYTES = 4 << 20
+"""Queued requests are passed to the stream, and thus to its thread, in batches of about this size."""
 SMALL_BYTES = 15 << 10
 """A body of this size fits into one TLS record with its header, and is sent immediately if nothing is queued."""
 PROGRESS_LIMIT_S = 30.0
@@ -293,6 +294,7 @@ class _Connection:
                     batch += (head, body) if len(body) > SMALL_BYTES else (b"".join((head, body)),)
                     size += len(body)
                 await self._stream.send_all(*batch)
+                batch, body = [], b""  # an idle connection must not keep the buffers in use
 
     async def _watch(self) -> None:
         moved, moved_at = -1, 0.0

@@ -1,8 +1,8 @@
 """The server side of bulk connections: stores the chunks that peers send, and serves the chunks that they request.
 
-A Put is read into one of a few reusable buffers, verified and appended. It is acknowledged after the next sync of its
-segment. One sync covers all chunks that arrived in the meantime, and their acknowledgments are sent in one write. While
-a thread hashes and appends one large chunk, the next one is decrypted. Each connection stores at most RECEIVE_BUFFERS
+A Put is read into a buffer, verified and appended. It is acknowledged after the next sync of its segment. One sync
+covers all chunks that arrived in the meantime, and their acknowledgments are sent in one write. While one thread hashes
+and appends a large chunk, another receives and decrypts the next one. Each connection stores at most RECEIVE_BUFFERS
 chunks and reads at most MAX_GETS chunks at a time. Beyond that, it is not read, so TCP applies backpressure.
 
 A chunk that is already stored is appended again, unless deduplication applies across all users (`shares`). Otherwise,
@@ -15,7 +15,7 @@ A put that names further members is forwarded to them concurrently (forwarding.p
 from __future__ import annotations
 
 import logging
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Awaitable, Callable
 
 import trio
@@ -25,6 +25,7 @@ from raftmft.cluster.local_chunks import INLINE_BYTES, ChunkDamaged, LocalChunks
 from raftmft.cluster.tls import TlsStream
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
+from raftmft.store.chunk_memory import CHUNK_MEMORY
 from raftmft.wire import peer
 from raftmft.wire.frames import FrameError
 
@@ -100,7 +101,6 @@ class _Served:
 
     def __init__(self, server: BulkServer, member: str, stream: TlsStream) -> None:
         self._server, self._member, self._stream = server, member, stream
-        self._free: deque[bytearray] = deque()
         self._buffers = trio.Semaphore(RECEIVE_BUFFERS)
         self._gets = trio.Semaphore(MAX_GETS)
         self._out: list[_Outgoing] = []
@@ -159,18 +159,15 @@ class _Served:
             self._buffers.acquire_nowait()  # `acquire` would yield to the event loop even if a buffer is free
         else:
             await self._buffers.acquire()
-        buffer = self._free.pop() if self._free else bytearray(peer.MAX_BULK_BODY)
-        body = memoryview(buffer)[:size]
+        body = memoryview(bytearray(size)) if size <= INLINE_BYTES else CHUNK_MEMORY.take()[:size]
         await self._exactly(body)
         self._unsynced_bytes += size
-        kept, free = trio.Event(), self._free.append
         if put.then and await self._passes_on(put):
-            nursery.start_soon(self._pass_on, put, body, buffer, kept)
-            free = _left_to_another
+            nursery.start_soon(self._pass_on, put, body)
         if size <= INLINE_BYTES:
-            await self._keep(put, body, buffer, kept, free)
+            await self._keep(put, body)
         else:
-            nursery.start_soon(self._keep, put, body, buffer, kept, free)
+            nursery.start_soon(self._keep, put, body)
 
     async def _passes_on(self, put: peer.Put) -> bool:
         forwarding = self._server.forwarding
@@ -190,20 +187,14 @@ class _Served:
         self._send(peer.encode_bulk(peer.Ack(message.seq, "this member does not know such a request")), b"", sent)
         await sent.wait()  # as in _passes_on
 
-    async def _keep(self, put: peer.Put, body: memoryview, buffer: bytearray, kept: trio.Event,
-                    free: Callable[[bytearray], None]) -> None:
+    async def _keep(self, put: peer.Put, body: memoryview) -> None:
         await self._server.keep(self, put, body)
-        kept.set()
-        free(buffer)
         self._buffers.release()
 
-    async def _pass_on(self, put: peer.Put, body: memoryview, buffer: bytearray, kept: trio.Event) -> None:
+    async def _pass_on(self, put: peer.Put, body: memoryview) -> None:
         assert self._server.forwarding is not None
         await self._server.forwarding.run(put, body, lambda member, refusal: self._send(
             peer.encode_bulk(peer.Passed(put.seq, member, refusal))))
-        await kept.wait()
-        if len(self._free) < RECEIVE_BUFFERS:
-            self._free.append(buffer)
 
     async def _answer_get(self, get: peer.Get) -> None:
         data = await self._server.find(get)
@@ -231,10 +222,6 @@ class _Served:
                 for _, _, sent in batch:
                     if sent is not None:
                         sent.set()
-
-
-def _left_to_another(buffer: bytearray) -> None:
-    """Does nothing: another task is still reading the buffer and will free it."""
 
 
 def _gathered(batch: list[_Outgoing]) -> list[bytes]:

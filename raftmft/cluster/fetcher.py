@@ -11,10 +11,9 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 
 import trio
-from blake3 import blake3
 
 from raftmft.cluster.hello import PeerRefused, PeerUnreachable
-from raftmft.cluster.local_chunks import ChunkDamaged, LocalChunks, Place
+from raftmft.cluster.local_chunks import ChunkDamaged, LocalChunks, Place, is_intact
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.store.errors import StoreFull
@@ -96,8 +95,9 @@ class Fetcher:
         transfer = self._under_way[chunk_id] = _Transfer()
         try:
             async with self._limit:
-                data = self._local_chunks.from_log(chunk_id) or await self._ask_all(chunk_id)
-                return await self._local_chunks.add(chunk_id, data)
+                logged = self._local_chunks.from_log(chunk_id)
+                data = logged or await self._ask_all(chunk_id)
+                return await self._local_chunks.add(chunk_id, data, is_verified=not logged)
         except ChunkUnavailable as error:
             transfer.failure = str(error)
             raise
@@ -140,7 +140,7 @@ class Fetcher:
             complaints.append(str(error))
         except trio.TooSlowError:
             complaints.append(f"{member} did not answer in {ANSWER_TIMEOUT_S:g} s")
-        if data is None or blake3(data).digest() == chunk_id:
+        if data is None or await is_intact(chunk_id, data):
             return data
         self.counts["wrong"] += 1
         log.error("%s sent data for chunk %s that does not match its hash", member, chunk_id.hex()[:16],

@@ -27,7 +27,7 @@ HANDSHAKE_TIMEOUT_S = 5.0
 DIAL_TIMEOUT_S = 2.0
 CONTROL_BUFFER_BYTES, CONTROL_USER_TIMEOUT_S = 256 << 10, 3.0
 # A bulk peer may stop reading for as long as its disk stalls. The control link detects a dead peer.
-BULK_BUFFER_BYTES, BULK_USER_TIMEOUT_S = 1 << 20, 20.0
+BULK_BUFFER_BYTES, BULK_USER_TIMEOUT_S = 256 << 10, 20.0
 
 Directory = Callable[[], Mapping[str, str]]
 """Returns the current members, as a mapping from certificate fingerprint to member id."""
@@ -202,6 +202,7 @@ def _suit(stream: TlsStream, channel: str) -> None:
         stream.tune(CONTROL_BUFFER_BYTES, user_timeout_s=CONTROL_USER_TIMEOUT_S)
     else:
         stream.tune(BULK_BUFFER_BYTES, user_timeout_s=BULK_USER_TIMEOUT_S)
+        stream.uses_threads = True
 
 
 def _take_socket(connection: trio.SocketStream) -> socket.socket:

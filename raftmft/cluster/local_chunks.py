@@ -14,7 +14,7 @@ touching it cancels the deletion, because the caller may then rely on it.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Protocol
+from typing import Protocol, TypeVar
 
 import trio
 from blake3 import blake3
@@ -27,6 +27,7 @@ INLINE_BYTES = 64 << 10
 MAX_READS = 8
 """The number of chunks that are read and verified concurrently in threads, for peers and for repair."""
 
+T = TypeVar("T")
 Buffer = bytes | bytearray | memoryview
 WhenDurable = Callable[[str], None]
 """Called with "" once the chunk is durable, or with a one-line reason why it will not become durable."""
@@ -112,20 +113,22 @@ class LocalChunks:
             self._wake.set()
         return True
 
-    async def add(self, chunk_id: bytes, data: Buffer, *, again: bool = False) -> Place:
+    async def add(self, chunk_id: bytes, data: Buffer, *, again: bool = False, is_verified: bool = False) -> Place:
         """Verifies and appends the chunk unless it is already stored, and returns its location. It may not be durable
-        yet. With `again`, the chunk is appended even if it is already stored.
+        yet. With `again`, the chunk is appended even if it is already stored. With `is_verified`, the caller has
+        checked its hash.
 
         Raises ChunkDamaged if `data` does not match the id, and OSError or RaftmftError if the write fails. `data` must
         not change until this returns. On cancellation, a running thread is awaited, and the chunk may or may not be
         stored.
         """
+        append = self._storage.append if is_verified else self._verify_and_append
         if again:
-            return await self._verified(chunk_id, data)
+            return await _sized(append, chunk_id, data)
         if (held := self.find(chunk_id)) is not None:
             return held
         async with self._appending:  # concurrent adds of the same chunk append it once
-            return self.find(chunk_id) or await self._verified(chunk_id, data)
+            return self.find(chunk_id) or await _sized(append, chunk_id, data)
 
     def when_durable(self, place: Place, callback: WhenDurable) -> None:
         """Calls `callback` on the event loop once the data at `place` is durable, or immediately if it already is."""
@@ -206,19 +209,24 @@ class LocalChunks:
             for _, callback in waiting:
                 callback(self._broken)
 
-    async def _verified(self, chunk_id: bytes, data: Buffer) -> Place:
-        if len(data) <= INLINE_BYTES:
-            return self._verify_and_append(chunk_id, data)
-        return await trio.to_thread.run_sync(self._verify_and_append, chunk_id, data)
-
     def _verify_and_append(self, chunk_id: bytes, data: Buffer) -> Place:
-        _verify(chunk_id, data)
+        if not _matches(chunk_id, data):
+            raise ChunkDamaged("the chunk does not match its hash: it was damaged in transit")
         return self._storage.append(chunk_id, data)
 
 
-def _verify(chunk_id: bytes, data: Buffer) -> None:
-    if blake3(data).digest() != chunk_id:
-        raise ChunkDamaged("the chunk does not match its hash: it was damaged in transit")
+async def is_intact(chunk_id: bytes, data: Buffer) -> bool:
+    """Returns whether the data matches the chunk's id. A large chunk is hashed in a thread."""
+    return await _sized(_matches, chunk_id, data)
 
 
-__all__ = ["ChunkDamaged", "LocalChunks", "Place", "Storage"]
+async def _sized(work: Callable[[bytes, Buffer], T], chunk_id: bytes, data: Buffer) -> T:
+    """Calls `work` on the event loop for a small chunk, and in a thread for a large one."""
+    return work(chunk_id, data) if len(data) <= INLINE_BYTES else await trio.to_thread.run_sync(work, chunk_id, data)
+
+
+def _matches(chunk_id: bytes, data: Buffer) -> bool:
+    return blake3(data).digest() == chunk_id
+
+
+__all__ = ["ChunkDamaged", "LocalChunks", "Place", "Storage", "is_intact"]

@@ -14,6 +14,9 @@ depends only on its control link. A put reports no quorum only if too few member
 An owner that reports a full disk is sent nothing. That can last for days, so a stand-in is used from the start and the
 number of copies stays the same. The put fails if too few members have space.
 
+The chunk need not have been verified, because each receiver verifies it. It is hashed here only after a refusal, so
+that a damaged chunk fails the put immediately and is not blamed on the other members.
+
 A full chunk for two or more owners is sent along a *chain*: it leaves this member once, and each owner forwards it to
 the next while storing it. Smaller chunks are sent to all owners directly, because latency matters more than their few
 bytes. Each member of a chain is acknowledged separately, so a member after a slow one costs no more than with direct
@@ -31,6 +34,7 @@ import trio
 
 from raftmft.cluster.bulk import OnResult
 from raftmft.cluster.hello import PeerRefused, PeerUnreachable
+from raftmft.cluster.local_chunks import ChunkDamaged, is_intact
 from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.errors import RaftmftError
 from raftmft.wire.peer import MAX_PASSED_ON
@@ -129,7 +133,8 @@ class Replicator:
         appended and is in the page cache. If `need` is a function, it is called repeatedly, because fewer copies may
         suffice once other members are known to be down.
 
-        Raises NotEnoughHolders or NoSpaceLeft. After cancellation, copies that are in progress may still arrive.
+        Raises NotEnoughHolders, NoSpaceLeft, or ChunkDamaged if the data does not match the id. After cancellation,
+        copies that are in progress may still arrive.
         """
         if self._nursery is None:
             raise NotEnoughHolders("this member is stopping; upload again through another member")
@@ -155,6 +160,11 @@ class Replicator:
             await job.change()
             job.need = wanted()
         while len(job.stored_by) < job.need:
+            if job.is_refused and not job.is_verified:
+                if not await is_intact(job.chunk_id, job.data):
+                    raise ChunkDamaged("the copy on this member does not match its hash; check its disk and memory")
+                job.is_verified = True
+                continue  # members may have answered in the meantime
             now = trio.current_time()
             candidates = [m for m in self._ranking(job.chunk_id) if m != self._me]
             reachable = {m for m in candidates if self._reachable(m)}
@@ -253,6 +263,7 @@ class Replicator:
             job.answered(member, f"{member}: {refusal}")
         if member in route.left:
             if refusal and member == route.members[0]:
+                job.is_refused = True
                 job.copies[member].failed_at = trio.current_time()
             self._over(job, route, member, is_own=not refusal or member == route.members[0])
         job.changed.set()
@@ -360,6 +371,7 @@ class _Job:
         self.stored_by: dict[str, None] = {}
         self.unreachable: dict[str, str] = {}
         self.refusals: dict[str, str] = {}
+        self.is_refused = self.is_verified = False
         self.changed = trio.Event()
 
     async def change(self) -> None:

@@ -1,9 +1,12 @@
 """TLS over a non-blocking TCP socket, using `ssl.SSLObject` directly with two MemoryBIOs and large buffers.
 
-This is about twice as fast as trio.SSLStream, because ciphertext moves in pieces of up to a megabyte and is decrypted
-directly into the caller's buffer. One task may send while another receives: the TLS object is used only between awaits,
-and ciphertext is sent in the order in which it was produced. Data that TLS generates while receiving (the response to a
-key update) stays in the outgoing BIO until the next send, so a receiver never waits for the peer to read.
+This is about twice as fast as trio.SSLStream, because ciphertext moves in large pieces and is decrypted directly into
+the caller's buffer. One task may send while another receives, and ciphertext is sent in the order in which it was
+produced. Data that TLS generates while receiving (the response to a key update) stays in the outgoing BIO until the
+next send, so a receiver never waits for the peer to read.
+
+If `uses_threads` is set, large sends and receives run in threads (socket_threads.py). The TLS object is not
+thread-safe, so a lock guards it and its BIOs. The lock is held for at most one piece, and never across socket I/O.
 
 Errors:
 - trio.BrokenResourceError: the connection is unusable (closed by the peer in mid-message, invalid TLS, or a cancelled
@@ -14,17 +17,24 @@ Errors:
 
 from __future__ import annotations
 
+import select
 import socket
 import ssl
+import threading
+from collections import deque
 from contextlib import suppress
+from functools import partial
 
 import trio
 
 from raftmft.cluster.certificates import fingerprint
+from raftmft.cluster.socket_threads import SocketThreads, Wait
 from raftmft.polling import Callback, Poller, Watch
 
-PIECE_BYTES = 1 << 20
-"""The amount of plaintext that is encrypted before it is passed to the socket."""
+PIECE_BYTES = 256 << 10
+"""The amount of plaintext that is encrypted before it is passed to the socket. Its copies fit into the CPU's cache."""
+THREAD_BYTES = 128 << 10
+"""Up to this size, handing a transfer to a thread would take about as long as performing it."""
 RECORD_BYTES = 16 << 10
 """The most plaintext that one TLS record carries."""
 HANDSHAKE_BUFFER_BYTES = 16 << 10
@@ -51,6 +61,9 @@ class TlsStream:
         self._sending = self._receiving = self._broken = self._closed = False
         self._is_drained = False  # the last read emptied the socket, so wait before reading again
         self._watch: Watch | None = None
+        self._lock, self._threads = threading.Lock(), SocketThreads(sock)
+        self.uses_threads = False
+        """Whether large transfers run in threads. `receive_now` must then not be used."""
         self.moved_bytes = 0
 
     async def handshake(self, timeout_s: float) -> None:
@@ -114,16 +127,17 @@ class TlsStream:
         self._sending = True
         whole = False
         try:
-            if self._unsent:
+            if self._unsent or self._outgoing.pending:
                 await self._drain()
-            for buffer in buffers:
-                view = memoryview(buffer)
-                offset, length = 0, len(view)
-                while offset < length:
-                    offset += self._encrypt(view[offset : offset + PIECE_BYTES])
-                    if self._outgoing.pending >= PIECE_BYTES:
-                        await self._drain()
-            await self._drain()
+            views = deque(memoryview(buffer) for buffer in buffers if buffer)
+            while views:
+                if self.uses_threads and sum(map(len, views)) > THREAD_BYTES:
+                    await self._threads.turn(partial(self._send_pieces, views))
+                    self._check_usable()
+                else:
+                    self._encrypt_piece(views)
+                if self._unsent or self._outgoing.pending:
+                    await self._drain()
             whole = True
         finally:
             self._sending = False
@@ -138,9 +152,7 @@ class TlsStream:
         if self._closed or self._broken or self._sending or self._unsent:
             self._check_usable()
             raise trio.BusyResourceError("this stream is not idle")
-        view = memoryview(data)
-        while view:
-            view = view[self._encrypt(view):]
+        self._encrypt(memoryview(data))
         self._flush_now()
         return not self._unsent
 
@@ -219,7 +231,11 @@ class TlsStream:
         """
         offset, length = 0, len(view)
         while offset < length:
-            count = await self.receive_into(view[offset:] if offset else view)
+            if self.uses_threads and length - offset > THREAD_BYTES:
+                # If the thread gets nothing, the loop waits for one byte and also detects the end of the stream.
+                count = await self._receive_in_thread(view[offset:]) or await self.receive_into(view[offset:][:1])
+            else:
+                count = await self.receive_into(view[offset:] if offset else view)
             if not count:
                 if offset:
                     raise trio.BrokenResourceError("the peer closed in the middle of a message")
@@ -238,7 +254,7 @@ class TlsStream:
                 self._watch.stop(trio.ClosedResourceError("this stream was closed"))
             if self._sock.fileno() >= 0:
                 trio.lowlevel.notify_closing(self._sock)
-            self._sock.close()
+            self._threads.close()
 
     # --- internals ----------------------------------------------------------------------------------------------------
     def _check_usable(self) -> None:
@@ -247,49 +263,98 @@ class TlsStream:
         if self._broken:
             raise trio.BrokenResourceError("this stream has already failed")
 
-    def _encrypt(self, piece: memoryview) -> int:
-        try:
-            count = self._tls.write(piece)
-        except ssl.SSLError as error:
-            self._broken = True
-            raise trio.BrokenResourceError(f"TLS failed: {_reason(error)}") from None
-        self.moved_bytes += count
-        return count
+    def _encrypt(self, view: memoryview) -> None:
+        with self._lock:
+            self.moved_bytes += len(view)
+            try:
+                while view:
+                    view = view[self._tls.write(view):]
+            except ssl.SSLError as error:
+                self._broken = True
+                raise trio.BrokenResourceError(f"TLS failed: {_reason(error)}") from None
+
+    def _encrypt_piece(self, views: deque[memoryview]) -> None:
+        """Encrypts about PIECE_BYTES from the start of `views`, and removes them."""
+        size = 0
+        while views and size < PIECE_BYTES:
+            view = views.popleft()
+            if len(view) > PIECE_BYTES + RECORD_BYTES:  # a short rest is not worth a piece of its own
+                views.appendleft(view[PIECE_BYTES:])
+                view = view[:PIECE_BYTES]
+            self._encrypt(view)
+            size += len(view)
+
+    def _send_pieces(self, views: deque[memoryview], wait: Wait) -> None:
+        """Encrypts and sends `views` in a thread, until they are empty or the turn ends."""
+        while views or self._unsent:
+            if not self._unsent:
+                self._encrypt_piece(views)
+            self._flush_now()
+            if self._unsent and not wait(select.POLLOUT):
+                return
 
     def _decrypt(self, view: memoryview) -> int | None:
         """Decrypts into `view` and returns the byte count: 0 at end of stream, or None if more input is needed."""
         tls_read, offset, length = self._tls.read, 0, len(view)
-        try:
-            while offset < length:
-                if not self._incoming.pending and not self._tls.pending():  # ten times faster than catching the error
-                    self.moved_bytes += offset
-                    return offset or None
-                count = tls_read(length - offset, view[offset:])
-                if not count:
-                    break
-                offset += count  # type: ignore[operator]
-        except ssl.SSLWantReadError:
-            self.moved_bytes += offset
-            return offset or None
-        except ssl.SSLError as error:
-            raise self._bad_input(error) from None
-        self.moved_bytes += offset
+        with self._lock:
+            try:
+                while offset < length:
+                    if not self._incoming.pending and not self._tls.pending():  # ten times faster than the error
+                        return offset or None
+                    count = tls_read(length - offset, view[offset:])
+                    if not count:
+                        break
+                    offset += count  # type: ignore[operator]
+            except ssl.SSLWantReadError:
+                return offset or None
+            except ssl.SSLError as error:
+                raise self._bad_input(error) from None
+            finally:
+                self.moved_bytes += offset
         return offset
+
+    async def _receive_in_thread(self, view: memoryview) -> int:
+        self._check_usable()
+        if self._receiving:
+            raise trio.BusyResourceError("another task is receiving on this stream")
+        self._receiving = True
+        try:
+            count = await self._threads.turn(partial(self._receive_pieces, view))
+        finally:
+            self._receiving = False
+        self._check_usable()
+        return count
+
+    def _receive_pieces(self, view: memoryview, wait: Wait) -> int:
+        """Receives into `view` in a thread, until it is full or the turn or the stream ends. Returns the byte count."""
+        offset = 0
+        while (count := self._decrypt(view[offset:])) != 0:
+            offset += count or 0
+            if offset == len(view) or (self._is_drained and not wait(select.POLLIN)) or self._read_socket() == 0:
+                break
+        return offset
+
+    def _read_socket(self) -> int | None:
+        """Reads ciphertext without waiting. Returns the byte count: 0 at end of stream, or None if there is none."""
+        try:
+            count = self._sock.recv_into(self._ciphertext)
+        except BlockingIOError:
+            self._is_drained = True
+            return None
+        except OSError as error:
+            raise self._failed(error) from None
+        self._is_drained = count < len(self._ciphertext)
+        with self._lock:
+            self._incoming.write(self._ciphertext[:count])
+        return count
 
     async def _receive_ciphertext(self) -> int:
         while True:
             if waited := self._is_drained:
                 await trio.lowlevel.wait_readable(self._sock)
                 self._check_usable()
-            try:
-                count = self._sock.recv_into(self._ciphertext)
-                self._is_drained = count < len(self._ciphertext)
+            if (count := self._read_socket()) is not None:
                 break
-            except BlockingIOError:
-                self._is_drained = True
-            except OSError as error:
-                raise self._failed(error) from None
-        self._incoming.write(self._ciphertext[:count])
         if not waited:
             await trio.lowlevel.checkpoint()
             self._check_usable()
@@ -299,7 +364,8 @@ class TlsStream:
         waited = False
         while self._unsent or self._outgoing.pending:
             if not self._unsent:
-                self._unsent = memoryview(self._outgoing.read())
+                with self._lock:
+                    self._unsent = memoryview(self._outgoing.read())
             try:
                 self._unsent = self._unsent[self._sock.send(self._unsent):]
             except BlockingIOError:
@@ -314,7 +380,8 @@ class TlsStream:
 
     def _flush_now(self) -> None:
         if not self._unsent:
-            self._unsent = memoryview(self._outgoing.read())
+            with self._lock:
+                self._unsent = memoryview(self._outgoing.read())
         try:
             if self._unsent:
                 self._unsent = self._unsent[self._sock.send(self._unsent):]

@@ -68,6 +68,10 @@ class SegmentStore:
         """
         return self.reader.read(location, chunk_id)
 
+    def read_unverified(self, location: Place, chunk_id: bytes) -> bytes | memoryview:
+        """Returns the data at `location` without hashing it. Raises ChunkCorrupt if the header does not match."""
+        return self.reader.read_unverified(location, chunk_id)
+
     def check(self, location: Place, chunk_id: bytes) -> None:
         """Raises ChunkCorrupt unless the record header at `location` matches this chunk. The data is not read."""
         self.reader.check(location, chunk_id)

@@ -11,7 +11,9 @@ from typing import overload
 
 from blake3 import blake3
 
+from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.store import files, format
+from raftmft.store.chunk_memory import CHUNK_MEMORY
 from raftmft.store.descriptors import share
 from raftmft.store.errors import ChunkCorrupt, StoreBroken
 from raftmft.store.format import Place
@@ -20,7 +22,6 @@ MAX_OPEN_SEGMENTS = 256
 """How many segments a reader keeps open. Above this limit, the least recently used one is closed."""
 MAX_ONE_READ = 128 << 10
 """Up to this size, header and data are read together, because copying the data is cheaper than a second system call."""
-LARGEST_RECORD = format.RECORD_HEADER + format.MAX_CHUNK
 FIRST_OFFSET = format.SEGMENT_HEADER + format.RECORD_HEADER
 _RWF_NOWAIT = 8  # `os` lacks the name if Python was built against an old C library
 
@@ -93,7 +94,7 @@ class SegmentReader:
         return data if is_intact else None
 
     def read_into(self, location: Place, chunk_id: bytes, room: memoryview) -> memoryview:
-        """Like `read`, but reads into `room`, a buffer of LARGEST_RECORD bytes. Reusing it invalidates the result."""
+        """Like `read`, but reads into `room`, a buffer of CHUNK_MEMORY. Reusing it invalidates the result."""
         length, start = location.length, location.offset - format.RECORD_HEADER
         record = self._pread(location, format.RECORD_HEADER + length, start, room)
         data = record[format.RECORD_HEADER:]
@@ -101,6 +102,16 @@ class SegmentReader:
             raise ChunkCorrupt(f"{_at(location)} is not the chunk {chunk_id.hex()[:16]}")
         if len(data) != length or blake3(data).digest() != chunk_id:
             raise ChunkCorrupt(f"{_at(location)} does not match the hash of chunk {chunk_id.hex()[:16]}")
+        return data
+
+    def read_unverified(self, location: Place, chunk_id: bytes) -> bytes | memoryview:
+        """Like `read`, but checks only the header and the length. For a chunk that its receiver will verify."""
+        self.check(location, chunk_id)
+        if location.length < CHUNK_SIZE:
+            return self.read(location)
+        data = self._pread(location, location.length, location.offset, CHUNK_MEMORY.take())
+        if len(data) != location.length:
+            raise ChunkCorrupt(f"{_at(location)} ends after {len(data)} bytes")
         return data
 
     def check(self, location: Place, chunk_id: bytes) -> None:

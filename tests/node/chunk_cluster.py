@@ -125,6 +125,8 @@ class Disk:
             raise ChunkDamaged("the place was reclaimed")
         return data
 
+    read_unverified = read
+
     def check(self, place: Any, chunk_id: bytes) -> None:
         self.read(place, chunk_id)
 

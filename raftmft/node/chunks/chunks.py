@@ -13,13 +13,14 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 import trio
 
 from raftmft.cluster.fetcher import Fetcher
+from raftmft.cluster.local_chunks import INLINE_BYTES, Buffer
 from raftmft.cluster.repairer import Repairer
 from raftmft.cluster.replicator import NoSpaceLeft, Replicator
 from raftmft.core.manifest import EMPTY, ID_SIZE, MAX_STORED, Manifest
@@ -32,7 +33,7 @@ from raftmft.node.chunks.inuse import InUse
 from raftmft.node.chunks.presence import Presence
 from raftmft.node.workers.workers import Worker
 from raftmft.store.disk import SegmentStore
-from raftmft.store.errors import StoreFull
+from raftmft.store.errors import ChunkCorrupt, StoreFull
 from raftmft.store.format import Location
 from raftmft.text.display import counted
 from raftmft.wire.worker.chunks import BadChunk, FetchChunk, LocateChunks, OfferChunk, PassChunk, Place, PutChunk
@@ -42,6 +43,8 @@ log = logging.getLogger(__name__)
 
 MAX_IDS_A_REQUEST = 4096
 FETCH_LIMIT_S = 30.0
+MAX_READ_BACKS = 2
+"""How many threads may read the chunks of uploads for replication at a time."""
 
 
 @dataclass(slots=True)
@@ -81,6 +84,7 @@ class Chunks:
         self._replicator, self._fetcher, self._repairer = replicator, fetcher, repairer
         self._members, self._replicas = members, replicas
         self._uploads: dict[int, Upload] = {}
+        self._reading = trio.CapacityLimiter(MAX_READ_BACKS)
 
     def locate(self, ids: list[bytes]) -> list[Place | None]:
         """Returns the place of each chunk, or None for a chunk that this node does not store."""
@@ -168,18 +172,34 @@ class Chunks:
         self.in_use.stores(request.upload, chunk_id)
         owners = self._owners(chunk_id, self._members(), request.is_index)
 
-        def content() -> bytes:
-            # Verify the reported location before indexing it. A location that does not exist would later fail a sync
-            # and stop the node. The data was just written, so it is read from the page cache.
-            data = b""
+        async def content() -> Buffer:
+            # Check the reported location before indexing it. A location that does not exist would later fail a sync
+            # and stop the node.
+            data: Buffer = b""
             if any(owner != self._me for owner in owners):
-                data = self._storage.read(location, chunk_id)
+                data = await self._read_back(location, chunk_id)
+                self._live(worker, request.upload)  # only a running upload keeps an unindexed chunk from deletion
             else:
                 self._storage.check(location, chunk_id)
             self._storage.index.add(chunk_id, location)
             return data
 
-        await self._copy(upload, chunk_id, content, owners, own=1 if self._me in owners else 0)
+        try:
+            await self._copy(upload, chunk_id, content, owners, own=1 if self._me in owners else 0)
+        except ChunkCorrupt as error:
+            log.error("chunk %s of an upload is damaged at %s:%d: %s", chunk_id.hex()[:16], location.segment,
+                      location.offset, error, extra=fields(chunk=chunk_id, file=location.segment))
+            self._storage.drop(chunk_id, location)
+            raise
+
+    async def _read_back(self, location: Location, chunk_id: bytes) -> Buffer:
+        """Reads a chunk that a worker has just appended, and which is therefore in the page cache.
+
+        It is not hashed. The members that receive it verify the same bytes, so their acknowledgment covers this copy.
+        """
+        if location.length <= INLINE_BYTES:
+            return self._storage.read_unverified(location, chunk_id)
+        return await trio.to_thread.run_sync(self._storage.read_unverified, location, chunk_id, limiter=self._reading)
 
     @handles
     async def pass_on(self, worker: Worker, request: PassChunk) -> None:
@@ -190,22 +210,26 @@ class Chunks:
         upload = self._live(worker, request.upload)
         self.in_use.stores(request.upload, chunk_id)
         others = [member for member in self._members() if member.id != self._me]
-        await self._copy(upload, chunk_id, lambda: data, self._owners(chunk_id, others, request.is_index), own=0)
+
+        async def content() -> Buffer:
+            return data
+
+        await self._copy(upload, chunk_id, content, self._owners(chunk_id, others, request.is_index), own=0)
 
     def _owners(self, chunk_id: bytes, members: placement.Members, is_index: bool) -> Sequence[str]:
         """Returns those of `members` that should store the chunk."""
         return placement.owners(chunk_id, members,
                                 len(members) if is_index else min(self._replicas(), len(members)))
 
-    async def _copy(self, upload: Upload, chunk_id: bytes, content: Callable[[], bytes], owners: Sequence[str], *,
-                    own: int) -> None:
+    async def _copy(self, upload: Upload, chunk_id: bytes, content: Callable[[], Awaitable[Buffer]],
+                    owners: Sequence[str], *, own: int) -> None:
         """Replicates the chunk until a write quorum, including `own` local copies, stores it, or fails the upload."""
         def need() -> int:
             return self._quorum(upload) - own
 
         with self._under_way(upload):
             try:
-                data = content()
+                data = await content()
                 await self._replicator.put(chunk_id, lambda: data, owners, need)
             except NoSpaceLeft as error:
                 upload.failed = str(error)
