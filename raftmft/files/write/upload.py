@@ -450,7 +450,7 @@ class Upload:
         With `goes_on`, it returns a copy, so that the upload's own digest can continue with later writes.
         """
         last = chunk_count(self.size) - 1
-        tail: bytearray | None = None
+        tail: Buffer | None = None
         for number in sorted({*self.slots, *self.saves.numbers, *self.table.short}):
             length = min(CHUNK_SIZE, self.size - number * CHUNK_SIZE)
             slot, data = self.slots.get(number), self.saves.bytes_of(number)
