@@ -43,7 +43,7 @@ MAX_QUEUED_BYTES = 1 << 20
 MAX_UNSENT_BYTES = 128 << 10
 MAX_BACKGROUND = 4
 TURNS = 32
-"""The engine yields to the event loop after this many requests."""
+"""The task yields to the event loop after this many requests, and `feed` leaves any further ones to the task."""
 _NAMES = {getattr(p, name): name for name in (
     "CLOSE LSTAT FSTAT SETSTAT FSETSTAT LSETSTAT OPENDIR READDIR REMOVE MKDIR RMDIR REALPATH STAT READLINK").split()}
 """The names of the request types that share a class."""
@@ -64,6 +64,8 @@ class Engine:
         self._unsent: Buffers = []
         self._unsent_bytes = 0
         self._is_flush_scheduled = False
+        self._attempts_left = 0
+        """How many more requests the current call of `feed` may serve. A full batch of replies ends its turn too."""
         self._idle: asyncio.Future[None] | None = None
         """What the task waits for while the queue is empty."""
         self._background: set[asyncio.Task[None]] = set()
@@ -81,6 +83,7 @@ class Engine:
         if self._is_ending or self._is_lost:
             return
         self.heard_s = time.monotonic()
+        self._attempts_left = TURNS
         try:
             for body in self._packets.feed(data):
                 self._accept(p.parse(body) if self._is_begun else self._begin(body), body.nbytes)
@@ -131,7 +134,8 @@ class Engine:
         return request
 
     def _accept(self, request: p.Request, size: int) -> None:
-        is_next = not self._is_busy and not self._queue and self._can_send()
+        is_next = self._attempts_left > 0 and not self._is_busy and not self._queue and self._can_send()
+        self._attempts_left -= 1
         if is_next and self._try(request):
             return
         self._queue.append((request, size, is_next))
@@ -278,6 +282,7 @@ class Engine:
         self._unsent += buffers
         self._unsent_bytes += sum(map(len, buffers))
         if self._unsent_bytes >= MAX_UNSENT_BYTES:
+            self._attempts_left = 0
             self._flush()
 
     def _flush_soon(self) -> None:
