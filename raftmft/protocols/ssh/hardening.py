@@ -73,7 +73,7 @@ class HardenedConnection(EncryptedConnection):
     def __init__(self, loop: asyncio.AbstractEventLoop, options: ServerOptions) -> None:
         self._pause_reasons: set[str] = set()
         self._turn_left_s = TURN_S
-        self._turn_ends_s = self._timer_restart_due_s = 0.0
+        self._arrived_s = self._turn_ends_s = self._timer_restart_due_s = 0.0
         self._login_requests = self._taken_before = 0
         super().__init__(loop, options)
 
@@ -104,25 +104,25 @@ class HardenedConnection(EncryptedConnection):
     def _recv_data(self) -> None:
         self._keepalive_count = 0
         # Unused time is carried over, so that a connection that sends little needs no callback to begin its next turn.
-        self._turn_ends_s = time.monotonic() + self._turn_left_s
+        self._arrived_s = time.monotonic()
+        self._turn_ends_s = self._arrived_s + self._turn_left_s
         super()._recv_data()
         self._turn_left_s = self._turn_ends_s - time.monotonic()
         if self._turn_left_s <= 0 and "turn" not in self._pause_reasons:
             self.pause_for("turn")
             self._loop.call_soon(self._next_turn)
-        if len(self._inpbuf) > MAX_UNPARSED_BYTES:
+        if self._inpbuf and len(self._inpbuf) > MAX_UNPARSED_BYTES:
             self.pause_for("unparsed")
         elif self._pause_reasons:
             self.resume_for("unparsed")
-        if len(self._deferred_packets) > MAX_DEFERRED:
+        if self._deferred_packets and len(self._deferred_packets) > MAX_DEFERRED:
             self._deferred_packets.clear()
             self.disconnect(asyncssh.DISC_PROTOCOL_ERROR, "Too many requests during a key exchange")
 
     # --- keepalive -------------------------------------------------------------------------------
     def _reset_keepalive_timer(self) -> None:
-        now_s = time.monotonic()
-        if now_s >= self._timer_restart_due_s:
-            self._timer_restart_due_s = now_s + KEEPALIVE_PRECISION * self._keepalive_interval
+        if self._arrived_s >= self._timer_restart_due_s:
+            self._timer_restart_due_s = self._arrived_s + KEEPALIVE_PRECISION * self._keepalive_interval
             super()._reset_keepalive_timer()
 
     def _keepalive_timer_callback(self) -> None:
