@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import ctypes.util
 import os
 from collections.abc import Callable
 from pathlib import Path
@@ -41,6 +42,12 @@ def test_the_cipher_is_asyncsshs(name: str, mac: str) -> None:
     opener.length(line[:4])
     with pytest.raises(asyncssh.MACError):
         opener.open(4, line)  # the same once more
+
+
+def test_openssh_negotiates_the_cheapest_mac_that_is_available(node: FakeNode) -> None:
+    """Its list begins with UMAC-64, which is not offered."""
+    mac = umac.NAME if ctypes.util.find_library("nettle") == "libnettle.so.8" else "hmac-sha2-256-etm@openssh.com"
+    assert f"cipher: {CTR} MAC: {mac} " in node.sftp("ls\n", "-v", "-c", CTR).stderr.decode()
 
 
 async def exchange(sftp: RawSftp, name: str) -> None:

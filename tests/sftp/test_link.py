@@ -152,3 +152,18 @@ def test_a_malformed_request_or_reply_fails_alone() -> None:
             await asked
         assert not lost
     run(test)
+
+
+def test_requests_wait_in_order_while_the_node_is_not_reading() -> None:
+    """One that is cancelled in the meantime is never sent."""
+    async def test(link: Link, node: Node, lost: list[str]) -> None:
+        link.pause_writing()
+        asked = [asyncio.create_task(link.request(Remove(n, ()))) for n in range(3)]
+        await asyncio.sleep(0)
+        link.notify(LOAD)
+        asked[1].cancel()
+        link.resume_writing()
+        assert [(await node.next()).message() for _ in range(3)] == [LOAD, Remove(0, ()), Remove(2, ())]
+        for task in asked:
+            task.cancel()
+    run(test)

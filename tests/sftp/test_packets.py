@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import struct
+import sys
 import tracemalloc
 
 import pytest
@@ -55,6 +56,21 @@ def test_an_unfinished_packet_takes_its_own_size_however_small_its_pieces_are() 
     ours = snapshot.filter_traces([tracemalloc.Filter(True, p.__file__), tracemalloc.Filter(True, __file__)])
     assert len(body) - 2 <= sum(trace.size for trace in ours.traces) < 2 * len(stream)
     assert reader.feed(stream[-2:]) == [body]
+
+
+def test_the_start_of_a_packet_does_not_keep_a_large_buffer_alive() -> None:
+    data = struct.pack(">I", 100_000) + bytes(100_000) + struct.pack(">I", 9000) + bytes(8000)
+    references = sys.getrefcount(data)
+    reader = p.PacketReader()
+    assert len(reader.feed(data)) == 1
+    assert sys.getrefcount(data) == references
+
+
+@pytest.mark.parametrize("length", [0, p.MAX_PACKET + 1])
+def test_an_impossible_length_is_noticed_when_it_arrives_in_pieces(length: int) -> None:
+    reader = p.PacketReader()
+    assert not [body for piece in struct.pack(">I", length) for body in reader.feed(bytes([piece]))]
+    assert str(length) in str(reader.error)
 
 
 @pytest.mark.parametrize("length", [0, p.MAX_PACKET + 1, 0xFFFFFFFF])
