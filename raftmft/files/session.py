@@ -5,8 +5,8 @@ resolves the paths, asks the node (which decides all rights), applies bandwidth 
 and transfers. A protocol only translates its requests and replies, and never calls methods of a handle.
 
 Call one operation at a time, in the client's order. Only the coroutines of `digest_path` and `digest` may run beside
-later operations. Operations raise one of FILE_ERRORS (errors.py). `try_read` and `try_write` are the fast paths: they
-never wait, and say so when the caller has to await `read` or `write` instead.
+later operations. Operations raise one of FILE_ERRORS (errors.py). `try_read`, `try_write` and `try_commit` are the fast
+paths: they never wait, and say so when the caller has to await `read`, `write` or `commit` instead.
 
 An upload ends in one of three ways: `commit` publishes it, `suspend` keeps what was received as a partial upload that
 can be resumed, and `abort` discards it. `close` suspends whatever is still open.
@@ -403,6 +403,16 @@ class FileSession:
         return handle.unpin
 
     # --- ending --------------------------------------------------------------------------------------------------
+    def try_commit(self, handle: Handle) -> bool:
+        """Records a download as closed. Returns False, having done nothing, for any other handle."""
+        if type(handle) is not ReadFile:
+            return False
+        self.count_request()
+        self._handles.remove(handle)
+        handle.close(downloads.CLOSED)
+        self._count(handle, OK)
+        return True
+
     async def commit(self, handle: Handle) -> None:
         """Ends a transfer that the client has completed: publishes an upload, or records a download as closed.
 
@@ -470,8 +480,8 @@ class FileSession:
         await asyncio.gather(*(closing.let_go(self.user, upload) for upload in uploads))
 
     def count_request(self) -> None:
-        """Counts a request that the protocol answers without a file operation."""
-        self._begin()
+        """Counts a request that is answered without the node, and therefore gets no operation id."""
+        self._traffic.operations += 1
 
     def _begin(self) -> None:
         self._ids.begin()

@@ -1,6 +1,6 @@
 """Translates each SFTP request into an operation of the channel's FileSession, and its result into a reply.
 
-READ and WRITE have a first attempt that never waits (`try_serve`). The engine runs all other requests in sequence.
+READ, WRITE, FSTAT and CLOSE have a first attempt that never waits (`try_serve`). The engine runs the rest in sequence.
 Methods raise one of FILE_ERRORS, which the engine turns into a status reply.
 """
 
@@ -49,15 +49,23 @@ class Operations:
 
     def try_serve(self, request: p.Request) -> Buffers | None:
         """Returns the reply if it needs no waiting, and otherwise None."""
-        if isinstance(request, p.Write):
+        if type(request) is p.Write:
             is_written = self._files.try_write(self._handles.known(request.handle), request.offset, request.data)
             return [p.ok_reply(request.id)] if is_written else None
-        if isinstance(request, p.Read) and request.length:
+        if type(request) is p.Read and request.length:
             parts = self._files.try_read(self._handles.known(request.handle), request.offset, request.length)
             if parts:
                 return p.data_reply(request.id, parts)
             if parts is not None:
                 raise FileError(Reason.END_OF_FILE)
+        elif type(request) is p.ByHandle and request.type == p.FSTAT:
+            attrs = self._files.attrs_of(self._known(request.handle))
+            self._files.count_request()
+            return [p.attrs_reply(request.id, attrs)]
+        elif type(request) is p.ByHandle and request.type == p.CLOSE:
+            if (handle := self._handles.get(request.handle)) is not None and self._files.try_commit(handle):
+                self._handles.take(request.handle)
+                return [p.ok_reply(request.id)]
         return None
 
     def background_work(self, request: p.Request) -> tuple[Coroutine[object, None, Buffers], Callable[[], None]] | None:
@@ -65,13 +73,13 @@ class Operations:
 
         The function must also be called if the work is dropped. The request's handle is looked up immediately.
         """
-        if not isinstance(request, x.CheckFile):
+        if type(request) is not x.CheckFile:
             return None
         handle = self._handles.get(request.where) if request.is_handle else None
         return self._check_file(request, handle), self._files.pin(handle)
 
     async def serve(self, request: p.Request) -> Buffers | DataReply:
-        """Performs a request and returns its reply."""
+        """Performs a request for which `try_serve` has returned None, and returns its reply."""
         files = self._files
         match request:
             case p.Write():
@@ -85,10 +93,6 @@ class Operations:
                 return [p.handle_reply(request.id, self._handles.add(await self._open(request)))]
             case p.ByHandle(type=p.CLOSE):
                 await files.commit(self._found(self._handles.take(request.handle), Reason.NOT_FOUND))
-            case p.ByHandle(type=p.FSTAT):
-                attrs = files.attrs_of(self._known(request.handle))
-                files.count_request()
-                return [p.attrs_reply(request.id, attrs)]
             case p.ByHandle(type=p.READDIR):
                 listing = Listing(self._user.owner_bytes)
                 await files.read_directory(self._known(request.handle), listing.add)
