@@ -11,6 +11,7 @@ import errno
 import logging
 import os
 import threading
+import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -21,12 +22,15 @@ from raftmft.store.reserve import floor_bytes
 log = logging.getLogger(__name__)
 
 LOOK_EVERY_S = 0.25
+AMPLE_BYTES = 256 << 20
+TRUST_AMPLE_S = 0.1
+"""After a disk had AMPLE_BYTES to spare, writes go ahead for this time without asking for its free space again."""
 
 
-def is_full(folder: str | os.PathLike[str]) -> bool:
-    """Whether the free space on this directory's disk is down to the reserve for essential writes."""
+def spare_bytes(folder: str | os.PathLike[str]) -> int:
+    """Returns the free space on this directory's disk beyond the reserve for essential writes. It may be negative."""
     disk = os.statvfs(folder)
-    return disk.f_bavail * disk.f_frsize <= floor_bytes(disk.f_blocks * disk.f_frsize)
+    return disk.f_bavail * disk.f_frsize - floor_bytes(disk.f_blocks * disk.f_frsize)
 
 
 class FullDiskWait:
@@ -35,6 +39,7 @@ class FullDiskWait:
     def __init__(self, folder: Path, is_over: Callable[[], bool] = lambda: False) -> None:
         self._folder, self._is_over = folder, is_over
         self._over = threading.Event()
+        self._ample_until = 0.0
 
     def wait(self, is_refused: bool = False) -> bool:
         """Returns True when the caller should try to write, and False if the wait was abandoned.
@@ -42,16 +47,26 @@ class FullDiskWait:
         `is_refused` means that a write has just failed for lack of space, so this waits even if the disk reports free
         space.
         """
-        if not is_refused and not is_full(self._folder):
+        if not is_refused and self._has_space():
             return True
+        self._ample_until = 0.0
         log.error("%s: the disk is completely full, so this node is paused; free some space", self._folder,
                   extra=fields(file=self._folder))
         while not self._over.wait(LOOK_EVERY_S) and not self._is_over():
-            if not is_full(self._folder):
+            if self._has_space():
                 log.warning("%s: the disk has free space again; this node is resuming", self._folder,
                             extra=fields(file=self._folder))
                 return True
         return False
+
+    def _has_space(self) -> bool:
+        now = time.monotonic()
+        if now < self._ample_until:
+            return True
+        spare = spare_bytes(self._folder)
+        if spare >= AMPLE_BYTES:
+            self._ample_until = now + TRUST_AMPLE_S
+        return spare > 0
 
     def give_up(self) -> None:
         """Ends all current and future waits, because the node is exiting."""
