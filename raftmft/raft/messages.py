@@ -183,6 +183,17 @@ class Confirmed:
 
 
 @dataclass(frozen=True, slots=True)
+class CommitIndexRequest:
+    """A ReadIndexRequest whose sender has the term confirmed by a majority of the voters with this digest. It is sent
+    only at feature level 8.
+    """
+
+    term: int
+    question: int
+    voters_digest: int
+
+
+@dataclass(frozen=True, slots=True)
 class LeaseCall:
     """The leader begins a round of read leases. lease_grants.py explains this message and the next two, which are sent
     only while `reads.mode` is leased, and therefore only at feature level 8.
@@ -213,7 +224,8 @@ class LeaseGrant:
 
 LeaseMessage = LeaseCall | LeaseRequest | LeaseGrant
 Message = (AppendEntries | AppendReply | RequestVote | Vote | Forward | ForwardReply | TimeoutNow | PreVote
-           | PreVoteReply | SnapshotOffer | ReadIndexRequest | ReadIndexReply | Confirm | Confirmed | LeaseMessage)
+           | PreVoteReply | SnapshotOffer | ReadIndexRequest | ReadIndexReply | Confirm | Confirmed
+           | CommitIndexRequest | LeaseMessage)
 
 
 def encode(message: Message) -> bytes:
@@ -252,6 +264,8 @@ def encode(message: Message) -> bytes:
         fields = [13, message.term, message.round]
     elif type(message) is Confirmed:
         fields = [14, message.term, message.round]
+    elif type(message) is CommitIndexRequest:
+        fields = [15, message.term, message.question, message.voters_digest]
     elif type(message) is LeaseCall:
         fields = [20, message.term, message.round]
     elif type(message) is LeaseRequest:
@@ -421,6 +435,7 @@ _DECODERS: dict[int, tuple[int, Any]] = {
     12: (2, _numbers(ReadIndexReply)),
     13: (1, _numbers(Confirm)),
     14: (1, _numbers(Confirmed)),
+    15: (2, _numbers(CommitIndexRequest)),
     20: (1, _numbers(LeaseCall)),
     21: (2, _numbers(LeaseRequest)),
     22: (3, _numbers(LeaseGrant)),

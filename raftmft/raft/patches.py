@@ -7,6 +7,7 @@ library's clock. It runs once, when `engine` is imported, and is idempotent.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any, NoReturn
@@ -81,7 +82,7 @@ class _NoPickle:
 
 
 def install() -> None:
-    """Disables pickle in pysyncobj, and makes it accept SyncObjConf(journalFile=<Journal object>).
+    """Disables pickle in pysyncobj, gives it Raft's clock, and makes it accept a Journal as its `journalFile`.
 
     Raises AssertionError, naming what is missing, if the installed version is not the one that engine.py needs.
     """
@@ -96,6 +97,7 @@ def install() -> None:
             if hasattr(module, name):
                 setattr(module, name, _NoPickle._refuse)
     pysyncobj.syncobj.createJournal = _given_journal
+    pysyncobj.syncobj.monotonicTime = monotonic
 
 
 def _given_journal(journal: Any) -> PysyncobjJournal:
@@ -109,8 +111,8 @@ def check_attributes(engine: SyncObj) -> None:
         assert name in engine.__dict__, f"pysyncobj {VERSION} has no attribute {name}"
 
 
-monotonic: Callable[[], float] = pysyncobj.syncobj.monotonicTime
-"""Returns pysyncobj's clock in seconds. Call it as `patches.monotonic()`, because a simulation replaces it."""
+monotonic: Callable[[], float] = time.monotonic
+"""Returns Raft's clock in seconds. Call it as `patches.monotonic()`, because a simulation replaces it."""
 
 
 @contextmanager

@@ -9,25 +9,40 @@ clients that poll a directory cause no disk writes.
 A request is itself a confirmation, because it carries the term that its sender had after the read arrived. If the
 sender and the leader form a majority, as in a cluster of three, the leader answers immediately.
 
+In a larger cluster at feature level 8, a follower collects the confirmations itself while it asks the leader. The read
+then takes one round trip instead of two, and costs the leader one message however many voters there are. The leader
+answers at once if both have the same voters, and otherwise runs its own round. If the follower's round is late, as when
+it can reach only the leader, it leaves the rounds to the leader for a while.
+
 No confirmation has to wait for a sync. A leader of a later term received votes from a majority, each of which was on
 disk before it was sent, and every confirming majority includes one of those voters. It does not matter if a crashed
 member forgets a term in which it did not vote. A leader answers only after an entry of its own term is committed,
 because until then it does not know how much its predecessors committed.
 
-If messages are lost, the leader repeats its request after a heartbeat, and the member's driver abandons its request and
-sends a new one.
+If messages are lost, the leader repeats its request, and the member's driver abandons its request and sends a new one.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import lru_cache
+from hashlib import blake2b
 
 from raftmft.raft import patches
 from raftmft.raft.base import LEADER
+from raftmft.raft.confirmations import Confirmations
 from raftmft.raft.engine import Engine
-from raftmft.raft.messages import Confirm, Confirmed, ReadIndexReply, ReadIndexRequest
+from raftmft.raft.messages import CommitIndexRequest, Confirm, Confirmed, ReadIndexReply, ReadIndexRequest
 
-ReadMessage = ReadIndexRequest | ReadIndexReply | Confirm | Confirmed
+ReadMessage = ReadIndexRequest | CommitIndexRequest | ReadIndexReply | Confirm | Confirmed
+DELEGATE_S = 1.0
+"""After a late round of its own, a follower leaves the rounds to the leader for this time."""
+
+
+@lru_cache(maxsize=4)
+def digest_of(voters: tuple[str, ...]) -> int:
+    """Returns a 48-bit hash of the voters' ids."""
+    return int.from_bytes(blake2b("\0".join(voters).encode(), digest_size=6).digest())
 
 
 class ReadIndex:
@@ -38,17 +53,20 @@ class ReadIndex:
 
     def __init__(self, engine: Engine, first: int) -> None:
         self._engine = engine
+        self._confirmations = Confirmations(engine, first)
+        self.may_confirm_itself: Callable[[], bool] = lambda: False
+        """Whether every member understands a CommitIndexRequest."""
         # This member's own question.
         self._question = first
         self._notify: Callable[[int], None] = _nobody
         self._open = self._sent = False
         self._index = 0
+        self._confirming: tuple[str, ...] = ()  # the voters, until a majority of them has confirmed this member's round
+        self._delegates_until = 0.0
         # The leader's state. Only the latest question of each member matters.
         self._waiting: dict[str, int] = {}
         self._under_way: dict[str, int] = {}
-        self._term = self._round = self._commit = 0
-        self._confirmed: set[str] = set()
-        self._said_at = 0.0
+        self._term = self._commit = 0
 
     # --- asking ------------------------------------------------------------------------------------------------------
     def ask(self, notify: Callable[[int], None]) -> None:
@@ -59,19 +77,20 @@ class ReadIndex:
         """
         self._question += 1
         self._notify, self._open, self._sent, self._index = notify, True, False, 0
+        self._confirming = ()
 
     def forget(self) -> None:
         """Abandons the current question."""
-        self._notify, self._open = _nobody, False
+        self._notify, self._open, self._confirming = _nobody, False, ()
 
     def lost(self) -> None:
         """Fails a question that is awaiting its reply, because the leader changed or the link to it was lost."""
-        if self._open and self._sent and not self._index:
+        if self._open and self._sent and (self._confirming or not self._index):
             self._end(0)
 
     def applied(self) -> None:
         """Completes the question if its index has been applied. Call it after applying entries."""
-        if self._open and self._index and self._engine.applied() >= self._index:
+        if self._open and self._index and not self._confirming and self._engine.applied() >= self._index:
             self._end(self._index)
 
     @property
@@ -89,60 +108,65 @@ class ReadIndex:
         """Sends this member's question. On the leader, starts or repeats a round of confirmations."""
         if not (self._open or self._waiting or self._under_way):
             return
-        self.applied()
         engine = self._engine
         leads = engine.state() == LEADER
-        if not leads:
+        if self._index:
+            self.applied()
+        if not leads and (self._waiting or self._under_way):
             self._refuse_all()
-        elif self._term != engine.term():  # leader again: confirmations of an earlier term do not count
+        elif leads and self._term != engine.term():  # leader again: confirmations of an earlier term do not count
             self._term, self._waiting, self._under_way = engine.term(), self._under_way | self._waiting, {}
-        leader = engine.leader()
-        if self._open and not self._sent and leader is not None and (leads or engine.connected_to(leader)):
-            self._sent = True
+        if self._confirming and patches.monotonic() >= self._confirmations.late_at:
+            self._confirmations.abandon()
+            self._delegates_until = patches.monotonic() + DELEGATE_S
+            self.ask(self._notify)
+        if self._open and not self._sent:
             if leads:
-                self._waiting[engine.member] = self._question
-            else:
-                engine.outbox.early(leader, ReadIndexRequest(engine.term(), self._question), self.lost)
+                self._sent, self._waiting[engine.member] = True, self._question
+            elif (leader := engine.leader()) is not None and engine.connected_to(leader):
+                self._send_question(leader)
         if leads:
             self._lead()
 
+    def _send_question(self, leader: str) -> None:
+        engine, self._sent = self._engine, True
+        voters = engine.configuration.voters
+        if (engine.followers_needed > 1 and engine.member in voters and patches.monotonic() >= self._delegates_until
+                and self.may_confirm_itself()):
+            self._confirming = voters
+            engine.outbox.early(leader, CommitIndexRequest(engine.term(), self._question, digest_of(voters)), self.lost)
+            self._confirmations.begin({engine.member, leader})  # the leader confirms with its reply
+        else:
+            engine.outbox.early(leader, ReadIndexRequest(engine.term(), self._question), self.lost)
+
     def _lead(self) -> None:
-        engine, now = self._engine, patches.monotonic()
         if self._under_way:
-            if now - self._said_at >= engine.timing.heartbeat_s:
-                self._ask_voters()
+            if patches.monotonic() >= self._confirmations.late_at:
+                self._confirmations.repeat()
         elif self._waiting and self._knows_commit():
             self._under_way, self._waiting = self._waiting, {}
-            self._round += 1
-            self._commit, self._confirmed = engine.commit_index(), set()
-            self._ask_voters()
+            self._commit = self._engine.commit_index()
+            self._confirmations.begin({self._engine.member})
             self._judge()
 
-    def _take_question(self, member: str, question: int) -> None:
-        if self._is_majority_with({member}) and self._knows_commit():
-            self._answer(member, question, self._engine.commit_index())
+    def _take_question(self, member: str, message: ReadIndexRequest | CommitIndexRequest) -> None:
+        voters = self._engine.configuration.voters
+        if type(message) is CommitIndexRequest:
+            is_confirmed = message.voters_digest == digest_of(voters)
         else:
-            self._waiting[member] = question
+            is_confirmed = self._engine.followers_needed <= (1 if member in voters else 0)
+        if is_confirmed and self._knows_commit():
+            self._answer(member, message.question, self._engine.commit_index())
+        else:
+            self._waiting[member] = message.question
 
     def _knows_commit(self) -> bool:
         engine = self._engine
         return engine.journal.term_at(engine.commit_index()) == engine.term()
 
-    def _is_majority_with(self, others: set[str]) -> bool:
-        voters = self._engine.configuration.voters
-        return 2 * len({self._engine.member, *others}.intersection(voters)) > len(voters)
-
-    def _ask_voters(self) -> None:
-        engine = self._engine
-        self._said_at = patches.monotonic()
-        message = Confirm(self._term, self._round)
-        for voter in engine.configuration.voters:
-            if voter != engine.member and voter not in self._confirmed and engine.connected_to(voter):
-                engine.outbox.early(voter, message)
-
     def _judge(self) -> None:
         """Completes the round if a majority of the current voters has confirmed it."""
-        if not self._is_majority_with(self._confirmed):
+        if self._confirmations.missing(self._engine.configuration.voters) > 0:
             return
         under_way, self._under_way = self._under_way, {}
         for member, question in under_way.items():
@@ -178,23 +202,27 @@ class ReadIndex:
                 return False
             else:
                 engine.outbox.early(member, Confirmed(term, message.round))
-        elif type(message) is ReadIndexRequest:
+        elif type(message) is ReadIndexRequest or type(message) is CommitIndexRequest:
             if leads and message.term == term:
-                self._take_question(member, message.question)
+                self._take_question(member, message)
             else:
                 self._answer(member, message.question, 0)
         elif type(message) is Confirmed:
-            if leads and message.term == term == self._term and message.round == self._round and self._under_way:
-                self._confirmed.add(member)
-                self._judge()
+            if message.term == term and self._confirmations.receive(member, message):
+                self._on_confirmed(leads)
         else:
             assert type(message) is ReadIndexReply
             if self._sent and message.question == self._question:
                 self._answer(engine.member, message.question, message.index)
         return True
 
+    def _on_confirmed(self, leads: bool) -> None:
+        if leads and self._under_way:
+            self._judge()
+        elif self._confirming and self._confirmations.missing(self._confirming) <= 0:
+            self._confirming = ()
+            self.applied()
+
 
 def _nobody(_: int) -> None:
     """Ignores the answer."""
-
-

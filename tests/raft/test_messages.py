@@ -21,6 +21,7 @@ from raftmft.raft.messages import (
     MAX_PAYLOAD_BYTES,
     AppendEntries,
     AppendReply,
+    CommitIndexRequest,
     Forward,
     ForwardReply,
     Message,
@@ -49,6 +50,7 @@ GOOD: list[Message] = [
     PreVoteReply(4, 1 << 47, True),
     TimeoutNow(4),
     Vote(4),
+    CommitIndexRequest(4, 7, 1 << 47),
     Forward(4, 77, [(1, b"x"), (5, b"y")]),
     ForwardReply(4, [(1, 10), (5, 0)]),
 ]

@@ -11,6 +11,7 @@ from raftmft.raft.engine import LEADER
 from raftmft.raft.messages import (
     AppendEntries,
     AppendReply,
+    CommitIndexRequest,
     Confirm,
     Confirmed,
     Message,
@@ -18,6 +19,7 @@ from raftmft.raft.messages import (
     ReadIndexRequest,
     Vote,
 )
+from raftmft.raft.readindex import digest_of
 from tests.raft.test_engine import NO_OPS, Bench
 
 FIVE = ["a", "b", "c", "d", "e"]
@@ -52,10 +54,10 @@ def of(kind: type, sent: list[tuple[str, Message]]) -> list[tuple[str, Message]]
     return [pair for pair in sent if isinstance(pair[1], kind)]
 
 
-def confirm(sent: list[tuple[str, Message]]) -> Confirm:
-    """The one that went to all others."""
+def confirm(sent: list[tuple[str, Message]], to: str = "acde") -> Confirm:
+    """The one that went to all others, or to those named."""
     confirms = of(Confirm, sent)
-    assert [member for member, _ in confirms] == ["a", "c", "d", "e"] and len({id(m) for _, m in confirms}) <= 4
+    assert [member for member, _ in confirms] == list(to) and len({id(m) for _, m in confirms}) <= 4
     message = confirms[0][1]
     assert isinstance(message, Confirm) and all(other == message for _, other in confirms)
     return message
@@ -85,7 +87,7 @@ def test_who_asks_during_a_round_waits_for_the_next(leader: Bench) -> None:
     assert not of(Confirm, leader.tick())
     leader.tell("a", Confirmed(term, first.round))
     assert [to for to, _ in leader.tell("e", Confirmed(term, first.round))] == ["c"]
-    second = confirm(leader.tick())
+    second = confirm(leader.tick(), to="ae")
     assert second.round != first.round
     for voter in ("a", "c", "d", "e"):
         assert not leader.tell(voter, Confirmed(term, first.round)), "what confirmed the first round comes too late"
@@ -162,7 +164,28 @@ def test_a_round_whose_messages_are_lost_is_said_again_to_those_who_did_not_answ
     again: list[tuple[str, Message]] = []
     while leader.now < ends:
         again += of(Confirm, leader.tick())
-    assert [member for member, _ in again] == ["c", "d", "e"] and all(m == question for _, m in again)
+    # Once when the round is late, and again after a heartbeat.
+    assert [member for member, _ in again] == ["c", "d", "e"] * 2 and all(m == question for _, m in again)
+
+
+def test_a_round_asks_those_who_answered_first_and_everybody_if_one_is_late(leader: Bench) -> None:
+    term = leader.engine.term()
+    leader.tell("c", ReadIndexRequest(term, 7))
+    first = confirm(leader.tick())
+    for voter in "eda":
+        leader.tell(voter, Confirmed(term, first.round))
+    leader.tell("c", ReadIndexRequest(term, 8))
+    second = confirm(leader.tick(), to="ed")
+    leader.tell("d", Confirmed(term, second.round))
+    assert confirm([*leader.tick(), *leader.tick(), *leader.tick()], to="ace") == second
+
+
+def test_a_leader_relies_on_the_round_of_a_follower_only_if_both_have_the_same_voters(leader: Bench) -> None:
+    term, commit = leader.engine.term(), leader.engine.commit_index()
+    same, other = digest_of(tuple(FIVE)), digest_of(tuple(FIVE[:4]))
+    assert leader.tell("c", CommitIndexRequest(term, 7, same)) == [("c", ReadIndexReply(term, 7, commit))]
+    assert not leader.tell("c", CommitIndexRequest(term, 8, other))
+    confirm(leader.tick())
 
 
 def test_a_lone_member_needs_nobody() -> None:
@@ -241,3 +264,66 @@ def test_a_forgotten_question_tells_nobody(follower: Bench) -> None:
     follower.tell("a", ReadIndexReply(3, question.question, 11))
     follower.replica.disconnected("a")
     assert not told
+
+
+# --- a follower that has the term confirmed itself --------------------------------------------------------------------
+@pytest.fixture
+def one_of_five() -> Iterator[Bench]:
+    """As `follower`, in a cluster of five at feature level 8."""
+    made = Bench(ids=FIVE)
+    with patches.use_clock(lambda: made.now):
+        made.start().tell("a", AppendEntries(3, 11, 1, 0, NO_OPS))
+        made.replica.apply()
+        made.replica.reads.may_confirm_itself = lambda: True
+        yield made
+
+
+def own_round(bench: Bench, to: str) -> tuple[ReadIndexReply, Confirmed]:
+    """Returns the two replies that the question needs."""
+    sent = bench.tick()
+    ((leader, question),) = of(CommitIndexRequest, sent)
+    assert leader == "a" and isinstance(question, CommitIndexRequest)
+    return ReadIndexReply(3, question.question, 11), Confirmed(3, confirm(sent, to).round)
+
+
+def test_a_follower_needs_the_index_and_a_majority_in_either_order(one_of_five: Bench) -> None:
+    told = asked(one_of_five)
+    reply, first = own_round(one_of_five, to="cde")
+    one_of_five.tell("a", reply)
+    one_of_five.tell("learner", first)
+    assert not told
+    one_of_five.tell("d", first)
+    assert told == [11]
+    told = asked(one_of_five)
+    reply, second = own_round(one_of_five, to="d")
+    one_of_five.tell("d", second)
+    assert not told
+    one_of_five.tell("a", reply)
+    assert told == [11]
+
+
+def test_a_voter_of_a_later_term_fails_the_question_that_the_old_leader_answered(one_of_five: Bench) -> None:
+    told = asked(one_of_five)
+    reply, confirmed = own_round(one_of_five, to="cde")
+    one_of_five.tell("a", reply)
+    one_of_five.tell("c", Confirmed(3, confirmed.round - 1))
+    one_of_five.tell("d", Confirmed(4, confirmed.round))
+    assert told == [0]
+
+
+def test_a_follower_whose_round_is_late_leaves_it_to_the_leader(one_of_five: Bench) -> None:
+    told = asked(one_of_five)
+    reply, _ = own_round(one_of_five, to="cde")
+    one_of_five.tell("a", reply)
+    ((_, again),) = of(ReadIndexRequest, [*one_of_five.tick(), *one_of_five.tick(), *one_of_five.tick()])
+    assert isinstance(again, ReadIndexRequest)
+    one_of_five.tell("a", reply)
+    assert not told, "that reply was never confirmed"
+    one_of_five.tell("a", ReadIndexReply(3, again.question, 11))
+    assert told == [11]
+
+
+def test_below_feature_level_8_a_follower_only_asks_the_leader(one_of_five: Bench) -> None:
+    one_of_five.replica.reads.may_confirm_itself = lambda: False
+    asked(one_of_five)
+    assert [(to, type(message)) for to, message in one_of_five.tick()] == [("a", ReadIndexRequest)]
