@@ -84,7 +84,7 @@ class Node(Components):
             for part in (self.address.run, self.renewal.run, self.logins.run, self.files.run, self.repairer.run,
                          self.repairer.shortfall.run, self.ranges.run, self.stand_ins.run, self.deduplicator.run,
                          self.sweeper.run, self.reclaimer.run, self.scrubber.run, self.watch.run, self.evictions.run,
-                         self.inspection_runner.run, self.host_keys.run, self.confirmation.run,
+                         self.inspection_runner.run, self.host_keys.run, self.confirmation.run, self.local_opens.run,
                          partial(enforce_session_policy, self.state.machine, self.workers),
                          self.delivery.run, self.audit_service.run, self.rule_scheduler.run):
                 nursery.start_soon(part)

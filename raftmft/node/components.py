@@ -108,6 +108,7 @@ from raftmft.node.rules.scheduler import RuleScheduler
 from raftmft.node.services.bandwidth import Bandwidth
 from raftmft.node.services.dispatch import Dispatch
 from raftmft.node.services.files import Files
+from raftmft.node.services.local_opens import LocalOpens
 from raftmft.node.services.logins import Logins
 from raftmft.node.services.reads import Reads
 from raftmft.node.state import open_journal, open_state
@@ -290,8 +291,9 @@ class Components:
                                    lambda user: self.state.machine.profiles.rates(user),
                                    lambda: self.workers.live.values())
         self.state.subscribe(self.bandwidth.changed, Bandwidth.COMMANDS)
+        self.local_opens = LocalOpens(self.state, self.reads, in_use, self.storage.index)
         self.dispatch = Dispatch(self.epoch, self.logins, self.files, self.chunks, self.bandwidth, self._greet,
-                                 lambda: self.worker_settings.settled())
+                                 lambda: self.worker_settings.settled(), self.local_opens)
         self.board = self.replica.lease.host = Board(self.state, self._wants_lease)
         self.workers = Workers(self.settings.worker_count, self.dispatch.handle, self._worker_gone,
                                lambda start: f"worker{self.run_name}x{start}",
@@ -419,7 +421,7 @@ class Components:
     def _greet(self, worker: Worker) -> Greeting:
         return Greeting(self.settings.name, self.worker_settings.greet(worker), str(self.data_dir.chunks), worker.name,
                         self.settings.segment_bytes, WINDOW_CHUNKS, f"raftmft_{__version__}",
-                        self.settings.traces_endpoint, self.board.descriptor)
+                        self.settings.traces_endpoint, self.board.descriptor, self.state.machine.path)
 
     async def _worker_gone(self, worker: Worker) -> None:
         await self.dispatch.worker_gone(worker)

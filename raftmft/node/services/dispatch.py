@@ -21,6 +21,7 @@ from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
 from raftmft.node.services.bandwidth import Bandwidth
 from raftmft.node.services.files import Files
+from raftmft.node.services.local_opens import LocalOpens
 from raftmft.node.services.logins import Logins
 from raftmft.node.workers.responder import Responder
 from raftmft.node.workers.workers import Worker
@@ -50,12 +51,14 @@ class Dispatch:
     """
 
     def __init__(self, epoch: Epoch, logins: Logins, files: Files, chunks: Chunks, bandwidth: Bandwidth,
-                 greeting: Callable[[Worker], Greeting], settled: Callable[[], Awaitable[None]]) -> None:
+                 greeting: Callable[[Worker], Greeting], settled: Callable[[], Awaitable[None]],
+                 local_opens: LocalOpens | None = None) -> None:
         self._epoch, self._logins, self._files, self._chunks = epoch, logins, files, chunks
         self._greeting, self._settled, self._bandwidth = greeting, settled, bandwidth
         self.operations = 0
         """The number of client requests, as reported by the workers."""
-        self._routes = Routes(self, files, chunks, bandwidth)
+        self._local_opens = local_opens
+        self._routes = Routes(self, files, chunks, bandwidth, local_opens)
 
     def handle(self, worker: Worker, reply: Responder[Any]) -> None:
         """Begins to serve a message. The link reports Rejected and any other RaftmftError to the worker."""
@@ -72,6 +75,8 @@ class Dispatch:
     async def worker_gone(self, worker: Worker) -> None:
         """Ends the sessions of a worker that has crashed. Their checkpoints are kept."""
         self._chunks.forget(worker)
+        if self._local_opens is not None and self._local_opens.worker_gone(worker):
+            await self._files.finish()  # its opens are recorded before the ends of their sessions
         for session in list(worker.sessions):
             about = worker.about(session)
             try:
@@ -83,6 +88,8 @@ class Dispatch:
     @handles
     async def _hello(self, worker: Worker, _: Hello) -> Greeting:
         await self._epoch.begun.wait()
+        if self._local_opens is not None:
+            self._local_opens.worker_greeted(worker)
         return self._greeting(worker)
 
     @handles
