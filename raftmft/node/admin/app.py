@@ -46,6 +46,7 @@ from raftmft.node.admin.sessions import SessionsApi
 from raftmft.node.admin.sharing import SharingApi
 from raftmft.node.admin.status import status_of
 from raftmft.node.admin.totp import TotpApi
+from raftmft.node.admin.usage import UsageApi
 from raftmft.node.admin.user_cas import UserCasApi
 from raftmft.node.admin.users import UsersApi
 from raftmft.node.epoch import Epoch
@@ -59,6 +60,7 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
     reuse = ReuseChecks(machine, node.presence)
     operations = [
         *about.operations(),
+        *UsageApi(node).operations(),
         *members.operations(),
         *CertsApi(state, epoch, node.renewal, node.handover).operations(),
         *UsersApi(state, epoch).operations(),
