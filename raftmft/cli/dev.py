@@ -31,7 +31,9 @@ from raftmft.node.offline.bootstrap import FirstMember, make_cluster
 from raftmft.text.display import counted
 
 LOOPBACK = "127.0.0.1"
-START_LIMIT_S = 60.0
+MAX_NODES = 32
+"""All nodes share one host, and each needs about 130 MiB of memory with one worker."""
+START_LIMIT_S, START_LIMIT_PER_NODE_S = 60.0, 10.0
 STOP_LIMIT_S = 10.0
 DRAIN_UNKNOWN_S = 20
 """The drain timeout that is assumed for a node whose settings cannot be read."""
@@ -44,9 +46,8 @@ USER = "demo"
 
 
 @click.command(epilog="Example: raftmft dev --nodes 3 --dir /tmp/cluster")
-@click.option(
-    "--nodes", type=click.IntRange(1, 9), default=3, show_default=True, help="Number of nodes in a new cluster."
-)
+@click.option("--nodes", type=click.IntRange(1, MAX_NODES), default=3, show_default=True,
+              help="Number of nodes in a new cluster.")
 @click.option(
     "--dir",
     "folder",
@@ -204,7 +205,8 @@ class DevCluster:
         return running + [p.pid for p in self._processes.values() if p.poll() is None and p.pid not in running]
 
     def _wait(self, ask: Callable[[], Any], stop: _Stop) -> None:
-        deadline = time.monotonic() + START_LIMIT_S
+        limit_s = start_limit_s(len(self._plan["nodes"]))
+        deadline = time.monotonic() + limit_s
         while not stop.wanted:
             for name, process in self._processes.items():
                 if process.poll() is not None:
@@ -216,7 +218,7 @@ class DevCluster:
             except RaftmftError as error:
                 problem = str(error)
             if time.monotonic() > deadline:
-                raise RaftmftError(f"the cluster is not ready after {START_LIMIT_S:.0f} s: {problem}")
+                raise RaftmftError(f"the cluster is not ready after {limit_s:.0f} s: {problem}")
             time.sleep(POLL_S)
 
     def _make(self, nodes: int, workers: int, replicas: int) -> None:
@@ -273,6 +275,11 @@ class DevCluster:
             "admin_token_file": str(self.folder / "admin.token"),
             "users": [{"name": USER, "password": self._plan["password"], "key": str(self.folder / f"{USER}.key")}],
         }
+
+
+def start_limit_s(nodes: int) -> float:
+    """Returns how long a cluster of this size may take to start."""
+    return max(START_LIMIT_S, START_LIMIT_PER_NODE_S * nodes)
 
 
 def _ssh_config(about: dict[str, Any]) -> str:

@@ -16,6 +16,7 @@ from pathlib import Path
 import click
 
 from raftmft.cli.client import Client
+from raftmft.cli.dev import start_limit_s
 from raftmft.cli.output import progress
 from raftmft.coordination.routing import SERVING
 from raftmft.core.identity.credentials.host_keys import PREVIOUS
@@ -23,7 +24,8 @@ from raftmft.errors import ConfigError, RaftmftError
 from raftmft.interpreter import python_command
 from raftmft.node.keys.sshkeys import make_ssh_key
 
-DEV_LIMIT_S = 90.0
+DEV_GRACE_S = 30.0
+"""Added to the time limit of `raftmft dev`, so that it reports its own error first."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,7 +110,7 @@ def _dev(folder: Path, nodes: int) -> Iterator[Target]:
                                                   str(about.parent)), stdout=log, stderr=log, start_new_session=True)
     try:
         with progress(f"starting {nodes} nodes"):
-            deadline = time.monotonic() + DEV_LIMIT_S
+            deadline = time.monotonic() + start_limit_s(nodes) + DEV_GRACE_S
             while not about.exists():
                 if process.poll() is not None or time.monotonic() > deadline:
                     said = (folder / "dev.log").read_text(errors="replace").strip().splitlines()

@@ -88,7 +88,7 @@ class Cluster:
         for process in filter(None, [self.dev, *self.restarted]):
             process.kill()
             process.wait()
-        for data_dir in self.folder.glob("n?"):
+        for data_dir in [*self.folder.glob("n?"), *self.folder.glob("n??")]:
             kill_node(data_dir)
 
     @property
