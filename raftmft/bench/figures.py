@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import time
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Any
 
 from raftmft.bench.latencies import Latencies
@@ -30,13 +31,18 @@ class Figures:
         self.seconds: dict[int, list[int]] = defaultdict(lambda: [0, 0])
         """Bytes up and down in each second."""
         self._began = self._ended = 0.0
+        self._sessions_at_start = 0
+        self._in_progress = {"put": 0, "get": 0}
+        self._unfinished = dict(self._in_progress)
 
-    def begin(self) -> None:
-        """Starts counting, once all sessions are open."""
+    def begin(self, open_sessions: int) -> None:
+        """Starts counting."""
+        self._sessions_at_start = open_sessions
         self._began, self._used_s = time.monotonic(), -self._cpu_s()
 
     def end(self) -> None:
-        """Stops counting. Operations in progress are not counted."""
+        """Stops counting. A transfer in progress counts with its acknowledged bytes, but not as a file."""
+        self._unfinished = dict(self._in_progress)
         self._ended = time.monotonic()
         self._used_s += self._cpu_s()
 
@@ -50,11 +56,27 @@ class Figures:
         """The time counted so far."""
         return (self._ended or time.monotonic()) - self._began if self._began else 0.0
 
+    def opened(self, member: str) -> None:
+        """Records a session on this member, unless the measurement has ended."""
+        if not self._ended:
+            self.members[member].sessions += 1
+
+    @contextmanager
+    def transfer(self, member: str, operation: str) -> Iterator[None]:
+        """Records the block as a "put" or a "get" if it succeeds."""
+        began = time.perf_counter()
+        self._in_progress[operation] += 1
+        try:
+            yield
+        finally:
+            self._in_progress[operation] -= 1
+        self.took(member, operation, time.perf_counter() - began, 0)
+
     def took(self, member: str, operation: str, seconds: float, size: int) -> None:
         """Records one operation of a session on this member."""
         if operation == "login" or self.is_counting:
             self.latencies[operation].add(seconds)
-        if not self.is_counting:
+        if operation == "login" or not self.is_counting:  # the member of a login is not known yet
             return
         row, now = self.members[member], self.seconds[int(self.elapsed_s)]
         if operation == UP:
@@ -89,6 +111,8 @@ class Figures:
             **rates(sum(r.up for r in rows), sum(r.down for r in rows), sum(r.puts for r in rows),
                     sum(r.gets for r in rows)),
             **({"cpu_s_per_gb": round(self._used_s / gb, 1)} if self._used_s and gb else {}),
+            "sessions_at_start": self._sessions_at_start,
+            "unfinished": {"puts": self._unfinished["put"], "gets": self._unfinished["get"]},
             "errors": dict(self.errors),
             "members": [{"name": name, "sessions": row.sessions, **rates(row.up, row.down, row.puts, row.gets)}
                         for name, row in sorted(self.members.items())],

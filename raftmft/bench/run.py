@@ -1,28 +1,37 @@
 """Runs sessions against a cluster. They are opened one at a time, and each uploads and downloads continuously.
 
-A lost session is reopened at the next address, as a real client would do. All uploads are removed at the end.
+A lost session is reopened at the next address, as a real client would do. A run must end near the requested time even
+on a slow cluster, so the measurement does not wait for late logins, and transfers in progress at its end are aborted.
+Removing the directory also removes the partial uploads in it, and makes any late publish fail.
 """
 
 from __future__ import annotations
 
 import asyncio
 import random
-import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
 from itertools import count
+from typing import Protocol
 
+from raftmft.bench.bottleneck import Sample
 from raftmft.bench.figures import Figures
 from raftmft.bench.mix import Mix
-from raftmft.bench.session import Refused, Session, SessionLost, Stored
+from raftmft.bench.session import Refused, Session, SessionLost, Stored, Took
 from raftmft.errors import RaftmftError
 
 KEPT = 4
 """The number of files that each session keeps for downloading. Older ones are overwritten."""
 PAUSE_S = 0.5
 """The delay before a lost session is reopened."""
-LAST_FILE_S = 10.0
-"""How long transfers in progress may take to finish at the end, before they are canceled."""
+LOGINS_SHARE, LEAST_LOGINS_S = 0.25, 5.0
+"""The measurement waits for the logins for at most this share of its duration. Later sessions join while it runs."""
+WARM_UP_SHARE, MAX_WARM_UP_S = 0.1, 2.0
+"""The load runs for this share of the duration before it is measured, so that the servers' buffers are already full."""
+ANSWER_LIMIT_S = 10.0
+"""How long a request to create or remove something may take. A node that is running responds within 5 s."""
+FILES_PER_CLEANER, MAX_CLEANERS, CLEAN_ATTEMPTS = 32, 8, 3
 TELL_EVERY_S = 0.5
 
 
@@ -39,32 +48,40 @@ class Plan:
     seed: int = 0
 
 
-class Load:
-    """One run of a plan. `member_of_newest()` returns the member of the newest session; `cpu_s` is as in Figures."""
+class Observer(Protocol):
+    """What a run learns from outside its sessions. The methods may block, but only for a few seconds."""
 
-    def __init__(self, plan: Plan, member_of_newest: Callable[[], Awaitable[str]], tell: Callable[[str], None],
-                 cpu_s: Callable[[], float]) -> None:
-        self._plan, self._member_of_newest, self._tell = plan, member_of_newest, tell
-        self._figures, self._addresses, self._opening = Figures(cpu_s), count(), asyncio.Lock()
-        self._over, self._paths = asyncio.Event(), set[str]()
+    def member_of_newest(self) -> str:
+        """Returns the member that serves the most recently opened session."""
+
+    def sample(self, client_pids: Sequence[int]) -> Sample:
+        """Returns the usage counters of the cluster, and of this process and its ssh clients."""
+
+    def cpu_s(self) -> float:
+        """Returns the CPU time of the servers, or 0 if it is unknown. Does not block."""
+
+
+class Load:
+    """One run of a plan. `samples` are the usage counters at the start and at the end of the measurement."""
+
+    def __init__(self, plan: Plan, observer: Observer, tell: Callable[[str], None]) -> None:
+        self._plan, self._observer, self._tell = plan, observer, tell
+        self._figures, self._addresses, self._opening = Figures(observer.cpu_s), count(), asyncio.Lock()
+        self._started, self._all_tried = asyncio.Event(), asyncio.Event()
+        self._tried, self._paths, self._open = set[int](), set[str](), set[Session]()
+        self.samples: list[Sample] = []
 
     async def run(self) -> Figures:
         """Measures, and then removes the uploads. Raises RaftmftError if no session can be opened."""
-        plan, tasks = self._plan, list[asyncio.Task[None]]()
-        await self._with_any(lambda session: session.make_folder(plan.folder))
+        plan = self._plan
+        await self._with_any(lambda session: _answered(session.make_folder(plan.folder)))
+        tasks = [asyncio.create_task(self._work(number)) for number in range(plan.sessions)]
         try:
-            for number in range(plan.sessions):
-                ready = asyncio.Event()
-                tasks.append(asyncio.create_task(self._work(number, ready)))
-                await ready.wait()
-                self._tell(f"{number + 1} of {plan.sessions} sessions")
-            self._figures.begin()
-            while self._figures.elapsed_s < plan.duration_s:
-                await asyncio.sleep(min(TELL_EVERY_S, max(0.0, plan.duration_s - self._figures.elapsed_s)))
-                self._tell(self._figures.line())
-            self._figures.end()
-            self._over.set()
-            await asyncio.wait(tasks, timeout=LAST_FILE_S)
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._all_tried.wait(), max(LEAST_LOGINS_S, LOGINS_SHARE * plan.duration_s))
+            self._started.set()
+            await asyncio.sleep(min(MAX_WARM_UP_S, WARM_UP_SHARE * plan.duration_s))
+            await self._measure()
         finally:
             for task in tasks:
                 task.cancel()
@@ -73,72 +90,130 @@ class Load:
             await self._clean()
         return self._figures
 
-    async def _opened(self) -> tuple[Session, str]:
-        """Opens a session at the next address, and returns it with its member. Raises SessionLost."""
-        async with self._opening:
-            member, commands = "", self._plan.commands
-            session = await Session.open(
-                commands[next(self._addresses) % len(commands)],
-                lambda operation, seconds, size: self._figures.took(member, operation, seconds, size))
-            member = await self._member_of_newest()
-            return session, member
+    async def _measure(self) -> None:
+        figures, duration_s = self._figures, self._plan.duration_s
+        await self._sample()
+        figures.begin(len(self._open))
+        while figures.elapsed_s < duration_s:
+            await asyncio.sleep(min(TELL_EVERY_S, max(0.0, duration_s - figures.elapsed_s)))
+            self._tell(figures.line())
+        figures.end()
+        await self._sample()
 
-    async def _work(self, number: int, ready: asyncio.Event) -> None:
+    async def _sample(self) -> None:
+        self.samples.append(await asyncio.to_thread(self._observer.sample, [session.pid for session in self._open]))
+
+    @asynccontextmanager
+    async def _session(self, took: Took = lambda *_: None) -> AsyncIterator[Session]:
+        """Opens a session at the next address, and aborts it at the end of the block. Raises SessionLost."""
+        commands = self._plan.commands
+        session = await Session.open(commands[next(self._addresses) % len(commands)], took)
+        try:
+            yield session
+        finally:
+            await session.abort()
+
+    async def _work(self, number: int) -> None:
         chance = random.Random(f"{self._plan.seed}/{number}")
-        while not self._over.is_set():
+        while True:
             try:
-                session, member = await self._opened()
-            except SessionLost as lost:
-                self._figures.errors[str(lost)] += 1
-                ready.set()
-                await asyncio.sleep(PAUSE_S)
-                continue
-            self._figures.members[member].sessions += 1
-            ready.set()
-            try:
-                await self._transfer(session, member, f"{self._plan.folder}/{number}", chance)
+                await self._run_session(number, chance)
             except (SessionLost, Refused) as error:
                 self._figures.errors[str(error)] += 1
+                self._has_tried(number)
                 await asyncio.sleep(PAUSE_S)
-            finally:
-                await session.close()
+
+    async def _run_session(self, number: int, chance: random.Random) -> None:
+        def took(operation: str, seconds: float, size: int) -> None:
+            self._figures.took(member, operation, seconds, size)
+
+        member = ""
+        async with AsyncExitStack() as stack:
+            async with self._opening:  # otherwise the newest session could be another task's
+                session = await stack.enter_async_context(self._session(took))
+                member = await asyncio.to_thread(self._observer.member_of_newest)
+            self._open.add(session)
+            stack.callback(self._open.remove, session)
+            self._figures.opened(member)
+            self._has_tried(number)
+            await self._started.wait()
+            await self._transfer(session, member, f"{self._plan.folder}/{number}", chance)
+
+    def _has_tried(self, number: int) -> None:
+        self._tried.add(number)
+        if not self._started.is_set():
+            self._tell(f"{len(self._tried)} of {self._plan.sessions} sessions")
+        if len(self._tried) == self._plan.sessions:
+            self._all_tried.set()
 
     async def _transfer(self, session: Session, member: str, prefix: str, chance: random.Random) -> None:
         stored, numbers = dict[str, Stored](), count()
-        while not self._over.is_set():
-            began = time.perf_counter()
+        while True:
             if stored and chance.random() < self._plan.read_share:
                 path = chance.choice(list(stored))
-                await session.get(path, stored[path])
-                self._figures.took(member, "get", time.perf_counter() - began, 0)
+                with self._figures.transfer(member, "get"):
+                    await session.get(path, stored[path])
             else:
                 path = f"{prefix}-{next(numbers) % KEPT}"
                 self._paths.add(path)
                 stored.pop(path, None)
-                stored[path] = await session.put(path, self._plan.mix.pick(chance))
-                self._figures.took(member, "put", time.perf_counter() - began, 0)
+                with self._figures.transfer(member, "put"):
+                    stored[path] = await session.put(path, self._plan.mix.pick(chance))
 
     async def _clean(self) -> None:
-        async def remove(session: Session) -> None:
-            for path in sorted(self._paths):
-                await session.remove(path)
-            await session.remove(self._plan.folder, is_folder=True)
+        """Removes the directory. That fails, and is repeated, if an aborted session's last CLOSE was still queued."""
+        for attempts_left in reversed(range(CLEAN_ATTEMPTS)):
+            try:
+                return await self._with_any(self._remove_all)
+            except RaftmftError as error:
+                if not attempts_left or isinstance(error, SessionLost):
+                    raise RaftmftError("the uploaded files could not be removed; delete the directory "
+                                       f"{self._plan.folder} manually: {error}") from None
 
+    async def _remove_all(self, session: Session) -> None:
+        """Removes the files, with the help of further sessions if there are many, and then the directory."""
+        async def remove_files(remover: Session) -> None:
+            while left:
+                path = left.pop()
+                try:
+                    await _answered(remover.remove(path))
+                except BaseException:
+                    left.append(path)
+                    raise
+
+        async def assist() -> None:
+            with suppress(RaftmftError):
+                async with self._session() as other:
+                    await remove_files(other)
+
+        left = sorted(self._paths)
+        cleaners = min(MAX_CLEANERS, len(left) // FILES_PER_CLEANER)
+        assistants = [asyncio.create_task(assist()) for _ in range(cleaners - 1)]
         try:
-            await self._with_any(remove)
-        except RaftmftError as error:
-            raise RaftmftError(f"the uploaded files could not be removed; delete the directory {self._plan.folder} "
-                               f"manually: {error}") from None
+            await remove_files(session)
+        finally:
+            for task in assistants:
+                task.cancel()
+            await asyncio.gather(*assistants, return_exceptions=True)
+        await remove_files(session)  # those that the assistants have put back
+        await _answered(session.remove(self._plan.folder, is_folder=True))
 
     async def _with_any(self, work: Callable[[Session], Awaitable[None]]) -> None:
         """Runs `work` in a session at the first address that accepts one."""
         for left in reversed(range(len(self._plan.commands))):
             try:
-                session, _ = await self._opened()
-                try:
-                    return await work(session)
-                finally:
-                    await session.close()
+                async with self._session() as session:
+                    await work(session)
+                    return await session.close()
             except SessionLost:
                 if not left:
                     raise
+
+
+async def _answered(request: Awaitable[None]) -> None:
+    """Waits for a request. Raises SessionLost after ANSWER_LIMIT_S."""
+    try:
+        async with asyncio.timeout(ANSWER_LIMIT_S):
+            await request
+    except TimeoutError:
+        raise SessionLost("the server did not answer") from None

@@ -13,6 +13,7 @@ import struct
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 
 from raftmft.core.manifest import CHUNK_SIZE
@@ -92,6 +93,18 @@ class Session:
         except TimeoutError:
             self._process.kill()
             await self._process.wait()
+
+    async def abort(self) -> None:
+        """Kills the client without waiting for the server. Does nothing if the session is closed."""
+        if self._process.returncode is None:
+            with suppress(ProcessLookupError):
+                self._process.kill()
+            await self._process.communicate()  # wait() would block until the unread replies are consumed
+
+    @property
+    def pid(self) -> int:
+        """The id of the ssh process."""
+        return self._process.pid
 
     async def _last_words(self) -> str:
         assert self._process.stderr is not None

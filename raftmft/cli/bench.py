@@ -7,23 +7,33 @@ import json
 import os
 import secrets
 import sys
+import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlencode
 
 import click
 
+from raftmft.bench import bottleneck
+from raftmft.bench.bottleneck import Sample, analyze
 from raftmft.bench.cpu import cpu_s
 from raftmft.bench.mix import DEFAULT, Mix
 from raftmft.bench.run import Load, Plan
 from raftmft.cli.client import Client, node_options
+from raftmft.cli.dev import MAX_NODES
 from raftmft.cli.inputs import Duration, Read
 from raftmft.cli.output import print_json, print_table, progress
 from raftmft.cli.target import Target, found_or_started
-from raftmft.errors import ConfigError
+from raftmft.errors import ConfigError, RaftmftError
+from raftmft.node.host.usage import host_busy_s, process_cpu_s
+from raftmft.text.display import counted
 
 BARS = "▁▂▃▄▅▆▇█"
 RATES = ("up_mb_s", "down_mb_s", "puts_s", "gets_s")
+USAGE_COLUMNS = {bottleneck.NODE: "node process", bottleneck.WORKER: "busiest worker", bottleneck.HOST: "host CPUs",
+                 bottleneck.DISK: "disk"}
+OBSERVE_LIMIT_S = 4.0
 
 
 class Sizes(Read):
@@ -47,7 +57,7 @@ class Sizes(Read):
               help="The fraction of transfers that are downloads.")
 @click.option("--duration", type=Duration(days=1), default="60s", show_default=True, help="How long to measure.")
 @click.option("--cipher", help="The SSH cipher, as for ssh -c.  [default: negotiated]")
-@click.option("--dev", "dev_nodes", type=click.IntRange(1, 9),
+@click.option("--dev", "dev_nodes", type=click.IntRange(1, MAX_NODES),
               help="Start a temporary local cluster with this many nodes, and benchmark it.")
 @click.option("--compare", nargs=2, type=click.Path(exists=True, dir_okay=False), metavar="A.json B.json",
               help="Compare two results that were saved with -o json, instead of measuring.")
@@ -58,8 +68,10 @@ def bench(client: Client | None, output: str, user: str | None, key: str | None,
     """Benchmark a cluster with real SFTP sessions.
 
     The OpenSSH client must be installed on this host. Sessions connect to each member in turn and are load-balanced
-    like any other session. The clients run on this host, so its CPU can limit the results. The uploaded files are
-    removed afterward.
+    like any other session. The clients run on this host, so its CPU can limit the results. The report names the
+    busiest process of the cluster and the bottleneck.
+
+    Transfers that are in progress at the end are aborted, and all uploaded files are removed.
     """
     if compare is not None:
         _compare(_read_result(compare[0]), _read_result(compare[1]), output)
@@ -74,21 +86,44 @@ def bench(client: Client | None, output: str, user: str | None, key: str | None,
     print_json(found) if output == "json" else _show(found)
 
 
-def _measure(target: Target, plan: Plan) -> dict[str, Any]:
-    known: set[int] = set()
+class _Observer:
+    """Observes a run through the admin API and this host's /proc. A node that does not respond does not end the run."""
 
-    def newest() -> str:
-        """Returns the member that serves the most recently opened session."""
-        rows = [row for row in target.client.get("/api/v1/sessions", user=target.user)["sessions"]
-                if row["id"] not in known]
-        known.update(row["id"] for row in rows)
+    def __init__(self, target: Target) -> None:
+        self._target, self._known = target, set[int]()
+
+    def member_of_newest(self) -> str:
+        """Returns the member that serves the most recently opened session, or "?"."""
+        rows = [row for row in self._rows("sessions", "sessions", user=self._target.user)
+                if row["id"] not in self._known]
+        self._known.update(row["id"] for row in rows)
         return str(max(rows, key=lambda row: row["id"])["member"]) if rows else "?"
 
-    async def member_of_newest() -> str:
-        return await asyncio.to_thread(newest)
+    def sample(self, client_pids: Sequence[int]) -> Sample:
+        """Returns the usage counters. Members of earlier versions do not report any."""
+        return Sample(self._rows("usage", "members"), time.monotonic(), host_busy_s(),
+                      {pid: process_cpu_s(pid) for pid in (os.getpid(), *client_pids)})
 
+    def cpu_s(self) -> float:
+        """Returns the CPU time of a temporary cluster, or 0 for any other."""
+        return cpu_s(self._target.pids)
+
+    def _rows(self, route: str, key: str, **query: str) -> list[Any]:
+        path = f"/api/v1/{route}?{urlencode(query)}".rstrip("?")
+        try:
+            return list(self._target.client.call("GET", path, timeout_s=OBSERVE_LIMIT_S)[key])
+        except RaftmftError:
+            return []
+
+
+def _measure(target: Target, plan: Plan) -> dict[str, Any]:
+    status = target.client.get("/api/v1/status")
     with progress("measuring") as tell:
-        return asyncio.run(Load(plan, member_of_newest, tell, lambda: cpu_s(target.pids)).run()).document()
+        load = Load(plan, _Observer(target), tell)
+        found = asyncio.run(load.run()).document()
+    running = sum(member["state"] != "dead" for member in status["members"])
+    first, last = load.samples
+    return found | analyze(first, last, found["puts_s"] + found["gets_s"], running, status["leader"] or "")
 
 
 # --- what is shown ---------------------------------------------------------------------------------------------------
@@ -98,6 +133,11 @@ def _show(found: dict[str, Any]) -> None:
                + (f", {found['cpu_s_per_gb']} s of CPU per GB" if "cpu_s_per_gb" in found else ""))
     for error, times in found["errors"].items():
         click.echo(f"{times} times: {error}")
+    if unfinished := sum(found["unfinished"].values()):
+        click.echo(f"{counted(unfinished, 'unfinished transfer')} at the end: counted in MB/s, but not as files")
+    if found["sessions_at_start"] < found["wanted_sessions"]:
+        click.echo(f"only {found['sessions_at_start']} of {found['wanted_sessions']} sessions were open at the start; "
+                   "a longer --duration allows more time for the logins")
     click.echo(f"\n{_plot([sum(moved) for moved in found['each_second_mb']])}\n")
     print_table(("member", "sessions", "MB/s up", "MB/s down", "uploads/s", "downloads/s"),
                 [(row["name"], row["sessions"], *(f"{row[rate]:.1f}" for rate in RATES)) for row in found["members"]])
@@ -105,6 +145,25 @@ def _show(found: dict[str, Any]) -> None:
     print_table(("operation", "count", "p50 ms", "p95 ms", "p99 ms", "max ms"),
                 [(name, row["count"], *(f"{row[part]:.1f}" for part in ("p50", "p95", "p99", "max")))
                  for name, row in found["latency_ms"].items()])
+    click.echo()
+    _show_usage(found)
+
+
+def _show_usage(found: dict[str, Any]) -> None:
+    percent = {(row["member"], row["kind"]): f"{row['utilization']:.0%}" for row in found["usage"]}
+    if members := sorted({member for member, _ in percent if member}):
+        print_table(("member", *USAGE_COLUMNS.values()),
+                    [(member, *(percent.get((member, kind), "-") for kind in USAGE_COLUMNS)) for member in members])
+        click.echo()
+    click.echo(f"Load generator: {percent.get(('', bottleneck.GENERATOR), '-')} of a core in its busiest process, "
+               f"{percent.get(('', bottleneck.GENERATOR_HOST), '-')} of this host's CPUs")
+    if process := found["busiest_process"]:
+        kind = "the node process" if process["kind"] == bottleneck.NODE else "a worker"
+        role = " (the leader)" if process["is_leader"] else ""
+        per_file = f", {process['cpu_ms_per_file']:.2f} ms of CPU per file" if process["cpu_ms_per_file"] else ""
+        click.echo(f"Busiest process: {kind} of {process['member']}{role}, {process['utilization']:.0%} of a core"
+                   f"{per_file}")
+    click.echo(f"Bottleneck: {found['bottleneck']['text']}")
 
 
 def _plot(values: Sequence[float]) -> str:
@@ -128,6 +187,8 @@ def _read_result(file: str) -> dict[str, Any]:
 
 def _rows(found: dict[str, Any]) -> dict[str, float]:
     cpu = {"CPU s/GB": float(found["cpu_s_per_gb"])} if "cpu_s_per_gb" in found else {}
+    if per_file_ms := (found.get("busiest_process") or {}).get("cpu_ms_per_file"):
+        cpu["busiest process, CPU ms/file"] = float(per_file_ms)
     return {"MB/s up": float(found["up_mb_s"]), "MB/s down": float(found["down_mb_s"]),
             "uploads/s": float(found["puts_s"]), "downloads/s": float(found["gets_s"]), **cpu,
             **{f"{name}, {part} ms": float(row[part]) for name, row in found["latency_ms"].items()

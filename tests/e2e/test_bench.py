@@ -35,11 +35,30 @@ def test_a_running_cluster_is_measured_and_left_as_it_was(cluster: ForkedCluster
         assert {row["name"] for row in found["members"]} <= {*cluster.names}
         assert {"login", "open to write", "write", "close", "open to read", "read"} <= found["latency_ms"].keys()
         assert len(found["each_second_mb"]) == 3
+        used = {(row["member"], row["kind"]): row["utilization"] for row in found["usage"]}
+        assert all(used[name, "node"] > 0 and (name, "worker") in used for name in cluster.names)
+        assert found["busiest_process"]["cpu_ms_per_file"] > 0 and found["bottleneck"]["kind"] != "unknown"
     assert names(cluster) == before
     assert accounts(cluster) == users
     rows = json.loads(cluster.run("bench", "--compare", *map(str, results), "-o", "json").stdout)
     assert rows[0]["name"] == "MB/s up" and rows[0]["ratio"] == round(rows[0]["b"] / rows[0]["a"], 2)
     assert b"B/A" in cluster.run("bench", "--compare", *map(str, results)).stdout
+    assert "busiest process, CPU ms/file" in [row["name"] for row in rows]
+    added = ("usage", "busiest_process", "bottleneck", "unfinished", "sessions_at_start")
+    results[0].write_text(json.dumps({key: value for key, value in found.items() if key not in added}))
+    assert b"uploads/s" in cluster.run("bench", "--compare", *map(str, results)).stdout, "a result of version 0.2.0"
+
+
+def test_unfinished_uploads_are_aborted_and_leave_nothing(lone: Cluster) -> None:
+    """A run that waited for these files would not end within the test's time."""
+    before, key = names(lone), lone.about["users"][0]["key"]
+    report = lone.run("bench", "--sessions", "2", "--sizes", "1t", "--duration", "2s", "--user", "demo", "--key", key)
+    lines = report.stdout.decode().splitlines()
+    assert float(lines[0].split()[0]) > 0 and " 0.0 uploads/s" in lines[0]
+    assert lines[1].startswith("2 unfinished transfers")
+    assert lines[-2].startswith("Busiest process: ") and lines[-1].startswith("Bottleneck: ")
+    assert names(lone) == before
+    assert lone.status()["partial_bytes"] == 0
 
 
 def test_what_cannot_be_measured_gets_one_line(lone: Cluster, tmp_path: Path) -> None:
