@@ -104,7 +104,8 @@ def seeds() -> Sequence[bytes]:
         raft.AppendReply(3, True, 5, 8, 99), raft.RequestVote(4, 8, 3, True), raft.Vote(4),
         raft.Forward(3, 9, [(1, b"x"), (2, b"y")]), raft.ForwardReply(3, [(1, 9), (2, 0)]), raft.TimeoutNow(3),
         raft.PreVote(3, 1, 8, 3), raft.PreVoteReply(3, 1, True), raft.SnapshotOffer(3, 8, 3, b"r" * 32),
-        raft.ReadIndexRequest(3, 1), raft.ReadIndexReply(3, 1, 8), raft.Confirm(3, 1), raft.Confirmed(3, 1)]
+        raft.ReadIndexRequest(3, 1), raft.ReadIndexReply(3, 1, 8), raft.Confirm(3, 1), raft.Confirmed(3, 1),
+        raft.LeaseCall(3, 1), raft.LeaseRequest(3, 1, 7), raft.LeaseGrant(3, 7, 8, 600)]
     bulk = [(peer.Put(1, b"i" * 32), 7), (peer.Put(1, b"i" * 32, ("a", "b")), 7), (peer.Ack(1, "no"), 0),
             (peer.Get(1, b"i" * 32), 0), (peer.Found(1), 7), (peer.Passed(1, "a", ""), 0)]
     framed = [

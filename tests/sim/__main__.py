@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import argparse
+import itertools
 import sys
 import time
 from collections import Counter
 
 from tests.sim.many import run_many
-from tests.sim.seeds import SECONDS, Report, run_seed, uncovered
+from tests.sim.seeds import SECONDS, Report, is_leased, run_seed, uncovered
 
 TRACE_SHOWN = 80
 PROGRESS_S = 2.0
@@ -36,6 +37,7 @@ def main() -> int:
     parser.add_argument("--seconds", type=float, default=SECONDS, help="virtual seconds of each, at least")
     parser.add_argument("--jobs", type=int, default=0, help="processes; by default one a core")
     parser.add_argument("--quiet", action="store_true", help="calm seeds: hardly a term may pass")
+    parser.add_argument("--leased", action="store_true", help="only the seeds that use read leases")
     parser.add_argument("--trace", action="store_true", help="print every event and message of --seed")
     options = parser.parse_args()
     if options.trace:
@@ -44,7 +46,8 @@ def main() -> int:
         return int(bool(report.failure))
     reports: list[Report] = []
     started = shown = time.monotonic()
-    for report in run_many(range(options.seed, options.seed + options.seeds), options.seconds, jobs=options.jobs,
+    seeds = (seed for seed in itertools.count(options.seed) if is_leased(seed) or not options.leased)
+    for report in run_many(itertools.islice(seeds, options.seeds), options.seconds, jobs=options.jobs,
                            calm=options.quiet):
         reports.append(report)
         if report.failure:

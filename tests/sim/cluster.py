@@ -32,11 +32,14 @@ class Cluster(World):
 
     def __init__(self, seed: int, size: int = 3, *, loss: float = 0.02, repeat: float = 0.02,
                  skip_barrier: bool = False, joiners: int = 0, timing: Timing | None = None,
-                 machine: type[MemoryState] | type[SqliteState] = MemoryState) -> None:
+                 machine: type[MemoryState] | type[SqliteState] = MemoryState, is_leased: bool = False) -> None:
         super().__init__(seed)
         self.loss, self.repeat, self.skip_barrier = loss, repeat, skip_barrier
         self.late, self.late_by_s = 0.05, 0.4
         self.is_healed = False
+        self.is_leased = is_leased
+        self.last_writes: dict[int, int] = {}
+        """For each register, the last entry that has written it on any member."""
         self.on_tick: Callable[[Member], None] | None = None
         self.confirms_late = False
         """Rounds for reads take so long that writes are committed meanwhile."""
@@ -124,6 +127,11 @@ class Cluster(World):
         if identity is not None and outcome.index == entry.index and outcome.rejection is None:
             first = self.effects.setdefault(identity, entry.index)
             assert first == entry.index, f"{identity} had its effect at entry {first} and again at {entry.index}"
+            key = member.state.key_of(entry.envelope.command) if self.is_leased else None
+            if key is not None and entry.index > self.last_writes.get(key, 0):
+                self.last_writes[key] = entry.index
+                for other in self.members.values():
+                    other.board.check()
 
     def check_leader(self, member: Member) -> None:
         """Called after each tick: never two leaders in a term."""

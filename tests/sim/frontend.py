@@ -23,6 +23,8 @@ OPERATION_LIMIT_S = 4.5
 BOOT_ATTEMPT_S = 5.0
 TIMED = 0.5
 """How often a read wants the cluster's time, too, and so an entry in the log."""
+BY_WORKER = 0.5
+"""How often a read is answered without the node, if the board allows it."""
 
 Done = Callable[[Outcome | RaftmftError | None, CommandId | None], None]
 """Told how it ended, and under which id. None: the process died."""
@@ -127,6 +129,10 @@ class Frontend:
     # --- reads -------------------------------------------------------------------------------------------------------
     def read(self, key: int, done: ReadDone) -> None:
         """A register as of after all that was acknowledged before; None after OPERATION_LIMIT_S."""
+        if self.member.board.may_read(key) and self.cluster.rng.random() < BY_WORKER:
+            self.cluster.coverage["leased reads"] += 1
+            done(self.member.state.read(key))
+            return
         token = object()
 
         def may_go_on() -> None:
@@ -147,6 +153,14 @@ class Frontend:
             return
         self._open[token] = lambda: done(None)
         self.member.later(OPERATION_LIMIT_S, too_late)
+        replica = self.member.replica
+        assert replica is not None
+        if not timed and (index := replica.lease.read_index()):
+            if index <= replica.engine.applied():
+                waiter.gone = True
+                may_go_on()
+                return
+            replica.lease.when_applied(index, may_go_on)
         self._begin_round(barriers)
 
     def _begin_round(self, barriers: Barriers) -> None:

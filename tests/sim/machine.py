@@ -18,6 +18,8 @@ from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.wire.commands import decode_outcome, encode_outcome
 
 KEYS = 6
+MODE = KEYS
+"""One more register, which clients do not use. It stands for `reads.mode` (leases.py)."""
 
 
 class MemoryMachine:
@@ -27,7 +29,7 @@ class MemoryMachine:
         self.applied = 0
         self.payloads: list[bytes] = []
         self.outcomes: dict[CommandId, Outcome] = {}
-        self.registers = [0] * KEYS
+        self.registers = [0] * (KEYS + 1)
         self.epochs: dict[str, tuple[int, bytes]] = {}
         self.fail: Exception | None = None
         self._on_entry = on_entry
@@ -107,6 +109,8 @@ class State(Protocol):
 
     def take(self, data: bytes) -> None: ...
 
+    def key_of(self, command: c.Command) -> int | None: ...
+
     def read(self, key: int) -> int: ...
 
     def epoch(self, member: str) -> int: ...
@@ -126,6 +130,11 @@ class MemoryState(MemoryMachine):
     def write(key: int, number: int) -> c.Command:
         """The command that writes a register."""
         return NoOp(b"%d=%d" % (key, number))
+
+    @staticmethod
+    def key_of(command: c.Command) -> int | None:
+        """The register that a command writes, if any."""
+        return int(command.payload[:1]) if isinstance(command, NoOp) and b"=" in command.payload else None
 
     def read(self, key: int) -> int:
         """A register."""
@@ -153,12 +162,17 @@ class SqliteState:
         specs = tuple(c.MemberSpec(name, name, "127.0.0.1", 1000 + i, 2000 + i, 3000 + i, f"{i:064x}")
                       for i, name in enumerate(names))
         bootstrap = c.Bootstrap("sim", "c0ffee", specs, "ssh-ed25519 AAAA host", b"sealed host", b"sealed ca")
-        return [bootstrap, *(c.UserAdd(f"u{key}") for key in range(KEYS))]
+        return [bootstrap, *(c.UserAdd(f"u{key}") for key in range(KEYS + 1))]
 
     @staticmethod
     def write(key: int, number: int) -> c.Command:
         """The command that writes a register."""
         return c.UserSet(f"u{key}", quota_bytes=number)
+
+    @staticmethod
+    def key_of(command: c.Command) -> int | None:
+        """The register that a command writes, if any."""
+        return int(command.name[1:]) if isinstance(command, c.UserSet) else None
 
     @property
     def applied(self) -> int:

@@ -15,6 +15,7 @@ from raftmft.raft.replica import Replica, Work
 from raftmft.raft.transport import Outgoing
 from tests.sim.disk import SimDisk, tear
 from tests.sim.frontend import Frontend
+from tests.sim.leases import SimBoard
 from tests.sim.machine import State
 from tests.sim.snapshots import Snapshots
 
@@ -71,6 +72,7 @@ class Member:
         self.replica: Replica | None = None
         self.state: State = cluster.make_state()
         self.snapshots = Snapshots(self)
+        self.board = SimBoard(self)
         self.frontend: Frontend | None = None
         self.life = 0
         self.was_started = self.is_lost = False
@@ -97,6 +99,8 @@ class Member:
         self.replica = Replica(self.name, founders, journal, self._watched, timing=cluster.timing,
                                rng=Random(cluster.rng.random()), wall_ms=self._wall_ms, snapshots=self.snapshots.held)
         self.syncing, self._woken, self.stall_s = None, False, 0.0
+        if cluster.is_leased:
+            self.replica.lease.host, self.replica.lease.clock = self.board, self.board.clock
         self.frontend = Frontend(self)
         for other in cluster.members.values():
             if other is not self and other.replica is not None:
@@ -163,6 +167,7 @@ class Member:
     def _end(self, how: str) -> None:
         self.cluster.note(f"{self.name} {how}")
         self.life += 1
+        self.board.clear()  # the workers end with their node
         self.replica, self.syncing, frontend, self.frontend = None, None, self.frontend, None
         for other in self.cluster.members.values():
             if other.replica is not None:
@@ -188,6 +193,9 @@ class Member:
     def _timer(self, life: int) -> None:
         if life != self.life:
             return
+        if self.cluster.is_leased and self.replica is not None and self.cluster.now >= self.paused_until:
+            self.replica.tick_leases()
+            self.hurry()
         if self.syncing is not None and self.replica is not None and self.cluster.now >= self.paused_until:
             self._release(self.replica.beat())
         self._is_tick_due = True

@@ -2,7 +2,7 @@
 
 A mutant is a patch of raftmft in tests/sim/mutants/ whose first line says which rule it breaks. Each is applied to a
 copy of the source tree, and seeds are run there until one fails. `Run: quiet` in the first line has the quiet scenarios
-run.
+run, and `Run: leased` only the seeds that use read leases.
 """
 
 from __future__ import annotations
@@ -64,8 +64,7 @@ def hunt(name: str, seeds: int = MAX_SEEDS, first: int = 0) -> Verdict:
         tree = Path(folder)
         apply(name, tree)
         command = [sys.executable, "-m", "tests.sim", "--seeds", str(seeds), "--seed", str(first)]
-        if "Run: quiet" in first_line(name):
-            command.append("--quiet")
+        command += [f"--{kind}" for kind in ("quiet", "leased") if f"Run: {kind}" in first_line(name)]
         done = subprocess.run(command, cwd=tree, env={**os.environ, "PYTHONHASHSEED": "0", "PYTHONPATH": str(tree)},
                               capture_output=True, text=True, timeout=LIMIT_S)
     found = _FAILED.search(done.stdout)

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from raftmft.core.commands import ExpireMember
 from tests.sim.clients import Clients
 from tests.sim.cluster import Cluster
+from tests.sim.leases import LeaseFaults
 from tests.sim.member import Member
 from tests.sim.old_acks import OldAcks
 from tests.sim.patterns import Patterns
@@ -48,6 +49,11 @@ class Nemesis:
             if name not in kept:
                 kept.append(name)
         self.faults = {name: faults[name] for name in kept}
+        if cluster.is_leased:
+            leases = LeaseFaults(patterns)
+            leases.drift()
+            self.faults |= {"drift": (2, leases.drift), "switch": (2, leases.switch),
+                            "abandoned holder": (3, leases.abandon_holder), "late grant": (3, leases.late_grant)}
 
     def begin(self) -> None:
         """The first fault comes soon."""

@@ -26,7 +26,7 @@ SMALL = {(outcome_cache, "MAX_KEPT"): 16, (journal, "SEGMENT_BYTES"): 4 << 10, (
 """Bounds that are small here, so that they are met: outcomes kept, bytes of a segment, of the log in memory, entries
 between snapshots, bytes of log that are kept though a snapshot has them. The clients' writes count as file traffic.
 """
-COVERED = ("elections", "truncations", "membership changes", "installs")
+COVERED = ("elections", "truncations", "membership changes", "installs", "leased reads")
 LEAST_SHARE = 0.2
 
 
@@ -45,6 +45,11 @@ class Report:
     fingerprint: int = 0
 
 
+def is_leased(seed: int) -> bool:
+    """Whether the seed runs with `reads.mode = leased`."""
+    return seed % 3 == 2
+
+
 def run_seed(seed: int, seconds: float = SECONDS, *, verbose: bool = False) -> Report:
     """Runs one seed. Failures are reported, not raised."""
     taste = Random(f"raftmft {seed}")
@@ -52,7 +57,7 @@ def run_seed(seed: int, seconds: float = SECONDS, *, verbose: bool = False) -> R
     narrow = taste.random() < 0.3  # elections collide more often
     timing = Timing(tick_s=taste.choice((0.02, 0.05)), election_max_s=0.6 if narrow else 1.0)
     cluster = Cluster(seed, taste.choice((3, 3, 5)), joiners=taste.choice((1, 2)), timing=timing,
-                      machine=SqliteState if real else MemoryState)
+                      machine=SqliteState if real else MemoryState, is_leased=is_leased(seed))
     cluster.verbose, cluster.confirms_late = verbose, seed % 5 == 1
     clients = Clients(cluster)
     nemesis = Nemesis(cluster, clients)

@@ -11,7 +11,8 @@ from tests.sim import mutate
 MUST_BE_THERE = {
     "ack_before_fsync", "skip_barrier", "skip_read_barrier", "forget_vote", "ignore_ack_terms", "apply_twice",
     "unverified_tail", "uncontested_rollback", "stale_command", "noterm", "norollback", "noprevote",
-    "skip_read_round", "read_before_own_entry", "join_read_round"}
+    "skip_read_round", "read_before_own_entry", "join_read_round",
+    "lease_survives_leader", "lease_from_answer", "commit_without_holder"}
 
 
 @pytest.mark.parametrize("name", mutate.names())
@@ -22,7 +23,8 @@ def test_a_mutant_fits_the_source(name: str, tmp_path: Path) -> None:
     assert changed, "the patch changes nothing"
     for path in changed:
         compile(path.read_text(), str(path), "exec")
-    assert mutate.first_line(name).endswith((".", "Run: quiet")) and "diff" not in mutate.first_line(name)
+    assert mutate.first_line(name).endswith((".", "Run: quiet", "Run: leased"))
+    assert "diff" not in mutate.first_line(name)
 
 
 def test_every_rule_has_its_mutant() -> None:
