@@ -37,6 +37,7 @@ def _of_raft(node: NodeContext) -> dict[str, float]:
         "raft_log_bytes": node.replica.journal.size_bytes, "raft_snapshot_index": node.driver.compaction.latest_index,
         "raft_is_leader": raft.role == "leader", "has_quorum": node.view.has_quorum(),
         "raft_leader_changes": node.driver.leader_changes, "dropped_raft_messages": raft.dropped_messages,
+        "reads_leased": node.state.machine.options.reads_are_leased, "has_read_lease": raft.has_lease,
         "waiting_commits": len(node.replica.table), "waiting_reads": node.driver.waiting_reads}
 
 

@@ -29,6 +29,8 @@ GAUGES = {
     "raft_snapshot_index": "The Raft index of this node's latest snapshot, or 0 if it has none",
     "raft_is_leader": "1 if this node is the Raft leader, otherwise 0",
     "has_quorum": "1 if this node is in contact with a quorum; at 0 it serves no clients",
+    "reads_leased": "1 if the option reads.mode is leased, otherwise 0",
+    "has_read_lease": "1 if this node holds a read lease, so that it answers reads without asking the leader",
     "members": "Number of members in the cluster",
     "members_alive": "Members that this node considers alive, including itself",
     "missing_chunks":
