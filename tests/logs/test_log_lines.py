@@ -7,6 +7,7 @@ import logging
 import subprocess
 import sys
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -80,3 +81,13 @@ raise ExceptionGroup("many", [OSError("one"), OSError("two")])
     assert done.returncode == 1 and [line["level"] for line in lines] == ["warning", "error", "critical", "critical"]
     for line, text in zip(lines, ("old", "lost", "ZeroDivisionError", "two"), strict=True):
         assert text in line["event"] + line.get("exception", "")
+
+
+@pytest.mark.parametrize(("value", "shown"), [
+    ("/a", "/a"), (1.5, "1.5"), ("", '""'), ("a b", '"a b"'), ("a=b", '"a=b"'), ("a b=c", '"a b=c"'), ('"', '"\\""'),
+    ("a\n", "a\\u000a"), ("\udc80", "\\udc80"), ("x" * 9000, "x" * (MAX_EVENT_CHARS - 1) + "\u2026")],
+    ids=range(10))
+def test_a_single_field_that_needs_it_is_quoted_or_escaped(value: object, shown: str) -> None:
+    entry = logging.makeLogRecord({"msg": "event", "created": 1.9996, "fields": {"index": 7, "path": value}})
+    line = LineFormatter("node").format(entry)
+    assert line.startswith("1970-01-01T00:00:01.999Z ") and line.endswith(f": event index=7 path={shown}")

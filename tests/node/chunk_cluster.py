@@ -47,6 +47,7 @@ from raftmft.wire.worker import names, reads, uploads
 from raftmft.wire.worker.chunks import OfferChunk, PutChunk
 from raftmft.wire.worker.routing import Routes
 from tests.core.machine_world import open_machine
+from tests.node.serving import CallbackEpoch, served
 
 MEMBERS = 4
 USERS = ("ann", "bob")
@@ -195,7 +196,7 @@ class Cluster:
         await trio.sleep(self.random.random() * most_s * (20 if self.random.random() < 0.03 else 1))
 
 
-class Member:
+class Member(CallbackEpoch):
     """One member in its present life. The state and the disk outlive it."""
 
     def __init__(self, cluster: Cluster, name: str, folder: Path) -> None:
@@ -400,7 +401,7 @@ class Client:
     async def ask(self, kind: type[Any], *fields: Any, **named: Any) -> Any:
         """Sends a message of this session."""
         message = kind(self.session, *fields, **named)
-        return await Routes(self.member.files).handler_of(message)(self.member.worker, message)
+        return await served(Routes(self.member.files), self.member.worker, message)
 
     async def begin(self, name: bytes, *, truncate: bool = True) -> uploads.Begun:
         return await self.ask(uploads.BeginUpload, (name,), create=True, truncate=truncate)

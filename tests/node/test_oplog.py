@@ -5,14 +5,16 @@ from __future__ import annotations
 import logging
 import time
 from functools import partial
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 import trio
 
 from raftmft.core.command import Attrs
+from raftmft.core.commands import NoOp
 from raftmft.core.manifest import EMPTY
-from raftmft.core.outcome import Code
+from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.node import oplog
 from raftmft.node.errors import Rejected
@@ -62,6 +64,20 @@ async def test_each_end_has_its_word(error, outcome, caplog):
     with pytest.raises(type(error)):
         await told(apply(7, error=error))
     assert [(r.fields["outcome"], r.fields["index"]) for r in caplog.records] == [(outcome, 7)]
+
+
+async def test_a_step_reports_the_index_of_its_command(caplog):
+    caplog.set_level(logging.INFO)
+    refused = Outcome(8, rejection=Rejection(Code.EXISTS, "x"))
+    epoch: Any = SimpleNamespace(submit=lambda command, done, parent: done(refused))
+
+    def begin(reply: Responder[Any]) -> None:
+        reply.on_end(partial(oplog.write, reply, "x.1", ("anna", "192.0.2.1:7"), time.monotonic()))
+        reply.after_commit(epoch, NoOp())
+
+    with pytest.raises(Rejected):
+        await responded(begin, MKDIR)
+    assert [(r.levelname, r.fields["outcome"], r.fields["index"]) for r in caplog.records] == [("INFO", "exists", 8)]
 
 
 async def test_two_at_once_do_not_take_each_others_index(caplog):
