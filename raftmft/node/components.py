@@ -108,6 +108,7 @@ from raftmft.node.rules.scheduler import RuleScheduler
 from raftmft.node.services.bandwidth import Bandwidth
 from raftmft.node.services.dispatch import Dispatch
 from raftmft.node.services.files import Files
+from raftmft.node.services.inline_uploads import InlineUploads
 from raftmft.node.services.local_opens import LocalOpens
 from raftmft.node.services.logins import Logins
 from raftmft.node.services.reads import Reads
@@ -292,8 +293,10 @@ class Components:
                                    lambda: self.workers.live.values())
         self.state.subscribe(self.bandwidth.changed, Bandwidth.COMMANDS)
         self.local_opens = LocalOpens(self.state, self.reads, in_use, self.storage.index)
+        inline_uploads = InlineUploads(self.state, self.epoch, self.chunks,
+                                       lambda: self.view.can_store(self.space.takes), self.view.has_witness)
         self.dispatch = Dispatch(self.epoch, self.logins, self.files, self.chunks, self.bandwidth, self._greet,
-                                 lambda: self.worker_settings.settled(), self.local_opens)
+                                 lambda: self.worker_settings.settled(), self.local_opens, inline_uploads)
         self.board = self.replica.lease.host = Board(self.state, self._wants_lease)
         self.workers = Workers(self.settings.worker_count, self.dispatch.handle, self._worker_gone,
                                lambda start: f"worker{self.run_name}x{start}",

@@ -26,11 +26,11 @@ LEVELS = {
     "fs.mkdir": logging.INFO, "fs.rmdir": logging.INFO, "fs.remove": logging.INFO, "fs.rename": logging.INFO,
     "fs.setstat": logging.INFO, "fs.symlink": logging.INFO, "fs.link": logging.INFO, "fs.copy": logging.INFO,
     "auth.password": logging.INFO, "auth.login": logging.INFO, "session.end": logging.INFO,
-    "fs.checkpoint": logging.DEBUG,
+    "fs.put": logging.INFO, "fs.register": logging.INFO, "fs.checkpoint": logging.DEBUG,
 }
 """The requests that are logged, with their levels. Checkpoints are too frequent for the info level."""
 NAMES = {"fs.open": "open", "fs.begin": "open to write", "fs.end": "end upload", "auth.password": "login",
-         "auth.login": "login", "session.end": "logout"}
+         "auth.login": "login", "session.end": "logout", "fs.put": "publish", "fs.register": "open to write"}
 MAX_ID_CHARS = 32
 
 

@@ -114,6 +114,7 @@ class Worker:
         connections = self._connections
         assert connections is not None
         self._keys.go_by(settings.content_keys, encrypts=settings.encrypts)
+        connections.inline.is_on = settings.has_inline_uploads
         authenticator = NodeAuthenticator(self._link, connections)
         self._options = server_options(settings, self._banner, lambda: Server(connections, authenticator))
 

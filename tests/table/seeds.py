@@ -39,7 +39,9 @@ class Report:
 
 
 def run_seed(seed: int, steps: int) -> Report:
-    """Runs a seed from an empty cluster; in odd ones checkpoints come by themselves, and often."""
+    """Runs a seed from an empty cluster; in odd ones checkpoints come by themselves, and often. Two seeds in three have
+    inline uploads.
+    """
     folder = Path(tempfile.mkdtemp(prefix="table"))
     pace = EAGER if seed % 2 else NEVER
     with (mock.patch.multiple(checkpoint, **pace), mock.patch.object(connections, "TICK_S", 0.002),
@@ -51,7 +53,7 @@ def run_seed(seed: int, steps: int) -> Report:
 
 
 async def _run(seed: int, steps: int, folder: Path) -> Report:
-    cluster, model = TwoNodes(folder, ["ann", "bob"]), Model(["ann", "bob"])
+    cluster, model = TwoNodes(folder, ["ann", "bob"], is_inline=seed % 3 != 2), Model(["ann", "bob"])
     actors: list[Actor] = []
     for name, user, node in WHO:
         actors.append(_Actor(name, Session(user), cluster, node, await cluster.login(user, node)))

@@ -24,6 +24,7 @@ from raftmft.files.write.chunk_writer import ChunkWriter
 from raftmft.node.chunks.inuse import InUse
 from raftmft.node.errors import Rejected, value_of
 from raftmft.node.services.files import Files
+from raftmft.node.services.inline_uploads import InlineUploads
 from raftmft.protocols.ssh.sftp.engine import Engine
 from raftmft.protocols.ssh.sftp.operations import Operations
 from raftmft.protocols.ssh.sftp.status import status_of
@@ -36,6 +37,7 @@ from raftmft.wire.worker.logins import EndSession
 from raftmft.wire.worker.message import Message
 from raftmft.wire.worker.reads import ReadEnded
 from raftmft.wire.worker.routing import Routes
+from raftmft.wire.worker.uploads import BeginUpload, PutFile
 from raftmft.worker.connections import Connections
 from tests.core.machine_world import World
 from tests.node.serving import CallbackEpoch, served
@@ -47,9 +49,10 @@ SEGMENT_BYTES = 64 << 20
 class TwoNodes:
     """A cluster of two nodes in `folder`. `login` gives sessions; `close` ends it."""
 
-    def __init__(self, folder: Path, users: list[str]) -> None:
+    def __init__(self, folder: Path, users: list[str], *, is_inline: bool = False) -> None:
         self.world = World(folder / "state.db")
         self.world.rise()
+        self.is_inline = is_inline
         for user in users:
             self.world.user(user)
         self.delays: random.Random | None = None
@@ -59,6 +62,12 @@ class TwoNodes:
         """A turn of the loop; several if `delays` is set, so that sessions get in each other's way differently."""
         for _ in range(self.delays.choice((0, 1, 1, 5, 30)) if self.delays is not None else 1):
             await asyncio.sleep(0)
+
+    async def register_inline_uploads(self) -> None:
+        """As if they were a second old: the contract lets an exclusive create miss younger ones."""
+        await asyncio.gather(*(channel.begin_registration(handle) for node in self.nodes
+                               for handles in node.connections.inline.by_session.values()
+                               for handle, channel in handles.items()))
 
     def apply(self, command: c.Command) -> dict[str, Any]:
         """Commits a command, and tells who had an upload taken over."""
@@ -98,13 +107,14 @@ class Node:
         state = SimpleNamespace(machine=cluster.world.machine, subscribe=lambda *_: None)
         epoch = _Epoch(cluster)
         self.files = Files(state, epoch, _Chunks(self), _Reads(epoch))  # type: ignore[arg-type]
-        self._routes = Routes(self.files)
+        self._routes = Routes(self.files, InlineUploads(state, epoch, _Chunks(self), lambda: True, lambda: False))
         link: Any = _Link(self)
         keys = ContentKeys()
         keys.go_by([b"k" * 32], encrypts=name == "n1")  # what one stores encrypted and the other plain, both read
         self.writer = ChunkWriter(link, str(self.store), "w0", SEGMENT_BYTES, _broken, keys)
         self.reader = ChunkReader(link, str(self.store), keys)
         self.connections = Connections(link, self.writer, self.reader, 8)
+        self.connections.inline.is_on = cluster.is_inline
 
     async def login(self, user: str) -> Client:
         """A session, with one SFTP channel."""
@@ -134,6 +144,10 @@ class Node:
 
     async def serve(self, request: Message) -> object:
         """A request of the worker."""
+        if isinstance(request, PutFile) and request.stored:  # this node is the chunk's only owner
+            chunk_id, self.places[chunk_id] = await self.writer.append(request.stored, is_index=True)
+        if isinstance(request, BeginUpload) and request.exclusive:
+            await self.cluster.register_inline_uploads()
         if request in self._routes:
             return await served(self._routes, self.worker, request)
         if isinstance(request, EndSession):
@@ -181,8 +195,9 @@ class Client(RawSftp):
 
     async def checkpoint_of(self, handle: bytes) -> None:
         """What a handle writes is checkpointed now. Raises Status if that fails."""
-        written = self.channel.engine._operations._handles.known(handle)
+        operations = self.channel.engine._operations
         try:
+            written = await operations._files._ordinary(operations._handles.known(handle))
             await written.upload.checkpoints.now()
         except RaftmftError as trouble:
             raise Status(*status_of(trouble)) from None
@@ -304,7 +319,7 @@ class _Chunks:
     def locate(self, ids: list[bytes]) -> list[Any]:
         return [self._node.places.get(i) for i in ids]
 
-    def begin(self, upload: int, worker: Any, placement: int, content: Manifest) -> None:
+    def begin(self, upload: int, worker: Any, placement: int, content: Manifest | None = None) -> None:
         """Nothing to note."""
 
     def inherits(self, upload: int, placement: int = 0, content: Manifest | None = None) -> None:

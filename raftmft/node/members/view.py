@@ -89,6 +89,14 @@ class ClusterView:
             return wanted
         return max(floor, min(wanted, sum(self.is_here(member.id) for member in storing)))
 
+    def can_store(self, has_space: Callable[[str], bool]) -> bool:
+        """Returns whether a write quorum of the storing members is alive and has space for content."""
+        return sum(self.is_here(member.id) and has_space(member.id) for member in self.storing()) >= self.write_quorum()
+
+    def has_witness(self) -> bool:
+        """Returns whether any member is a witness."""
+        return any(member.mode == "witness" for member in self.members())
+
     def is_here(self, member_id: str) -> bool:
         """Returns whether either gossip or its link indicates that the member is alive."""
         return self.alive(member_id) or self._hears(member_id)

@@ -21,6 +21,7 @@ from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
 from raftmft.node.services.bandwidth import Bandwidth
 from raftmft.node.services.files import Files
+from raftmft.node.services.inline_uploads import InlineUploads
 from raftmft.node.services.local_opens import LocalOpens
 from raftmft.node.services.logins import Logins
 from raftmft.node.workers.responder import Responder
@@ -52,13 +53,13 @@ class Dispatch:
 
     def __init__(self, epoch: Epoch, logins: Logins, files: Files, chunks: Chunks, bandwidth: Bandwidth,
                  greeting: Callable[[Worker], Greeting], settled: Callable[[], Awaitable[None]],
-                 local_opens: LocalOpens | None = None) -> None:
+                 local_opens: LocalOpens | None = None, inline_uploads: InlineUploads | None = None) -> None:
         self._epoch, self._logins, self._files, self._chunks = epoch, logins, files, chunks
         self._greeting, self._settled, self._bandwidth = greeting, settled, bandwidth
         self.operations = 0
         """The number of client requests, as reported by the workers."""
         self._local_opens = local_opens
-        self._routes = Routes(self, files, chunks, bandwidth, local_opens)
+        self._routes = Routes(self, files, chunks, bandwidth, local_opens, inline_uploads)
 
     def handle(self, worker: Worker, reply: Responder[Any]) -> None:
         """Begins to serve a message. The link reports Rejected and any other RaftmftError to the worker."""

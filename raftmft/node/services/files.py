@@ -109,7 +109,7 @@ class Files:
 
         That works by name, or through a handle if the sender has the right to read there.
         """
-        session, path, in_use = _session(worker, request.session), request.path, self._chunks.in_use
+        session, path, in_use = own_session(worker, request.session), request.path, self._chunks.in_use
 
         def opened(value: dict[str, Any]) -> None:
             file, version, content = value["file"], value["version"], answers.content_of(value)
@@ -133,8 +133,8 @@ class Files:
             await self._inspection_runner.settled(_user(worker, request.session), request.path)
         with self._chunks.in_use.asking():
             value = await self._epoch.value(c.BeginUpload(
-                _session(worker, request.session), request.path, create=request.create, truncate=request.truncate,
-                exclusive=request.exclusive, append=request.append, mode=_mode_of_new(request.mode)))
+                own_session(worker, request.session), request.path, create=request.create, truncate=request.truncate,
+                exclusive=request.exclusive, append=request.append, mode=mode_of_new(request.mode)))
             content = answers.content_of(value)
             is_old = bool(content.ids) and (value["partial"] or value["version"] < value["placement"])
             self._chunks.begin(value["upload"], worker, 0 if is_old else value["placement"], content)
@@ -146,7 +146,7 @@ class Files:
 
     @handles
     async def _checkpoint(self, worker: Worker, request: uploads.Checkpoint) -> None:
-        upload, manifest, session = request.upload, _valid(request.content), _session(worker, request.session)
+        upload, manifest, session = request.upload, _valid(request.content), own_session(worker, request.session)
         await self._under_one_placement(
             upload, manifest, lambda placement: c.Checkpoint(session, upload, manifest, placement), is_prefix=True)
 
@@ -154,7 +154,7 @@ class Files:
     async def _publish(self, worker: Worker, request: uploads.Publish) -> uploads.Published | None:
         upload = request.upload
         self._chunks.check_all_held(upload)
-        manifest, session = _valid(request.content), _session(worker, request.session)
+        manifest, session = _valid(request.content), own_session(worker, request.session)
         stored = self._chunks.in_use.stored(upload)
         value = await self._publish_inspected(
             c.Publish(session, upload, manifest, 0, request.digest, request.attrs, request.base, request.goes_on))
@@ -207,12 +207,12 @@ class Files:
     async def _end(self, worker: Worker, request: uploads.EndUpload) -> None:
         upload = request.upload
         self._chunks.end(upload)
-        await self._epoch.value(c.EndUpload(_session(worker, request.session), upload, request.keep))
+        await self._epoch.value(c.EndUpload(own_session(worker, request.session), upload, request.keep))
 
     @handles
     def _release(self, worker: Worker, request: uploads.ReleaseUpload) -> None:
         """Ends an unchanged upload, such as one closed after a sync. No client can see that, so it is batched."""
-        command = c.EndUpload(_session(worker, request.session), request.upload, False)
+        command = c.EndUpload(own_session(worker, request.session), request.upload, False)
         self._chunks.end(command.upload)
         self._released.add(command)
 
@@ -228,20 +228,20 @@ class Files:
     @handles
     def _mkdir(self, worker: Worker, request: names.MakeDirectory, reply: Responder[None]) -> None:
         reply.after_commit(
-            self._epoch, c.Mkdir(_session(worker, request.session), request.path, _mode_of_new(request.mode)))
+            self._epoch, c.Mkdir(own_session(worker, request.session), request.path, mode_of_new(request.mode)))
 
     @handles
     def _rmdir(self, worker: Worker, request: names.RemoveDirectory, reply: Responder[None]) -> None:
-        reply.after_commit(self._epoch, c.Rmdir(_session(worker, request.session), request.path))
+        reply.after_commit(self._epoch, c.Rmdir(own_session(worker, request.session), request.path))
 
     @handles
     def _remove(self, worker: Worker, request: names.Remove, reply: Responder[list[int]]) -> None:
-        reply.after_commit(self._epoch, c.Remove(_session(worker, request.session), request.path),
+        reply.after_commit(self._epoch, c.Remove(own_session(worker, request.session), request.path),
                            lambda value: reply.send(list(value.get("uploads") or ())))
 
     @handles
     def _rename(self, worker: Worker, request: names.Rename, reply: Responder[None]) -> None:
-        command = c.Rename(_session(worker, request.session), request.source, request.target, request.replace)
+        command = c.Rename(own_session(worker, request.session), request.source, request.target, request.replace)
         reply.after_commit(self._epoch, command,
                            rejected=lambda refusal: reply.in_task(self._rename_again, command, refusal))
 
@@ -261,7 +261,7 @@ class Files:
     @handles
     def _setstat(self, worker: Worker, request: names.SetAttrs, reply: Responder[None]) -> None:
         command = c.SetStat(
-            _session(worker, request.session), request.path, request.attrs, request.file, request.follow)
+            own_session(worker, request.session), request.path, request.attrs, request.file, request.follow)
         if request.file:  # the state machine must know what the session has open
             reply.in_task(self._reads.settle, command.session, then=lambda _: reply.after_commit(self._epoch, command))
         else:
@@ -269,20 +269,20 @@ class Files:
 
     @handles
     def _symlink(self, worker: Worker, request: names.Symlink, reply: Responder[None]) -> None:
-        reply.after_commit(self._epoch, c.Symlink(_session(worker, request.session), request.path, request.target))
+        reply.after_commit(self._epoch, c.Symlink(own_session(worker, request.session), request.path, request.target))
 
     @handles
     def _link(self, worker: Worker, request: names.HardLink, reply: Responder[None]) -> None:
-        reply.after_commit(self._epoch, c.Link(_session(worker, request.session), request.source, request.target))
+        reply.after_commit(self._epoch, c.Link(own_session(worker, request.session), request.source, request.target))
 
     @handles
     async def _copy(self, worker: Worker, request: uploads.CopyData) -> None:
         upload = request.upload
-        await self._reads.settle(_session(worker, request.session))
+        await self._reads.settle(own_session(worker, request.session))
         await self._chunks.require_source(upload, _valid(request.content))
         try:
             value = await self._epoch.value(c.CopyData(
-                _session(worker, request.session), upload, request.open, request.content, request.count))
+                own_session(worker, request.session), upload, request.open, request.content, request.count))
         except BaseException:
             self._chunks.inherits(upload)
             raise
@@ -293,7 +293,7 @@ class Files:
     @handles
     async def _base(self, worker: Worker, request: uploads.CurrentBase) -> uploads.Base:
         """Returns the current version of the file that an upload appends to."""
-        session, machine = _session(worker, request.session), self._state.machine
+        session, machine = own_session(worker, request.session), self._state.machine
         await self._epoch.barrier()
         upload = machine.uploads.get(request.upload)
         if upload is None or upload.session != session:
@@ -311,7 +311,7 @@ class Files:
     @handles
     async def _statvfs(self, worker: Worker, request: names.StatSpace) -> names.Space:
         """Returns the space in bytes: the quota of the home or folder, or the cluster's capacity if there is none."""
-        session, path = _session(worker, request.session), request.path
+        session, path = own_session(worker, request.session), request.path
         await self._epoch.barrier()
         quota, read_only = _answer(self._state.machine.namespace.quota_at(session, path))
         total, free = self._chunks.disk_bytes()
@@ -321,7 +321,7 @@ class Files:
 
     @handles
     def _read_end(self, worker: Worker, request: reads.ReadEnded) -> None:
-        session, number = _session(worker, request.session), request.open
+        session, number = own_session(worker, request.session), request.open
         self._chunks.in_use.closed(session, number)
         self._reads.ended(End.of(request, number))
 
@@ -334,17 +334,19 @@ class Files:
             self._digests.add(file, version, request.algorithm, request.digest)
 
 
-def _session(worker: Worker, session: int) -> int:
+def own_session(worker: Worker, session: int) -> int:
+    """Returns `session` if the worker serves it, and otherwise raises Rejected."""
     if session not in worker.sessions:
         raise Rejected(Code.NO_SESSION, "the session has ended")
     return session
 
 
 def _user(worker: Worker, session: int) -> str:
-    return worker.sessions[_session(worker, session)]
+    return worker.sessions[own_session(worker, session)]
 
 
-def _mode_of_new(mode: int | None) -> int | None:
+def mode_of_new(mode: int | None) -> int | None:
+    """Returns the requested mode of a new file or directory, after the umask."""
     return None if mode is None else mode & ~UMASK
 
 

@@ -105,7 +105,7 @@ class WorkerSettings:
             host_keys=[key for line, key in private.items() if line not in following],
             next_host_keys=[key for line, key in private.items() if line in following],
             keepalive_s=machine.options.get(KEEPALIVE_KEY), content_keys=list(content_keys),
-            encrypts=machine.options.get(ENCRYPTION_KEY) == ON)
+            encrypts=machine.options.get(ENCRYPTION_KEY) == ON, has_inline_uploads=machine.options.uploads_are_inline)
         self._read = self._version
 
     async def _send(self, worker: Worker, version: int, settings: Settings) -> None:

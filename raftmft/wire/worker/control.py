@@ -22,6 +22,7 @@ class Settings(Request[None]):
     content_keys: list[bytes] = field(repr=False)
     """The keys of stored content, the newest last."""
     encrypts: bool
+    has_inline_uploads: bool = False
 
 
 @dataclass(slots=True)

@@ -1,0 +1,90 @@
+"""Serves the workers' requests about inline uploads (core/fs/inline_uploads.py).
+
+The content is replicated by Raft, so these requests bypass the chunk replicator and its checks. A file is therefore
+refused here if an ordinary upload could not store its copies, and the worker then uploads it in the ordinary way, which
+reports the reason.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from typing import Any
+
+from blake3 import blake3
+
+from raftmft.core.fs import commands as c
+from raftmft.core.manifest import EMPTY, Manifest
+from raftmft.core.outcome import Code
+from raftmft.node.chunks.chunks import Chunks
+from raftmft.node.epoch import Epoch
+from raftmft.node.errors import Rejected
+from raftmft.node.services.files import mode_of_new, own_session
+from raftmft.node.state import ReplicatedState
+from raftmft.node.workers.responder import Responder
+from raftmft.node.workers.workers import Worker
+from raftmft.wire.worker import uploads
+from raftmft.wire.worker.routing import handles
+
+RECHECK_S = 0.25
+"""How long a positive result of `can_store` is used. Members report their free space at this interval."""
+
+
+class InlineUploads:
+    """Serves fs.prepare, fs.put and fs.register.
+
+    `can_store` returns whether a write quorum of members is available and has space for content. `has_witness` returns
+    whether some member must not receive content that it could read.
+    """
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch, chunks: Chunks, can_store: Callable[[], bool],
+                 has_witness: Callable[[], bool]) -> None:
+        self._machine, self._epoch, self._chunks = state.machine, epoch, chunks
+        self._can_store, self._has_witness = can_store, has_witness
+        self._can_store_until_s = 0.0
+
+    @handles
+    def _prepare(self, worker: Worker, request: uploads.PrepareUpload,
+                 reply: Responder[uploads.Prepared | None]) -> None:
+        session = own_session(worker, request.session)
+
+        def check() -> None:
+            prepared = self._machine.inline_uploads.prepare(
+                session, request.path, truncate=request.truncate, mode=mode_of_new(request.mode))
+            reply.send(None if prepared is None else uploads.Prepared(*prepared))
+
+        reply.after_barrier(self._epoch, check)
+
+    @handles
+    def _put(self, worker: Worker, request: uploads.PutFile, reply: Responder[uploads.Synced | None]) -> None:
+        session, stored, manifest = own_session(worker, request.session), request.stored, EMPTY
+        if stored:
+            self._check_content(is_encrypted=len(stored) > request.size)
+            manifest = Manifest(request.size, 0, blake3(stored).digest())
+
+        def synced(value: dict[str, Any]) -> None:
+            if value["is_live"]:
+                self._chunks.begin(value["version"], worker, self._machine.settings.placement)
+            published = uploads.Published(
+                value["file"], value["version"], value["mode"], value["mtime"], bool(value.get("told_at_close")))
+            reply.send(uploads.Synced(published, value["is_live"]))
+
+        command = c.PutFile(session, request.target, manifest, stored, request.digest, request.attrs, request.goes_on)
+        reply.after_commit(self._epoch, command, synced if request.goes_on else None)
+
+    def _check_content(self, *, is_encrypted: bool) -> None:
+        if not is_encrypted and self._has_witness():
+            raise Rejected(Code.CONFLICT, "unencrypted content must not reach the Raft log of a witness")
+        if (now_s := time.monotonic()) >= self._can_store_until_s:
+            if not self._can_store():
+                raise Rejected(Code.CONFLICT, "too few members can store content")
+            self._can_store_until_s = now_s + RECHECK_S
+
+    @handles
+    def _register(self, worker: Worker, request: uploads.RegisterUpload, reply: Responder[uploads.Registered]) -> None:
+        def registered(value: dict[str, Any]) -> None:
+            self._chunks.begin(value["upload"], worker, value["placement"])
+            reply.send(uploads.Registered(value["upload"], value["file"]))
+
+        command = c.RegisterUpload(own_session(worker, request.session), request.target, request.is_synced)
+        reply.after_commit(self._epoch, command, registered)
