@@ -209,14 +209,17 @@ class _Served:
             raise FrameError("the peer closed the connection in the middle of a message")
 
     def _send(self, head: bytes, body: bytes = b"", sent: trio.Event | None = None) -> None:
-        self._out.append((head, body, sent))
-        self._wake.set()
+        is_plain = not body and sent is None
+        if not (is_plain and not self._out and self._stream.try_send(head)):
+            self._out.append((head, body, sent))
+        if self._out or not self._stream.idle:
+            self._wake.set()
 
     async def _write(self) -> None:
         while True:
             await self._wake.wait()
             self._wake = trio.Event()
-            while self._out:
+            while self._out or not self._stream.idle:
                 batch, self._out = self._out, []
                 await self._stream.send_all(*_gathered(batch))
                 for _, _, sent in batch:
