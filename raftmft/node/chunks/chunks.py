@@ -31,6 +31,7 @@ from raftmft.node.chunks.coverage import Coverage
 from raftmft.node.chunks.dedup import Deduplicator
 from raftmft.node.chunks.inuse import InUse
 from raftmft.node.chunks.presence import Presence
+from raftmft.node.workers.responder import Responder
 from raftmft.node.workers.workers import Worker
 from raftmft.store.disk import SegmentStore
 from raftmft.store.errors import ChunkCorrupt, StoreFull
@@ -159,17 +160,27 @@ class Chunks:
             raise RaftmftError(known.failed or f"{counted(known.pending, 'chunk')} not replicated yet")
 
     @handles
+    def put_request(self, worker: Worker, request: PutChunk, reply: Responder[None]) -> None:
+        """Handles chunk.put. The only storing member of a cluster has nothing to wait for, and needs no task."""
+        if [member.id for member in self._members()] != [self._me]:
+            return reply.in_task(self.put, worker, request)
+        upload, chunk_id, location = self._reported(worker, request)
+        upload.oldest = min(upload.oldest, self._coverage.epoch())
+        try:
+            self._storage.check(location, chunk_id)
+            self._storage.index.add(chunk_id, location)
+        except BaseException as error:
+            upload.failed = f"a chunk could not be stored: {error}"
+            raise
+        reply.send(None)
+
     async def put(self, worker: Worker, request: PutChunk) -> None:
         """Indexes a chunk that the worker has appended, and replicates it to the other owners.
 
         Returns once a write quorum stores it. The worker's copy counts if this member is an owner. Raises RaftmftError
         if too few owners can be reached, and the upload then cannot be published.
         """
-        chunk_id, location = _id(request.id), _location(request)
-        if not location.segment.startswith(f"{worker.name}-"):
-            raise RaftmftError("a worker may only report chunks in its own segments")
-        upload = self._live(worker, request.upload)
-        self.in_use.stores(request.upload, chunk_id)
+        upload, chunk_id, location = self._reported(worker, request)
         owners = self._owners(chunk_id, self._members(), request.is_index)
 
         async def content() -> Buffer:
@@ -191,6 +202,15 @@ class Chunks:
                       location.offset, error, extra=fields(chunk=chunk_id, file=location.segment))
             self._storage.drop(chunk_id, location)
             raise
+
+    def _reported(self, worker: Worker, request: PutChunk) -> tuple[Upload, bytes, Location]:
+        """Validates the request and marks its chunk as in use. Returns the upload and the chunk's id and location."""
+        chunk_id, location = _id(request.id), _location(request)
+        if not location.segment.startswith(f"{worker.name}-"):
+            raise RaftmftError("a worker may only report chunks in its own segments")
+        upload = self._live(worker, request.upload)
+        self.in_use.stores(request.upload, chunk_id)
+        return upload, chunk_id, location
 
     async def _read_back(self, location: Location, chunk_id: bytes) -> Buffer:
         """Reads a chunk that a worker has just appended, and which is therefore in the page cache.

@@ -1,0 +1,88 @@
+"""The node indexes a chunk that a worker reports only if the chunk is there, and drops it if it proves damaged."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+import trio
+from blake3 import blake3
+
+from raftmft.core.manifest import CHUNK_SIZE, MAX_STORED
+from raftmft.core.members.placement import StorageMember
+from raftmft.errors import RaftmftError
+from raftmft.node.chunks.chunks import Chunks
+from raftmft.node.chunks.inuse import InUse
+from raftmft.store.disk import SegmentStore
+from raftmft.store.errors import ChunkCorrupt
+from raftmft.store.writer import SegmentWriter
+from raftmft.wire.worker.chunks import PutChunk
+
+WORKER: Any = SimpleNamespace(name="w")
+
+
+class Member:
+    """The member "a", whose worker has appended one chunk for upload 1. Its replicator only verifies the chunk."""
+
+    def __init__(self, folder: Path, members: str, size: int = MAX_STORED) -> None:
+        self.data, self.sent = os.urandom(size), list[bytes]()
+        self.id = blake3(self.data).digest()
+        self.place = SegmentWriter(folder, "w").append(self.id, self.data)
+        self.store, self.request = SegmentStore(folder), PutChunk(1, self.id, *self.place)
+        other: Any = self
+        self.chunks = Chunks("a", self.store, other, other, other, lambda: [StorageMember(m, 1) for m in members],
+                             lambda: 3, other, lambda: 2, other, InUse(lambda _: True, lambda *_: True, other))
+        self.chunks.begin(1, WORKER, 7)
+
+    def epoch(self) -> int:
+        return 7
+
+    async def put(self, chunk_id: bytes, load: Any, *_: object) -> None:
+        self.sent.append(bytes(load()))
+        if blake3(self.sent[-1]).digest() != chunk_id:
+            raise ChunkCorrupt("the copy does not match its hash")
+
+
+@pytest.mark.parametrize("size", [10, CHUNK_SIZE - 1, MAX_STORED])
+async def test_exactly_the_chunk_is_replicated(tmp_path: Path, size: int) -> None:
+    member = Member(tmp_path, "abc", size)
+    await member.chunks.put(WORKER, member.request)
+    assert member.sent == [member.data] and member.store.find(member.id) == member.place
+    member.chunks.check_all_held(1)
+
+
+async def test_a_damaged_chunk_fails_the_upload_and_leaves_the_index(tmp_path: Path) -> None:
+    member = Member(tmp_path, "abc")
+    with open(tmp_path / member.place.segment, "r+b") as segment:
+        os.pwrite(segment.fileno(), bytes(100), member.place.offset)
+    with pytest.raises(ChunkCorrupt):
+        await member.chunks.put(WORKER, member.request)
+    assert member.store.find(member.id) is None
+    with pytest.raises(RaftmftError, match="does not match its hash"):
+        member.chunks.check_all_held(1)
+
+
+async def test_a_chunk_whose_upload_ends_while_it_is_read_is_not_indexed(
+        tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    member = Member(tmp_path, "abc")
+    monkeypatch.setattr(member.store, "read_unverified",
+                        lambda *_: trio.from_thread.run_sync(member.chunks.end, 1) or member.data)
+    with pytest.raises(RaftmftError, match="has ended"):
+        await member.chunks.put(WORKER, member.request)
+    assert member.store.find(member.id) is None
+
+
+def test_the_only_member_checks_the_location_and_answers_without_a_task(tmp_path: Path) -> None:
+    member, replies = Member(tmp_path, "a"), list[None]()
+    reply: Any = SimpleNamespace(send=replies.append)
+    member.chunks.put_request(WORKER, member.request, reply)
+    assert replies == [None] and member.store.find(member.id) == member.place
+    member.chunks.check_all_held(1)
+    with pytest.raises(ChunkCorrupt):
+        member.chunks.put_request(WORKER, PutChunk(1, bytes(32), *member.place), reply)
+    assert member.store.find(bytes(32)) is None
+    with pytest.raises(RaftmftError, match="is not the chunk"):
+        member.chunks.check_all_held(1)
