@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import os
+import threading
 import weakref
 from pathlib import Path
 from typing import Any
@@ -19,6 +20,7 @@ from raftmft.files.write.saves import Saves
 from raftmft.files.write.slots import SlotTable
 from raftmft.store.contentkeys import ContentKeys
 from raftmft.wire.worker.chunks import OfferChunk, PutChunk
+from tests.sim.steady import GUARD_S
 
 WINDOW = 4
 
@@ -85,4 +87,18 @@ def test_a_bounded_number_of_offered_chunks_are_encrypted_only_once(
         assert [encrypted.count(content) for content in contents] == [1] * MAX_KEPT_OFFERS + [2, 2]
         for content, (chunk_id, place) in zip(contents, stored, strict=True):
             assert bytes(await reader.content(chunk_id, CHUNK_SIZE, place)) == content
+    asyncio.run(main())
+
+
+def test_much_unsynced_data_starts_a_sync(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("raftmft.files.write.chunk_writer.EARLY_SYNC_BYTES", 1000)
+
+    async def main() -> None:
+        link: Any = SlowOwners()
+        writer, synced = ChunkWriter(link, str(tmp_path), "w", 64 << 20, lambda _: None), threading.Event()
+        monkeypatch.setattr(writer._segments, "sync", synced.set)
+        await writer.append(bytes(1000))
+        assert not synced.is_set()
+        await writer.append(b"more")
+        assert await asyncio.to_thread(synced.wait, GUARD_S)
     asyncio.run(main())

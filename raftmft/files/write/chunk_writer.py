@@ -33,6 +33,8 @@ log = logging.getLogger(__name__)
 
 MAX_IN_FLIGHT = 64
 """Limits the chunks of a worker that are appended but not yet acknowledged by enough other owners."""
+EARLY_SYNC_BYTES = 32 << 20
+"""A sync starts by itself after this much data, so that the disk works during an upload that has no checkpoints."""
 MAX_KEPT_OFFERS = 8
 """How many offered chunks of a worker keep their stored form, so that a miss need not encrypt and hash them again."""
 
@@ -77,6 +79,9 @@ class ChunkWriter:
         given, and must not change until this returns. Raises RaftmftError, such as StoreFull or StoreBroken. If the
         call is cancelled, the chunk may still be appended, and nothing refers to it.
         """
+        if self._segments.unsynced_bytes >= EARLY_SYNC_BYTES and not self._sync_lock.locked():
+            # A failure is reported to `on_broken`, and again by every later sync.
+            self._start_sync().add_done_callback(lambda done: done.cancelled() or done.exception())
         try:
             return await asyncio.get_running_loop().run_in_executor(
                 self._appending, self._append, data, digest, known, is_index)
@@ -135,9 +140,7 @@ class ChunkWriter:
 
         If the call is cancelled, the sync continues for other callers.
         """
-        if self._next_sync is None:
-            self._next_sync = asyncio.get_running_loop().create_task(self._sync())
-        await asyncio.shield(self._next_sync)
+        await asyncio.shield(self._start_sync())
 
     async def tidy(self, *, finish: bool) -> None:
         """Frees preallocated disk space. With `finish`, ends the segment, so that the next chunk starts a new one.
@@ -148,6 +151,12 @@ class ChunkWriter:
         await asyncio.get_running_loop().run_in_executor(self._appending, tidy)
         if finish:
             await self.sync()
+
+    def _start_sync(self) -> asyncio.Task[None]:
+        """Returns the task of a sync that has not begun yet."""
+        if self._next_sync is None:
+            self._next_sync = asyncio.get_running_loop().create_task(self._sync())
+        return self._next_sync
 
     async def _sync(self) -> None:
         async with self._sync_lock:
