@@ -13,10 +13,11 @@ import trio.testing
 from blake3 import blake3
 from peer_nodes import SegmentStorage, cluster_of, until
 
-from raftmft.cluster import bulk, bulk_server, hello, links, replicator
+from raftmft.cluster import bulk, bulk_server, hello, links, local_chunks, replicator
 from raftmft.cluster.bulk import ByteBudget, PutRefused
 from raftmft.cluster.fetcher import ChunkUnavailable
 from raftmft.cluster.hello import PeerUnreachable
+from raftmft.cluster.local_chunks import ChunkDamaged
 from raftmft.cluster.replicator import UNREACHABLE_DEADLINE_S, NotEnoughHolders, ShortageTimer
 from raftmft.wire import peer
 from tests.sim.steady import GUARD_S, NEVER_S, steady_clock, within  # noqa: F401
@@ -232,6 +233,26 @@ async def test_damaged_bytes_are_refused_by_the_receiver(tmp_path):
                 await n1.pool.put("n2", chunk_id, data[:-1] + bytes([data[-1] ^ 1]))
         assert not n2.storage.chunks
         await n1.pool.put("n2", chunk_id, data)  # the connection serves on
+
+
+@pytest.mark.parametrize("size", [100, MIB])
+async def test_a_damaged_local_copy_fails_the_put_as_soon_as_it_is_refused(tmp_path, size):
+    async with cluster_of(tmp_path, "n1", "n2", "n3") as cluster:
+        chunk_id, _ = chunk(size)
+        with trio.fail_after(GUARD_S), pytest.raises(ChunkDamaged, match="the copy on this member"):
+            await cluster.nodes["n1"].replicator.put(chunk_id, lambda: bytes(size), ("n1", "n2", "n3"), 1)
+        assert not any(node.storage.chunks for node in cluster.nodes.values())
+
+
+async def test_a_large_chunk_is_hashed_once_by_its_receiver_and_never_on_the_event_loop(tmp_path, monkeypatch):
+    threads = []
+    monkeypatch.setattr(local_chunks, "blake3", lambda data: threads.append(threading.get_ident()) or blake3(data))
+    async with cluster_of(tmp_path, "n1", "n2", "n3") as cluster:
+        chunk_id, data = chunk()
+        await put(cluster.nodes["n1"], data, ("n1", "n2"))
+        assert len(threads) == 1
+        await cluster.nodes["n3"].fetcher.fetch(chunk_id)
+        assert len(threads) == 2 and threading.get_ident() not in threads
 
 
 async def test_the_background_is_bounded_and_leaves_the_rest_to_repair(tmp_path, monkeypatch):

@@ -10,11 +10,11 @@ import ssl
 import pytest
 import trio
 import trio.testing
-from peer_nodes import make_files, make_self
+from peer_nodes import make_files, make_self, until
 
-from raftmft.cluster import certificates
+from raftmft.cluster import certificates, socket_threads
 from raftmft.cluster.tls import TlsStream
-from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
+from tests.sim.steady import GUARD_S, NEVER_S, steady_clock  # noqa: F401
 
 
 @pytest.fixture(scope="module")
@@ -31,7 +31,7 @@ def tcp_pair() -> tuple[socket.socket, socket.socket]:
     return one, other
 
 
-async def linked(selves) -> tuple[TlsStream, TlsStream]:
+async def linked(selves, *, uses_threads: bool = False) -> tuple[TlsStream, TlsStream]:
     (a, _), (b, _) = selves
     one, other = tcp_pair()
     client, server = TlsStream(one, a.client, server_side=False), TlsStream(other, b.server, server_side=True)
@@ -40,11 +40,14 @@ async def linked(selves) -> tuple[TlsStream, TlsStream]:
         nursery.start_soon(server.handshake, 5)
     for stream in (client, server):
         stream.tune(1 << 20, user_timeout_s=3)
+        stream.uses_threads = uses_threads
     return client, server
 
 
-async def test_both_directions_at_once_carry_every_byte(selves):
-    client, server = await linked(selves)
+@pytest.mark.parametrize(("uses_threads", "turn_s"), [(False, 0), (True, 0), (True, socket_threads.TURN_S)])
+async def test_both_directions_at_once_carry_every_byte(selves, monkeypatch, uses_threads, turn_s):
+    monkeypatch.setattr(socket_threads, "TURN_S", turn_s)
+    client, server = await linked(selves, uses_threads=uses_threads)
     assert client.peer_fingerprint() == selves[1][1] and server.peer_fingerprint() == selves[0][1]
     rng = random.Random(5)
     pieces = {side: [os.urandom(rng.choice((0, 1, 9, 5000, 1 << 20, 3 << 20))) for _ in range(12)] for side in "cs"}
@@ -90,8 +93,9 @@ async def test_send_now_leaves_at_once_and_its_rest_leaves_later_in_order(selves
     server.close()
 
 
-async def test_a_cancelled_send_breaks_the_stream_and_says_so(selves):
-    client, server = await linked(selves)
+@pytest.mark.parametrize("uses_threads", [False, True])
+async def test_a_cancelled_send_breaks_the_stream_and_says_so(selves, uses_threads):
+    client, server = await linked(selves, uses_threads=uses_threads)
     with trio.move_on_after(0.05) as scope:
         await client.send_all(bytes(64 << 20))
     assert scope.cancelled_caught
@@ -133,12 +137,32 @@ async def test_one_sender_and_one_receiver_only_and_closing_wakes_them(selves):
     server.close()
 
 
-async def test_an_end_in_the_middle_of_a_message_is_no_clean_end(selves):
-    client, server = await linked(selves)
+async def test_closing_ends_the_threads_and_only_then_frees_the_descriptor(selves, monkeypatch):
+    monkeypatch.setattr(socket_threads, "TURN_S", NEVER_S)
+    client, server = await linked(selves, uses_threads=True)
+
+    async def fails(transfer, buffer):
+        with pytest.raises(trio.ClosedResourceError):
+            await transfer(memoryview(buffer))
+
+    with trio.fail_after(GUARD_S):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(fails, client.receive_exactly_into, bytearray(1 << 20))
+            nursery.start_soon(fails, client.send_all, bytes(64 << 20))
+            await until(lambda: client._threads._turns == 2)
+            client.close()
+            assert client._sock.fileno() >= 0
+    assert client._sock.fileno() < 0
+    server.close()
+
+
+@pytest.mark.parametrize("uses_threads", [False, True])
+async def test_an_end_in_the_middle_of_a_message_is_no_clean_end(selves, uses_threads):
+    client, server = await linked(selves, uses_threads=uses_threads)
     await client.send_all(b"half")
     client.close()
     with pytest.raises(trio.BrokenResourceError, match="middle"):
-        await server.receive_exactly_into(memoryview(bytearray(5)))
+        await server.receive_exactly_into(memoryview(bytearray(1 << 20)))
     server.close()
 
 
