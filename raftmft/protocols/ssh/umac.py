@@ -1,7 +1,7 @@
 """UMAC-128 (RFC 4418) from the system's Nettle library, if it is installed.
 
-OpenSSH's clients prefer UMAC to HMAC, and it takes both sides less than half the CPU time. asyncssh can negotiate it
-whenever it finds Nettle, but its binding expands the key again for each packet and releases the GIL for each call.
+OpenSSH's clients prefer UMAC to HMAC, and it takes the server less CPU time. asyncssh can negotiate it whenever it
+finds Nettle, but its binding expands the key again for each packet and releases the GIL for each call.
 """
 
 from __future__ import annotations
