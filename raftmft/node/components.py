@@ -43,7 +43,7 @@ from raftmft.cluster.repairer import Marker, Repairer
 from raftmft.cluster.replicator import Replicator
 from raftmft.coordination.swim import Load
 from raftmft.core.commands import ConfigSet, ExpireMember
-from raftmft.core.features import SECOND
+from raftmft.core.features import EIGHTH, SECOND
 from raftmft.core.identity.commands import Arrange, PlanStep
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.options import REPAIR_KEY, SCRUB_KEY
@@ -173,6 +173,7 @@ class Components:
         journal.await_space = self.full_disk.wait
         self.replica = Replica(self.me, founders, journal, self.state, snapshots=self.snapshots.held)
         self.replica.compaction.fit(self.space.now.size)
+        self.replica.reads.may_confirm_itself = lambda: self.state.machine.settings.level >= EIGHTH
         self.driver = RaftDriver(self.replica, lambda member, body: self.links.send(member, RAFT, body),
                                  lambda: self.links.together, self.poller)
 
