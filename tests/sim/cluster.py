@@ -36,6 +36,9 @@ class Cluster(World):
         super().__init__(seed)
         self.loss, self.repeat, self.skip_barrier = loss, repeat, skip_barrier
         self.late, self.late_by_s = 0.05, 0.4
+        self.sync_times_s: tuple[float, ...] = (0.0002, 0.0005, 0.004, 0.03)
+        self.level_8_share = 0.75
+        """How often a process knows that the cluster is at feature level 8. The others have not applied that yet."""
         self.is_healed = False
         self.is_leased = is_leased
         self.last_writes: dict[int, int] = {}

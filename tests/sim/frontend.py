@@ -127,7 +127,7 @@ class Frontend:
         self.member.later(0.0, ask)
 
     # --- reads -------------------------------------------------------------------------------------------------------
-    def read(self, key: int, done: ReadDone) -> None:
+    def read(self, key: int, done: ReadDone, *, may_be_timed: bool = True) -> None:
         """A register as of after all that was acknowledged before; None after OPERATION_LIMIT_S."""
         if self.member.board.may_read(key) and self.cluster.rng.random() < BY_WORKER:
             self.cluster.coverage["leased reads"] += 1
@@ -144,7 +144,7 @@ class Frontend:
                 waiter.gone = True
                 done(None)
 
-        timed = self.cluster.rng.random() < TIMED
+        timed = may_be_timed and self.cluster.rng.random() < TIMED
         barriers = self._timed_barriers if timed else self._barriers
         try:
             waiter = barriers.add(may_go_on)

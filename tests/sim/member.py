@@ -99,6 +99,8 @@ class Member:
         self.replica = Replica(self.name, founders, journal, self._watched, timing=cluster.timing,
                                rng=Random(cluster.rng.random()), wall_ms=self._wall_ms, snapshots=self.snapshots.held)
         self.syncing, self._woken, self.stall_s = None, False, 0.0
+        is_at_level_8 = cluster.rng.random() < cluster.level_8_share
+        self.replica.reads.may_confirm_itself = lambda: is_at_level_8
         if cluster.is_leased:
             self.replica.lease.host, self.replica.lease.clock = self.board, self.board.clock
         self.frontend = Frontend(self)
@@ -244,7 +246,7 @@ class Member:
         self.syncing = work
         if cluster.rng.random() < 0.5:
             self._apply_all(replica)
-        delay = cluster.rng.choice((0.0002, 0.0005, 0.004, 0.03)) + self.stall_s
+        delay = cluster.rng.choice(cluster.sync_times_s) + self.stall_s
         self.stall_s = 0.0
         cluster.after(delay, lambda: self._synced(life, work))
 

@@ -62,7 +62,7 @@ def run_seed(seed: int, seconds: float = SECONDS, *, verbose: bool = False) -> R
     clients = Clients(cluster)
     nemesis = Nemesis(cluster, clients)
     report = Report(seed)
-    with patches.use_clock(lambda: cluster.now), _small_bounds():
+    with patches.use_clock(lambda: cluster.now), small_bounds():
         try:
             _play(cluster, clients, nemesis, seconds)
         except Exception as error:
@@ -77,7 +77,8 @@ def run_seed(seed: int, seconds: float = SECONDS, *, verbose: bool = False) -> R
 
 
 @contextlib.contextmanager
-def _small_bounds() -> Iterator[None]:
+def small_bounds() -> Iterator[None]:
+    """Applies SMALL within the block."""
     before = {place: getattr(*place) for place in SMALL}
     try:
         for (module, name), value in SMALL.items():
