@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from random import Random
 from typing import Protocol
 
@@ -26,7 +26,9 @@ from raftmft.raft.journal import Journal
 from raftmft.raft.messages import LeaseCall, LeaseGrant, LeaseRequest
 
 MAX_BACKLOG = 4096
-"""The limit for the unapplied entries that are decoded at once. A member with more of them does not begin a lease."""
+"""The limit for the unapplied entries that one step examines. A member with more of them does not begin a lease."""
+MAX_DECODED = 64
+"""The limit for the decoded entries in memory, because they may contain file content."""
 
 
 class LeaseHost(Protocol):
@@ -56,14 +58,12 @@ def boot_time_s() -> float:
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
-def commands_after(journal: Journal, index: int) -> list[Entry]:
-    """Returns the decoded entries for the state machine from `index + 1` to the end of the log."""
-    entries: list[Entry] = []
+def commands_after(journal: Journal, index: int) -> Iterator[Entry]:
+    """Yields the decoded entries for the state machine from `index + 1` to the end of the log."""
     while index < journal.last_index:
-        log = journal.slice(index + 1, journal.last_index)
-        entries += stamped.decoded(log)
+        log = journal.slice(index + 1, min(journal.last_index, index + MAX_DECODED))
+        yield from stamped.decoded(log)
         index = log[-1][1]
-    return entries
 
 
 class Lease:
