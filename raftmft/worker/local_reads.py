@@ -31,7 +31,7 @@ from raftmft.wire.worker.message import Notification, Request
 from raftmft.wire.worker.names import ListDirectory, SetAttrs, Stat
 from raftmft.wire.worker.reads import Opened, OpenFile, ReadEnded
 from raftmft.wire.worker.reports import FIRST_LOCAL_OPEN, CollectReports, OpenedLocally, RecordedId
-from raftmft.wire.worker.uploads import CopyData
+from raftmft.wire.worker.uploads import CopyData, PrepareUpload
 
 if TYPE_CHECKING:
     from raftmft.worker.state_reader import StateReader
@@ -40,7 +40,7 @@ SLICE_S = 0.005
 """After answering for this long, the worker lets other tasks run, so that a long listing does not stall them."""
 CLOSE_UNUSED_S = 30.0
 """How often an unused connection to the state is closed, which frees its cache and a file that was replaced."""
-_ANSWERABLE = frozenset({Stat, ListDirectory, OpenFile})
+_ANSWERABLE = frozenset({Stat, ListDirectory, OpenFile, PrepareUpload})
 _AFTER_REPORTS = frozenset({OpenFile, SetAttrs, EndSession})
 """The requests that refer to earlier opens, or whose records must follow theirs."""
 

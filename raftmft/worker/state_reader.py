@@ -25,6 +25,7 @@ from raftmft.wire.worker.board import Record
 from raftmft.wire.worker.message import Request
 from raftmft.wire.worker.names import Found, ListDirectory, Page, Stat
 from raftmft.wire.worker.reads import Opened, OpenFile
+from raftmft.wire.worker.uploads import Prepared, PrepareUpload
 
 log = logging.getLogger(__name__)
 
@@ -101,7 +102,7 @@ class _Questions:
         self.view = view
         self._answers = answers.Answers(view.fs.namespace, view.fs.uploads, view.pending, view.tombstones)
         self.by_kind: dict[type, Callable[[Any, Record], object]] = {
-            Stat: self._stat, ListDirectory: self._list, OpenFile: self._open}
+            Stat: self._stat, ListDirectory: self._list, OpenFile: self._open, PrepareUpload: self._prepare}
 
     def _stat(self, request: Stat, record: Record) -> Found | Rejection | None:
         user, path = reader(self.view.state, request.session).user, request.path
@@ -124,6 +125,17 @@ class _Questions:
         if record.uploads and request.after is None:  # later pages need not be newer than the first
             return None
         return self._answers.page(reader(self.view.state, request.session).user, request)
+
+    def _prepare(self, request: PrepareUpload, record: Record) -> Prepared | None:
+        prepared = answers.prepared(self.view.inline_uploads, request)
+        if prepared is None or not record.uploads:
+            return prepared
+        target = prepared.target
+        # An unapplied upload may use up the limit on files of a shared folder or of the user.
+        profile = self.view.fs.namespace.profiles.of(reader(self.view.state, request.session).user)
+        if target.label or profile.own.get("max_files") or target.path != path_text(request.path):
+            return None
+        return None if record.may_change(target.name, 0, 0) else prepared
 
     def _open(self, request: OpenFile, record: Record) -> LocalOpen | None:
         """Leaves refusals to the node, which logs them, and knows the exceptions for a sender's own upload."""

@@ -37,6 +37,7 @@ from raftmft.wire.worker.logins import EndSession
 from raftmft.wire.worker.names import ListDirectory, Stat
 from raftmft.wire.worker.reads import OpenFile, ReadEnded
 from raftmft.wire.worker.reports import CollectReports, OpenedLocally
+from raftmft.wire.worker.uploads import PrepareUpload
 from raftmft.worker.local_reads import LocalReads
 
 NODE = "the node's reply"
@@ -166,6 +167,25 @@ def test_an_unapplied_upload_sends_only_what_it_may_change_to_the_node(it: Setup
     assert {it.stat(name) for name in ("a", "link", "", "partial", "a/below")} == {NODE}
     assert (it.open("a"), it.open("link"), it.list()) == (NODE, NODE, NODE)
     assert it.stat("b").entry.size == 10 and it.stat("new").entry is None and it.open("b").content.size == 10
+
+
+def test_an_upload_to_a_new_name_is_checked_unless_rules_or_a_limit_need_the_node(it: Setup) -> None:
+    def prepare(name: str) -> Any:
+        return it.ask(PrepareUpload(it.ann, path(name), True, 0o666))
+
+    it.world.ok(c.ConfigSet("upload.inline", "on"))
+    home = it.world.stat("")["id"]
+    assert prepare("new").target == UploadTarget(home, b"new", 0, 0, 0o644, "/new", None)
+    assert prepare("f/new").target.label == "/:f/new" and (prepare("a"), prepare("missing/new")) == (NODE, NODE)
+    unapplied = c.PutFile(it.ann, prepare("new").target, content(3), b"abc", "", c.Attrs())
+    it.receive(unapplied)
+    assert prepare("other") != NODE and (prepare("new"), prepare("f/other")) == (NODE, NODE)
+    it.world.do("set user ann", max_files=2)
+    assert prepare("other") != NODE
+    it.receive(unapplied)
+    assert prepare("other") == NODE
+    it.world.rule()
+    assert prepare("other") == NODE and it.stat("a") != NODE
 
 
 def test_a_pending_file_is_seen_by_its_sender_and_opened_by_the_node(it: Setup) -> None:

@@ -12,6 +12,8 @@ from __future__ import annotations
 import sqlite3
 
 from raftmft.core.audit.log import AuditWriter
+from raftmft.core.fs.commands import Publish
+from raftmft.core.fs.inline_uploads import InlineUploads
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.fields import FOLDER, GROUP, USER
@@ -25,8 +27,8 @@ from raftmft.core.state import State
 from raftmft.core.wiring import Context
 
 CACHE_KIB = 2048
-_TABLES = frozenset({"clock", "dentries", "folders", "grants", "held", "inodes", "memberships", "partials", "sessions",
-                     "tombstones", "uploads", "users"})
+_TABLES = frozenset({"clock", "dentries", "folders", "fresh", "grants", "held", "inodes", "memberships", "partials",
+                     "rules", "sessions", "tombstones", "uploads", "users"})
 _FILTERED = {"settings": "key NOT LIKE 'sealed%'", "terms": f"kind IN ('{USER}', '{GROUP}', '{FOLDER}')"}
 """Tables that have secrets in some rows. A temporary view of the same name hides each of them."""
 _HARMLESS = (sqlite3.SQLITE_SELECT, sqlite3.SQLITE_FUNCTION, sqlite3.SQLITE_TRANSACTION, sqlite3.SQLITE_RECURSIVE)
@@ -36,7 +38,7 @@ class StateView:
     """The view. Use its components only between `begin` and `end`. Everything can raise sqlite3.Error."""
 
     def __init__(self, path: str) -> None:
-        """Opens the state at `path`, which needs feature level 4. Also raises CorruptFile."""
+        """Opens the state at `path`, which needs feature level 8. Also raises CorruptFile."""
         self._db = db = open_reader(path, timeout_s=0)
         try:
             db.execute(f"PRAGMA cache_size=-{CACHE_KIB}")
@@ -51,7 +53,12 @@ class StateView:
         self._settings, audit = Settings(state), AuditWriter(state)
         self.options = Options(state, self._settings, audit)
         self._profiles = Profiles(state, Catalog(state, self._settings), self.options)
-        self.fs = FsDomain(Context(state, self._settings, self.options, audit), self._profiles)
+        context = Context(state, self._settings, self.options, audit)
+        self.fs = FsDomain(context, self._profiles)
+        # The view knows neither the definitions of rules nor retention policies, so it declines where they may matter.
+        self.inline_uploads = InlineUploads(context, self.fs, self.fs.handlers[Publish], self._has_rules,
+                                            lambda _, resolved: bool(resolved.inode) or self._has_rules())
+        """Prepares only uploads to new names, and only while there are no rules."""
         self.pending = PendingFiles(state, self._settings, self.fs.namespace)
         self.tombstones = Tombstones(state, self.fs.namespace)
 
@@ -77,6 +84,9 @@ class StateView:
     def close(self) -> None:
         """Closes the connection."""
         self._db.close()
+
+    def _has_rules(self) -> bool:
+        return self._db.execute("SELECT 1 FROM rules LIMIT 1").fetchone() is not None
 
 
 def _authorize(action: int, table: str | None, column: str | None, database: str | None, view: str | None) -> int:

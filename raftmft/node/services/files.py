@@ -45,10 +45,6 @@ MAX_INSPECTIONS = 3
 RELEASE_DELAY_S, RELEASES_AT_ONCE = 0.1, 256
 MAX_RELEASED = 10_000
 """Limits the closed uploads whose end is not committed yet. One that is dropped ends with its session."""
-UMASK = 0o022
-"""Applied to the mode of new files and directories, like sshd's usual umask. OpenSSH's sftp requests 0777 for every
-directory, and the Node.js client ssh2 requests 0666 for every file. A mode that is set later is not masked.
-"""
 _Value = TypeVar("_Value")
 
 
@@ -134,7 +130,7 @@ class Files:
         with self._chunks.in_use.asking():
             value = await self._epoch.value(c.BeginUpload(
                 own_session(worker, request.session), request.path, create=request.create, truncate=request.truncate,
-                exclusive=request.exclusive, append=request.append, mode=mode_of_new(request.mode)))
+                exclusive=request.exclusive, append=request.append, mode=answers.mode_of_new(request.mode)))
             content = answers.content_of(value)
             is_old = bool(content.ids) and (value["partial"] or value["version"] < value["placement"])
             self._chunks.begin(value["upload"], worker, 0 if is_old else value["placement"], content)
@@ -228,7 +224,7 @@ class Files:
     @handles
     def _mkdir(self, worker: Worker, request: names.MakeDirectory, reply: Responder[None]) -> None:
         reply.after_commit(
-            self._epoch, c.Mkdir(own_session(worker, request.session), request.path, mode_of_new(request.mode)))
+            self._epoch, c.Mkdir(own_session(worker, request.session), request.path, answers.mode_of_new(request.mode)))
 
     @handles
     def _rmdir(self, worker: Worker, request: names.RemoveDirectory, reply: Responder[None]) -> None:
@@ -343,11 +339,6 @@ def own_session(worker: Worker, session: int) -> int:
 
 def _user(worker: Worker, session: int) -> str:
     return worker.sessions[own_session(worker, session)]
-
-
-def mode_of_new(mode: int | None) -> int | None:
-    """Returns the requested mode of a new file or directory, after the umask."""
-    return None if mode is None else mode & ~UMASK
 
 
 def _valid(manifest: Manifest) -> Manifest:

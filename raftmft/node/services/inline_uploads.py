@@ -19,11 +19,11 @@ from raftmft.core.outcome import Code
 from raftmft.node.chunks.chunks import Chunks
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
-from raftmft.node.services.files import mode_of_new, own_session
+from raftmft.node.services.files import own_session
 from raftmft.node.state import ReplicatedState
 from raftmft.node.workers.responder import Responder
 from raftmft.node.workers.workers import Worker
-from raftmft.wire.worker import uploads
+from raftmft.wire.worker import answers, uploads
 from raftmft.wire.worker.routing import handles
 
 RECHECK_S = 0.25
@@ -46,14 +46,8 @@ class InlineUploads:
     @handles
     def _prepare(self, worker: Worker, request: uploads.PrepareUpload,
                  reply: Responder[uploads.Prepared | None]) -> None:
-        session = own_session(worker, request.session)
-
-        def check() -> None:
-            prepared = self._machine.inline_uploads.prepare(
-                session, request.path, truncate=request.truncate, mode=mode_of_new(request.mode))
-            reply.send(None if prepared is None else uploads.Prepared(*prepared))
-
-        reply.after_barrier(self._epoch, check)
+        own_session(worker, request.session)
+        reply.after_barrier(self._epoch, lambda: reply.send(answers.prepared(self._machine.inline_uploads, request)))
 
     @handles
     def _put(self, worker: Worker, request: uploads.PutFile, reply: Responder[uploads.Synced | None]) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from operator import itemgetter
 from typing import Any
 
+from raftmft.core.fs.inline_uploads import InlineUploads
 from raftmft.core.fs.namespace import ROW, Entry, Namespace
 from raftmft.core.fs.uploads import Uploads
 from raftmft.core.inspection.pending import PendingFiles
@@ -17,8 +18,13 @@ from raftmft.core.outcome import Rejection
 from raftmft.core.rules.actions.tombstones import Tombstones
 from raftmft.wire.worker import names, reads
 from raftmft.wire.worker.chunks import Place
+from raftmft.wire.worker.uploads import Prepared, PrepareUpload
 
 MAX_NAMES_A_PAGE = 1000
+UMASK = 0o022
+"""Applied to the mode of new files and directories, like sshd's usual umask. OpenSSH's sftp requests 0777 for every
+directory, and the Node.js client ssh2 requests 0666 for every file. A mode that is set later is not masked.
+"""
 _row_of = itemgetter(*ROW)
 
 
@@ -62,6 +68,18 @@ def opened(number: int, value: dict[str, Any], content: Manifest, places: list[P
     """Returns the reply to an open. `value` has the format of OpenRead's value."""
     return reads.Opened(number, value["file"], value["version"], entry_of(value["attrs"]), content, places,
                         value["digest"], digests, bool(value.get("checksum_only")))
+
+
+def prepared(inline_uploads: InlineUploads, request: PrepareUpload) -> Prepared | None:
+    """Returns the reply to the check of an open for writing."""
+    found = inline_uploads.prepare(
+        request.session, request.path, truncate=request.truncate, mode=mode_of_new(request.mode))
+    return None if found is None else Prepared(*found)
+
+
+def mode_of_new(mode: int | None) -> int | None:
+    """Returns the requested mode of a new file or directory, after the umask."""
+    return None if mode is None else mode & ~UMASK
 
 
 def content_of(value: dict[str, Any]) -> Manifest:
