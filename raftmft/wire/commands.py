@@ -65,11 +65,12 @@ _PACKERS = _Packers()
 
 def encode_envelope(envelope: Envelope) -> bytes:
     """Encodes an envelope. Raises FrameError if a field has the wrong type or the result exceeds MAX_COMMAND."""
-    cls: type = type(envelope.command)
+    cls = type(envelope.command)
     if cls not in _KINDS:
         raise FrameError(f"{cls.__name__} is no command")
+    kind = _KINDS[cls]
     identity, acked_below = _convert((envelope.id, envelope.acked_below), _HEADER_TO_WIRE)
-    body = _pack([VERSION, _KINDS[cls], identity, acked_below, _encoder(cls)(envelope.command)])
+    body = _pack([VERSION, kind, identity, acked_below, _command_encoder(kind)(envelope.command)])
     if len(body) > MAX_COMMAND:
         raise FrameError(f"a command of {len(body)} bytes is over the limit of {MAX_COMMAND}")
     return body
@@ -86,8 +87,7 @@ def decode_envelope(body: bytes | memoryview) -> Envelope:
             kind, identity, acked_below = _convert((kind, identity, acked_below), _HEADER_FROM_WIRE)
             if kind not in COMMANDS:
                 raise FrameError(f"no command has the number {kind}")
-            cls: type = COMMANDS[kind]
-            return Envelope(_decoder(cls)(fields), identity, acked_below)
+            return Envelope(_command_decoder(kind)(fields), identity, acked_below)
         case _:
             raise FrameError("a command of no known shape")
 
@@ -216,6 +216,15 @@ def _fields(cls: Any, *, decodes: bool) -> dict[str, _Field]:
 
 
 @cache
+def _command_encoder(kind: int) -> _Convert:
+    return _encoder(COMMANDS[kind])
+
+
+@cache
+def _command_decoder(kind: int) -> _Convert:
+    return _decoder(COMMANDS[kind])
+
+
 def _encoder(cls: Any) -> _Convert:
     """Returns the function that converts an instance of a dataclass to the array of its fields."""
     fields = _fields(cls, decodes=False)
@@ -225,7 +234,6 @@ def _encoder(cls: Any) -> _Convert:
     return lambda record: _convert(values_of(record), checks)
 
 
-@cache
 def _decoder(cls: Any) -> _Convert:
     """Returns the function that converts an array of fields to an instance of a dataclass."""
     checks = list(_fields(cls, decodes=True).values())

@@ -247,8 +247,8 @@ class Machine:
         If the batch crosses a comparison point (divergence.py), the transaction is committed before the first entry at
         or beyond that point, `on_point` is called, and a new transaction begins.
 
-        The caller limits the size of the batch; an entry takes about 100 microseconds. An entry at or below `applied` is
-        skipped, and yields its stored outcome or, if there is none, Rejection(STALE_COMMAND).
+        The caller limits the size of the batch; an entry takes about 100 microseconds. An entry at or below `applied`
+        is skipped, and yields its stored outcome or, if there is none, Rejection(STALE_COMMAND).
 
         When this returns, the batch is committed to the database but not synced. If it raises, the current transaction
         is rolled back and the node must stop. Raises ProgramTooOld if an entry raises the feature level beyond what the
