@@ -21,6 +21,7 @@ import sqlite3
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import lru_cache
+from itertools import chain
 from typing import NamedTuple
 
 from raftmft.core.manifest import Manifest
@@ -142,7 +143,7 @@ class ContentIndex:
         `limit`. Only an empty page ends the walk.
         """
         db = self._state.db
-        rows = db.execute(f"{_select(db, '{position}', '{position} > ?1')} ORDER BY 1 LIMIT ?2",
+        rows = db.execute(f"{_select(db, '{position}', '{position} > +?1')} ORDER BY 1 LIMIT ?2",
                           (after, limit)).fetchall()
         if len(rows) == limit:
             rows += db.execute(f"SELECT DISTINCT * FROM ({_select(db, '{position}', '{position} = ?1')})", rows[-1][:1])
@@ -180,7 +181,7 @@ def _pages(reader: sqlite3.Connection, first_column: str) -> Iterator[list[tuple
 
 def _tables(db: sqlite3.Connection) -> frozenset[str]:
     """Returns the names of the tables that exist at the state's feature level."""
-    return frozenset(name for name, in db.execute("SELECT name FROM sqlite_master WHERE type = 'table'"))
+    return frozenset(chain.from_iterable(db.execute("SELECT name FROM sqlite_master WHERE type = 'table'")))
 
 
 def _select(db: sqlite3.Connection, columns: str, condition: str) -> str:
