@@ -3,22 +3,22 @@
 from __future__ import annotations
 
 import json
+import random
 import sqlite3
-import tempfile
 from contextlib import closing
 from pathlib import Path
 from typing import Any
 from unittest import mock
 
 import pytest
-from hypothesis import HealthCheck, given, settings
 from machine_world import MEMBERS, World, content, open_machine, path
-from test_state_properties import STEPS, Author
+from test_state_properties import WEIGHTED, Author
 
 from raftmft.core import commands as c
 from raftmft.core import row_cache
 from raftmft.core.features import CURRENT
 from raftmft.core.identity.access.permissions import session_of
+from raftmft.core.identity.access.views import View
 from raftmft.core.machine.database import open_reader
 from raftmft.core.machine.state_machine import Entry, Machine
 from raftmft.core.outcome import Code
@@ -26,6 +26,8 @@ from raftmft.core.row_cache import RowCache
 from raftmft.core.rules.registry import READ_HERE
 from raftmft.core.state import Refuse, State
 from tests.tiers import scaled
+
+CHOICES = [operation for operation in WEIGHTED if operation != "retry"]
 
 
 @pytest.fixture
@@ -60,19 +62,29 @@ def assert_same_without_cache(world: World, folder: Path) -> None:
         assert cached.digest() == uncached.digest() == world.machine.digest()
 
 
-@settings(max_examples=scaled(15, 60), deadline=None, suppress_health_check=list(HealthCheck))
-@given(steps=STEPS)
-def test_the_cache_matches_the_database_after_every_entry(steps: list[tuple[str, int, int, bool]]) -> None:
-    with tempfile.TemporaryDirectory() as name:
-        author = Author(World(Path(name) / "author", bootstrap=False))
-        with closing(author.world.machine) as machine:
-            author.world.rise()
-            for number in range(4):
-                author.step("login", number, 1, True)
-            for step in steps:
-                author.step(*step)
-                assert_is_current(machine)
-            assert_same_without_cache(author.world, Path(name))
+def fill(machine: Machine) -> None:
+    """Reads everything that can be cached."""
+    for session in machine.sessions.list():
+        session_of(machine._state, session.id)
+    for parent, name in machine._db.execute("SELECT parent, name FROM dentries").fetchall():
+        machine.namespace.lookup(parent, name)
+        machine.namespace.place(View(0, 0), parent, name)
+    for table in row_cache.USUALLY_EMPTY:
+        assert machine._state.cache.may_have_rows[table] in (False, True)
+
+
+@pytest.mark.parametrize("seed", range(scaled(2, 10)))
+def test_the_cache_matches_the_database_after_every_entry(tmp_path: Path, seed: int) -> None:
+    author, chance = Author(World(tmp_path / "author", bootstrap=False)), random.Random(seed)
+    with closing(author.world.machine) as machine:
+        author.world.rise()
+        for number in range(4):
+            author.step("login", number, 1, True)
+        for _ in range(500):
+            fill(machine)
+            author.step(chance.choice(CHOICES), chance.randrange(1000), chance.randrange(1000), chance.random() < 0.5)
+            assert_is_current(machine)
+        assert_same_without_cache(author.world, tmp_path)
 
 
 @pytest.mark.parametrize(("change", "code"), [
@@ -161,8 +173,12 @@ def test_a_small_file_takes_few_statements_and_compiles_none_again(ready: Any) -
         counts[type(command).__name__] = len(set(statements))  # a statement is reported again for each trigger
         return value
 
+    def authorize(action: int, *_: object) -> int:
+        compiled.append(action)
+        return sqlite3.SQLITE_OK
+
     world.machine._db.set_trace_callback(statements.append)
-    world.machine._db.set_authorizer(lambda action, *_: compiled.append(action) or sqlite3.SQLITE_OK)
+    world.machine._db.set_authorizer(authorize)
     for name in ("d/first", "d/second"):
         compiled.clear()
         target = world.machine.inline_uploads.prepare(session, path(name), truncate=True, mode=None).target
