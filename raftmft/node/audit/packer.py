@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import AsyncIterator, Callable
 
 import trio
@@ -12,6 +13,7 @@ from raftmft.core.audit.log import AuditLog
 from raftmft.core.audit.packs import fitting
 from raftmft.core.audit.proofs import Draft, draft
 from raftmft.core.command import FIFTH
+from raftmft.core.commands import Arrange, ConfigSet, FeatureRaise, PlanStep, Refound
 from raftmft.core.options import KEEP_RECORDS_KEY
 from raftmft.errors import RaftmftError
 from raftmft.node.audit.reading import AuditReader
@@ -26,6 +28,8 @@ log = logging.getLogger(__name__)
 AGAIN_S = 10.0
 MAX_REST_S = 1.0
 STORE_LIMIT_S = 60.0
+_CHANGES = (Arrange, AuditPack, ConfigSet, FeatureRaise, PlanStep, Refound)
+"""The commands that may change when the next pack is due."""
 
 
 class Packer:
@@ -39,22 +43,26 @@ class Packer:
                  leads: Callable[[], bool]) -> None:
         self._machine, self._epoch, self._reader = state.machine, epoch, reader
         self._contents, self._leads = contents, leads
-        self._packed = 0
-        """A lower bound for the number of packed records."""
+        self._due_at = math.inf
+        """The number of records at which the next pack is due."""
         self._due = trio.Event()
-        state.subscribe(lambda *_: self._due.set() if self._is_due() else None)
+        state.subscribe(self._applied)
+        state.subscribe(lambda *_: self._due.set(), _CHANGES)
+        state.on_installed(lambda: self._due.set())
 
     async def run(self) -> None:
         """Packs records whenever enough have accumulated, and retries after errors. Runs until cancelled."""
         last_error = ""
         while True:
-            self._due, self._packed = trio.Event(), self._machine.audit.packed()[0]
+            self._due, keep = trio.Event(), self._machine.options.get(KEEP_RECORDS_KEY)
+            is_possible = self._machine.settings.level >= FIFTH
+            self._due_at = _due_at(self._machine.audit.packed()[0], keep) if is_possible else math.inf
             if not self._is_due():
                 await self._due.wait()
                 continue
             began = trio.current_time()
             try:
-                await self._pack(self._machine.options.get(KEEP_RECORDS_KEY))
+                await self._pack(keep)
             except (RaftmftError, Rejected, OSError) as error:
                 if last_error != (last_error := str(error)):
                     log.warning("cannot pack old audit records, will retry: %s", error)
@@ -62,14 +70,16 @@ class Packer:
             took = trio.current_time() - began
             await trio.sleep(min(MAX_REST_S, took / WORK_SHARE - took))
 
+    def _applied(self, *_: object) -> None:
+        if self._is_due():
+            self._due.set()
+
     def _is_due(self) -> bool:
-        machine = self._machine
-        return machine.settings.level >= FIFTH and _has_surplus(
-            machine.audit_archive.records, self._packed, machine.options.get(KEEP_RECORDS_KEY)) and self._leads()
+        return self._machine.audit_archive.records >= self._due_at and self._leads()
 
     async def _pack(self, keep: int) -> None:
         def drafted(audit: AuditLog) -> Draft | None:
-            return draft(audit, keep) if _has_surplus(audit.count, audit.packed()[0], keep) else None
+            return draft(audit, keep) if audit.count >= _due_at(audit.packed()[0], keep) else None
 
         if (pack := await self._reader.read(drafted)) is None:
             return
@@ -80,8 +90,9 @@ class Packer:
         raise RaftmftError(f"a pack was not stored within {STORE_LIMIT_S:.0f} s")
 
 
-def _has_surplus(records: int, packed: int, keep: int) -> bool:
-    return keep > 0 and records - packed >= keep + fitting(packed, keep)
+def _due_at(packed: int, keep: int) -> float:
+    """Returns the total number of records at which the next pack can be made."""
+    return packed + keep + fitting(packed, keep) if keep > 0 else math.inf
 
 
 async def _once(data: bytes) -> AsyncIterator[bytes]:
