@@ -122,6 +122,10 @@ class Namespace:
                  directories: DirectoryLimits) -> None:
         self._state, self.profiles, self.gate, self.fresh = state, profiles, gate, fresh
         self.directories = directories
+        self.releases = 0
+        """Increases when a file's content is overwritten, or an inode or a partial upload is deleted. It is local to
+        this process, and lets the node tell which inline uploads and reads have left garbage.
+        """
 
     # --- queries for the node ------------------------------------------------------------------------------------
     def stat(self, user: str, path: Path, *, follow: bool = True) -> Entry | Rejection:
@@ -477,9 +481,9 @@ class Namespace:
 
     def forget_if_unused(self, inode: int) -> None:
         """Deletes an inode if it has no name and no open read or upload refers to it."""
-        self._state.db.execute(
+        self.releases += self._state.db.execute(
             "DELETE FROM inodes WHERE id = ?1 AND nlink = 0 AND NOT EXISTS (SELECT 1 FROM opens WHERE inode = ?1) "
-            "AND NOT EXISTS (SELECT 1 FROM uploads WHERE file = +?1 AND file > 0)", (inode,))
+            "AND NOT EXISTS (SELECT 1 FROM uploads WHERE file = +?1 AND file > 0)", (inode,)).rowcount
 
 
 def not_found(path: Path) -> Refuse:

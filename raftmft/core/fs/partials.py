@@ -35,8 +35,6 @@ class Partials:
 
     def __init__(self, state: State, namespace: Namespace, audit: AuditWriter) -> None:
         self._state, self._namespace, self._audit = state, namespace, audit
-        self.expired = 0
-        """The number of partial uploads that have expired since this process started."""
 
     def get(self, uid: int, parent: int, name: bytes) -> Partial | None:
         """Returns the user's partial upload to a name, or None."""
@@ -70,6 +68,7 @@ class Partials:
         if before is not None:
             self._state.db.execute("DELETE FROM partials WHERE uid=? AND parent=? AND name=?", (uid, parent, name))
             charge(self._state, self._namespace.tree_of(parent), partial_bytes=-before.size)
+            self._namespace.releases += 1
         return before
 
     def drop_all(self, **where: int | bytes) -> None:
@@ -106,7 +105,6 @@ class Partials:
             (self._state.now_ms - EXPIRE_AFTER_MS, EXPIRE_AT_ONCE)).fetchall()
         for uid, parent, name, size, user in rows:
             self.drop(uid, parent, name)
-            self.expired += 1
             self._audit.record("partial", user=user, path=self._namespace.place(user, parent, name).text,
                                size=size, outcome="expired")
         return len(rows) == EXPIRE_AT_ONCE

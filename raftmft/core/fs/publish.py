@@ -154,4 +154,5 @@ class Publisher:
             (columns.get("mode", mode), columns.get("atime", atime), mtime, state.now_s, manifest.size,
              manifest.depth, manifest.ids, command.digest, state.index, file))
         charge(state, place.tree, file_bytes=manifest.size - old_size)
+        self._namespace.releases += 1
         return mtime

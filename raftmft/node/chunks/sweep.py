@@ -76,7 +76,9 @@ ASK_LIMIT_S = 10.0
 SLICE = 256
 """The number of chunks that are condemned or dropped before yielding to other tasks."""
 _FREES_NOTHING = (c.NoOp, c.Login, c.LoginRefused, c.OpenRead, c.RecordOpens, c.Mkdir, c.TotpTry, RetentionTick,
-                  SyslogSent)
+                  SyslogSent, c.SetStat)
+_RARELY_FREES = (c.PutFile, c.ReadEnd, c.ReadReport)
+"""These are too frequent to start a pass each. `Namespace.releases` shows when one of them has removed a reference."""
 _CONTENT_FIELDS = {kind: [name for name, hint in kind.__annotations__.items() if hint.startswith("Manifest")]
                    for kind in c.COMMANDS.values()}
 CONTENT_COMMANDS = frozenset(kind for kind, names in _CONTENT_FIELDS.items() if names)
@@ -124,16 +126,17 @@ class Sweeper:
         self._names: Names | None = None
         self._changed = trio.Event()
         self._changed.set()
-        self._expired = self._turn = 0
+        self._releases = self._turn = 0
         self._has_spared = False
-        """Whether the last pass kept copies that the state does not reference."""
+        """Whether the last pass kept copies that the state does not reference, or the current one may do so."""
         self.dropped_chunks = self.dropped_bytes = 0
         """Totals since this node started."""
         self.last_error = ""
         """Why the last pass failed, or "" if it succeeded."""
         state.subscribe(self._record_references, CONTENT_COMMANDS)
-        state.subscribe(lambda *_: self._changed.set(), set(c.COMMANDS.values()).difference(_FREES_NOTHING))
-        state.subscribe(self._notice_expiry)
+        state.subscribe(lambda *_: self._changed.set(), {*c.COMMANDS.values()} - {*_FREES_NOTHING, *_RARELY_FREES})
+        state.subscribe(self._reads_ended, (c.ReadEnd, c.ReadReport))
+        state.subscribe(self._notice_releases)
         state.on_installed(self._installed)
         links.handle(OPERATION, self._answer)
 
@@ -189,7 +192,7 @@ class Sweeper:
         try:
             marks = await self._mark()
             condemned = await self._condemn(await trio.to_thread.run_sync(self._unmarked, marks))
-            self._has_spared = False
+            self._has_spared = bool(condemned)
             if not condemned:
                 return 0
             await self._epoch.barrier()
@@ -322,10 +325,14 @@ class Sweeper:
         if self._names is not None:
             self._names.applied(entries)
 
-    def _notice_expiry(self, *_: object) -> None:
-        expired = self._state.machine.partials.expired
-        if expired != self._expired:
-            self._expired = expired
+    def _reads_ended(self, *_: object) -> None:
+        if self._has_spared:  # a reader may have been the last user of a replaced version
+            self._changed.set()
+
+    def _notice_releases(self, *_: object) -> None:
+        releases = self._state.machine.namespace.releases
+        if releases != self._releases:
+            self._releases = releases
             self._changed.set()
 
     def _installed(self) -> None:
