@@ -150,10 +150,12 @@ class Elections(BaseEngine):
 
     def hand_over(self, to: str | None = None) -> str | None:
         """Asks a follower that has the whole log (`to`, if given) to take over, and returns its id. Returns None if
-        there is no such follower or this member is not the leader.
+        there is no such follower, this member is not the leader, or it still waits for its predecessor's read leases.
         """
         if self.state() != LEADER:
             return None
+        if self.holders and self.journal.term_at(self.commit_index()) != self.term():
+            return None  # the successor would begin the wait for earlier leases again, so nothing might ever commit
         last = self.journal.last_index
         ready = [m for m, p in self.progress.items()
                  if p.match == last and m in self.configuration.voters and self.connected_to(m) and to in (None, m)]

@@ -109,6 +109,16 @@ def test_a_transfer_does_not_wait_for_leases_if_all_members_answer(start: Start)
     assert write_s(successor) < SLACK_S
 
 
+def test_repeated_transfers_do_not_keep_a_cluster_waiting_for_leases(start: Start) -> None:
+    cluster = start()
+    _, follower, stopped = roles(cluster)
+    stopped.crash(power=False)
+    cluster.on_tick = lambda member: member.replica and member.replica.engine.hand_over()
+    assert cluster.run(1.0, lambda: cluster.leader() is follower)
+    term = follower.replica.engine.term()
+    assert cluster.run(3.0, lambda: follower.replica.journal.term_at(follower.replica.engine.commit_index()) >= term)
+
+
 def test_a_new_leader_waits_for_leases_that_an_unapplied_entry_has_turned_on(start: Start) -> None:
     cluster = start()
     leader, successor, holder = roles(cluster)
