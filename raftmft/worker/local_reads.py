@@ -11,6 +11,7 @@ it even if this process is killed, and the reply to `ConfirmReports` proves that
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 import time
 from contextlib import suppress
@@ -36,6 +37,8 @@ from raftmft.wire.worker.uploads import CopyData, PrepareUpload
 if TYPE_CHECKING:
     from raftmft.worker.state_reader import StateReader
 
+log = logging.getLogger(__name__)
+
 SLICE_S = 0.005
 """After answering for this long, the worker lets other tasks run, so that a long listing does not stall them."""
 CLOSE_UNUSED_S = 30.0
@@ -50,6 +53,7 @@ class LocalReads:
 
     def __init__(self, link: NodeLink, board: BoardReader, state_path: str) -> None:
         self._link, self._board, self._state_path = link, board, state_path
+        self._answerable = _ANSWERABLE
         self._reader: StateReader | None = None
         self._is_used, self._busy_s = False, 0.0
         self._places: SharedPlaces | None = None
@@ -73,7 +77,7 @@ class LocalReads:
         if self._busy_s > SLICE_S:
             self._busy_s = 0.0
             await asyncio.sleep(0)
-        if type(message) in _ANSWERABLE and (record := self._board.look()) is not None:
+        if type(message) in self._answerable and (record := self._board.look()) is not None:
             began_s = time.monotonic()
             reply = self._answer(message, record, operation_id, began_s)
             self._busy_s += time.monotonic() - began_s
@@ -87,11 +91,14 @@ class LocalReads:
 
     def notify(self, message: Notification) -> None:
         """Sends a notification. The end of a local open follows that open through the pipe."""
-        if type(message) is ReadEnded and message.open >= FIRST_LOCAL_OPEN:
-            if not self._report(message):
-                self._link.notify(CollectReports(message))
-            return
-        if type(message) is BadChunk and self._places is not None:
+        if type(message) is ReadEnded:
+            if message.open >= FIRST_LOCAL_OPEN:
+                if not self._report(message):
+                    self._link.notify(CollectReports(message))
+                return
+            if self._has_uncollected:  # a session's download events follow the order of the ends
+                self._ask_to_collect()
+        elif type(message) is BadChunk and self._places is not None:
             self._places.discard(message.id)
         self._link.notify(message)
 
@@ -100,8 +107,7 @@ class LocalReads:
         if type(request) is CopyData and request.open >= FIRST_LOCAL_OPEN:
             request.open = await self._link.request(RecordedId(request.session, request.open))
         elif type(request) in _AFTER_REPORTS and self._has_uncollected:
-            self._has_uncollected = False
-            self._link.notify(CollectReports())
+            self._ask_to_collect()
         reply = await self._link.request(message, operation_id)
         if type(reply) is Opened and self._places is not None:
             for chunk_id, place in zip(reply.content.id_list(), reply.places, strict=False):
@@ -109,9 +115,15 @@ class LocalReads:
                     self._places.put(chunk_id, *place)
         return reply
 
+    def _ask_to_collect(self) -> None:
+        self._has_uncollected = False
+        self._link.notify(CollectReports())
+
     def _answer(self, message: Request[Any], record: Record, operation_id: str, began_s: float) -> object:
         """Returns the reply or its Rejection, or None if the node must answer."""
         reader = self._reader or self._open_reader()
+        if reader is None:
+            return None
         self._is_used = True
         if type(message) is OpenFile:
             return self._open(reader, message, record, operation_id, began_s)
@@ -146,10 +158,14 @@ class LocalReads:
         self._has_uncollected = True
         return True
 
-    def _open_reader(self) -> StateReader:
+    def _open_reader(self) -> StateReader | None:
         # SQLite and the state machine's modules take several megabytes, which a worker without a lease never needs.
-        from raftmft.worker.state_reader import StateReader
-
+        try:
+            from raftmft.worker.state_reader import StateReader
+        except ImportError as error:  # another version has been installed since this worker started
+            log.warning("this worker cannot answer reads itself until it is restarted: %s", error)
+            self._answerable = frozenset()
+            return None
         self._reader = StateReader(self._state_path, self._board)
         asyncio.get_running_loop().call_later(CLOSE_UNUSED_S, self._close_unused, self._reader)
         return self._reader

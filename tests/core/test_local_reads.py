@@ -135,6 +135,12 @@ def test_a_download_sends_no_message_and_is_reported_before_its_reply(it: Setup)
     assert it.sent == [CollectReports(), EndSession(it.ann, "closed")]
 
 
+def test_the_end_of_an_open_by_the_node_does_not_overtake_earlier_ends(it: Setup) -> None:
+    it.reads.notify(ReadEnded(it.ann, it.open("a").open, 0, 10, "closed", ()))
+    it.reads.notify(end := ReadEnded(it.ann, -1, 0, 10, "closed", ()))
+    assert it.sent == [CollectReports(), end]
+
+
 def test_the_node_answers_without_a_lease(it: Setup) -> None:
     it.board.show(1e-9, it.world.index)
     assert (it.stat("a"), it.list(), it.open("a")) == (NODE, NODE, NODE)

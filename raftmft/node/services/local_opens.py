@@ -226,7 +226,7 @@ class LocalOpens:
             applied, pipe.may_open = self._state.applied, not self._reads.is_full
             try:
                 await pipe.worker.link.request(ConfirmReports(pipe.may_open))
-            except trio.BrokenResourceError:
+            except (trio.BrokenResourceError, trio.ClosedResourceError):
                 pass  # the worker is dead or about to be killed, and its sessions end with it
             except RaftmftError as error:
                 self._stop(pipe, error)
