@@ -185,7 +185,11 @@ class SqliteState:
 
     def take(self, data: bytes) -> None:
         """Becomes what `save` gave."""
-        self.machine._db.deserialize(data)
+        db = self.machine._db
+        # Temporary triggers would point into the schema that `deserialize` frees. A node opens a new connection.
+        for name, in db.execute("SELECT name FROM sqlite_temp_master WHERE type = 'trigger'").fetchall():
+            db.execute(f"DROP TRIGGER temp.{name}")
+        db.deserialize(data)
         self.machine._reload()
 
     def read(self, key: int) -> int:
