@@ -76,16 +76,17 @@ async def test_a_number_that_is_reused_within_a_batch_gets_no_event_of_its_prede
     silent.recv(1)
 
     def replace_other(mine: int) -> None:
-        calls.append(socks[mine].recv(1))
+        calls.append("original")
+        socks[mine].recv(1)
         other = socks[1 - mine].fileno()
         watches[1 - mine].stop()
         os.dup2(silent.fileno(), other)
-        watches.append(poller.watch(other, lambda: calls.append(b"successor")))
+        watches.append(poller.watch(other, lambda: calls.append("successor")))
 
     watches = [poller.watch(socks[0].fileno(), lambda: replace_other(0)),
                poller.watch(socks[1].fileno(), lambda: replace_other(1))]
     await trio.testing.wait_all_tasks_blocked()
-    assert calls == [b"x"]
+    assert calls == ["original"]
     for watch in watches:
         watch.stop()
 
