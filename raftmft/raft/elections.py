@@ -127,13 +127,13 @@ class Elections(BaseEngine):
         if 2 * self._SyncObj__votesCount > 1 + len(self._SyncObj__otherNodes):
             self._SyncObj__onBecomeLeader()
 
-    def _see_term(self, term: int) -> None:
-        if term > self.term():
-            self._SyncObj__setCurrentTerm(term, None)
-            self._SyncObj__transferInProgress = False
-            self._round, self.heard_leader_at = None, float("-inf")
-            self._SyncObj__setState(FOLLOWER)
-            self._set_leader(None)
+    def _adopt_term(self, term: int) -> None:
+        """Becomes a follower in a later term, whose leader is not known yet."""
+        self._SyncObj__setCurrentTerm(term, None)
+        self._SyncObj__transferInProgress = False
+        self._round, self.heard_leader_at = None, float("-inf")
+        self._SyncObj__setState(FOLLOWER)
+        self._set_leader(None)
 
     def _set_leader(self, node: Peer | None) -> None:
         if self._SyncObj__raftLeader != node:

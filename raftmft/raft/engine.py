@@ -57,7 +57,8 @@ class Engine(Replication):
             return True
         if type(message) is RequestVote and self._disturbs(message):
             return True
-        self._see_term(message.term)
+        if message.term > self._SyncObj__raftCurrentTerm:
+            self._adopt_term(message.term)
         if type(message) is AppendEntries:
             return self._on_append_entries(member, message)
         if type(message) is AppendReply:

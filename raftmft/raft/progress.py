@@ -16,13 +16,15 @@ LATE_S = 0.01
 """An acknowledgment is late after this time plus twice the follower's usual latency."""
 MAX_LATENCY_S = 0.25
 """A longer wait counts as this much in the average, so that a follower's rank recovers soon after a stall."""
+BEST_LATENCY_DRIFT_S = 0.00002
+"""Each acknowledgment may raise the best latency by this much, so that an old record is forgotten."""
 
 
 class Progress:
     """One follower's progress. `match` is the last index known to be on its disk, and `next` is the next to send."""
 
     __slots__ = ("match", "next", "probing", "paused", "commit_told", "due", "awaits_from", "active_until",
-                 "latency_s", "late_at", "_awaits_to", "_flight", "_flight_bytes")
+                 "latency_s", "best_latency_s", "late_at", "_awaits_to", "_flight", "_flight_bytes")
 
     def __init__(self, next_index: int) -> None:
         self.match = 0
@@ -39,6 +41,8 @@ class Progress:
         """Until this time, the follower is expected to wait for the log again."""
         self.latency_s = 0.0
         """The moving average of the time between sending entries and their acknowledgment."""
+        self.best_latency_s = MAX_LATENCY_S
+        """The lowest recent latency. It reflects the follower's disk and network, rather than how busy it is."""
         self.late_at = math.inf
         """The time from which the follower is not relied on, unless it acknowledges its oldest message."""
         self._awaits_to = 0
@@ -91,7 +95,9 @@ class Progress:
         while flight and flight[0][0] <= self.match:
             _, size_bytes, sent_at = flight.popleft()
             self._flight_bytes -= size_bytes
-            self.latency_s += (min(now_s - sent_at, MAX_LATENCY_S) - self.latency_s) / 4
+            took_s = min(now_s - sent_at, MAX_LATENCY_S)
+            self.latency_s += (took_s - self.latency_s) / 4
+            self.best_latency_s = min(took_s, self.best_latency_s + BEST_LATENCY_DRIFT_S)
         self.late_at = flight[0][2] + LATE_S + 2 * self.latency_s if flight else math.inf
         self.probing = self.paused = False
 

@@ -4,8 +4,12 @@ Most entries are *routine*: the file commands of sessions (stamped.py). Only the
 and every other member passes a read barrier before it answers from its state. The leader therefore sends a routine
 entry immediately only to
 
-- the followers whose sessions are waiting for the log or have just done so, and those that hold a read lease, and
+- the followers that forwarded it, and those that hold a read lease,
+- *active* followers, whose sessions have just waited for the log and are likely to read next, and
 - as many of the quickest voters as a majority needs in addition.
+
+A follower that lacks entries when it reads has to sync them first. If more followers are active than a majority needs,
+those with fast disks are left to do that, because it costs them little and keeps the leader's work bounded.
 
 The others receive it with the next heartbeat, so they pay for one message and one sync per batch. A follower whose
 acknowledgment is late is replaced in the next round, and in the next tick everybody is sent the entries. Likewise, a
@@ -31,6 +35,11 @@ MAX_DEFERRED_ENTRIES = 64
 """A follower is sent its batch before the next heartbeat once it lacks this many entries."""
 SLACK_S = 0.005
 """A follower that is sent entries anyway replaces a quicker one in the majority if it is at most this much slower."""
+FAST_S = 0.002
+"""A follower whose best latency is below this may be left to catch up when it reads."""
+MIN_ACTIVE = 2
+"""This many active followers are always sent entries immediately, so that none has to catch up in a cluster of three.
+"""
 
 Shared = dict[int, AppendEntries]
 """The messages of one round by their first index, negative for those without entries, so that each is encoded once."""
@@ -62,7 +71,10 @@ class Replication(Elections):
     def step(self) -> None:
         """Appends or forwards new commands and sends what is due. It leaves everything that is timed to `tick`."""
         if self.state() == LEADER:
-            self._on_append()
+            # With more than three voters, a round costs several messages. New commands therefore wait until the last
+            # round is committed or the next tick, so that they share one.
+            if self.followers_needed <= 1 or self.commit_index() == self.journal.last_index:
+                self._on_append()
             self.replicate()
         elif self.is_election_due:
             self.tick()
@@ -83,7 +95,7 @@ class Replication(Elections):
 
     # --- acknowledgments ---------------------------------------------------------------------------------------------
     def _on_append_reply(self, member: str, message: AppendReply) -> bool:
-        if self.state() != LEADER or message.term != self.term():
+        if self._SyncObj__raftState != LEADER or message.term != self._SyncObj__raftCurrentTerm:
             return True
         progress, last = self.progress.get(member), self.journal.last_index
         if progress is None:
@@ -164,9 +176,15 @@ class Replication(Elections):
         if is_urgent or now < self._sends_to_all_until:
             self._widen()
             return
+        places = max(self.followers_needed, MIN_ACTIVE)
         for member, progress in self.progress.items():
-            if now < progress.active_until or member in self.holders or last - progress.next >= MAX_DEFERRED_ENTRIES:
+            if progress.due >= first or member in self.holders or last - progress.next >= MAX_DEFERRED_ENTRIES:
                 progress.due = last
+                places -= 1
+        for progress in self.progress.values():
+            if now < progress.active_until and progress.due < last and (places > 0 or progress.best_latency_s > FAST_S):
+                progress.due = last
+                places -= 1
         missing = self.followers_needed
         for progress in self._ranked:
             if progress.due == last and progress.late_at > now and progress.latency_s <= self._quick_s:
@@ -227,7 +245,7 @@ class Replication(Elections):
     def _message(self, first: int, with_entries: bool) -> AppendEntries:
         journal, prev_term = self.journal, self.journal.term_at(first - 1)
         assert prev_term is not None
-        message = AppendEntries(self.term(), self.commit_index(), first - 1, prev_term, [])
+        message = AppendEntries(self._SyncObj__raftCurrentTerm, self.commit_index(), first - 1, prev_term, [])
         if with_entries:
             entries = journal.slice(first, min(journal.last_index, first + MAX_BATCH_COUNT - 1))
             message.entries, message.size_bytes = within_bytes(entries, MAX_BATCH_BYTES)

@@ -66,6 +66,13 @@ def step(bench: Bench, envelope: Envelope | None = None) -> Sent:
     return bench.flush()
 
 
+def append(bench: Bench) -> Sent:
+    """Appends a routine entry even if the last one is not committed, without the other effects of a tick."""
+    engine = bench.engine
+    engine.append([(stamped.command_of(ROUTINE, 5), engine.journal.last_index + 1, engine.term())])
+    return step(bench)
+
+
 def with_entries(sent: Sent) -> str:
     return "".join(member for member, message in sent if isinstance(message, AppendEntries) and message.entries)
 
@@ -134,7 +141,7 @@ def test_a_late_follower_is_replaced_in_the_next_round(leader: Bench) -> None:
     step(leader, ROUTINE)
     leader.acknowledge("d")
     leader.now += 0.02
-    assert with_entries(step(leader, ROUTINE)) == "ad"
+    assert with_entries(append(leader)) == "ad"
 
 
 def test_everybody_is_sent_an_entry_whose_acknowledgment_is_late_at_the_next_tick(leader: Bench) -> None:
@@ -153,11 +160,29 @@ def test_a_holder_of_a_lease_and_a_successor_get_entries_at_once(leader: Bench) 
     leader.engine.holders["c"] = leader.now + 1
     assert with_entries(step(leader, ROUTINE)) == "cde"
     assert leader.engine.hand_over("a") is None
-    assert with_entries(step(leader, ROUTINE)) == "acde"
+    assert with_entries(append(leader)) == "acde"
+
+
+def test_commands_that_arrive_before_the_last_round_is_committed_share_the_next(leader: Bench) -> None:
+    step(leader, ROUTINE)
+    assert not step(leader, ROUTINE) and not step(leader, ROUTINE)
+    notified(leader, "de")
+    assert [len(message.entries) for _, message in step(leader) if isinstance(message, AppendEntries)] == [2, 2]
+    last = leader.replica.journal.last_index
+    step(leader, ROUTINE)
+    leader.tick()
+    assert leader.replica.journal.last_index == last + 1, "a command waits for at most one tick"
+
+
+def test_active_followers_beyond_a_majority_get_entries_at_once_only_if_they_are_slow(leader: Bench) -> None:
+    for member, progress in leader.engine.progress.items():
+        leader.engine.expedite(member, leader.engine.commit_index())
+        progress.latency_s, progress.best_latency_s = 0.001, 0.003 if member == "e" else 0.001
+    assert with_entries(step(leader, ROUTINE)) == "ace"
 
 
 def test_a_deferred_batch_is_bounded(leader: Bench) -> None:
-    receivers = [with_entries(step(leader, ROUTINE)) for _ in range(MAX_DEFERRED_ENTRIES + 1)]
+    receivers = [with_entries(append(leader)) for _ in range(MAX_DEFERRED_ENTRIES + 1)]
     assert receivers == ["de"] * MAX_DEFERRED_ENTRIES + ["ace"]
 
 
