@@ -63,7 +63,7 @@ class InlineUploads:
                 value["file"], value["version"], value["mode"], value["mtime"], bool(value.get("told_at_close")))
             reply.send(uploads.Synced(published, value["is_live"]))
 
-        command = c.PutFile(session, request.target, manifest, stored, request.digest, request.attrs, request.goes_on)
+        command = c.PutFile(session, request.bound_to, manifest, stored, request.digest, request.attrs, request.goes_on)
         reply.after_commit(self._epoch, command, synced if request.goes_on else None)
 
     def _check_content(self, *, is_encrypted: bool) -> None:
@@ -80,5 +80,5 @@ class InlineUploads:
             self._chunks.begin(value["upload"], worker, value["placement"])
             reply.send(uploads.Registered(value["upload"], value["file"]))
 
-        command = c.RegisterUpload(own_session(worker, request.session), request.target, request.is_synced)
+        command = c.RegisterUpload(own_session(worker, request.session), request.bound_to, request.is_synced)
         reply.after_commit(self._epoch, command, registered)

@@ -131,7 +131,7 @@ class PutFile(Request[Synced | None]):
 
     session: int
     path: Path
-    target: UploadTarget
+    bound_to: UploadTarget
     size: int
     stored: bytes
     digest: str
@@ -149,11 +149,11 @@ class Registered:
 
 @message("fs.register")
 class RegisterUpload(Request[Registered]):
-    """Turns an inline upload into a live one without content. With `is_synced`, it continues from `target.base`."""
+    """Turns an inline upload into a live one without content. With `is_synced`, it continues from `bound_to.base`."""
 
     session: int
     path: Path
-    target: UploadTarget
+    bound_to: UploadTarget
     is_synced: bool
 
 
