@@ -18,10 +18,14 @@ from raftmft.raft.messages import SnapshotOffer
 SNAPSHOT_ENTRIES = 100_000
 SNAPSHOT_BYTES = 64 << 20
 """A snapshot is due after this much new log, which limits how much has to be replayed at startup."""
+STATE_STEP_BYTES = 64 << 20
+"""SNAPSHOT_BYTES applies once for each full step of the state's size. A snapshot takes time in proportion to the state,
+so with a fixed interval, the cost of each small upload would grow with the number of files.
+"""
 KEEP_BYTES = 128 << 20
 """How much log is kept for lagging followers even though a snapshot covers it."""
 DISK_SHARE = 32
-"""SNAPSHOT_BYTES and KEEP_BYTES are each limited to the size of the disk divided by this number."""
+"""The log between two snapshots and KEEP_BYTES are each limited to the size of the disk divided by this number."""
 
 
 class SnapshotPoint(Protocol):
@@ -42,6 +46,10 @@ class SnapshotPoint(Protocol):
     @property
     def root(self) -> bytes:
         """The root hash, by which followers request the snapshot."""
+
+    @property
+    def raw_bytes(self) -> int:
+        """The size of the state in the snapshot, before compression."""
 
 
 class StateMachine(Protocol):
@@ -72,6 +80,7 @@ class Compaction:
         self._indexes = [snapshot.index for snapshot in snapshots]
         self._log_bytes = journal.bytes_written
         self._share_bytes = 1 << 62
+        self._state_bytes = 0
         self.droppable: Callable[[], int] = lambda: machine.applied
         """Returns the index up to which the log may be dropped. Entries can have content that no snapshot contains."""
         if snapshots:
@@ -94,8 +103,8 @@ class Compaction:
     def is_due(self) -> bool:
         """Whether a snapshot is due, given how much was applied since the last one or since startup."""
         new = self._machine.applied - max(self.latest_index, self._journal.base_index)
-        return new >= SNAPSHOT_ENTRIES or (
-            new > 0 and self._journal.bytes_written - self._log_bytes >= min(SNAPSHOT_BYTES, self._share_bytes))
+        due_bytes = min(SNAPSHOT_BYTES * max(1, self._state_bytes // STATE_STEP_BYTES), self._share_bytes)
+        return new >= SNAPSHOT_ENTRIES or (new > 0 and self._journal.bytes_written - self._log_bytes >= due_bytes)
 
     def point(self, index: int) -> tuple[int, bytes] | None:
         """Returns the term and the encoded configuration at `index`, or None if the log does not contain it."""
@@ -131,4 +140,5 @@ class Compaction:
         return True
 
     def _offer(self, snapshot: SnapshotPoint) -> None:
+        self._state_bytes = snapshot.raw_bytes
         self._engine.offer = SnapshotOffer(0, snapshot.index, snapshot.term, snapshot.root)

@@ -10,6 +10,7 @@ import sys
 import threading
 import zlib
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 import trio
@@ -110,6 +111,19 @@ async def test_a_follower_that_was_away_too_long_is_given_the_state(cluster: Liv
         assert len(away.machine.payloads) > 10
         cluster.cut = set()
         await cluster.stop()
+
+
+@pytest.mark.parametrize(
+    ("state_mib", "disk_mib", "due_mib"), [(1, 1 << 20, 64), (200, 1 << 20, 192), (200, 3200, 100)])
+def test_a_large_state_is_copied_after_about_as_much_log_as_it_has_bytes(
+        state_mib: int, disk_mib: int, due_mib: int) -> None:
+    log = Mock(base_index=0, bytes_written=0)
+    schedule = compaction.Compaction(Mock(), log, Mock(applied=2), [Mock(index=1, raw_bytes=state_mib << 20)])
+    schedule.fit(disk_mib << 20)
+    log.bytes_written = (due_mib << 20) - 1
+    assert not schedule.is_due()
+    log.bytes_written += 1
+    assert schedule.is_due()
 
 
 async def test_the_log_and_its_part_in_memory_stay_bounded_however_long_commits_go_on(
