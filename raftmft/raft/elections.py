@@ -5,6 +5,10 @@ others would vote for it in the next term. This changes no state on either side.
 candidate only if a majority of the voters agrees within one round. A member that was partitioned for minutes, or
 removed without knowing it, therefore cannot disrupt the cluster.
 
+Timeouts expire only at ticks, so in a large cluster several members often begin a pre-vote at the same moment. They
+would all win it and then split the vote. A member therefore abandons a pre-vote that it has just begun if it receives
+one from a member with a longer log, or with an equal log and a lower id.
+
 A member that has heard from its leader within `election_min_s` rejects both pre-votes and votes, and does not adopt the
 candidate's term (*leader stickiness*, 4.2.3). So does a leader that a majority has answered within that time. An
 election that the leader requested (TimeoutNow) is marked as such and is exempt.
@@ -30,6 +34,7 @@ class _Round:
 
     number: int
     term: int
+    began_at: float
     granted: set[str] = field(default_factory=set)
     won: bool = False
 
@@ -58,7 +63,7 @@ class Elections(BaseEngine):
             self._round, self.stands_for_its_leader = None, handed
             return
         self._put_off_election()
-        self._round = _Round(self._rng.getrandbits(48), self.term())
+        self._round = _Round(self._rng.getrandbits(48), self.term(), patches.monotonic())
         question = PreVote(self.term(), self._round.number, *self._log_end())
         for voter in sorted(node.id for node in self._SyncObj__otherNodes):
             self.outbox.late(voter, question)
@@ -75,11 +80,22 @@ class Elections(BaseEngine):
 
     # --- pre-votes ---------------------------------------------------------------------------------------------------
     def _on_pre_vote(self, node: Peer, message: PreVote) -> None:
-        """Replies without changing any state. Like a vote, the reply waits for the sync, because a member that cannot
-        write could not vote either.
+        """Replies without changing the term or the vote. Like a vote, the reply waits for the sync, because a member
+        that cannot write could not vote either.
         """
         granted = message.term >= self.term() and not self._hears_leader() and self._is_behind(message)
         self.outbox.late(node.id, PreVoteReply(self.term(), message.round, granted))
+        if granted and self._gives_way_to(node, message):
+            self._round = None
+
+    def _gives_way_to(self, node: Peer, message: PreVote) -> bool:
+        """Whether a granted pre-vote takes precedence over this member's own. Only one that has just begun gives way,
+        because the other member may be unable to win, for example if it receives nothing.
+        """
+        own = self._round
+        if own is None or own.won or patches.monotonic() - own.began_at > self.timing.tick_s:
+            return False
+        return (message.last_index, message.last_term) != self._log_end() or node < self.member
 
     def _on_pre_vote_reply(self, node: Peer, message: PreVoteReply) -> None:
         round_ = self._round

@@ -48,6 +48,19 @@ def test_who_hears_no_leader_asks_and_raises_no_term(bench: Bench) -> None:
     assert bench.replica.journal.getVotedForNodeId() is None
 
 
+@pytest.mark.parametrize(("rival", "rival_last_index", "after_s", "state"), [
+    ("a", 1, 0.0, FOLLOWER), ("c", 1, 0.0, CANDIDATE), ("c", 2, 0.0, FOLLOWER), ("a", 1, 0.1, CANDIDATE)])
+def test_of_simultaneous_pre_votes_the_longer_log_or_the_lower_id_prevails(
+    bench: Bench, rival: str, rival_last_index: int, after_s: float, state: int
+) -> None:
+    question = bench.ask()
+    bench.tick(after_s)
+    assert bench.tell(rival, PreVote(0, 9, rival_last_index, 0)) == [(rival, PreVoteReply(0, 9, True))]
+    bench.tell(rival, grant(question))
+    bench.tick()
+    assert bench.engine.state() == state
+
+
 def test_a_majority_of_yes_lets_it_stand(five: Bench) -> None:
     question = five.ask()
     assert question == PreVote(0, question.round, 1, 0)
