@@ -43,6 +43,7 @@ class BaseEngine(SyncObj):
     """
 
     _SyncObj__raftLeader: Peer | None
+    _SyncObj__lastResponseTime: dict[str, float]
 
     def __init__(self, member: str, founders: list[str], journal: Journal, timing: Timing, rng: Random, *,
                  on_append: Callable[[], None], on_uncertain: Callable[[int | None], None]) -> None:

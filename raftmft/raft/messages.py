@@ -29,6 +29,8 @@ MAX_BODY_BYTES = 2 << 20
 CONFIGURATION = configuration.KIND[0]
 MAX_NUMBER = 1 << 53
 """The limit for terms, indexes and request ids. A correct cluster never reaches it."""
+_PACKER = msgpack.Packer(use_bin_type=True)
+"""Reused, because each new Packer allocates a large buffer. Only the event loop's thread encodes messages."""
 
 LogEntry = tuple[bytes, int, int]
 """(command, index, term), as pysyncobj stores an entry."""
@@ -275,7 +277,7 @@ def encode(message: Message) -> bytes:
     else:
         assert type(message) is ForwardReply
         fields = [6, message.term, message.placed]
-    return msgpack.packb([FORMAT, *fields], use_bin_type=True)
+    return _PACKER.pack([FORMAT, *fields])
 
 
 def decode(body: bytes) -> Message:
