@@ -216,8 +216,7 @@ class Components:
                                      lambda chunk_id: self.view.takers(chunk_id, self.space.takes), self.space.takes)
         self.fetcher = Fetcher(self.me, self.pool.get, self.local_chunks, self.view.alive, self.view.places,
                                has_space=self.space.has_space)
-        self.logged = LoggedChunks(self.state, self.replica.journal, self.storage, self.local_chunks, self.view.owns)
-        self.replica.compaction.droppable = self.logged.droppable
+        self.logged = LoggedChunks(self.state, self.replica, self.storage, self.local_chunks, self.view.owns)
         self.repairer = Repairer(self.state.manifests_since, self.view.owns,
                                  lambda: self.state.applied, self.local_chunks, self.fetcher, self.repair_mark,
                                  placement=self.placement,

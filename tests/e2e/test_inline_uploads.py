@@ -166,7 +166,7 @@ def test_refusals_come_where_they_do_for_any_upload_and_rules_and_retention_see_
     lone.run("retention", "set", "/demo", "--trash", "1d")
     lone.sftp(lone.names[0], f"put {source} a.csv\nput -f {source} b.csv\nput {source} gone\nrm gone\n")
     wait_for("the copies", lambda: not lone.sftp(lone.names[0], "ls out/a.csv\nls out/b.csv\n", check=False).returncode)
-    lone.run("trash", "restore", "/demo/gone")
+    lone.run("file", "restore", "/demo/gone")
     assert [data for data, _ in read(lone, lone.names[0], "out/a.csv", "out/b.csv", "gone")] == [DATA] * 3
     assert asyncio.run(refused_at("missing/a", b"")) == "OPEN"
     lone.run("user", "set", "demo", "--quota", str(5 * len(DATA) + 10))

@@ -80,9 +80,8 @@ class Member:
         self.state = ReplicatedState(open_machine(path))
         replica = Replica(ME, [ME], self.journal, self.state, timing=QUICK, snapshots=snapshots.held)
         self.driver, self.chunks = RaftDriver(replica, lambda *_: False), LocalChunks(self.store)
-        self.logged = LoggedChunks(self.state, self.journal, self.store, self.chunks,
+        self.logged = LoggedChunks(self.state, replica, self.store, self.chunks,
                                    lambda chunk_id: ME in ranking(chunk_id, self.storing)[:3])
-        replica.compaction.droppable = self.logged.droppable
         self.snapshotter = Snapshotter(self.driver, snapshots, self.state, path, None, self.logged.sync)
         self.confirmation = Confirmation(ME, self.logged, lambda: self.state.applied, lambda: (1, self.storing, 3),
                                          self._markers, self._takers, self._ensure)

@@ -2,7 +2,8 @@
 
 A mutant is a patch of raftmft in tests/sim/mutants/ whose first line says which rule it breaks. Each is applied to a
 copy of the source tree, and seeds are run there until one fails. `Run: quiet` in the first line has the quiet scenarios
-run, and `Run: leased` only the seeds that use read leases.
+run, and `Run: leased` only the seeds that use read leases. `Run: tests/FILE.py` runs those tests instead, for a
+rule about parts that the simulation does not have.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ ROOT = Path(__file__).parents[2]
 FOLDER = Path(__file__).parent / "mutants"
 MAX_SEEDS = 400
 LIMIT_S = 600.0
+_TEST_FILE = re.compile(r"Run: (tests/\S+\.py)")
 _FAILED = re.compile(r"^seed (\d+) failed: (.*)$", re.MULTILINE)
 
 
@@ -60,6 +62,8 @@ def apply(name: str, tree: Path) -> None:
 def hunt(name: str, seeds: int = MAX_SEEDS, first: int = 0) -> Verdict:
     """Runs seeds on the broken tree until one fails."""
     started = time.monotonic()
+    if named := _TEST_FILE.search(first_line(name)):
+        return _hunt_with_tests(name, named[1], started)
     with tempfile.TemporaryDirectory(prefix="raftmft-mutant-") as folder:
         tree = Path(folder)
         apply(name, tree)
@@ -72,6 +76,22 @@ def hunt(name: str, seeds: int = MAX_SEEDS, first: int = 0) -> Verdict:
         assert "seeds held" in done.stdout, f"the mutant {name} does not run: {done.stderr[-2000:]}"
         return Verdict(name, -1, "", time.monotonic() - started)
     return Verdict(name, int(found[1]), found[2], time.monotonic() - started)
+
+
+def _hunt_with_tests(name: str, test_file: str, started: float) -> Verdict:
+    """Runs a test file on the broken tree. A failed test counts as seed 0."""
+    with tempfile.TemporaryDirectory(prefix="raftmft-mutant-") as folder:
+        tree = Path(folder)
+        apply(name, tree)
+        skip = shutil.ignore_patterns("__pycache__")
+        shutil.copytree(ROOT / "tests", tree / "tests", ignore=skip, dirs_exist_ok=True)
+        shutil.copy(ROOT / "setup.cfg", tree)
+        done = subprocess.run([sys.executable, "-m", "pytest", "-qx", "-p", "no:cacheprovider", test_file], cwd=tree,
+                              env={**os.environ, "PYTHONPATH": str(tree)}, capture_output=True, text=True,
+                              timeout=LIMIT_S)
+    found = re.search(r"^FAILED \S+::(\S+)", done.stdout, re.MULTILINE)
+    assert found or not done.returncode, f"the mutant {name} does not run: {done.stdout[-2000:]}"
+    return Verdict(name, 0 if found else -1, found[1] if found else "", time.monotonic() - started)
 
 
 def main() -> int:

@@ -13,7 +13,8 @@ MUST_BE_THERE = {
     "ack_before_fsync", "skip_barrier", "skip_read_barrier", "forget_vote", "ignore_ack_terms", "apply_twice",
     "unverified_tail", "uncontested_rollback", "stale_command", "noterm", "norollback", "noprevote",
     "skip_read_round", "read_before_own_entry", "join_read_round",
-    "lease_survives_leader", "lease_from_answer", "commit_without_holder"}
+    "lease_survives_leader", "lease_from_answer", "commit_without_holder",
+    "log_dropped_before_stored", "snapshot_before_sync", "content_stored_twice", "content_applied_twice"}
 
 
 @pytest.mark.parametrize("name", mutate.names())
@@ -24,7 +25,7 @@ def test_a_mutant_fits_the_source(name: str, tmp_path: Path) -> None:
     assert changed, "the patch changes nothing"
     for path in changed:
         compile(path.read_text(), str(path), "exec")
-    assert mutate.first_line(name).endswith((".", "Run: quiet", "Run: leased"))
+    assert mutate.first_line(name).endswith((".", "Run: quiet", "Run: leased", ".py"))
     assert "diff" not in mutate.first_line(name)
 
 
@@ -33,7 +34,8 @@ def test_every_rule_has_its_mutant() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["ack_before_fsync", pytest.param("noprevote", marks=pytest.mark.soak)])
+@pytest.mark.parametrize("name", ["ack_before_fsync", "log_dropped_before_stored",
+                                  pytest.param("noprevote", marks=pytest.mark.soak)])
 def test_a_mutant_is_caught(name: str) -> None:
     verdict = mutate.hunt(name, 40)
     assert verdict.seed >= 0 and verdict.failure

@@ -28,7 +28,7 @@ from raftmft.logs.lines import fields
 from raftmft.node.chunks.sweep import CONTENT_COMMANDS
 from raftmft.node.state import ReplicatedState
 from raftmft.raft import stamped
-from raftmft.raft.journal import Journal
+from raftmft.raft.replica import Replica
 
 log = logging.getLogger(__name__)
 
@@ -41,15 +41,15 @@ RECALL_ENTRIES = 256
 class LoggedChunks:
     """The chunks in this member's log. `owns` returns whether this member is an owner of a chunk."""
 
-    def __init__(self, state: ReplicatedState, journal: Journal, storage: Storage, local_chunks: LocalChunks,
+    def __init__(self, state: ReplicatedState, replica: Replica, storage: Storage, local_chunks: LocalChunks,
                  owns: Callable[[bytes], bool]) -> None:
-        self._state, self._journal, self._storage, self._local_chunks = state, journal, storage, local_chunks
-        self._owns = owns
+        self._state, self._journal, self._owns = state, replica.journal, owns
+        self._storage, self._local_chunks = storage, local_chunks
         self._unsynced: dict[str, Place] = {}
         """For each segment, the last chunk in it that has to be synced."""
         self.unconfirmed: dict[bytes, int] = {}
         """The unconfirmed chunks, each with the index of the latest entry that contains it."""
-        self.recall_from: int | None = max(journal.base_index, 0) + 1
+        self.recall_from: int | None = max(self._journal.base_index, 0) + 1
         """The index from which the journal may contain unconfirmed chunks that are not listed, or None."""
         self.last_gap = state.applied
         """The index of the latest entry whose content this member may own without having stored it at that moment."""
@@ -57,6 +57,7 @@ class LoggedChunks:
         state.subscribe(self._applied_other, set(CONTENT_COMMANDS) - {PutFile})
         state.on_installed(self._installed)
         local_chunks.from_log = self.read
+        replica.compaction.droppable = self.droppable
 
     def droppable(self) -> int:
         """Returns the index up to which the journal may be compacted."""
