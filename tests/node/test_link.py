@@ -231,3 +231,21 @@ async def test_a_bug_in_a_step_stops_the_node_and_is_not_raised_in_the_raft_driv
             barriers.pop()(7)
             epoch.has_returned = True
     assert raised.group_contains(AssertionError, match="a bug") and epoch.has_returned
+
+
+async def test_a_failing_release_prevents_neither_the_others_nor_the_reply(caplog) -> None:
+    link, worker = pair()
+    released: list[bool] = []
+
+    def handler(reply: Responder[None]) -> None:
+        reply.on_end(lambda: 1 / 0)
+        reply.on_end(lambda: released.append(True))
+        reply.send(None)
+
+    with trio.fail_after(GUARD_S):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(link.run, handler)
+            await worker.send_all(wire.request(1, EndSession(1, "")))
+            assert await answers(worker, 1) == [[1, 1, "ok", None]]
+            await worker.aclose()
+    assert released and "ZeroDivisionError" in caplog.text

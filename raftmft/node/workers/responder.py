@@ -142,10 +142,11 @@ class Responder(Generic[_Reply]):
             return
         self.is_over, self.value, self.error = True, value, error
         at_end, self._at_end = self._at_end, ()  # they may refer to this object
-        try:
-            for release in at_end:
+        for release in at_end:
+            try:
                 release()
-            if self.span is not None:
-                traces.end(self.span, error)
-        finally:  # a bug above is logged by `fail`, and must not leave the client waiting forever
-            self._owner.answer(self)
+            except Exception as bug:  # it is logged, and must not prevent the other releases or the reply
+                self.fail(bug)
+        if self.span is not None:
+            traces.end(self.span, error)
+        self._owner.answer(self)
