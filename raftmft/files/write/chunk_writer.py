@@ -35,7 +35,7 @@ MAX_IN_FLIGHT = 64
 """Limits the chunks of a worker that are appended but not yet acknowledged by enough other owners."""
 EARLY_SYNC_BYTES = 32 << 20
 """A sync starts by itself after this much data, so that the disk works during an upload that has no checkpoints."""
-MAX_KEPT_OFFERS = 8
+MAX_KEPT_OFFERS = 4
 """How many offered chunks of a worker keep their stored form, so that a miss need not encrypt and hash them again."""
 
 Buffer = bytes | bytearray | memoryview
