@@ -124,16 +124,18 @@ class Opens:
         if len(command.opens) > MAX_RECORDS:
             raise Refuse(Code.INVALID, f"at most {MAX_RECORDS} opens at once")
         recorded, reads_from = row
+        lives = {session: state.db.execute("SELECT 1 FROM sessions WHERE id = ? AND member = ?",
+                                           (session, member)).fetchone()
+                 for session in {one[1] for one in command.opens}}
         for number, session, user, address, inode, version, path, size, digest, at in command.opens:
             if number <= recorded:
                 continue  # recorded by an earlier proposal whose outcome the member did not learn
             if not 0 < at <= state.index:
                 raise Refuse(Code.INVALID, "an open cannot have read a state that is still to come")
             recorded = number
-            lives = state.db.execute("SELECT 1 FROM sessions WHERE id = ? AND member = ?", (session, member)).fetchone()
             state.db.execute("INSERT INTO opens VALUES (?,?,?,?,?,?,?,?,?,?,?)",
                              (session, -number, member, user, address, inode, version, path, digest, at,
-                              0 if lives else max(1, state.now_ms)))
+                              0 if lives[session] else max(1, state.now_ms)))
             self._audit.record("open", user=user, path=path, member=member, address=address, session=session,
                                size=size, digest=digest, outcome=f"ok, as of index {at}",
                                target=self._label(user, path))
