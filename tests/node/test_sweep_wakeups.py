@@ -71,3 +71,9 @@ def test_the_end_of_a_read_wakes_the_sweep_only_if_it_may_have_kept_content(watc
     end = watched.read("a")
     assert watched.wakes(c.Remove(watched.session, path("a")))
     assert watched.wakes(end)
+
+
+def test_a_logout_wakes_the_sweep_only_if_it_interrupts_an_upload(watched: Watched) -> None:
+    assert not watched.wakes(c.Logout(watched.world.login(), "closed"))
+    watched.world.begin(watched.session, "a")
+    assert watched.wakes(c.Logout(watched.session, "closed"))

@@ -123,8 +123,8 @@ class Namespace:
         self._state, self.profiles, self.gate, self.fresh = state, profiles, gate, fresh
         self.directories = directories
         self.releases = 0
-        """Increases when a file's content is overwritten, or an inode or a partial upload is deleted. It is local to
-        this process, and lets the node tell which inline uploads and reads have left garbage.
+        """Increases when a file's content is overwritten, an upload ends unpublished, or an inode or a partial upload
+        is deleted. It is local to this process, and tells the node whether a frequent command may have left garbage.
         """
 
     # --- queries for the node ------------------------------------------------------------------------------------

@@ -350,6 +350,7 @@ class Uploads:
 
     def _end(self, upload: Upload, principal: Principal, *, keep: bool) -> None:
         self.forget(upload.id)
+        self._namespace.releases += 1
         if upload.file:
             self._namespace.forget_if_unused(upload.file)
             return

@@ -77,7 +77,8 @@ SLICE = 256
 """The number of chunks that are condemned or dropped before yielding to other tasks."""
 _FREES_NOTHING = (c.NoOp, c.Login, c.LoginRefused, c.OpenRead, c.RecordOpens, c.Mkdir, c.TotpTry, RetentionTick,
                   SyslogSent, c.SetStat)
-_RARELY_FREES = (c.PutFile, c.ReadEnd, c.ReadReport)
+_ENDS_READS = (c.Logout, c.ReadEnd, c.ReadReport)
+_RARELY_FREES = (c.PutFile, *_ENDS_READS)
 """These are too frequent to start a pass each. `Namespace.releases` shows when one of them has removed a reference."""
 _CONTENT_FIELDS = {kind: [name for name, hint in kind.__annotations__.items() if hint.startswith("Manifest")]
                    for kind in c.COMMANDS.values()}
@@ -135,7 +136,7 @@ class Sweeper:
         """Why the last pass failed, or "" if it succeeded."""
         state.subscribe(self._record_references, CONTENT_COMMANDS)
         state.subscribe(lambda *_: self._changed.set(), {*c.COMMANDS.values()} - {*_FREES_NOTHING, *_RARELY_FREES})
-        state.subscribe(self._reads_ended, (c.ReadEnd, c.ReadReport))
+        state.subscribe(self._reads_ended, _ENDS_READS)
         state.subscribe(self._notice_releases)
         state.on_installed(self._installed)
         links.handle(OPERATION, self._answer)
