@@ -35,7 +35,7 @@ from raftmft.wire.worker.reports import FIRST_LOCAL_OPEN, CollectReports, Opened
 from raftmft.wire.worker.uploads import CopyData, PrepareUpload
 
 if TYPE_CHECKING:
-    from raftmft.worker.state_reader import StateReader
+    from raftmft.worker.state_reader import LocalOpen, StateReader
 
 log = logging.getLogger(__name__)
 
@@ -109,7 +109,7 @@ class LocalReads:
         elif type(request) in _AFTER_REPORTS and self._has_uncollected:
             self._ask_to_collect()
         reply = await self._link.request(message, operation_id)
-        if type(reply) is Opened and self._places is not None:
+        if isinstance(reply, Opened) and self._places is not None:
             for chunk_id, place in zip(reply.content.id_list(), reply.places, strict=False):
                 if place is not None:
                     self._places.put(chunk_id, *place)
@@ -134,7 +134,7 @@ class LocalReads:
         # For a checksum, the node adds the digests that it has cached.
         if not self.may_open or self._places is None or request.checksum:
             return None
-        found = reader.answer(request, record)
+        found: LocalOpen | None = reader.answer(request, record)
         if found is None:
             return None
         opened, resolved, at = found
