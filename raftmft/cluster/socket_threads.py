@@ -24,7 +24,7 @@ T = TypeVar("T")
 Wait = Callable[[int], bool]
 """Waits for a `select.poll` event of the socket. Returns False if the turn has ended."""
 
-_limiter = trio.lowlevel.RunVar[trio.CapacityLimiter]("socket threads")
+_limiter = trio.lowlevel.RunVar[trio.CapacityLimiter | None]("socket threads", None)
 
 
 class SocketThreads:
@@ -37,7 +37,7 @@ class SocketThreads:
 
     async def turn(self, work: Callable[[Wait], T]) -> T:
         """Calls `work` in a thread and returns its result. Once the thread has started, cancellation waits for it."""
-        limiter = _limiter.get(None)
+        limiter = _limiter.get()
         if limiter is None:
             _limiter.set(limiter := trio.CapacityLimiter(MAX_THREADS))
         self._turns += 1
