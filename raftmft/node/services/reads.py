@@ -151,7 +151,8 @@ class Reads:
 
         def read() -> object:
             if not machine.options.opens_are_relaxed:  # check again in the state that is read (core/fs/opens.py)
-                return commit()
+                commit()
+                return None
             try:
                 value = self._answer(session, path)
             except Rejected as refusal:
