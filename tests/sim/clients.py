@@ -34,7 +34,7 @@ class Clients:
         self.history: list[Operation] = []
         self.writes = self.open = 0
         self.stopped = False
-        self._hot = 0
+        self.last_written_key = 0
 
     def begin(self) -> None:
         """Makes what the registers need, then lets the clients loose."""
@@ -71,7 +71,7 @@ class Clients:
 
     def _key(self) -> int:
         """Any register, or the one that was just written: there a stale read would show."""
-        return self._hot if self.cluster.rng.random() < 0.4 else self.cluster.rng.randrange(KEYS)
+        return self.last_written_key if self.cluster.rng.random() < 0.4 else self.cluster.rng.randrange(KEYS)
 
     def ready_hosts(self) -> list[Member]:
         """Where a client may log in."""
@@ -97,7 +97,7 @@ class Clients:
             returned = NEVER
             if isinstance(result, Outcome) and result.rejection is None:
                 cluster.acknowledged[identity] = result
-                self._hot = key
+                self.last_written_key = key
                 returned = cluster.now
             if isinstance(result, NotApplied) or (isinstance(result, Outcome) and result.rejection is not None):
                 cluster.refused.add(identity)
@@ -115,7 +115,8 @@ class Clients:
         if hosts := self.ready_hosts():
             self.read(self.cluster.rng.choice(hosts), "echo", lambda _: None, key)
 
-    def read(self, member: Member, who: str, then: Callable[[bool], None], key: int | None = None) -> None:
+    def read(self, member: Member, who: str, then: Callable[[bool], None], key: int | None = None, *,
+             may_be_timed: bool = True) -> None:
         """One read behind the barrier, of any register if no `key` is given; `then(answered)` at its end."""
         cluster = self.cluster
         assert member.frontend is not None
@@ -129,7 +130,7 @@ class Clients:
             cluster.note(f"{who}@{member.name} reads {key}: {value}")
             then(value is not None)
 
-        member.frontend.read(key, done)
+        member.frontend.read(key, done, may_be_timed=may_be_timed)
 
     def check(self) -> None:
         """What was read fits what was written."""

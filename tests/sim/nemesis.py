@@ -54,6 +54,8 @@ class Nemesis:
             leases.drift()
             self.faults |= {"drift": (2, leases.drift), "switch": (2, leases.switch),
                             "abandoned holder": (3, leases.abandon_holder), "late grant": (3, leases.late_grant)}
+        elif len(cluster.founders) >= 5:
+            self.faults["deposed pair"] = (4, patterns.deposed_pair)
 
     def begin(self) -> None:
         """The first fault comes soon."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from raftmft.raft.messages import AppendEntries, RequestVote, Vote, decode
 from raftmft.raft.transport import Outgoing
 from tests.sim.clients import Clients
@@ -71,6 +73,41 @@ class Patterns:
 
         cluster.after(self.rng.uniform(0.01, 0.5), step)
         cluster.after(self.rng.uniform(1.5, 3.5), heal)
+        return True
+
+    def deposed_pair(self) -> bool:
+        """The leader hands over and is at once cut off together with a follower. Neither learns of the new term for a
+        while, and both are asked for what the others write.
+        """
+        cluster, leader = self.cluster, self.cluster.leader()
+        if leader is None or leader.replica is None or len(leader.replica.engine.configuration.voters) < 5:
+            return False
+        engine = leader.replica.engine
+        successor = engine.hand_over()
+        friends = [member for member in self.clients.ready_hosts()
+                   if member.name in engine.configuration.voters and member.name not in (leader.name, successor)]
+        if successor is None or not friends:
+            return False
+        pair = [leader, self.rng.choice(friends)]
+        leader.hurry()
+        inside = {(leader.name, pair[1].name), (pair[1].name, leader.name)}
+        ways = (self.around(leader) | self.around(pair[1])) - inside
+        cluster.cut_ways |= ways
+        cluster.note(f"{leader.name} and {pair[1].name} are cut off while {successor} takes over")
+
+        def ask(member: Member, is_write: bool) -> None:
+            if member not in self.clients.ready_hosts():
+                return
+            if is_write:
+                self.clients.write(member, "successor", lambda _: None)
+            else:
+                self.clients.read(member, "deposed", lambda _: None, self.clients.last_written_key, may_be_timed=False)
+
+        for delay_s in (0.1, 0.15, 0.2):
+            cluster.after(delay_s, partial(ask, cluster.members[successor], True))
+        for member in pair:
+            cluster.after(self.rng.uniform(0.3, 0.45), partial(ask, member, False))
+        cluster.after(1.5, lambda: cluster.cut_ways.difference_update(ways))
         return True
 
     def hunt_leaders(self) -> bool:
