@@ -79,10 +79,16 @@ async def costs(cluster: Cluster, prefix: str) -> tuple[float, float, float]:
         await sftp.close()
 
 
-def test_a_put_is_two_entries_and_a_get_is_one_beside_its_share_of_a_batch(cluster: Cluster) -> None:
-    """OPEN to write and CLOSE are acknowledged, and audited, each on its own; so is an OPEN to read. The ends of reads
-    go together, at most four times a second. The cheaper of two rounds counts: the cluster's chores add entries, too.
+@pytest.mark.timings({"files.inline.MAX_AGE_S": 60.0})
+def test_a_put_is_one_entry_or_two_and_a_get_is_one_beside_its_share_of_a_batch(cluster: Cluster) -> None:
+    """Without inline uploads, OPEN for writing and CLOSE are an entry each. So is an OPEN for reading, and the ends of
+    reads are batched, at most four times a second. The cheaper of two rounds counts, because background work adds
+    entries too.
     """
+    rounds = [asyncio.run(costs(cluster, f"inline-{number}")) for number in range(2)]
+    assert min(put for put, _, _ in rounds) == FILES
+    cluster.run("config", "set", "upload.inline", "off")
+    cluster.settle()
     rounds = [asyncio.run(costs(cluster, f"cost-{number}")) for number in range(2)]
     assert min(put for put, _, _ in rounds) == 2 * FILES
     assert any(FILES < get <= FILES + 2 + 4 * took_s for _, get, took_s in rounds), rounds
