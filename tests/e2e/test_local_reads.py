@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import signal
 import socket
 from collections.abc import Awaitable, Callable, Iterator
@@ -144,7 +145,9 @@ def test_a_replaced_file_outlives_the_sweep_while_it_is_open(leased: Cluster) ->
         one.do(sftp.remove("garbage"))
         wait_for("every sweep", lambda: all(now > then for now, then in zip(swept(leased), before, strict=True)))
         for name in leased.names:
-            assert "deleted 1 unreferenced" in (leased.folder / f"{name}.log").read_text().rpartition("garbage coll")[2]
+            # A slow upload leaves some garbage of its own, which is less than the open file.
+            deleted_mib = re.findall(r"unreferenced chunks .*?\((\d+) MiB", (leased.folder / f"{name}.log").read_text())
+            assert int(deleted_mib[-1]) < len(old) >> 20
         assert [one.do(sftp.read(handle, at, 100)) for at in range(0, len(old), 1 << 20)] == [
             old[at : at + 100] for at in range(0, len(old), 1 << 20)]
 
@@ -175,6 +178,7 @@ def test_a_worker_reads_the_state_that_a_snapshot_has_installed(leased: Cluster)
     leader = leased.leader()
     away = next(name for name in leased.names if name != leader)
     with session(leased, away) as one:
+        one.do(one.sftp.put("source", b"before the snapshot"))
         one.open_locally("source")
     node, last = leased.pid(away), max(segments(leased, away))
     os.kill(node, signal.SIGSTOP)
@@ -213,6 +217,7 @@ def test_the_opens_of_a_killed_worker_are_recorded(leased: Cluster) -> None:
 
 def test_a_removed_user_gets_no_answer(leased: Cluster) -> None:
     with session(leased) as one:
+        one.do(one.sftp.put("source", b"content"))
         one.open_locally("source")
         leased.run("user", "remove", "demo", "--yes", node="n2")
         with pytest.raises((Status, asyncssh.Error, OSError, asyncio.IncompleteReadError)):
