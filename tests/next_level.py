@@ -80,11 +80,11 @@ def install() -> None:
 
     from raftmft.node.epoch import Epoch
 
-    execute = Epoch.execute
+    submit = Epoch.submit
 
-    async def with_marks(self: Epoch, command: Command, **options: Any) -> Any:
+    def with_marks(self: Epoch, command: Command, *arguments: Any, **options: Any) -> Any:
         if isinstance(command, c.Mkdir) and self._level() >= NEXT:
             command = MarkedMkdir(command.session, command.path, command.mode, "made")
-        return await execute(self, command, **options)
+        return submit(self, command, *arguments, **options)
 
-    Epoch.execute = with_marks  # type: ignore[method-assign]
+    Epoch.submit = with_marks  # type: ignore[method-assign]
