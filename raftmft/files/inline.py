@@ -105,6 +105,8 @@ class InlineUploads:
 
     def try_set_attrs(self, handle: InlineHandle, attrs: FileAttrs) -> bool:
         """Keeps attributes to be published with the file. Returns False if they need an ordinary upload."""
+        if handle.lock.locked():
+            return False  # another channel is publishing the file, and has already sent its attributes
         uid = self._user.uid
         if not (handle.is_inline and not handle.is_synced and attrs.size in (None, handle.size)
                 and attrs.uid in (None, uid) and attrs.gid in (None, uid)):
