@@ -140,6 +140,10 @@ class LocalChunks:
             self._waiting.append((place, callback))
             self._wake.set()
 
+    def request_sync(self) -> None:
+        """Starts a sync that nobody waits for. If an earlier write has failed, so does the sync, and the node stops."""
+        self._wake.set()
+
     async def durable(self, *places: Place) -> None:
         """Waits until all `places` are durable, or raises RaftmftError. Cancellation does not stop the sync."""
         left, refusal, done = len(places), "", trio.Event()

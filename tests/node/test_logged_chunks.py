@@ -26,7 +26,7 @@ from raftmft.raft.driver import RaftDriver
 from raftmft.raft.replica import Replica
 from raftmft.raft.snapshots import SnapshotFolder
 from raftmft.raft.snapshotter import Snapshotter
-from raftmft.store.errors import StoreFull
+from raftmft.store.errors import StoreBroken, StoreFull
 from raftmft.store.format import Location
 from tests.core.machine_world import BOOTSTRAP, MEMBERS, open_machine
 from tests.raft.cluster import QUICK
@@ -46,6 +46,7 @@ class Store:
 
     def __init__(self):
         self.chunks, self.synced, self.is_full = [], 0, False
+        self.is_broken = False
 
     def find(self, chunk_id):
         return next((Location("s", at, 1) for at, (one, _) in enumerate(self.chunks) if one == chunk_id), None)
@@ -53,10 +54,14 @@ class Store:
     def append(self, chunk_id, data):
         if self.is_full:
             raise StoreFull("full")
+        if self.is_broken:
+            raise StoreBroken("a write failed")
         self.chunks.append((chunk_id, data))
         return self.find(chunk_id)
 
     def sync(self, _):
+        if self.is_broken:
+            raise StoreBroken("a write failed")
         self.synced = len(self.chunks)
 
     def read(self, place, _):
@@ -233,3 +238,15 @@ async def test_an_owner_whose_disk_was_full_stores_its_chunks_later(owner):
     async with owner.running():
         await owner.confirm()
         assert dict(owner.store.chunks) == files
+
+
+async def test_a_failed_write_stops_the_member_and_the_chunk_is_stored_at_its_next_start(owner):
+    with pytest.RaisesGroup(StoreBroken):
+        async with owner.running():
+            owner.store.is_broken = True
+            await owner.put(b"a", b"content")
+            await owner.compact()
+    owner.state.machine.abandon()
+    owner.store.is_broken = False
+    async with owner.running():
+        assert [data for _, data in owner.store.chunks] == [b"content"]

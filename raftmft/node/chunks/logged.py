@@ -29,6 +29,7 @@ from raftmft.node.chunks.sweep import CONTENT_COMMANDS
 from raftmft.node.state import ReplicatedState
 from raftmft.raft import stamped
 from raftmft.raft.replica import Replica
+from raftmft.store.errors import StoreBroken
 
 log = logging.getLogger(__name__)
 
@@ -82,6 +83,10 @@ class LoggedChunks:
         if place is None:
             try:
                 place = self._storage.append(chunk_id, data)
+            except StoreBroken:
+                # No client gets this error. A node that continued would acknowledge files that it can never store.
+                self._local_chunks.request_sync()
+                return False
             except (RaftmftError, OSError) as error:  # the disk's state is reported by space.py
                 log.debug("chunk %s stays in the Raft log: %s", chunk_id.hex()[:16], error,
                           extra=fields(chunk=chunk_id))
