@@ -262,7 +262,7 @@ class Components:
 
     def _make_service(self) -> None:
         self.epoch = Epoch(self.driver, self.me, lambda: self.state.machine.settings.level,
-                           lambda: self.state.machine.members.epoch(self.me))
+                           lambda: self.state.machine.members.epoch(self.me), lambda: self.duties.level_due())
         self.state.subscribe(self.epoch.applied, [ExpireMember])
         self.admitting = Admitting(self.state, self.epoch, self.data_dir.certificates,
                                    self.keys.present, now_ms, self._is_dead)

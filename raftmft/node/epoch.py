@@ -41,6 +41,7 @@ log = logging.getLogger(__name__)
 OPERATION_LIMIT_S = 4.5
 """One deadline across barrier, proposal and retries, within the 5 s of docs/contract.md, promise 7."""
 BOOT_ATTEMPT_S = 5.0
+LEVEL_POLL_S = 0.02
 NOT_JOINED = "this node has not joined its cluster yet; try again in a moment"
 
 
@@ -48,10 +49,12 @@ class Epoch:
     """Proposes this member's commands under its current epoch."""
 
     def __init__(self, driver: RaftDriver, member: str, level: Callable[[], int] = lambda: FIRST,
-                 recorded: Callable[[], int] = lambda: 0) -> None:
-        """`level` and `recorded` return the feature level and this member's epoch in the locally applied state."""
+                 recorded: Callable[[], int] = lambda: 0, level_due: Callable[[], int] = lambda: 0) -> None:
+        """`level` and `recorded` return the feature level and this member's epoch in the locally applied state.
+        `level_due` returns the level that the leader is about to activate, or 0.
+        """
         self._driver, self._member, self._level = driver, member, level
-        self._recorded = recorded
+        self._recorded, self._level_due = recorded, level_due
         self._proposer: Proposer | None = None
         self.number = 0
         self.over = trio.Event()
@@ -112,16 +115,23 @@ class Epoch:
         Raises NoQuorum if the command was certainly not applied, and OutcomeUnknown if it may have been. A command that
         needs a higher feature level is rejected without being proposed. While the node starts, a command waits for the
         first epoch within its timeout, because the node answers requests and appears alive shortly before it has one.
+        It also waits for a new cluster to reach its feature level, because a cluster that has users before that gets
+        the defaults of an upgraded one.
 
         A Login or TotpTry also waits between two epochs, and is given the number of the epoch that it is proposed in.
         """
         if isinstance(command, Login | TotpTry):
             return await self._execute_login(command, trio.current_time() + timeout_s)
-        if not self.begun.is_set():
+        if not self.begun.is_set() or self._is_first_raise_due():
             with trio.move_on_after(timeout_s) as starting:
                 await self.begun.wait()
+                while self._is_first_raise_due():
+                    await trio.sleep(LEVEL_POLL_S)
             timeout_s = starting.deadline - trio.current_time()
         return await self._propose(command, timeout_s)
+
+    def _is_first_raise_due(self) -> bool:
+        return self._level() == FIRST and bool(self._level_due())
 
     async def _execute_login(self, command: Login | TotpTry, deadline: float) -> Outcome:
         """Proposes a step of a login under a valid epoch, and again under the next one if that ends meanwhile."""

@@ -7,11 +7,14 @@ import json
 import os
 import shutil
 import subprocess
+from contextlib import suppress
 
 import paramiko
 import pytest
 
+from raftmft.cli.client import Client
 from raftmft.core.fs.inline_uploads import MAX_INLINE_BYTES
+from raftmft.errors import RaftmftError
 from raftmft.files.attrs import FileAttrs
 from raftmft.protocols.ssh.sftp import packets as p
 from tests.e2e.harness import wait_for
@@ -176,6 +179,20 @@ def test_refusals_come_where_they_do_for_any_upload_and_rules_and_retention_see_
     assert asyncio.run(refused_at("large", bytes(6))) == "WRITE"
     lone.run("user", "set", "demo", "--read-only")
     assert asyncio.run(refused_at("denied", b"")) == "OPEN"
+
+
+@pytest.mark.timings({"node.members.leader.LOOK_EVERY_S": 0.5})
+def test_a_user_that_is_added_while_a_new_cluster_starts_does_not_turn_them_off(hosts):
+    host = hosts.init("a", "--name", "a")
+    hosts.start(host)
+
+    def add_user():
+        with suppress(RaftmftError):
+            return Client(str(host.data_dir), None).call("POST", "/api/v1/users", {"name": "ann"})
+
+    wait_for("the user", add_user)
+    hosts.wait_ready(host)
+    assert hosts.json(host, "config", "get", "upload.inline")["value"] == "on"
 
 
 @pytest.mark.promise(6)
