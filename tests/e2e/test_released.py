@@ -14,6 +14,7 @@ from tests.e2e.harness import Cluster, process_is_alive, wait_for
 from tests.e2e.injection import FAST_SWEEP
 from tests.e2e.released import RELEASED, RELEASED_0_2, is_in_history, start_released
 from tests.e2e.templates import ForkedCluster
+from tests.e2e.test_inline_uploads import entries_of_upload
 from tests.e2e.test_space import MIB, PROMISED_S, on_disk
 from tests.e2e.test_workflows import contents, events, push_to_itself
 
@@ -77,6 +78,18 @@ def upgrade(cluster, name, end, wanted, tmp_path):
         cluster.pin(name)
 
 
+def assert_inline_uploads_are_opt_in(cluster, tmp_path):
+    def entries():
+        name = os.urandom(8).hex()
+        cluster.sftp("n1", f"put {tmp_path}/small {name}\n")
+        return entries_of_upload(cluster, name)
+
+    assert json.loads(cluster.run("config", "get", "upload.inline", "-o", "json").stdout)["value"] == "off"
+    assert entries() == 2
+    cluster.run("config", "set", "upload.inline", "on")
+    wait_for("an upload of one entry", lambda: entries() == 1)  # the workers get the option asynchronously
+
+
 def test_a_cluster_of_0_2_0_is_upgraded_with_its_rules_and_shows_each_members_version(old, gpg, tmp_path):
     start_released(old, RELEASED_0_2)
     old.settle()
@@ -94,6 +107,7 @@ def test_a_cluster_of_0_2_0_is_upgraded_with_its_rules_and_shows_each_members_ve
     for name, end in zip(old.names, ENDS, strict=True):
         upgrade(old, name, end, wanted, tmp_path)
     old.wait_upgraded()
+    assert_inline_uploads_are_opt_in(old, tmp_path)
     old.run("config", "set", "rules.allowed_hosts", server)
     old.run("event", "retry", "--rule", "send")
     events(old, "send", "done")
