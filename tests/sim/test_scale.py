@@ -27,9 +27,12 @@ def test_followers_that_stop_silently_delay_one_commit_by_about_a_tick(size: int
         cluster.run(0.5)
         chosen: list[str] = []
         leader.on_leave = lambda out: chosen.append(out.member)
-        while len(chosen) != size // 2:  # a heartbeat may coincide with the write
+        for _ in range(5):  # a heartbeat may coincide with a write
             chosen.clear()
             scale.time_to_write_s(cluster, clients, leader)
+            if len(chosen) == size // 2:
+                break
+        assert len(chosen) == size // 2, "an entry is sent to a majority only"
         cluster.cut_ways = {(name, leader.name) for name in chosen}
         times_s = [scale.time_to_write_s(cluster, clients, leader) for _ in range(20)]
     assert 0.01 < times_s[0] < 1.5 * cluster.timing.tick_s and max(times_s[1:]) < 0.01
