@@ -112,6 +112,7 @@ def test_transfers_and_logins_are_counted_by_result_and_outlive_their_worker(nod
 
 
 @pytest.mark.timings({"traces.SEND_EVERY_MS": 200})
+@pytest.mark.timings({"files.inline.MAX_AGE_S": 60.0})
 def test_a_trace_leads_from_the_request_through_the_node_to_raft(node, collector):
     def chains():
         known = {(span.trace_id, span.span_id): span for span in list(collector.spans)}
@@ -121,10 +122,11 @@ def test_a_trace_leads_from_the_request_through_the_node_to_raft(node, collector
 
         return set(map(chain, known.values()))
 
-    node.sftp("n1", f"put {__file__} traced\nls\n")
+    (node.folder / "large").write_bytes(bytes(100_000))
+    node.sftp("n1", f"put {__file__} traced\nput {node.folder}/large large\nls\n")
     wait_for("the spans", lambda: chains() >= {
         ("sftp close", "fs.publish", "raft commit"), ("sftp opendir", "fs.list", "raft read"), ("sftp write",),
-        ("sftp readdir",)})
+        ("sftp close", "fs.put", "raft commit"), ("sftp readdir",)})
     assert not any(span.status.code for span in collector.spans if span.name == "sftp readdir")
 
 

@@ -46,6 +46,8 @@ class Account:
         self.breaks = False
 
     # the segments
+    unsynced_bytes = 0  # no early sync, so that only a checkpoint or a publish makes a chunk durable
+
     def append(self, chunk_id: bytes, data: Any) -> Location:
         if self.full_after is not None and len(self.appended) >= self.full_after:
             raise StoreFull("the disk is full")

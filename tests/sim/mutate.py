@@ -2,8 +2,8 @@
 
 A mutant is a patch of raftmft in tests/sim/mutants/ whose first line says which rule it breaks. Each is applied to a
 copy of the source tree, and seeds are run there until one fails. `Run: quiet` in the first line has the quiet scenarios
-run, and `Run: leased` only the seeds that use read leases. `Run: tests/FILE.py` runs those tests instead, for a
-rule about parts that the simulation does not have.
+run, and `Run: leased` only the seeds that use read leases. `Run:` and the path of a test file runs those tests
+instead, for a rule about parts that the simulation does not have.
 """
 
 from __future__ import annotations
