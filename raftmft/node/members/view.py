@@ -34,6 +34,7 @@ class ClusterView:
         self._routed = routing.Routed()
         self._stored_in: tuple[MemberRow, ...] | None = None
         self._storing: list[placement.StorageMember] = []
+        self._is_storing = False
 
     def listen_to(self, gossip: Gossip, my_load: Callable[[], Load], hears: Callable[[str], bool]) -> None:
         """Connects the sources of liveness and load, which are created after this view.
@@ -57,6 +58,7 @@ class ClusterView:
         if rows is not self._stored_in:  # cached, because this is called several times per chunk
             self._stored_in = rows
             self._storing = [placement.StorageMember(m.id, m.weight, m.zone) for m in rows if m.stores]
+            self._is_storing = any(member.id == self._seed.me for member in self._storing)
         return self._storing
 
     def placed(self) -> tuple[int, list[placement.StorageMember], int]:
@@ -132,7 +134,10 @@ class ClusterView:
 
     def owns(self, chunk_id: bytes) -> bool:
         """Returns whether this member should store the chunk."""
-        return self._seed.me in placement.owners(chunk_id, self.storing(), self.replicas())
+        storing, replicas = self.storing(), self._wanted_replicas()
+        if len(storing) <= replicas:  # ranking the members would take most of the time for storing a small chunk
+            return self._is_storing
+        return self._seed.me in placement.owners(chunk_id, storing, replicas)
 
     def alive(self, member_id: str) -> bool:
         """Returns whether gossip reports the member as alive."""
