@@ -7,6 +7,9 @@ in the node's index. It may be outdated, which the reader notices when it verifi
 
     names     MAX_NAMES x 96 B: a segment name, padded with zeros, at the position given by the name's CRC
     buckets   BUCKETS x 8 entries: 6 B of the id | u32 offset | u32 length | u16 position of the name | u32 CRC
+
+A bucket is copied before it is searched, because `mmap.find` in early releases of Python 3.11 reads one byte beyond the
+range, which crashes the process at the end of the mapping.
 """
 
 from __future__ import annotations
@@ -38,10 +41,11 @@ class SharedPlaces:
     def get(self, chunk_id: bytes) -> Location | None:
         """Returns a location that the chunk has or has had, or None."""
         memory, start = self._memory, _bucket(chunk_id)
-        at = memory.find(chunk_id[_KEY], start, start + _BUCKET_BYTES)
-        if at < 0 or (at - start) % _ENTRY.size:
+        bucket = memory[start : start + _BUCKET_BYTES]
+        at = bucket.find(chunk_id[_KEY])
+        if at < 0 or at % _ENTRY.size:
             return None
-        entry = memory[at : at + _ENTRY.size]
+        entry = bucket[at : at + _ENTRY.size]
         _, offset, length, number, crc = _ENTRY.unpack(entry)
         name = _NAME.unpack_from(memory, number % MAX_NAMES * _NAME.size)[0].rstrip(b"\0")
         if crc != crc32(chunk_id + name + entry[: _PLACE.size]):
@@ -55,19 +59,20 @@ class SharedPlaces:
         memory[number * _NAME.size : (number + 1) * _NAME.size] = _NAME.pack(name)
         place = _PLACE.pack(key, offset, length, number)
         crc = crc32(chunk_id + name + place)
-        at = memory.find(key, start, start + _BUCKET_BYTES)
+        bucket = memory[start : start + _BUCKET_BYTES]
+        at = bucket.find(key)
         if at < 0:
-            at = memory.rfind(_FREE, start, start + _BUCKET_BYTES)
-        way = crc % WAYS if at < 0 else (at - start) // _ENTRY.size
+            at = bucket.rfind(_FREE)
+        way = crc % WAYS if at < 0 else at // _ENTRY.size
         at = start + way * _ENTRY.size
         memory[at : at + _ENTRY.size] = place + _CRC.pack(crc)
 
     def discard(self, chunk_id: bytes) -> None:
         """Forgets the chunk's location."""
         start = _bucket(chunk_id)
-        at = self._memory.find(chunk_id[_KEY], start, start + _BUCKET_BYTES)
-        if at >= 0 and not (at - start) % _ENTRY.size:
-            self._memory[at : at + _ENTRY.size] = _FREE
+        at = self._memory[start : start + _BUCKET_BYTES].find(chunk_id[_KEY])
+        if at >= 0 and not at % _ENTRY.size:
+            self._memory[start + at : start + at + _ENTRY.size] = _FREE
 
 
 def _bucket(chunk_id: bytes) -> int:
