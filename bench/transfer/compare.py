@@ -173,7 +173,7 @@ def print_result(result: dict[str, Any]) -> None:
     line = f"{result['row']}: {result['what']}".ljust(26)
     for column in COLUMNS:
         ours, decimals = result["ours"][column], 0 if column == "per_s" else 2
-        line += f"{ours:11.{decimals}f}"
+        line += f"{ours:11.{decimals}f}" if ours else f"{'-':>11}"
         for side in ("release", "theirs"):
             other = result[side][column] if side in result else 0
             line += f"{other:8.{decimals}f}{ours / other:6.2f}" if other else f"{'-':>8}{'-':>6}"
