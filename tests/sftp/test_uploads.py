@@ -127,6 +127,21 @@ def test_close_waits_for_every_copy(own_node: FakeNode) -> None:
     assert order.index("fs.publish") > max(i for i, op in enumerate(order) if op == "chunk.put")
 
 
+def test_the_writer_reads_a_chunk_that_the_node_has_not_indexed_yet(own_node: FakeNode) -> None:
+    own_node.gate("chunk.put")
+    data = os.urandom(2 * MIB)
+
+    async def test(sftp: RawSftp) -> None:
+        handle = await sftp.open_file("early", PUT)
+        await sftp.write(handle, 0, data)
+        while len(own_node.ops("chunk.put")) < 2:
+            await asyncio.sleep(0.001)
+        assert await sftp.read_all("early") == data
+        own_node.open_gate("chunk.put")
+        await sftp.close_handle(handle)
+    run(own_node, test)
+
+
 def test_a_chunk_that_cannot_be_copied_fails_the_close(own_node: FakeNode) -> None:
     own_node.trouble["chunk.put"] = ("failed", "too few members hold it")
 

@@ -70,6 +70,7 @@ class Saves:
         self._writer, self._table, self._budget = writer, table, budget
         self._upload, self._window, self._on_done = upload, max(1, window), on_done
         self._bytes: dict[int, Buffer | None] = {}
+        self._places: dict[int, Location] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._repeats = DuplicateChunks()
         self.changed = ChangeSignal()
@@ -93,6 +94,10 @@ class Saves:
     def bytes_of(self, number: int) -> Buffer | None:
         """Returns the bytes that a save has yet to append, or None if they are appended or there is no such save."""
         return self._bytes.get(number)
+
+    def place_of(self, number: int) -> Location | None:
+        """Returns where a save in progress has appended its chunk. The node may not have indexed that chunk yet."""
+        return self._places.get(number)
 
     def begin(self, number: int, data: Buffer, digest: blake3 | None) -> None:
         """Starts a save. `data` must not change afterwards, and the slot must not have a save in progress."""
@@ -152,6 +157,7 @@ class Saves:
                 is_held = False
                 self.changed.notify_all()
                 if place is not None:
+                    self._places[number] = place
                     await self._writer.put(self._upload, chunk_id, place)
                     self._repeats.acknowledged(chunk_id)
         except RaftmftError as error:
@@ -165,6 +171,7 @@ class Saves:
                 self._budget.left()
                 self.is_lossy = True
             del self._bytes[number]
+            self._places.pop(number, None)
             self._on_done(number)
             self.changed.notify_all()
 
