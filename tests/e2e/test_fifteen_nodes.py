@@ -62,7 +62,10 @@ def test_acknowledged_files_survive_the_failure_of_seven_nodes(fifteen: Cluster,
     for name in set(old) - set(readable):
         missing = [chunk for chunk in shown[name]["chunks"] if not chunk["holders"]]
         assert all(len(set(chunk["owners"]) & set(killed)) >= 2 for chunk in missing), "a write quorum had stored it"
-        assert fifteen.sftp(survivors[0], f"get {name} {tmp_path}/unreadable\n", check=False).returncode != 0
+        if fifteen.sftp(survivors[0], f"get {name} {tmp_path}/unstored\n", check=False).returncode == 0:
+            # A member serves an inline upload from its Raft log until it has confirmed the copies.
+            assert shown[name]["size"] == SMALL, name
+            assert (tmp_path / "unstored").read_bytes() == (tmp_path / name).read_bytes(), name
     download(fifteen, survivors[0], readable, tmp_path)
     new = upload(fifteen, survivors, tmp_path, "new")
     download(fifteen, survivors[-1], new, tmp_path)
