@@ -23,7 +23,6 @@ from raftmft.files import closing
 from raftmft.files import session as operations
 from raftmft.files.write.buffers import Prefix
 from raftmft.files.write.upload import Upload
-from raftmft.node.services.files import Files
 from tests import tiers
 from tests.table.seeds import run_seed
 from tests.table.storm import run_storm
@@ -72,15 +71,15 @@ def partials_are_listed(patch: pytest.MonkeyPatch) -> None:
         if not isinstance(entries, list):
             return entries
         rows = self._state.db.execute("SELECT name, size, mode, touched_ms / 1000 FROM partials WHERE parent = ?",
-                                      (self.find(self.home_of(user), path).inode,))
+                                      (self.find(user, path).inode,))
         return entries + [(name, size, 0, 0, mode | 0o100000, when, when, 1) for name, size, mode, when in rows]
     patch.setattr(Namespace, "rows", with_partials)
 
 
 def no_base_version_check(patch: pytest.MonkeyPatch) -> None:
     write_over = Publisher._write_over
-    patch.setattr(Publisher, "_write_over", lambda self, command, who, upload, file: write_over(
-        self, command, who, upload._replace(truncate=1), file))
+    patch.setattr(Publisher, "_write_over", lambda self, command, who, upload, *rest: write_over(
+        self, command, who, upload._replace(truncate=1), *rest))
 
 
 def a_take_over_revokes_nobody(patch: pytest.MonkeyPatch) -> None:
@@ -90,11 +89,6 @@ def a_take_over_revokes_nobody(patch: pytest.MonkeyPatch) -> None:
 
 
 def append_ignores_the_offset_of_a_partial(patch: pytest.MonkeyPatch) -> None:
-    begin = Files._begin
-
-    async def marked(self: Files, worker: Any, args: dict[str, Any]) -> Any:
-        return {**await begin(self, worker, args), "is_append": args["append"]}
-    patch.setattr(Files, "_begin", marked)
     init = Upload.__init__
 
     def appending(self: Upload, *args: Any, **options: Any) -> None:
@@ -152,5 +146,6 @@ def test_a_broken_rule_is_seen(break_it: Callable[[pytest.MonkeyPatch], None], m
         if failure:
             # An answer that is not the model's, or what the two nodes check of every manifest (world.py).
             assert failure.startswith(("Mismatch", "AssertionError: not whole")), failure
+            assert "internal error" not in failure, "the mutant crashes instead of breaking its rule"
             return
     raise AssertionError(f"{MAX_SEEDS} seeds did not see it")
