@@ -255,21 +255,29 @@ async def test_a_large_chunk_is_hashed_once_by_its_receiver_and_never_on_the_eve
         assert len(threads) == 2 and threading.get_ident() not in threads
 
 
-async def test_the_background_is_bounded_and_leaves_the_rest_to_repair(tmp_path, monkeypatch):
+@pytest.mark.parametrize("chains", [False, True], ids=["direct", "chain"])
+async def test_the_background_is_bounded_and_leaves_the_rest_to_repair(tmp_path, monkeypatch, chains):
+    monkeypatch.setattr(replicator, "CHAIN_PATIENCE_S", NEVER_S)
+    monkeypatch.setattr(replicator, "ROOM_WAIT_S", 0.0)  # n3 makes no progress, so waiting would not change the result
     monkeypatch.setattr(replicator, "MAX_BACKGROUND_BYTES", 4 * MIB)
     monkeypatch.setattr(bulk, "MAX_IN_FLIGHT_BYTES", 3 * MIB)
     gate = threading.Event()
     async with cluster_of(tmp_path, "n1", "n2", "n3") as cluster:
         n1, n3 = cluster.nodes["n1"], cluster.nodes["n3"]
+        n1.replicator.chains = chains
         n3.storage.before_sync = lambda: gate.wait(NEVER_S)
-        for _ in range(12):
-            assert await put(n1, chunk()[1]) == ("n2",)
+        chunks = [chunk() for _ in range(12)]
+        for _, data in chunks:
+            assert await put(n1, data) == ("n2",)
             assert n1.pool.in_flight_bytes("n3") <= 3 * MIB
-            assert n1.replicator._background["n3"] <= 5 * MIB
-        assert n1.replicator.counts["left_to_repair"] >= 6
+            assert n1.replicator._background["n3"] <= 4 * MIB
+        assert n1.replicator.counts["left_to_repair"] == 8
         gate.set()
-        await until(lambda: n1.replicator._background["n3"] == 0)
-        assert 2 <= len(n3.storage.survivors()) <= 6 and len(cluster.nodes["n2"].storage.chunks) == 12
+        # In a chain, n2 still forwards the copies that n1 has abandoned, within its own limit (test_chain.py).
+        expected = {chunk_id for chunk_id, _ in (chunks if chains else chunks[:4])}
+        await until(lambda: expected <= n3.storage.survivors())
+        await until(lambda: n1.replicator._background["n3"] == n1.pool.in_flight_bytes("n3") == 0)
+        assert n3.storage.survivors() == expected and len(cluster.nodes["n2"].storage.chunks) == 12
 
 
 async def test_a_cancelled_put_breaks_nobody_elses(tmp_path):
