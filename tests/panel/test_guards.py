@@ -144,6 +144,7 @@ def test_what_partners_choose_stays_text(page, cluster, ann):
         sftp.putfo(io.BytesIO(b"x"), name)
         sftp.symlink(name, "link")
         with sftp.open(f"{name}2", "w"):
+            wait_for("the upload to be registered", lambda: ann.ask("GET", "/api/v1/uploads").json["uploads"])
             for place, text in (("users", MARKUP), (f"user?name={quote(MARKUP)}", f"ed25519{MARKUP}"),
                                 ("sessions", MARKUP), ("uploads", shown), ("audit", shown), ("audit", f"@2{MARKUP}"),
                                 (f"file?path={quote(f'/{MARKUP}/{name}')}", shown),
