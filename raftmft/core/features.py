@@ -26,6 +26,7 @@ from raftmft.core.command import EIGHTH as EIGHTH
 from raftmft.core.command import FIFTH as FIFTH
 from raftmft.core.command import FIRST as FIRST
 from raftmft.core.command import FOURTH as FOURTH
+from raftmft.core.command import NINTH as NINTH
 from raftmft.core.command import SECOND as SECOND
 from raftmft.core.command import SEVENTH as SEVENTH
 from raftmft.core.command import SIXTH as SIXTH
@@ -103,6 +104,7 @@ LEVELS: tuple[Level, ...] = (
     _collect(SIXTH, "temporary names, complete downloads, events in order, results of actions"),
     _collect(SEVENTH, "safer trash and expiry, large changes in steps, per-user subdirectories, directory limits"),
     _collect(EIGHTH, "small uploads in one log entry, read leases"),
+    _collect(NINTH, "backups with content, restores to a point in time"),
 )
 CURRENT = Features(LEVELS)
 """The levels that this program supports."""
