@@ -27,9 +27,10 @@ ALLOWED: dict[str, tuple[set[str], set[str]]] = {
     "wire": ({"core", "coordination"}, {"msgpack", "blake3"}),
     "store": ({"core"}, {"blake3", "cryptography"}),
     "outbound": ({"core"}, {"asyncssh", "blake3", "cryptography", "requests", "urllib3"}),
+    "repository": ({"core", "store", "outbound", "wire"}, {"blake3", "cryptography", "msgpack", "asyncssh", "urllib3"}),
     "raft": ({"core", "wire", "logs", "wakeups", "polling"}, {"pysyncobj", "trio", "msgpack"}),
     "cluster": (STORAGE | {"wakeups", "polling"}, {"trio", "cryptography", "blake3", "msgpack"}),
-    "node": (STORAGE | {"raft", "cluster", "wakeups", "polling", "traces", "outbound"},
+    "node": (STORAGE | {"raft", "cluster", "wakeups", "polling", "traces", "outbound", "repository"},
              {"trio", "starlette", "hypercorn", "h11", "argon2", "msgpack", "blake3", "cryptography",
               "aiosmtplib", "aiormq", "aiokafka",
               "prometheus_client", "ifaddr", "segno", "authlib", "joserfc", "ldap3", "cronsim", "bcrypt",
@@ -40,7 +41,7 @@ ALLOWED: dict[str, tuple[set[str], set[str]]] = {
     "worker": (STORAGE | {"traces", "files", "protocols"}, {"uvloop"}),
     "bench": ({"core", "files", "protocols"}, set()),
     "drill": ({"core", "files", "protocols", "bench"}, {"jinja2"}),
-    "cli": (STORAGE | {"raft", "cluster", "node", "files", "protocols", "bench", "drill", "outbound"},
+    "cli": (STORAGE | {"raft", "cluster", "node", "files", "protocols", "bench", "drill", "outbound", "repository"},
             {"click", "rich", "trio", "cryptography", "argon2", "msgpack", "yaml"}),
 }
 IMPURE = {"time", "random", "threading", "socket", "asyncio", "secrets", "select"}

@@ -1,0 +1,1 @@
+"""The backup repository: its format, and the directories, buckets and SFTP servers that store it."""

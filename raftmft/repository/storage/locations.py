@@ -1,0 +1,115 @@
+"""Describes where a repository is and how to log in, and opens the backend for it."""
+
+from __future__ import annotations
+
+import importlib
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from raftmft.errors import ConfigError
+from raftmft.repository.storage import urls
+from raftmft.repository.storage.base import Pace, Resolve, Storage, unpaced
+from raftmft.text.display import clipped
+
+OPTIONS = {"directory": (), "s3": ("endpoint", "region", "addressing", "ca"), "sftp": ("host_key", "ssh_rsa")}
+SECRETS = {"directory": (), "s3": ("access_key", "secret_key", "session_token"),
+           "sftp": ("key", "key_passphrase", "password")}
+MAX_VALUE_CHARS = 256 << 10
+_KIND_NAMES = {"directory": "a directory", "s3": "an S3 bucket", "sftp": "an SFTP server"}
+
+
+@dataclass(frozen=True)
+class Location:
+    """A URL with the OPTIONS and SECRETS of its kind. `str()` is the URL, and `repr()` omits the secrets."""
+
+    url: str
+    options: Mapping[str, str] = field(default_factory=dict)
+    secrets: Mapping[str, str] = field(default_factory=dict, repr=False)
+
+    def __str__(self) -> str:
+        return self.url
+
+    @property
+    def kind(self) -> str:
+        """One of "directory", "s3" and "sftp". Raises ConfigError."""
+        return urls.kind_of(self.url)
+
+    @property
+    def endpoint(self) -> tuple[str, int] | None:
+        """The only host and port that are dialed, or None for a directory. Raises ConfigError."""
+        if self.kind == "directory":
+            return None
+        remote = self.bucket() if self.kind == "s3" else urls.server_of(self.url)
+        return remote.host, remote.port
+
+    def bucket(self) -> urls.Bucket:
+        """Returns the parts of an S3 location. Raises ConfigError."""
+        return urls.bucket_of(self.url, *(self.options.get(name, "") for name in ("endpoint", "region", "addressing")))
+
+    def check(self) -> None:
+        """Raises ConfigError if anything is missing or malformed. It does not contact the location."""
+        kind = self.kind
+        for given, known in ((self.options, OPTIONS[kind]), (self.secrets, SECRETS[kind])):
+            for name, value in given.items():
+                if name not in known:
+                    raise ConfigError(f"{clipped(name, 40)} does not apply to {_KIND_NAMES[kind]}; omit it")
+                if len(value) > MAX_VALUE_CHARS:
+                    raise ConfigError(f"{name} is longer than {MAX_VALUE_CHARS} characters; check the file")
+        if kind == "directory":
+            urls.directory_of(self.url)
+        elif kind == "s3":
+            self._check_s3()
+        else:
+            self._check_sftp()
+
+    def _check_s3(self) -> None:
+        bucket = self.bucket()
+        if not self.secrets.get("access_key") or not self.secrets.get("secret_key"):
+            raise ConfigError(f"{self} needs an access key and a secret key; give --s3-credentials-file, or set "
+                              "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+        for name, value in self.secrets.items():
+            if not re.fullmatch(r"[ -~]*" if name == "secret_key" else r"[!-~]*", value):
+                raise ConfigError(f"the {name.replace('_', ' ')} contains an invalid character; copy it again")
+        if ca := self.options.get("ca"):
+            from raftmft.outbound import tls
+
+            if not bucket.is_tls:
+                raise ConfigError("a CA is given, but the connection does not use TLS; use https://, or omit "
+                                  "--s3-ca-file")
+            try:
+                tls.client_context(ca)
+            except ValueError as error:
+                raise ConfigError(f"--s3-ca-file: {error}") from None
+
+    def _check_sftp(self) -> None:
+        from raftmft.outbound.sftp.pins import pins_in
+
+        server = urls.server_of(self.url)
+        if not pins_in(self.options.get("host_key", "")):
+            raise ConfigError(f"{self} needs --sftp-host-key: the server's SHA256: fingerprint, or a file with its "
+                              f"public key from ssh-keyscan -p {server.port} {server.host}")
+        if self.options.get("ssh_rsa", "no") not in ("yes", "no"):
+            raise ConfigError("ssh_rsa must be yes or no")
+        key = self.secrets.get("key")
+        if not key and not self.secrets.get("password"):
+            raise ConfigError(f"{self} needs a login; give --sftp-key-file or --sftp-password-file")
+        if key and "PRIVATE KEY-----" not in key:
+            raise ConfigError("--sftp-key-file is not a private key in OpenSSH or PEM format; give the file without "
+                              ".pub")
+
+
+def open_storage(location: Location, *, resolve: Resolve | None = None, pace: Pace | None = None) -> Storage:
+    """Returns the backend of a location, which connects on first use. Raises ConfigError.
+
+    It dials only the addresses that `resolve` returns; without it, DNS decides. `pace` is called in the thread that
+    called `put` or `get`. Backends are imported here, because their libraries are slow to import.
+    """
+    location.check()
+    if location.kind == "directory":
+        from raftmft.repository.storage.directory import DirectoryStorage
+
+        return DirectoryStorage(urls.directory_of(location.url), pace or unpaced)
+    storage: Storage = importlib.import_module(f"raftmft.repository.storage.{location.kind}").open(
+        location, resolve, pace or unpaced)
+    return storage
