@@ -15,6 +15,8 @@ T = TypeVar("T", str, int, bytes)
 MAX_REPLICAS = 16
 CURRENT = "current"
 """The state of the host keys that currently identify the servers (identity/credentials/host_keys.py)."""
+PAUSE = "pause"
+"""The key under which a restored cluster's pause is stored (pause.py)."""
 
 
 class Settings:
@@ -94,6 +96,11 @@ class Settings:
     def owes_rotation(self) -> int:
         """The Raft index at which a host that knew the current cluster key last lost its access, or 0 if none did."""
         return self.get("owes_rotation", 0)
+
+    @property
+    def is_paused(self) -> bool:
+        """True from a restore until an administrator resumes the cluster (pause.py)."""
+        return bool(self.get(PAUSE, ""))
 
     @cached_property
     def level(self) -> int:

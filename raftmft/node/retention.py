@@ -2,6 +2,9 @@
 due.
 
 The task uses the monotonic clock, and proposes nothing while no home or folder has a retention policy.
+
+While a restored cluster is paused (core/pause.py), nothing expires, but the clock keeps running. Otherwise, the hour in
+which a sender may still change a new write-once file would last for the whole pause.
 """
 
 from __future__ import annotations
@@ -14,8 +17,10 @@ import trio
 
 from raftmft.core.identity.commands import PlanStep
 from raftmft.core.machine.database import open_reader
+from raftmft.core.members.commands import ClusterResume
 from raftmft.core.retention import eviction
 from raftmft.core.retention.commands import HoldAdd, HoldRelease, RetentionSet, RetentionStep, RetentionTick, TrashEvict
+from raftmft.core.retention.enforcement.policies import TICK_MS
 from raftmft.core.retention.expiry import FILES_AT_ONCE
 from raftmft.errors import RaftmftError
 from raftmft.node.epoch import Epoch
@@ -32,7 +37,7 @@ often.
 """
 REST_FACTOR = 3
 """During a backlog, the pause after a round is this many times as long as the round, so that clients have priority."""
-_CHANGES = (RetentionSet, HoldAdd, HoldRelease, PlanStep)
+_CHANGES = (RetentionSet, HoldAdd, HoldRelease, PlanStep, ClusterResume)
 
 
 class RetentionDuty:
@@ -41,7 +46,7 @@ class RetentionDuty:
     def __init__(self, state: ReplicatedState, epoch: Epoch, leads: Callable[[], bool]) -> None:
         self._retention, self._epoch, self._leads = state.machine.retention, epoch, leads
         self._path, self._evicted_s = state.machine.path, -EVICT_EVERY_S
-        self._changed = trio.Event()
+        self._settings, self._changed = state.machine.settings, trio.Event()
         state.subscribe(lambda *_: self._wake(), _CHANGES)
         state.on_installed(self._wake)
 
@@ -62,6 +67,8 @@ class RetentionDuty:
     async def _round(self) -> float:
         began = trio.current_time()
         found = await self._epoch.value(RetentionTick())
+        if self._settings.is_paused:
+            return TICK_MS / 1000
         if found.get("full") and (not found["due"] or began > self._evicted_s + EVICT_EVERY_S):
             for tree in found["full"]:
                 await self._evict(tree)

@@ -64,12 +64,12 @@ def make_sole_voter(journal: Journal, member: str, command: bytes) -> int:
     return _append(journal, member, term, [(alone, last + 1, term), (command, last + 2, term)])
 
 
-def begin_behind(journal: Journal, index: int, term: int, member: str, command: bytes) -> int:
+def begin_behind(journal: Journal, index: int, term: int, member: str, commands: Sequence[bytes]) -> int:
     """Starts a new journal after the snapshot at (index, term), with `member` as the only voter. Durably appends
-    `command` and returns its index.
+    `commands` and returns the index of the last.
     """
     journal.reset_to(index, term, Configuration((member,)).encode())
-    return _append(journal, member, term + 1, [(command, index + 1, term + 1)])
+    return _append(journal, member, term + 1, [(one, at, term + 1) for at, one in enumerate(commands, index + 1)])
 
 
 def _append(journal: Journal, member: str, term: int, entries: list[LogEntry]) -> int:

@@ -295,7 +295,7 @@ def while_one_is_installed(rounds: Rounds, rng: random.Random) -> None:
 
 def while_space_is_reclaimed(rounds: Rounds, rng: random.Random) -> None:
     """For a cluster with SWEEPING: some node has just dropped copies, whose space it gives back now."""
-    cluster, dropped = rounds.cluster, "garbage collection deleted"
+    cluster, dropped = rounds.cluster, "nobody needs any more were deleted"
     refuse = cluster.folder / "refuse"
     for _ in range(rng.randrange(1, 6)):
         before = [cluster.log(name).count(dropped) for name in cluster.names]

@@ -93,7 +93,7 @@ def session(cluster: Cluster, name: str = "n1") -> Iterator[Session]:
 
 
 def swept(cluster: Cluster) -> list[int]:
-    return [(cluster.folder / f"{name}.log").read_text().count("garbage collection deleted") for name in cluster.names]
+    return [(cluster.folder / f"{name}.log").read_text().count("any more were deleted") for name in cluster.names]
 
 
 def test_downloads_send_no_message_and_are_audited_and_logged(leased: Cluster) -> None:
@@ -146,7 +146,7 @@ def test_a_replaced_file_outlives_the_sweep_while_it_is_open(leased: Cluster) ->
         wait_for("every sweep", lambda: all(now > then for now, then in zip(swept(leased), before, strict=True)))
         for name in leased.names:
             # A slow upload leaves some garbage of its own, which is less than the open file.
-            deleted_mib = re.findall(r"unreferenced chunks .*?\((\d+) MiB", (leased.folder / f"{name}.log").read_text())
+            deleted_mib = re.findall(r"\((\d+) MiB\) that nobody needs", (leased.folder / f"{name}.log").read_text())
             assert int(deleted_mib[-1]) < len(old) >> 20
         assert [one.do(sftp.read(handle, at, 100)) for at in range(0, len(old), 1 << 20)] == [
             old[at : at + 100] for at in range(0, len(old), 1 << 20)]

@@ -49,6 +49,7 @@ from raftmft.core.members.commands import (
 from raftmft.core.members.wiring import MembersDomain
 from raftmft.core.options import Options
 from raftmft.core.outcome import Code, Outcome, Rejection
+from raftmft.core.pause import RestorePause
 from raftmft.core.retention.enforcement.gate import Protected
 from raftmft.core.retention.management import Retention
 from raftmft.core.rules.actions.wiring import ActionsDomain
@@ -117,6 +118,8 @@ class Machine:
         members = MembersDomain(context, self._known, fs, identity)
         rules = RulesDomain(context, fs, members)
         handlers |= combine(fs, self.retention, self.audit_archive, identity, members, rules)
+        self.pause = RestorePause(context, rules, self.retention, lambda: None)
+        handlers |= self.pause.handlers
 
         # Each layer wraps the handlers before it, so a command passes through the last layer first. The order decides
         # which refusal a command gets, and must therefore be the same in all versions.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import FIFTH, FIRST, SECOND, Command, MemberSpec, command
+from raftmft.core.command import FIFTH, FIRST, NINTH, SECOND, Command, MemberSpec, command
 
 
 @command(2, FIRST)
@@ -39,6 +39,36 @@ class Refound(Command):
     sealed_ca_key: bytes
     host_public_key: str = ""
     sealed_vault: bytes = b""
+
+
+@command(210, NINTH)
+class ClusterPause(Command):
+    """Pauses a restored cluster (core/pause.py). Like Refound, it is written directly into the journal.
+
+    `source` and `snapshot` describe the backup for the audit log. `backup_ms` and `backup_index` are the time and the
+    Raft index of its state. Value: {}.
+    """
+
+    source: str
+    snapshot: str
+    backup_ms: int
+    backup_index: int
+
+
+@command(211, NINTH)
+class ClusterResume(Command):
+    """Ends the pause, or is rejected with CONFLICT if there is none.
+
+    `drop_events` first drops the events that were waiting in the backup; repeat the command while "more" is true.
+    `deletes_former_content` means that the sweep may delete content from before the restore. If any file is protected,
+    two keepers must then send the command.
+
+    Value: {"done": bool, "more": bool, "dropped": the number of events}.
+    """
+
+    drop_events: bool = False
+    deletes_former_content: bool = False
+    actor: str = ""
 
 
 @command(3, FIRST)

@@ -8,6 +8,8 @@ Records are therefore sent immediately, but in *rounds* of one connection each. 
 ends cleanly: the receiver has closed its side, and TCP has acknowledged all bytes without a reset. A receiver that
 closes without TLS close_notify cannot be distinguished from one that read everything and then crashed, so it must also
 accept another connection before the cursor advances.
+
+A paused cluster (core/pause.py) sends nothing, because its log forks from the one that the receiver has.
 """
 
 from __future__ import annotations
@@ -96,7 +98,8 @@ class Sender:
     async def _serve(self) -> None:
         retry_s = FIRST_RETRY_S
         while (receiver := self._machine.audit_archive.receiver()) is not None:
-            if not self._leads() or self._machine.audit.last_index <= receiver.sent:
+            is_due = self._machine.audit.last_index > receiver.sent and not self._machine.settings.is_paused
+            if not is_due or not self._leads():
                 await trio.sleep(LEADS_S)
                 continue
             try:

@@ -23,6 +23,9 @@ it, and the second barrier reveals its outcome. A member without sessions has no
 dead has lost them. A member that stores content of its own counts as having sessions (core/members/writers.py).
 
 Only members that implement this protocol answer, and no pass runs below feature level 2.
+
+No pass runs while a restored cluster is paused (core/pause.py). The argument above assumes that the state knows every
+file, and a restored state does not know those that are newer than its backup.
 """
 
 from __future__ import annotations
@@ -172,9 +175,10 @@ class Sweeper:
                 await trio.sleep(max(PAUSE_S, took / WORK_SHARE - took))
 
     def _may_delete(self) -> bool:
-        """Returns whether this node stores any chunks, and all members support the sweep."""
-        machine = self._state.machine
-        return bool(len(self._storage)) and machine.is_bootstrapped and machine.settings.level >= SECOND
+        """Returns whether this node stores any chunks, all members support the sweep, and it is not paused."""
+        settings = self._state.machine.settings
+        return (bool(len(self._storage)) and settings.is_bootstrapped and settings.level >= SECOND
+                and not settings.is_paused)
 
     async def _until_due(self, held: int, pause_s: float) -> None:
         """Waits until the state changes, the number of stored chunks differs from `held`, or `pause_s` passes."""
@@ -309,8 +313,8 @@ class Sweeper:
         finally:
             if chunks:
                 self.dropped_chunks, self.dropped_bytes = self.dropped_chunks + chunks, self.dropped_bytes + size
-                log.info("garbage collection deleted %d unreferenced chunks on this node (%d MiB)", chunks, size >> 20,
-                         extra=fields(count=chunks))
+                log.info("garbage collection: %d chunks (%d MiB) that nobody needs any more were deleted from this "
+                         "node", chunks, size >> 20, extra=fields(count=chunks))
         return chunks
 
     async def _answer(self, _: str, args: dict[str, Any]) -> bytes:

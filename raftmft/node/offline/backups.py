@@ -6,9 +6,9 @@ blocks of the state. A member's own snapshot (raft/snapshot.* in its data direct
 
 from __future__ import annotations
 
+import os
 import secrets
 import sqlite3
-import time
 from collections.abc import Sequence
 from contextlib import closing
 from dataclasses import asdict, dataclass, field, replace
@@ -30,7 +30,7 @@ from raftmft.cluster.keyring import RingKey, name_of
 from raftmft.core import features
 from raftmft.core.audit import packs
 from raftmft.core.audit.log import AuditLog, AuditWriter
-from raftmft.core.commands import Envelope, MemberSpec, Refound
+from raftmft.core.commands import ClusterPause, Command, MemberSpec, Refound
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY, SERVED
 from raftmft.core.machine.state_machine import discard, open_reader
@@ -43,9 +43,8 @@ from raftmft.node.host.settings import Settings
 from raftmft.node.keys.sshkeys import join_keys, make_host_keys
 from raftmft.node.keys.vault import AUTHORITY_KEY, HOST_KEY, resealed
 from raftmft.node.offline.bootstrap import write_member
-from raftmft.raft import offline
+from raftmft.node.offline.restored_journal import begin_journal
 from raftmft.raft.configuration import Configuration
-from raftmft.raft.journal import Journal
 from raftmft.raft.snapshots import (
     HEAD_BYTES,
     MAX_BACKUP_BLOCKS,
@@ -56,7 +55,6 @@ from raftmft.raft.snapshots import (
     read_open,
     unpack_to,
 )
-from raftmft.raft.stamped import command_of
 from raftmft.store.disk import SegmentStore
 from raftmft.wire.frames import FrameError
 
@@ -198,9 +196,10 @@ def restore(source: BinaryIO, made: DataDir, settings: Settings, keys: Sequence[
                       settings.sftp_port, issued.fingerprint)
     sealed = seal(cluster_key, HOST_KEY, host_keys), seal(cluster_key, AUTHORITY_KEY, authority.key)
     _store_packs(blocks, made, settings)
+    pause = ClusterPause(os.path.abspath(source.name), backup.root[:16], backup.time_ms, backup.index)
     _begin(source, blocks.state, made, me, Refound(
         "restore", spec, int(expires_at(issued.certificate).timestamp() * 1000), cluster_id, backup.key, key_name,
-        *sealed, host_public_key if keys is None else "", sealed_vault))
+        *sealed, host_public_key if keys is None else "", sealed_vault), pause)
     write_member(made, settings, authority.certificate, issued, cluster_key, Seed(
         backup.cluster, cluster_id, me, (spec,), backup.replicas, host_public_key, sealed[0].hex(), sealed[1].hex(),
         founder=False), key_name=key_name)
@@ -227,16 +226,12 @@ def _store_packs(blocks: _Blocks, made: DataDir, settings: Settings) -> None:
                 store.append(chunk_id, blocks.pack(chunk_id))
 
 
-def _begin(source: BinaryIO, snapshot: Snapshot, made: DataDir, me: str, command: Refound) -> None:
-    """Writes the snapshot, and a journal whose first command after the snapshot starts the new cluster."""
+def _begin(source: BinaryIO, snapshot: Snapshot, made: DataDir, me: str, refound: Refound, pause: ClusterPause,
+           further: Sequence[Command] = ()) -> None:
+    """Writes the snapshot, and a journal that starts the new cluster, pauses it, and then applies `further`."""
     folder = SnapshotFolder(str(made.snapshots))
     with SnapshotWriter(folder, snapshot.index) as writer:
         for (_, block_id), block in zip(snapshot.blocks, blocks_of(source, source.name, snapshot), strict=True):
             writer.add(block, block_id)
         writer.finish(snapshot.term, Configuration((me,)).encode(), snapshot.raw_bytes)
-    journal = Journal(str(made.journal))
-    try:
-        offline.begin_behind(journal, snapshot.index, snapshot.term, me,
-                             command_of(Envelope(command), time.time_ns() // 1_000_000))
-    finally:
-        journal.close()
+    begin_journal(made, snapshot.index, snapshot.term, refound, pause, further)

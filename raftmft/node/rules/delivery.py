@@ -45,6 +45,8 @@ class Delivery:
 
     async def run(self) -> None:
         """Starts due events until cancelled. Checks after each relevant commit, and every second while events wait."""
+        while self._machine.settings.is_paused:  # Only a restore pauses a cluster, so it cannot happen again later.
+            await trio.sleep(LOOK_EVERY_S)
         events, all_at = self._machine.events, 0.0
         async with trio.open_nursery() as nursery:
             while True:

@@ -67,7 +67,8 @@ class RuleScheduler:
             news += [*self._runs(now), *self._deaths(gone)]
             await self._reassign_events(gone | {member for member, silent_s in status.contacts.items()
                                                 if silent_s >= CUT_OFF_AFTER_S})
-        for one in news:
+        # What is still true when a paused cluster is resumed is reported then.
+        for one in () if machine.settings.is_paused else news:
             if machine.events.mark(one.rule, one.subject) != one.mark:
                 await self._epoch.execute(one)
 

@@ -1,0 +1,119 @@
+"""The pause of a restored cluster, which lasts until an administrator runs `raftmft resume`.
+
+A restored state is older than the world around it. The disks of former members may have content that it does not
+reference, its waiting events may have been delivered already, and its audit log forks from the one that the syslog
+receiver has. The cluster that made the backup may even be running still. A restored cluster therefore serves clients,
+but its background tasks check `settings.is_paused` before they delete anything or contact another system.
+
+The pause is part of the replicated state, so it applies to members that join later and survives restarts. `apply`
+itself is unaffected: events are still created, and the retention clock keeps running.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from dataclasses import asdict, dataclass, replace
+from typing import Any
+
+from raftmft.core.command import Handlers
+from raftmft.core.members.commands import ClusterPause, ClusterResume
+from raftmft.core.outcome import Code
+from raftmft.core.retention.management import Retention
+from raftmft.core.rules.commands import EventRetry
+from raftmft.core.rules.events import AT_ONCE
+from raftmft.core.rules.triggers import SCHEDULE
+from raftmft.core.rules.wiring import RulesDomain
+from raftmft.core.settings import PAUSE, Settings
+from raftmft.core.state import Refuse
+from raftmft.core.wiring import Context
+from raftmft.text.display import clipped
+
+COMMAND = "raftmft resume"
+NOTICE = ("The cluster was restored from a backup and is paused: it serves clients, but frees no disk space, and runs "
+          "no rules, schedules, retention, backups or syslog forwarding. To see what resuming will do, run: "
+          f"{COMMAND} --dry-run")
+NOT_PAUSED = "the cluster is not paused, so there is nothing to resume; see raftmft status"
+MAX_SOURCE_CHARS, MAX_SNAPSHOT_CHARS = 300, 80
+
+
+@dataclass(frozen=True, slots=True)
+class Pause:
+    """The restore that paused the cluster.
+
+    `backup_ms` and `backup_index` are the time and the Raft index of the restored state, and `last_event` is the id of
+    its newest event. `approved` is the request that two keepers have agreed on, while it is being carried out.
+    """
+
+    since_ms: int
+    source: str
+    snapshot: str
+    backup_ms: int
+    backup_index: int
+    last_event: int
+    approved: str = ""
+
+
+def current_pause(settings: Settings) -> Pause | None:
+    """Returns the pause, or None if the cluster is not paused."""
+    stored = settings.get(PAUSE, "")
+    return Pause(**json.loads(stored)) if stored else None
+
+
+class RestorePause:
+    """Applies ClusterPause and ClusterResume. `abandon_jobs` ends the backup jobs that the restored state contains."""
+
+    def __init__(self, context: Context, rules: RulesDomain, retention: Retention,
+                 abandon_jobs: Callable[[], object]) -> None:
+        self._state, self._settings, self._audit = context.state, context.settings, context.audit
+        self._rules, self._retention, self._abandon_jobs = rules, retention, abandon_jobs
+        self.handlers: Handlers = {ClusterPause: self._pause, ClusterResume: self._resume}
+
+    def current(self) -> Pause | None:
+        """Returns the pause, or None if the cluster is not paused."""
+        return current_pause(self._settings)
+
+    def protects_files(self) -> bool:
+        """Returns whether any tree has a legal hold or a write-once period."""
+        return any(policy.holds or policy.write_once_s for policy in self._retention.policies.all())
+
+    def _pause(self, command: ClusterPause) -> dict[str, Any]:
+        source, snapshot = clipped(command.source, MAX_SOURCE_CHARS), clipped(command.snapshot, MAX_SNAPSHOT_CHARS)
+        self._store(Pause(self._state.now_ms, source, snapshot, command.backup_ms, command.backup_index,
+                          self._settings.get("last_event", 0)))
+        self._abandon_jobs()
+        self._retention.keepers.forget(PAUSE)  # the backup may be that of a paused cluster
+        self._audit.admin(f"cluster paused: restored from {source}, snapshot {snapshot}, as of entry "
+                          f"{command.backup_index}")
+        return {}
+
+    def _resume(self, command: ClusterResume) -> dict[str, Any]:
+        if (pause := self.current()) is None:
+            raise Refuse(Code.CONFLICT, NOT_PAUSED)
+        request = "resume --drop-events" if command.drop_events else "resume"
+        if command.deletes_former_content and self.protects_files() and pause.approved != request:
+            if not self._retention.keepers.agree(PAUSE, request, command.actor):
+                return {"done": False, "more": False, "dropped": 0}
+            self._store(replace(pause, approved=request))
+        dropped = self._drop_events(pause, command.actor) if command.drop_events else 0
+        if dropped == AT_ONCE:
+            return {"done": False, "more": True, "dropped": dropped}
+        self._settings.put(PAUSE, "")
+        self._retention.keepers.forget(PAUSE)
+        self._audit.admin(f"cluster {request}: paused since the restore of snapshot {pause.snapshot}",
+                          actor=command.actor)
+        return {"done": True, "more": False, "dropped": dropped}
+
+    def _drop_events(self, pause: Pause, actor: str) -> int:
+        """Drops up to AT_ONCE waiting events of the backup, and skips the scheduled runs from before the restore."""
+        events = self._rules.events
+        for rule in self._rules.registry.on(SCHEDULE):
+            subject = f"{SCHEDULE} {rule.version}"
+            events.set_mark(rule.name, subject, max(pause.since_ms, events.mark(rule.name, subject)))
+        rows = self._state.db.execute("SELECT id FROM events WHERE state = 'waiting' AND id <= ? ORDER BY id LIMIT ?",
+                                      (pause.last_event, AT_ONCE)).fetchall()
+        events.retry(EventRetry(tuple(number for number, in rows), drop=True, actor=actor))
+        return len(rows)
+
+    def _store(self, pause: Pause) -> None:
+        self._settings.put(PAUSE, json.dumps(asdict(pause), sort_keys=True))
