@@ -38,6 +38,7 @@ NOT_CONFIGURATION = {
     "partials", "audit", "sign_ins", "staged", "guesses", "offenders", "retention", "ages", "kept", "keeper_requests",
     "audit_packs", "audit_blooms", "rule_marks", "events", "unclosed", "writers", "held", "fresh", "tombstones",
     "downloads", "event_results", "plans", "plan_steps", "expiry_grace", "directory_counts", "directory_scan",
+    "restored_trees",
 }
 """Tables of stored files, of work in progress, and of the members' own bookkeeping."""
 

@@ -61,6 +61,7 @@ FULL: dict[type[c.Command], c.Command] = {type(x): x for x in (
     c.EventAction(1, 2, "write", "/ann/a", "number", 1, Manifest(0), "d", 3, c.Verdict((1,))),
     c.EventProgress(1, 2, "half"),
     c.PlanStart("p", 1, b"[]", "root"), c.PlanStep("p", True), c.TrashEvict(-1001, (4, 1 << 52)),
+    c.TreeRecreate("user", "u", 1001, "b", "s", "root"), c.TreeRestored("folder", "f", -7, True, "b", "s", "root"),
     c.MemberWrites("m"), c.HeldVerdict(1, c.Verdict((1,), "r", "no", True)), c.HeldDecide(1, True, "root"),
     c.ScreenedPublish(1, 2, Manifest(0), 3, "d", c.Attrs(), 4, True, c.Verdict()),
     c.ScreenedRename(1, (b"a",), (b"b",), True, 2, c.Verdict()),

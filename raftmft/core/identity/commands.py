@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import FIRST, FOURTH, SEVENTH, Command, command
+from raftmft.core.command import FIRST, FOURTH, NINTH, SEVENTH, Command, command
 
 
 @command(10, FIRST)
@@ -170,3 +170,31 @@ class PlanStep(Command):
 
     plan: str
     give_up: bool = False
+
+
+@command(220, NINTH)
+class TreeRecreate(Command):
+    """Creates an empty user or folder that nobody can access, to restore it from a snapshot of the target `backup`.
+
+    `origin` identifies the account (restored_trees.py). Value: {"tree": int}.
+    """
+
+    kind: str
+    name: str
+    origin: int
+    backup: str
+    snapshot: str
+    actor: str = ""
+
+
+@command(221, NINTH)
+class TreeRestored(Command):
+    """Records that the settings of a recreated tree are back, and with `is_complete`, all its files. Value: {}."""
+
+    kind: str
+    name: str
+    tree: int
+    is_complete: bool
+    backup: str
+    snapshot: str
+    actor: str = ""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import FIRST, FOURTH, SEVENTH, THIRD
+from raftmft.core.command import FIRST, FOURTH, NINTH, SEVENTH, THIRD
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_1 = (
@@ -92,6 +92,12 @@ _LEVEL_7 = (
     "CREATE INDEX grants_with_subdirectory ON grants (folder) WHERE subdirectory != ''",
 )
 
+_LEVEL_9 = (
+    # See restored_trees.py.
+    """CREATE TABLE restored_trees (
+        tree INTEGER PRIMARY KEY, origin INTEGER NOT NULL, snapshot TEXT NOT NULL, stage INTEGER NOT NULL)""",
+)
+
 LAYOUTS = {
     FIRST: Layout(_LEVEL_1, [
         Table("host_keys", "line", 3), Table("bans", "network", 4), Table("admin_tokens", "name", 5),
@@ -104,4 +110,5 @@ LAYOUTS = {
         Table("grants", "kind, name, at, path", 4), Table("staged", "plan, part", 5),
         Table("guesses", "network, user", 6), Table("offenders", "network", 7)]),
     SEVENTH: Layout(_LEVEL_7, [Table("plans", "plan", 1), Table("plan_steps", "step", 2)]),
+    NINTH: Layout(_LEVEL_9, [Table("restored_trees", "tree")]),
 }

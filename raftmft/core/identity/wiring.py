@@ -17,6 +17,7 @@ from raftmft.core.identity.credentials.totp import Totp
 from raftmft.core.identity.credentials.user_cas import UserCas
 from raftmft.core.identity.managers import Managers
 from raftmft.core.identity.plans import Plans
+from raftmft.core.identity.restored_trees import RestoredTrees
 from raftmft.core.identity.sessions import Sessions
 from raftmft.core.identity.staging import Staging
 from raftmft.core.identity.subdirectories import Subdirectories
@@ -57,10 +58,11 @@ class IdentityDomain:
         self.config_changes = ConfigChanges(state, fs.namespace, self.users, self.managers, self.staging,
                                             fs.tree_removal, self.brute_force.set_option, audit)
         self.plans = Plans(state, settings, self.staging, self.config_changes, dispatch, audit)
+        restored_trees = RestoredTrees(state, profiles.catalog, self.config_changes, audit)
 
         self.handlers = combine(self.admin_tokens, self.admins, self.sign_ins, self.host_keys, self.user_cas, self.totp,
                                 self.bans, self.brute_force, self.sessions, self.users, self.staging,
-                                self.config_changes, self.plans)
+                                self.config_changes, self.plans, restored_trees)
         for kind in _FOR_MANAGERS:
             self.handlers[kind] = self.managers.guarded(self.handlers[kind])
 
