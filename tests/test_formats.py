@@ -25,7 +25,7 @@ from raftmft.cluster.certificates import write_file
 from raftmft.cluster.repairer import Marker
 from raftmft.core.machine import database
 from raftmft.node.chunks.scrubber import Mark, MarkFile
-from raftmft.node.host import datadir, jsonfile, spare
+from raftmft.node.host import datadir, export_receipts, jsonfile, spare
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
 from raftmft.node.offline.bootstrap import FirstMember, make_cluster
@@ -196,6 +196,14 @@ def test_an_export_of_another_version_is_refused(tmp_path: Path) -> None:
     write_file(tmp_path / "pass", PASSPHRASE.encode())
     rewrite(path, keyexport.VERSION, (8, ">I"))
     assert_refused(run("key", "verify", path, "--passphrase-file", tmp_path / "pass"), path, keyexport.VERSION)
+
+
+def test_an_export_receipt_of_another_version_is_not_read(member: DataDir) -> None:
+    receipt = export_receipts.Receipt("c", "id", 5, ["first"])
+    path = export_receipts.write_receipt(member, receipt)
+    assert export_receipts.read_receipt(path) == receipt
+    path.write_bytes(path.read_bytes().replace(b'"format": 1', b'"format": %d' % OTHER))
+    assert export_receipts.read_receipt(path) is None
 
 
 def test_a_dev_cluster_of_another_version_is_refused(tmp_path: Path) -> None:

@@ -57,8 +57,11 @@ def create(client: Client, output: str, out: str | None, incomplete_audit: bool)
         _check_new(target)
         fetch(client, made, target, tell)
     told = {"file": str(target), **{name: made[name] for name in ("cluster", "cluster_id", "index", "time", "root")},
-            "bytes": target.stat().st_size, "audit_missing": made.get("audit_missing", 0)}
+            "bytes": target.stat().st_size, "audit_missing": made.get("audit_missing", 0),
+            "key_export_warning": made.get("key_export_warning", "")}
     _tell_missing(str(target), told["audit_missing"])
+    if told["key_export_warning"]:
+        click.echo(f"Warning: {told['key_export_warning']}", err=True)
     if output == "json":
         print_json(told)
         return

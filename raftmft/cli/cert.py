@@ -8,6 +8,7 @@ import click
 
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.impact import Preview, previewed
+from raftmft.cli.key_rotation import may_have_export, warn_of_rotation
 from raftmft.cli.output import print_json, print_table
 from raftmft.cli.suggestions import CommandGroup
 
@@ -63,7 +64,10 @@ def revoke(client: Client, output: str, preview: Preview, which: str) -> None:
     run 'raftmft member remove'.
     """
     preview.confirm("cert revoke", "Revoke the certificate?", which=which)
+    has_export = may_have_export(client)
     value = client.call("DELETE", f"/api/v1/certs/{quote(which, safe='')}")
+    if has_export:
+        warn_of_rotation("Revoking a certificate that is in use")
     if output == "json":
         print_json(value)
         return

@@ -39,7 +39,7 @@ def doctor(client: Client, output: str) -> int:
     else:
         for finding in findings:
             _show(**finding)
-    verdicts = {finding["verdict"] for finding in findings}
+    verdicts = {finding["verdict"] for finding in findings if not finding.get("is_advisory")}
     return FAILED if PROBLEM in verdicts else DEGRADED if WARNING in verdicts else 0
 
 

@@ -8,6 +8,7 @@ import click
 
 from raftmft.cli.host_options import host_options
 from raftmft.cli.inputs import read_text
+from raftmft.cli.key_rotation import warn_of_rotation
 from raftmft.cli.output import how_to_run, output_option, print_json
 from raftmft.cluster.listener import open_port
 from raftmft.node.host.datadir import DataDir
@@ -39,7 +40,8 @@ def join(data_dir: Path, settings: Settings, member: str | None, text: str | Non
     serving clients while the new member catches up.
 
     Use --replace if the member lost its disk, if its journal or state is damaged, or if the cluster was recovered
-    without it. The node has lost its Raft state, so it rejoins under the same name with a new identity.
+    without it. The node has lost its Raft state, so it rejoins under the same name with a new identity. Replacing a
+    member rotates the cluster key, so run 'raftmft key export' again afterward.
     """
     token = _token(text, token_file)
     if member is not None:
@@ -51,6 +53,8 @@ def join(data_dir: Path, settings: Settings, member: str | None, text: str | Non
           made.replacing_member() if is_used else made.made() as clear):
         admitted = join_cluster(token, settings, made, clear or (lambda: None), replace=replace, first=member,
                                 listening=None if no_check else port)
+    if replace:
+        warn_of_rotation("Replacing a member")
     if output == "json":
         print_json({"cluster": admitted.cluster, "name": settings.name, "id": admitted.member, "mode": admitted.mode,
                     "data_dir": str(data_dir)})

@@ -8,13 +8,18 @@ from pathlib import Path
 
 import click
 
+from raftmft.cli.client import Client
 from raftmft.cli.inputs import passphrase
+from raftmft.cli.key_rotation import await_record, await_rotation, is_outdated
 from raftmft.cli.output import output_option, print_json
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.cluster.keyexport import KeyExport, read_export, write_export
 from raftmft.cluster.keyring import KeyRing, RingKey
+from raftmft.core.command import NINTH
+from raftmft.core.members.key_exports import FIRST_KEY
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.host.datadir import DataDir, Seed
+from raftmft.node.host.export_receipts import Receipt, write_receipt
 from raftmft.node.host.owner import as_owner
 
 passphrase_option = click.option(
@@ -42,9 +47,12 @@ def key() -> None:
 def export(data_dir: str, passphrase_file: str, out: str, output: str) -> None:
     """Export the cluster key, encrypted with a passphrase.
 
-    Removing a member or revoking a certificate rotates the key, so export it again afterward.
+    Removing or replacing a member, or revoking a certificate, rotates the key, so export it again afterward. The
+    cluster records the export, and 'raftmft status' warns once it is outdated. If the member's node is stopped, the
+    export is recorded when the node runs again.
     """
-    member = DataDir(data_dir)
+    member, node = DataDir(data_dir), Client(data_dir, None)
+    await_rotation(node)
     seed, keys = _held(member)
     if not keys:
         raise ConfigError(f"{member.cluster_key} currently contains no key, because the cluster key was rotated while "
@@ -52,6 +60,7 @@ def export(data_dir: str, passphrase_file: str, out: str, output: str) -> None:
     secret = passphrase(passphrase_file, new=True)
     made = KeyExport(seed.cluster, seed.cluster_id, time.time_ns() // 1_000_000, keys)
     write_export(Path(out).absolute(), made, secret)
+    _record(member, node, made)
     _show(out, made, output)
     if output == "table":
         click.echo("Store the export and its passphrase separately, and keep both off the cluster's hosts.")
@@ -75,6 +84,25 @@ def verify(file: str, passphrase_file: str, against: str | None, output: str) ->
     _show(file, found, output)
 
 
+def _record(member: DataDir, node: Client, made: KeyExport) -> None:
+    """Leaves a receipt for the node. The export is valid without it, so a failure is only reported."""
+    names = [entry.name or FIRST_KEY for entry in made.keys]
+    try:
+        with as_owner(member.path):
+            receipt = write_receipt(member, Receipt(made.cluster, made.cluster_id, made.made_ms, names))
+    except OSError as error:
+        click.echo(f"Warning: the cluster cannot record this export, because {member.path} cannot be written "
+                   f"({error.strerror}); to be warned when it is outdated, export on another member", err=True)
+        return
+    if not await_record(node, receipt):
+        click.echo(f"The cluster records this export when this member's node runs with a quorum at feature level "
+                   f"{NINTH} or higher. A stopped member may have missed a rotation; raftmft status will then say so.",
+                   err=True)
+    elif is_outdated(node):
+        click.echo("Warning: the cluster key is being rotated, so this export is already outdated; run raftmft key "
+                   "export again", err=True)
+
+
 def _held(member: DataDir) -> tuple[Seed, tuple[RingKey, ...]]:
     with as_owner(member.path):
         member.check_owner()
@@ -94,7 +122,7 @@ def _compare(file: str, found: KeyExport, member: DataDir) -> None:
 
 def _show(file: str, found: KeyExport, output: str) -> None:
     made = datetime.fromtimestamp(found.made_ms / 1000, timezone.utc).isoformat(timespec="seconds")
-    names = [entry.name or "first" for entry in found.keys]
+    names = [entry.name or FIRST_KEY for entry in found.keys]
     if output == "json":
         print_json({"file": str(Path(file).absolute()), "cluster": found.cluster, "cluster_id": found.cluster_id,
                     "made": made.replace("+00:00", "Z"), "keys": names})

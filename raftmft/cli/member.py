@@ -9,6 +9,7 @@ import click
 
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.impact import Preview, previewed
+from raftmft.cli.key_rotation import may_have_export, warn_of_rotation
 from raftmft.cli.member_waits import wait_until_copied, wait_until_spared
 from raftmft.cli.output import print_json, print_table, say
 from raftmft.cli.suggestions import CommandGroup
@@ -163,7 +164,10 @@ def remove(client: Client, output: str, preview: Preview, name: str, force: bool
     if not force:
         _set(client, name, mode="leaving")
         wait_until_copied(client, name, _path(name), timeout, drain_timeout)
+    has_export = may_have_export(client)  # asked first, because the node may be the one that is removed
     say(output, client.call("DELETE", _path(name)), f"{name} is removed, and its certificate is no longer accepted")
+    if has_export:
+        warn_of_rotation("Removing a member")
 
 
 def _set(client: Client, name: str, **fields: Any) -> Any:

@@ -122,13 +122,16 @@ def _duration(seconds: int) -> str:
 
 def _lines(document: dict[str, Any]) -> list[str]:
     lose, members, width = document["can_lose"], document["members"], terminal_width()
+    warnings = list(filter(None, [document.get("key_export", {}).get("warning")]))
+    reasons = [reason for reason in document["reasons"] if reason not in warnings]
     prose = [
-        "; ".join([f"cluster {document['cluster']}: {document['verdict']}", *document["reasons"]]),
+        "; ".join([f"cluster {document['cluster']}: {document['verdict']}", *reasons]),
         f"leader {document['leader'] or '(none)'}, term {document['term']}, commit index {document['commit_index']}; "
         f"can lose {counted(lose['members'], 'member')}, {counted(lose['disks'], 'disk')}; "
         f"{counted(document['under_replicated'], 'copy', 'copies')} missing; {_level(document)}",
         *_serving(members), *zone_tolerance.describe_zones(document.get("zones", [])),
-        *([_space(document)] if "live_bytes" in document else [])]
+        *([_space(document)] if "live_bytes" in document else []),
+        *(f"warning: {warning}" for warning in warnings)]
     roles = table_lines(("name", "mode", "role", "state", "applied", "sessions", "load", "disk free", "version"), [
         (m["name"], m["mode"], m["role"], m["state"], m["applied_index"], m["sessions"], f"{m['load']:.2f}",
          size_text(m["disk_free_bytes"]), m["version"]) for m in members], width)

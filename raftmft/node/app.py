@@ -18,6 +18,7 @@ from raftmft.node.chunks.space import GrowthRate
 from raftmft.node.components import Components
 from raftmft.node.directory.revocations import end_revoked_sessions
 from raftmft.node.host.systemd import report_start, report_stop
+from raftmft.node.keys.export_recorder import record_key_exports
 from raftmft.node.retention import RetentionDuty
 from raftmft.node.state import close_state
 from raftmft.node.tenants.plans import PlanFinisher
@@ -89,6 +90,7 @@ class Node(Components):
                          self.delivery.run, self.audit_service.run, self.rule_scheduler.run):
                 nursery.start_soon(part)
             nursery.start_soon(end_revoked_sessions, self.logins.directories, self.workers)
+            nursery.start_soon(record_key_exports, self.me, self.data_dir, self.state.machine.settings, self.epoch)
             for duty in (RetentionDuty, PlanFinisher):
                 nursery.start_soon(duty(self.state, self.epoch, lambda: self.driver.status().role == "leader").run)
             self.serving.set()

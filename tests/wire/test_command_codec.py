@@ -93,6 +93,7 @@ FULL: dict[type[c.Command], c.Command] = {type(x): x for x in (
     c.MemberReturn("m", "f", SPEC, 5, "1", 2),
     c.MemberSet("m", "h", 1, None, 3, "active", 4, "a"), c.MemberRemove("m", "a"), c.MemberZone("m", "z", True, "a"),
     c.KeyRotate("b", "k", b"h", b"c", 7, 8, b"v"), c.HostKeyChange("rotate", ("l", "m"), 5, 6, "k", b"h", "a"),
+    c.KeyExported("m", ("first", "k"), 5),
     c.TokenCreate("t", "active", 5, "a"), c.CertAdd("m", "f", 5), c.CertRetire("m", "f"), c.CertRevoke("f", "a"),
     c.ClusterPause("/b", "s", 5, 6), c.ClusterResume(True, True, "a"),
     c.Refound("restore", SPEC, 5, "id", "b", "k", b"h", b"c", "ssh-ed25519 A", b"v"),

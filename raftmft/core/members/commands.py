@@ -220,6 +220,15 @@ class KeyRotate(Command):
     sealed_vault: bytes = b""
 
 
+@command(224, NINTH)
+class KeyExported(Command):
+    """Records that the cluster keys with these names were exported from the member's data directory. Value: {}."""
+
+    member: str
+    keys: tuple[str, ...]
+    made_ms: int
+
+
 @command(50, FIRST)
 class TokenCreate(Command):
     """Creates a single-use join token that is valid for `ttl_ms` of the state's time.

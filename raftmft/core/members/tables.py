@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import FIFTH, FIRST, SECOND
+from raftmft.core.command import FIFTH, FIRST, NINTH, SECOND
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_1 = (
@@ -30,9 +30,16 @@ _LEVEL_5 = (
     "CREATE TABLE writers (id TEXT PRIMARY KEY, epoch INTEGER NOT NULL) WITHOUT ROWID",
 )
 
+_LEVEL_9 = (
+    # Earlier versions did not record key exports (key_exports.py). A new cluster has none of these rows yet.
+    "INSERT INTO settings SELECT 'key_export.unrecorded', 1 WHERE EXISTS (SELECT 1 FROM users) "
+    "OR EXISTS (SELECT 1 FROM settings WHERE key IN ('feature_level', 'key'))",
+)
+
 LAYOUTS = {
     FIRST: Layout(_LEVEL_1, [
         Table("members", "id", 6), Table("certificates", "fingerprint", 7), Table("tokens", "token", 8)]),
     SECOND: Layout(_LEVEL_2),
     FIFTH: Layout(_LEVEL_5, [Table("writers", "id", 16)]),
+    NINTH: Layout(_LEVEL_9),
 }

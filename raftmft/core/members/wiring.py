@@ -7,6 +7,7 @@ from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.wiring import IdentityDomain
 from raftmft.core.members.admission import Admission
 from raftmft.core.members.certificates import Certificates
+from raftmft.core.members.key_exports import KeyExports
 from raftmft.core.members.recovery import ClusterRecovery
 from raftmft.core.members.registry import Members
 from raftmft.core.members.rejoin import MemberRejoin
@@ -28,4 +29,4 @@ class MembersDomain:
         rejoin = MemberRejoin(state, settings, self.registry, self.certificates, audit)
         upgrade = FeatureUpgrade(state, settings, self.registry, known, options, fs.namespace.directories, audit)
         self.handlers = combine(self.certificates, self.registry, self.writers, self.admission, recovery, rejoin,
-                                upgrade)
+                                upgrade, KeyExports(settings, audit))

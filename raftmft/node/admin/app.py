@@ -88,7 +88,7 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
         *BackupsApi(state, epoch, node.snapshotter, node.snapshots, node.audit_service.reader).operations(),
         *JoiningApi(node.inviting).operations(),
         *DrillsApi(epoch, node.faults, members.named).operations(),
-        doctor_operation(node.doctor),
+        doctor_operation(node.doctor, machine),
     ]
     metrics = Metrics(lambda: measure(node), node.seed.cluster, node.settings.name)
     return with_document([_recorded(one, epoch) for one in operations]), [*about.open_routes(), *metrics.open_routes()]

@@ -32,6 +32,7 @@ from raftmft.node.admin.guard import LOCAL
 from raftmft.node.audit.reading import AuditReader
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
+from raftmft.node.keys.export_status import backup_file_warning
 from raftmft.node.state import ReplicatedState
 from raftmft.raft.snapshots import HEAD_BYTES, MAX_BACKUP_BLOCKS, Snapshot, SnapshotFolder, digest, file_bytes
 from raftmft.raft.snapshotter import Snapshotter
@@ -41,7 +42,7 @@ log = logging.getLogger(__name__)
 MAX_OPEN_BACKUPS = 2
 """The number of backups that can be fetched at the same time."""
 BACKUP = {"cluster": str, "cluster_id": str, "index": int, "time": str, "root": str, "bytes": int, "blocks": int,
-          "header": str, "audit_missing": int}
+          "header": str, "audit_missing": int, "key_export_warning": str}
 _Key = tuple[str, str]
 """The caller's name and the backup's root."""
 
@@ -98,7 +99,8 @@ class BackupsApi:
         return {"cluster": settings.cluster, "cluster_id": settings.cluster_id, "index": snapshot.index,
                 "time": iso(self._state.machine.now_ms), "root": root, "bytes": snapshot.size_bytes,
                 "blocks": len(snapshot.blocks), "header": base64.b64encode(header).decode(),
-                "audit_missing": sum(pack.records for pack in packs if pack not in blocks)}
+                "audit_missing": sum(pack.records for pack in packs if pack not in blocks),
+                "key_export_warning": backup_file_warning(settings)}
 
     async def _record(self, call: Call, index: int, size: int) -> None:
         """Commits the audit record, or raises. Below feature level 3, only the node's log can record the backup."""

@@ -5,14 +5,18 @@ from __future__ import annotations
 from dataclasses import asdict
 from typing import Any
 
+from raftmft.core.machine.state_machine import Machine
 from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
 from raftmft.node.doctor.doctor import Doctor
+from raftmft.node.keys.export_status import key_export_finding
 
 
-def doctor_operation(doctor: Doctor) -> Operation:
+def doctor_operation(doctor: Doctor, machine: Machine) -> Operation:
     """Returns the operation. It needs the role operator, because it writes to the disk and connects to other hosts."""
     async def examine(_: Call) -> Any:
-        return {"findings": [asdict(finding) for finding in await doctor.examine()]}
+        findings = [*await doctor.examine(), key_export_finding(machine.settings, False)]
+        return {"findings": [asdict(finding) for finding in findings]}
 
     return Operation("GET", f"{V1}/doctor", "Diagnose this host and its connections to the other members", examine,
-                     {"findings": [{"check": str, "verdict": str, "found": str, "advice": str}]}, OPERATOR)
+                     {"findings": [{"check": str, "verdict": str, "found": str, "advice": str, "is_advisory": bool}]},
+                     OPERATOR)

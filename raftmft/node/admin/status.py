@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import Any
 
 from raftmft.node.admin.context import NodeContext
+from raftmft.node.keys.export_status import key_export_status
 from raftmft.node.members.status import describe
 from raftmft.node.rules.problems import RuleChecker
 
@@ -14,5 +15,10 @@ def status_of(node: NodeContext) -> dict[str, Any]:
     """Describes the members and their content, and adds what is wrong with the configuration."""
     machine = node.state.machine
     facts = replace(node.view.facts(), broken_rules=RuleChecker(machine, node.settings).broken_rules())
-    return describe(facts) | {"outdated_workers": node.worker_settings.outdated(),
-                              "partial_bytes": machine.catalog.total_partial_bytes()}
+    status = describe(facts) | {"outdated_workers": node.worker_settings.outdated(),
+                                "partial_bytes": machine.catalog.total_partial_bytes(),
+                                "key_export": key_export_status(machine.settings, False)}
+    for warning in filter(None, [status["key_export"]["warning"]]):
+        status["reasons"].append(warning)
+        status["configuration_warnings"].append(warning)
+    return status

@@ -9,12 +9,16 @@ OK, WARNING, PROBLEM = "ok", "warning", "problem"
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """The result of a check: its name, its verdict, what it found and, unless the verdict is OK, how to fix that."""
+    """The result of a check: its name, its verdict, what it found and, unless the verdict is OK, how to fix that.
+
+    An *advisory* warning may not apply to this cluster, and does not affect the exit code.
+    """
 
     check: str
     verdict: str
     found: str
     advice: str = ""
+    is_advisory: bool = False
 
 
 def judged(check: str, found: str, advice: str, *, warning: bool = False, problem: bool = False) -> Finding:

@@ -1,0 +1,54 @@
+"""Records the key exports that were made from this node's data directory in the replicated state."""
+
+from __future__ import annotations
+
+import logging
+from pathlib import Path
+
+import trio
+
+from raftmft.core.commands import KeyExported
+from raftmft.core.features import NINTH
+from raftmft.core.outcome import Code
+from raftmft.core.settings import Settings
+from raftmft.errors import RaftmftError
+from raftmft.node.epoch import Epoch
+from raftmft.node.host.datadir import DataDir
+from raftmft.node.host.export_receipts import Receipt, list_receipts, read_receipt
+from raftmft.wakeups import beat
+
+log = logging.getLogger(__name__)
+
+LOOK_EVERY_S, RETRY_AFTER_S = 1.0, 5.0
+
+
+async def record_key_exports(me: str, data_dir: DataDir, settings: Settings, epoch: Epoch) -> None:
+    """Proposes a command for each receipt (node/host/export_receipts.py), and then deletes it. Runs until cancelled."""
+    while True:
+        try:
+            if settings.level >= NINTH:
+                for path in await trio.to_thread.run_sync(list_receipts, data_dir, abandon_on_cancel=True):
+                    await _record(path, me, settings, epoch)
+        except (RaftmftError, OSError) as error:
+            log.info("a key export cannot be recorded yet: %s", error)
+            await trio.sleep(RETRY_AFTER_S)
+        await beat(LOOK_EVERY_S)
+
+
+async def _record(path: Path, me: str, settings: Settings, epoch: Epoch) -> None:
+    receipt = await trio.to_thread.run_sync(read_receipt, path)
+    is_valid = False
+    if receipt is not None and _is_ours(receipt, settings):
+        rejection = (await epoch.execute(KeyExported(me, tuple(receipt.keys), receipt.made_ms))).rejection
+        if rejection is not None and rejection.code != Code.INVALID:
+            raise RaftmftError(rejection.text)
+        is_valid = rejection is None
+    if not is_valid:
+        log.warning("%s does not describe a key export of this cluster, and is deleted; run raftmft key export again",
+                    path)
+    await trio.to_thread.run_sync(path.unlink)
+
+
+def _is_ours(receipt: Receipt, settings: Settings) -> bool:
+    """`recover` changes the cluster's id together with its key, so a cluster with its first key has had only one id."""
+    return receipt.cluster == settings.cluster and (receipt.cluster_id == settings.cluster_id or bool(settings.key))
