@@ -5,8 +5,10 @@ from __future__ import annotations
 import functools
 import os
 import re
-from collections.abc import Callable
-from typing import Any
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -15,7 +17,10 @@ from raftmft.cli.inputs import read_text
 from raftmft.errors import ConfigError
 from raftmft.outbound.sftp.pins import pins_in
 from raftmft.repository.storage import urls
-from raftmft.repository.storage.locations import Location
+from raftmft.repository.storage.locations import Location, open_storage
+
+if TYPE_CHECKING:
+    from raftmft.repository.repository import Repository
 
 _OPTIONS: dict[str, dict[str, Any]] = {
     "s3_endpoint": {"metavar": "URL", "help": "The service of an s3:// location.  [default: AWS_ENDPOINT_URL, or AWS]"},
@@ -49,6 +54,19 @@ def location_options(command: Callable[..., Any]) -> Callable[..., Any]:
     for name, settings in reversed(_OPTIONS.items()):
         click.option(_flag(name), **settings)(with_locate)
     return with_locate
+
+
+@contextmanager
+def opened(location: Location, passphrase_file: str | Path, cache: Path | None = None) -> Iterator[Repository]:
+    """Opens the repository at a location with its passphrase, for a command that needs no cluster."""
+    from raftmft.cluster.keyexport import read_passphrase
+    from raftmft.repository.keys import unlock
+    from raftmft.repository.repository import Repository
+
+    passphrase = read_passphrase(Path(passphrase_file), least=1)
+    with (closing(open_storage(location)) as storage,
+          closing(Repository(storage, unlock(storage, passphrase), cache)) as repository):
+        yield repository
 
 
 def _flag(name: str) -> str:

@@ -1,0 +1,126 @@
+"""Reads blobs from packs with few requests, and falls back on other copies."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+
+from raftmft.errors import RaftmftError
+from raftmft.repository.catalog import Catalog
+from raftmft.repository.errors import BlobUnavailable
+from raftmft.repository.keys import RepositoryKeys, check_identity
+from raftmft.repository.packs import Place, open_blob, path_of
+from raftmft.repository.parallel import batches, in_parallel
+from raftmft.repository.storage.base import ObjectMissing, Storage, StorageError
+
+OnError = Callable[[bytes, RaftmftError], None]
+Result = tuple[Place, bytes | RaftmftError]
+
+BATCH_IDS = 16384
+MAX_RANGE_BYTES = 4 << 20
+MAX_COMPRESSED_BLOBS = 64
+"""Bounds the memory of one range, whose compressed blobs may expand a thousandfold."""
+MAX_GAP_BYTES = 128 << 10
+READ_AHEAD = 3
+MAX_REFRESHES = 3
+
+
+class BlobReader:
+    """Reads verified blobs. It is thread-safe."""
+
+    def __init__(self, storage: Storage, keys: RepositoryKeys, catalog: Catalog) -> None:
+        self._storage, self._keys, self._catalog = storage, keys, catalog
+
+    def read_many(self, ids: Iterable[bytes], on_error: OnError | None) -> Iterator[tuple[bytes, bytes]]:
+        """See `Repository.read_many`."""
+        for batch in batches(ids, BATCH_IDS):
+            unread: dict[bytes, RaftmftError | None] = dict.fromkeys(batch)
+            tried: set[Place] = set()
+            yield from self._read_copies(unread, tried)
+            for _ in range(MAX_REFRESHES):
+                if not unread or not self._may_have_moved(unread):
+                    break
+                self._catalog.refresh()
+                unread.update({blob_id: self._unavailable(blob_id) for blob_id, error in unread.items()
+                               if error is None or isinstance(error, ObjectMissing)})
+                yield from self._read_copies(unread, tried)
+            if unread:
+                # A location that is unmounted or down must not be reported as lost data.
+                check_identity(self._storage, self._keys)
+                is_damage = any(isinstance(error, BlobUnavailable) for error in unread.values())
+                if is_damage and not self._catalog.distrust():
+                    self._catalog.refresh()
+                yield from self._read_copies(unread, tried)
+            for blob_id, error in unread.items():
+                if error is None or isinstance(error, ObjectMissing):
+                    error = self._unavailable(blob_id)
+                if on_error is None:
+                    raise error
+                on_error(blob_id, error)
+
+    def read_places(self, places: Iterable[Place]) -> Iterator[Result]:
+        """Yields the content of each place, or the reason why it cannot be read. `places` should be sorted."""
+        for results in in_parallel(self._read_range, _ranges(places), READ_AHEAD):
+            failure = results[0][1]
+            if isinstance(failure, StorageError) and not isinstance(failure, ObjectMissing):
+                # Raises if the whole location is down, instead of waiting for every other range to fail.
+                check_identity(self._storage, self._keys)
+            yield from results
+
+    def _read_copies(self, unread: dict[bytes, RaftmftError | None],
+                     tried: set[Place]) -> Iterator[tuple[bytes, bytes]]:
+        """Tries each copy that is not in `tried`. Removes blobs from `unread`, or records their errors there."""
+        while unread:
+            places = self._catalog.use(lambda cache: cache.places(list(unread)))
+            best = {place.id: place for place in reversed(places) if not tried or place not in tried}
+            if not best:
+                return
+            for place, content in self.read_places(sorted(best.values())):
+                if isinstance(content, bytes):
+                    del unread[place.id]
+                    yield place.id, content
+                else:
+                    unread[place.id] = content
+                    tried.add(place)
+
+    def _read_range(self, places: list[Place]) -> list[Result]:
+        path, start = path_of(places[0].pack), places[0].offset
+        try:
+            data = memoryview(self._storage.get(path, start, places[-1].offset + places[-1].length - start))
+        except StorageError as error:
+            return [(place, error) for place in places]
+        cipher = self._keys.cipher(path)
+        results: list[Result] = []
+        for place in places:
+            at = place.offset - start
+            content = open_blob(cipher, place, data[at:at + place.length])
+            results.append((place, self._damaged(path) if content is None else content))
+        return results
+
+    @staticmethod
+    def _may_have_moved(unread: dict[bytes, RaftmftError | None]) -> bool:
+        return any(error is None or isinstance(error, ObjectMissing) for error in unread.values())
+
+    def _damaged(self, path: str) -> BlobUnavailable:
+        return BlobUnavailable(f"{path} in {self._storage} is damaged; run raftmft backup verify to see which "
+                               "snapshots are affected")
+
+    def _unavailable(self, blob_id: bytes) -> BlobUnavailable:
+        return BlobUnavailable(f"the pack with blob {blob_id.hex()[:16]} is missing from {self._storage}; run raftmft "
+                               "backup verify to see which snapshots are affected")
+
+
+def _ranges(places: Iterable[Place]) -> Iterator[list[Place]]:
+    """Groups neighboring places that are worth reading with one request."""
+    group: list[Place] = []
+    pack, start, end, compressed = "", 0, 0, 0
+    for place in places:
+        is_near = place.pack == pack and 0 <= place.offset - end <= MAX_GAP_BYTES
+        end = place.offset + place.length
+        if not is_near or end - start > MAX_RANGE_BYTES or compressed >= MAX_COMPRESSED_BLOBS:
+            if group:
+                yield group
+            group, pack, start, compressed = [], place.pack, place.offset, 0
+        group.append(place)
+        compressed += bool(place.encoding)
+    if group:
+        yield group

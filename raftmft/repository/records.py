@@ -1,0 +1,84 @@
+"""Reads and writes records: the objects that consist of one encrypted msgpack value.
+
+    record   8 B magic | u32 version | 12 B nonce | AES-256-GCM of the value, with magic and version as associated data
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import Any, TypeVar
+
+import msgpack
+from cryptography.exceptions import InvalidTag
+
+from raftmft.repository.errors import ObjectDamaged
+from raftmft.repository.keys import HEADER, NONCE_SIZE, TAG_SIZE, VERSION, RepositoryKeys
+from raftmft.repository.storage.base import Storage
+from raftmft.wire.frames import NONSENSE, unpack
+
+T = TypeVar("T")
+_BODY_AT = HEADER.size + NONCE_SIZE
+
+
+@dataclass(frozen=True, slots=True)
+class Kind:
+    """A kind of record. `pattern` matches the part of its name after `prefix`."""
+
+    prefix: str
+    pattern: str
+    magic: bytes
+    max_bytes: int
+
+
+INDEX = Kind("index/", r"[0-9a-f]{10}-[0-9a-f]{10}-[0-9a-f]{16}", b"RMFTINDX", 8 << 20)
+OWNER = Kind("owners/", r"[0-9]{10}-[0-9a-f]{16}", b"RMFTOWNR", 1 << 12)
+RETIRED = Kind("retired/", rf"[0-9a-f]{{32}}|{INDEX.pattern}", b"RMFTRETD", 1 << 12)
+SNAPSHOT = Kind("snapshots/", r"[0-9]{8}T[0-9]{9}Z-[0-9a-f]{8}", b"RMFTBSNP", 1 << 16)
+
+
+class Records:
+    """The records of one repository. A record's name is given without the prefix of its kind."""
+
+    def __init__(self, storage: Storage, keys: RepositoryKeys) -> None:
+        self._storage, self._keys = storage, keys
+
+    def names(self, kind: Kind) -> Iterator[str]:
+        """Lists the records of a kind, in any order. Objects with other names are ignored."""
+        matches = re.compile(kind.pattern).fullmatch
+        for path, _ in self._storage.list(kind.prefix):
+            if matches(name := path.removeprefix(kind.prefix)):
+                yield name
+
+    def write(self, kind: Kind, name: str, value: object) -> None:
+        """Stores a record durably."""
+        header, nonce = HEADER.pack(kind.magic, VERSION), os.urandom(NONCE_SIZE)
+        body = self._keys.cipher(kind.prefix + name).encrypt(nonce, msgpack.packb(value), header)
+        assert _BODY_AT + len(body) <= kind.max_bytes
+        self._storage.put(kind.prefix + name, header + nonce + body)
+
+    def read(self, kind: Kind, name: str, decode: Callable[[Any], T]) -> T:
+        """Returns `decode` of a record's value. Raises ObjectMissing, or ObjectDamaged, also if `decode` fails."""
+        path = kind.prefix + name
+        data = self._storage.get(path, 0, kind.max_bytes)
+        if len(data) >= _BODY_AT + TAG_SIZE:
+            magic, version = HEADER.unpack_from(data)
+            if magic == kind.magic and version != VERSION:
+                raise ObjectDamaged(f"{path} in {self._storage} is damaged or has format {version}, but this version "
+                                    f"supports format {VERSION}")
+            try:
+                body = self._keys.cipher(path).decrypt(data[HEADER.size:_BODY_AT], data[_BODY_AT:], data[:HEADER.size])
+                if magic == kind.magic:
+                    return decode(unpack(body))
+            except (InvalidTag, *NONSENSE):
+                pass
+        raise ObjectDamaged(f"{path} in {self._storage} is damaged")
+
+
+def typed(value: object, expected: type[T]) -> T:
+    """Returns a decoded value, or raises TypeError unless it has exactly the expected type."""
+    if type(value) is not expected:
+        raise TypeError(f"expected {expected.__name__}")
+    return value

@@ -1,0 +1,319 @@
+"""Writes, lists and reads snapshots.
+
+A snapshot is one small record that is written after everything that it needs. It contains three lists of ids: the
+blocks of the state's SQLite file, the chunks that this state references, and those of them that the cluster could not
+supply. Its id begins with its time, so a snapshot can be selected from the listing alone.
+"""
+
+from __future__ import annotations
+
+import os
+import tempfile
+from collections.abc import Collection, Iterable, Iterator
+from dataclasses import asdict, dataclass, field, fields
+from datetime import UTC, datetime, timedelta
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from blake3 import blake3
+
+from raftmft.core.manifest import ID_SIZE, split_ids
+from raftmft.repository.errors import ContentLacking, NoSnapshot, ObjectDamaged
+from raftmft.repository.idlists import IdList, IdListWriter, read_list
+from raftmft.repository.parallel import batches, in_parallel
+from raftmft.repository.records import SNAPSHOT, typed
+from raftmft.repository.repository import PackBuffer, Repository
+from raftmft.repository.storage.base import ObjectMissing
+from raftmft.text.display import clipped, counted
+
+__all__ = ["ContentLacking", "NoSnapshot", "Snapshot", "SnapshotDraft", "SnapshotInfo", "cluster_key_of", "contents_of",
+           "list_snapshots", "load_state", "missing_of", "read_snapshot", "select_snapshot", "snapshot_ids", "time_of"]
+
+STATE_BLOCK_BYTES = 64 << 10
+STEP_IDS = 8192
+STEP_BLOBS = 32
+MAX_SPOOL_MEMORY_BYTES = 4 << 20
+MAX_REPORTED_IDS = 10_000
+MAX_SUGGESTION_READS = 50
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_MILLISECOND = timedelta(milliseconds=1)
+
+
+@dataclass(frozen=True, slots=True)
+class SnapshotInfo:
+    """What the cluster says about a snapshot. `index`, `term` and `level` are those of its state."""
+
+    time_ms: int
+    cluster: str
+    cluster_id: str
+    index: int
+    term: int
+    level: int
+    users: int
+    files: int
+    file_bytes: int
+    audit_records: int
+    audit_head: str
+    key_name: str
+
+
+@dataclass(frozen=True, slots=True)
+class Snapshot:
+    """A stored snapshot. It references `chunks` chunks, and it is *incomplete* if `missing` is not 0."""
+
+    id: str
+    info: SnapshotInfo
+    chunks: int
+    missing: int
+    state_bytes: int
+    state_list: IdList = field(repr=False)
+    content_list: IdList = field(repr=False)
+    missing_list: IdList = field(repr=False)
+    sealed_key: bytes = field(repr=False)
+
+
+class SnapshotDraft:
+    """A snapshot that is being written. It is not thread-safe, and an abandoned draft leaves only unused blobs."""
+
+    def __init__(self, repository: Repository) -> None:
+        self._repository = repository
+        self._buffer = PackBuffer(repository, compress=True)
+        self._unchecked: dict[bytes, bytes] = {}
+        self._needed = tempfile.SpooledTemporaryFile(MAX_SPOOL_MEMORY_BYTES, dir=repository.cache_directory)
+        self._contents = IdListWriter(self._store)
+        self._chunks = 0
+        self._state: tuple[int, IdList] | None = None
+
+    @property
+    def written_bytes(self) -> int:
+        """The size of the packs that the draft has written for the state and the lists."""
+        return self._buffer.written_bytes
+
+    def add_contents(self, ids: Iterable[bytes]) -> None:
+        """Appends ids to the list of referenced chunks. The caller stores the chunks themselves.
+
+        The list takes the least space if the order is the same from one snapshot to the next. Ids may be repeated.
+        """
+        for batch in batches(ids, STEP_IDS):
+            joined = b"".join(batch)
+            assert len(joined) == len(batch) * ID_SIZE
+            self._chunks += len(batch)
+            self._needed.write(joined)
+            self._contents.add(joined)
+
+    def add_state(self, path: Path) -> None:
+        """Stores the blocks of the state's file that the repository lacks. The file must not change meanwhile."""
+        blocks, size = IdListWriter(self._store), 0
+        with open(path, "rb") as file:
+            for batch in batches(iter(partial(file.read, STATE_BLOCK_BYTES), b""), STEP_BLOBS):
+                ids = [blake3(block).digest() for block in batch]
+                for block_id, block in zip(ids, batch, strict=True):
+                    self._store(block_id, block)
+                    size += len(block)
+                blocks.add(b"".join(ids))
+        self._state = size, blocks.finish()
+
+    def commit(self, info: SnapshotInfo, cluster_key: bytes, *, missing: Collection[bytes] = ()) -> Snapshot:
+        """Writes the snapshot, if a new listing of the target shows every blob that it needs except `missing`.
+
+        Raises ContentLacking otherwise, after which the caller may store those chunks and commit again. Raises NotOwner
+        if the repository belongs to another cluster.
+        """
+        assert self._state is not None, "add_state comes first"
+        repository, excused = self._repository, set(missing)
+        missing_list = IdListWriter(self._store)
+        missing_list.add(b"".join(sorted(excused)))
+        snapshot_id = f"{_stamp(info.time_ms)}-{os.urandom(4).hex()}"
+        value = {"info": asdict(info), "chunks": self._chunks, "missing": len(excused), "state_bytes": self._state[0],
+                 "state_list": self._state[1], "content_list": self._contents.finish(),
+                 "missing_list": missing_list.finish(),
+                 "sealed_key": repository.keys.seal(SNAPSHOT.prefix + snapshot_id, cluster_key)}
+        snapshot = _decode(snapshot_id, value)
+        repository.check_identity()
+        repository.check_owner(info.cluster_id)
+        self._buffer_lacking()
+        self._buffer.flush()
+        repository.refresh()
+        losses = repository.catalog.losses
+        self._check(excused)
+        repository.write_index()
+        repository.records.write(SNAPSHOT, snapshot_id, value)
+        # This process may have stalled since the check, while a prune ran. A prune retires packs and then lists the
+        # snapshots, so either it has seen this snapshot, or its work is visible here.
+        repository.refresh()
+        if repository.catalog.losses != losses:
+            try:
+                self._check(excused)
+            except ContentLacking:
+                if not repository.append_only:
+                    repository.delete([SNAPSHOT.prefix + snapshot_id])
+                raise
+        self._needed.close()
+        return snapshot
+
+    def _store(self, blob_id: bytes, content: bytes) -> None:
+        self._unchecked[blob_id] = content
+        if len(self._unchecked) >= STEP_BLOBS:
+            self._buffer_lacking()
+
+    def _buffer_lacking(self) -> None:
+        ids = list(self._unchecked)
+        for blob_id in self._repository.lacking(ids):
+            self._buffer.add(blob_id, self._unchecked[blob_id])
+        self._needed.write(b"".join(ids))
+        self._unchecked = {}
+
+    def _check(self, excused: set[bytes]) -> None:
+        first: list[bytes] = []
+        count = 0
+        self._needed.seek(0)
+        try:
+            while joined := self._needed.read(STEP_IDS * ID_SIZE):
+                lacking = [blob_id for blob_id in self._repository.lacking(split_ids(joined)) if blob_id not in excused]
+                count += len(lacking)
+                first += lacking[:MAX_REPORTED_IDS - len(first)]
+        finally:
+            self._needed.seek(0, os.SEEK_END)
+        if count:
+            raise ContentLacking(f"the snapshot was not saved because {self._repository} lacks "
+                                 f"{counted(count, 'blob')} of it; run the backup again", first)
+
+
+def snapshot_ids(repository: Repository) -> list[str]:
+    """Returns the ids of all snapshots, oldest first, without reading any of them."""
+    return sorted(name for name in repository.records.names(SNAPSHOT) if _has_valid_time(name))
+
+
+def time_of(snapshot_id: str) -> int:
+    """Returns the time in a snapshot's id, in milliseconds since 1970. Raises ValueError."""
+    return (datetime.fromisoformat(f"{snapshot_id[:15]}.{snapshot_id[15:19]}") - _EPOCH) // _MILLISECOND
+
+
+def read_snapshot(repository: Repository, snapshot_id: str) -> Snapshot:
+    """Reads the snapshot with this id from `snapshot_ids`. Raises ObjectMissing or ObjectDamaged."""
+    return repository.records.read(SNAPSHOT, snapshot_id, partial(_decode, snapshot_id))
+
+
+def read_snapshots(repository: Repository, ids: Iterable[str]) -> Iterator[tuple[str, Snapshot | ObjectDamaged]]:
+    """Yields each id with its snapshot or its damage, in order. Snapshots that have been deleted are omitted."""
+    def read(snapshot_id: str) -> tuple[str, Snapshot | ObjectDamaged | None]:
+        try:
+            return snapshot_id, read_snapshot(repository, snapshot_id)
+        except ObjectDamaged as error:
+            return snapshot_id, error
+        except ObjectMissing:
+            return snapshot_id, None
+
+    return ((snapshot_id, found) for snapshot_id, found in in_parallel(read, ids) if found is not None)
+
+
+def list_snapshots(repository: Repository, *, newest: int | None = None) -> tuple[list[Snapshot], list[str]]:
+    """Returns the snapshots, oldest first, and one line for each unreadable one. `newest` limits how many are read."""
+    ids = snapshot_ids(repository)
+    wanted = ids if newest is None else ids[max(0, len(ids) - newest):]
+    found = [result for _, result in read_snapshots(repository, wanted)]
+    return ([result for result in found if isinstance(result, Snapshot)],
+            [str(result) for result in found if isinstance(result, ObjectDamaged)])
+
+
+def select_snapshot(repository: Repository, *, as_of_ms: int | None = None, snapshot_id: str | None = None,
+                    incomplete: bool = False) -> Snapshot:
+    """Returns the snapshot with this id, or else the newest one at or before `as_of_ms`.
+
+    An id may be abbreviated to a unique prefix or to the part after its hyphen. Raises NoSnapshot if there is no such
+    snapshot, or if it is damaged, or if it is incomplete and `incomplete` is not set. The message then names the
+    previous good snapshot, but that is never chosen silently.
+    """
+    ids = snapshot_ids(repository)
+    if not ids:
+        raise NoSnapshot(f"{repository} contains no snapshots; create one with raftmft backup run")
+    if snapshot_id is not None:
+        matches = [name for name in ids if snapshot_id and (name.startswith(snapshot_id) or name[20:] == snapshot_id)]
+        if len(matches) != 1:
+            raise NoSnapshot(f"{clipped(snapshot_id, 64)!r} matches {counted(len(matches), 'snapshot')} in "
+                             f"{repository}; give a complete id, such as that of the newest one, {ids[-1]}")
+    else:
+        matches = ids if as_of_ms is None else [name for name in ids if time_of(name) <= as_of_ms]
+        if not matches:
+            raise NoSnapshot(f"{repository} has no snapshot from that time or earlier; the oldest one is {ids[0]}")
+    chosen = matches[-1]
+    try:
+        snapshot = read_snapshot(repository, chosen)
+    except (ObjectDamaged, ObjectMissing) as error:
+        problem = str(error)
+    else:
+        if incomplete or not snapshot.missing:
+            return snapshot
+        problem = (f"snapshot {chosen} is incomplete: the cluster could not supply "
+                   f"{counted(snapshot.missing, 'chunk')}")
+    earlier = ids[:ids.index(chosen)][::-1][:MAX_SUGGESTION_READS]
+    for name, found in read_snapshots(repository, earlier):
+        if isinstance(found, Snapshot) and not found.missing:
+            raise NoSnapshot(f"{problem}; the previous good snapshot is {name}")
+    raise NoSnapshot(f"{problem}; no good snapshot was found before it")
+
+
+def load_state(repository: Repository, snapshot: Snapshot, path: Path) -> None:
+    """Writes the snapshot's state to `path` with mode 0600, and syncs it. After an error, the file is removed.
+
+    If the file exists, for example with the state of another snapshot, only the blocks that differ are downloaded.
+    """
+    try:
+        with open(os.open(path, os.O_RDWR | os.O_CREAT, 0o600), "r+b") as file:
+            existing, position = file.truncate(min(file.seek(0, os.SEEK_END), snapshot.state_bytes)), 0
+            for ids in read_list(repository, snapshot.state_list):
+                offsets: dict[bytes, list[int]] = {}
+                file.seek(position)
+                for block_id in ids:
+                    if position >= existing or blake3(file.read(STATE_BLOCK_BYTES)).digest() != block_id:
+                        offsets.setdefault(block_id, []).append(position)
+                    position += STATE_BLOCK_BYTES
+                for block_id, block in repository.read_many(offsets):
+                    for offset in offsets[block_id]:
+                        file.seek(offset)
+                        file.write(block)
+            if file.seek(0, os.SEEK_END) != snapshot.state_bytes:
+                raise ObjectDamaged(f"the state in snapshot {snapshot.id} has the wrong size; choose another snapshot")
+            file.flush()
+            os.fsync(file.fileno())
+    except BaseException:
+        path.unlink(missing_ok=True)
+        raise
+
+
+def contents_of(repository: Repository, snapshot: Snapshot) -> Iterator[list[bytes]]:
+    """Yields the ids that were given to `add_contents`, in the same order and in lists of bounded length."""
+    return read_list(repository, snapshot.content_list)
+
+
+def missing_of(repository: Repository, snapshot: Snapshot) -> Iterator[list[bytes]]:
+    """Yields the ids of the chunks that the cluster could not supply."""
+    return read_list(repository, snapshot.missing_list)
+
+
+def cluster_key_of(repository: Repository, snapshot: Snapshot) -> bytes:
+    """Returns the cluster key as of the snapshot. The repository's keys must come from the passphrase."""
+    return repository.keys.unseal(SNAPSHOT.prefix + snapshot.id, snapshot.sealed_key)
+
+
+def _stamp(time_ms: int) -> str:
+    return f"{_EPOCH + time_ms * _MILLISECOND:%Y%m%dT%H%M%S}{time_ms % 1000:03d}Z"
+
+
+def _has_valid_time(snapshot_id: str) -> bool:
+    try:
+        time_of(snapshot_id)
+    except ValueError:
+        return False
+    return True
+
+
+def _decode(snapshot_id: str, value: Any) -> Snapshot:
+    """Checks the value of a snapshot record. Unknown keys are ignored, so that later versions can add some."""
+    details: dict[str, Any] = {each.name: typed(value["info"][each.name], int if each.type == "int" else str)
+                               for each in fields(SnapshotInfo)}
+    return Snapshot(snapshot_id, SnapshotInfo(**details), typed(value["chunks"], int), typed(value["missing"], int),
+                    typed(value["state_bytes"], int), IdList.decode(value["state_list"]),
+                    IdList.decode(value["content_list"]), IdList.decode(value["missing_list"]),
+                    typed(value["sealed_key"], bytes))
