@@ -59,6 +59,7 @@ HEADINGS: dict[str, dict[str, tuple[str, str, str]]] = {
         "backup": ("raftmft.cli.backup", "backup", "Create and verify backups of the cluster's metadata."),
         "key": ("raftmft.cli.key", "key", "Export the cluster key for disaster recovery."),
         "restore": ("raftmft.cli.restore", "restore", "Create a new single-member cluster from a backup."),
+        "resume": ("raftmft.cli.resume", "resume", "End the pause of a restored cluster."),
         "recover": ("raftmft.cli.recover", "recover", "Recover from one member after a permanent loss of quorum."),
     },
     "Diagnostics": {

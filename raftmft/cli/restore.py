@@ -10,6 +10,7 @@ from raftmft.cli.host_options import host_options
 from raftmft.cli.inputs import passphrase
 from raftmft.cli.output import how_to_run, output_option, print_json, progress
 from raftmft.cluster.keyexport import read_export
+from raftmft.core.pause import NOTICE
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.preflight import check_host
 from raftmft.node.host.settings import Settings
@@ -38,7 +39,7 @@ def restore(file: str, data_dir: Path, settings: Settings, key_export: str | Non
     --new-host-key. Other hosts can then join as usual.
 
     Users, file names, options, bans, admin tokens and the audit log are restored. Members, sessions and uploads in
-    progress are not.
+    progress are not. The new cluster is paused until you run 'raftmft resume'.
 
     A backup contains no file content. Content that no member stores is reported as missing by 'raftmft status' and
     'raftmft file show', and cannot be read until it is uploaded again.
@@ -57,7 +58,8 @@ def restore(file: str, data_dir: Path, settings: Settings, key_export: str | Non
     if output == "json":
         print_json({"cluster": restored.cluster, "cluster_id": restored.cluster_id, "name": settings.name,
                     "data_dir": str(data_dir), "index": restored.index, "users": restored.users,
-                    "totp_users": restored.totp_users, "files": restored.files, "host_key": restored.host_public_key})
+                    "totp_users": restored.totp_users, "files": restored.files, "host_key": restored.host_public_key,
+                    "paused": True})
         return
     click.echo(f"{restored.cluster} as of entry {restored.index} is restored, with {settings.name} as its only member: "
                f"{counted(restored.users, 'user')}, {counted(restored.files, 'file')}.")
@@ -69,4 +71,5 @@ def restore(file: str, data_dir: Path, settings: Settings, key_export: str | Non
         click.echo("The content of files is encrypted, so the content on the old disks can only be read with a key "
                    "export. If you still have an old member's data directory, run raftmft key export --data-dir OLD "
                    "and restore again.")
+    click.echo(NOTICE)
     click.echo(how_to_run(data_dir))

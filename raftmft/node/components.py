@@ -72,6 +72,7 @@ from raftmft.node.chunks.standins import StandIns
 from raftmft.node.chunks.surplus import Surplus
 from raftmft.node.chunks.survey import Survey
 from raftmft.node.chunks.sweep import CONTENT_COMMANDS, Sweeper
+from raftmft.node.chunks.unreferenced import UnreferencedCounter
 from raftmft.node.doctor.doctor import Doctor
 from raftmft.node.epoch import Epoch
 from raftmft.node.fault_injection import fault_injectors
@@ -280,6 +281,8 @@ class Components:
                           self.view.placed, self.deduplicator.shares, self.fetcher.read, lambda: not self._is_joined())
         self.sweeper = Sweeper(self.me, self.state, self.epoch, self.links, self.local_chunks, self.storage, in_use,
                                surplus, self.fetcher.read)
+        self.unreferenced = UnreferencedCounter(self.me, self.links, self.state.machine, self.storage,
+                                                self.fetcher.read, self.data_dir.seed)
         self.vault = Vault(self.state, self.epoch, self.keys.present)
         self.contents = Contents(self.me, self.state.machine, self.epoch, self.fetcher, self.coverage, in_use,
                                  self.vault.content_keys, self.presence)

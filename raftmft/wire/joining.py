@@ -138,6 +138,8 @@ class Admitted:
     sealed_host_key: bytes
     sealed_ca_key: bytes
     members: list[dict[str, Any]]
+    is_paused: bool = False
+    """Whether the cluster was restored and has not been resumed yet. Earlier versions omit it."""
 
 
 def proof_key(cluster_key: bytes, token_hash: str) -> bytes:
@@ -225,7 +227,7 @@ def decode_answer(value: Any) -> tuple[str, Admitted | str]:
     if type(value) is not list or len(value) != 2 or value[0] not in (OK, REFUSED, NO_QUORUM, UNKNOWN):
         raise FrameError("a malformed answer")
     if value[0] == OK:
-        return OK, _fill(Admitted, value[1])
+        return OK, _fill(Admitted, {"is_paused": False, **value[1]} if type(value[1]) is dict else value[1])
     if type(value[1]) is not str or len(value[1]) > MAX_TEXT:
         raise FrameError("a malformed answer")
     return value[0], value[1]

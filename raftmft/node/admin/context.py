@@ -18,6 +18,7 @@ from raftmft.node.chunks.scrubber import Scrubber
 from raftmft.node.chunks.scrubs import Scrubs
 from raftmft.node.chunks.space import DiskSpace
 from raftmft.node.chunks.survey import Survey
+from raftmft.node.chunks.unreferenced import UnreferencedCounter
 from raftmft.node.doctor.doctor import Doctor
 from raftmft.node.epoch import Epoch
 from raftmft.node.host.datadir import DataDir, Seed
@@ -66,6 +67,7 @@ class NodeContext(Protocol):
     scrubber: Scrubber
     scrubs: Scrubs
     survey: Survey
+    unreferenced: UnreferencedCounter
     presence: Presence
     local_chunks: LocalChunks
     fetcher: Fetcher

@@ -7,6 +7,7 @@
     state/         the state machine's SQLite file
     chunks/        segments
     damaged/       damaged files that were replaced (host/damaged_files.py)
+    former-TIME/   the member that was here before a restore (host/former_member.py)
     admin.sock, admin.token (0600), node.pid, lock
 """
 

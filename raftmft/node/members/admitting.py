@@ -155,7 +155,7 @@ class Admitting:
         return Admitted(
             member, mode, settings.cluster, settings.cluster_id, settings.replicas, certificate,
             settings.key, self._cluster_key(), settings.host_public_key, settings.sealed_host_key,
-            settings.sealed_ca_key, members)
+            settings.sealed_ca_key, members, settings.is_paused)
 
     def _shown(self) -> dict[str, str]:
         """Returns, by member id, the fingerprint by which a new member will recognize each member.

@@ -19,6 +19,7 @@ from raftmft.core.commands import MemberSpec
 from raftmft.errors import RaftmftError
 from raftmft.node.host.clock import now_ms
 from raftmft.node.host.datadir import DataDir, Seed
+from raftmft.node.host.former_member import belonged_elsewhere, set_aside
 from raftmft.node.host.settings import Settings
 from raftmft.node.offline.bootstrap import write_member
 from raftmft.wire.joining import Admitted, JoinRequest
@@ -31,6 +32,8 @@ def join_cluster(token: JoinToken, settings: Settings, data_dir: DataDir, clear:
 
     `clear` empties the directory, and is called only after the admission. The address `first` is tried before those in
     the token. If the peer port is passed as `listening`, the cluster verifies that it can reach this host.
+
+    If the cluster is paused, the files of another cluster's member are first set aside (host/former_member.py).
     """
     key = make_key()
     word = secrets.token_bytes(echo.WORD_BYTES) if listening else b""
@@ -53,6 +56,8 @@ def join_cluster(token: JoinToken, settings: Settings, data_dir: DataDir, clear:
     except BaseExceptionGroup as group:
         raise group.exceptions[0] from None
     try:
+        if admitted.is_paused and belonged_elsewhere(data_dir, admitted.cluster_id):
+            set_aside(data_dir)
         clear()
         write_member(data_dir, settings, authority, Issued(admitted.certificate, key), admitted.cluster_key,
                      seed_of(admitted), key_name=admitted.key_name)

@@ -17,6 +17,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.members.certificates import LISTED
 from raftmft.core.rules.actions.commands import TombstonesExpire
 from raftmft.core.rules.commands import EventsTake, Happened
+from raftmft.core.rules.registry import Rule
 from raftmft.core.rules.triggers import EXPIRY, MEMBER_DOWN, SCHEDULE
 from raftmft.errors import RaftmftError
 from raftmft.node.epoch import Epoch
@@ -76,9 +77,8 @@ class RuleScheduler:
         """Yields the scheduled runs that are due. After an outage, only the most recent missed run is included."""
         for rule in self._machine.rules.on(SCHEDULE):
             with suppress(ValueError):  # A time zone that this host does not know must not stop the node.
-                last, subject = runs(rule.spec["schedule"], now + 1000, back=True), f"{SCHEDULE} {rule.version}"
-                if last > max(rule.since_ms, self._machine.events.mark(rule.name, subject)):
-                    yield Happened(rule.name, SCHEDULE, subject, last, _text(last))
+                if (run := due_run(self._machine, rule, now)) is not None:
+                    yield run
 
     def _deaths(self, gone: set[str]) -> Iterator[Happened]:
         """The mark is 1 while a member is down and 0 otherwise, so every new failure creates an event."""
@@ -110,6 +110,13 @@ class RuleScheduler:
         successors = tuple(row.id for row in here if row.stores)
         for owner in set(self._machine.events.owners()) - {row.id for row in here} if successors else ():
             await self._epoch.execute(EventsTake(owner, successors))
+
+
+def due_run(machine: Machine, rule: Rule, now: int) -> Happened | None:
+    """Returns the rule's latest scheduled run, unless it has been started. Raises ValueError for an unknown zone."""
+    last, subject = runs(rule.spec["schedule"], now + 1000, back=True), f"{SCHEDULE} {rule.version}"
+    is_due = last > max(rule.since_ms, machine.events.mark(rule.name, subject))
+    return Happened(rule.name, SCHEDULE, subject, last, _text(last)) if is_due else None
 
 
 def _text(moment: int) -> str:
