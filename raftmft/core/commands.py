@@ -7,6 +7,7 @@ appears here automatically. Only a new commands.py needs a line below.
 from __future__ import annotations
 
 from raftmft.core.audit.commands import *
+from raftmft.core.backup.commands import *
 from raftmft.core.command import Attrs as Attrs
 from raftmft.core.command import Command as Command
 from raftmft.core.command import CommandId as CommandId

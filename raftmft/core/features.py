@@ -22,6 +22,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from raftmft.core.audit import tables as audit
+from raftmft.core.backup import tables as backup
 from raftmft.core.command import EIGHTH as EIGHTH
 from raftmft.core.command import FIFTH as FIFTH
 from raftmft.core.command import FIRST as FIRST
@@ -84,7 +85,7 @@ class Features:
 
 def _collect(number: int, brings: str) -> Level:
     """Returns a level with the layouts that the domains declare for it."""
-    domains = (machine, members, identity, fs, audit, retention, rules, inspection)
+    domains = (machine, members, identity, fs, audit, retention, rules, inspection, backup)
     layouts = [domain.LAYOUTS[number] for domain in domains if number in domain.LAYOUTS]
     changes = tuple(statement for layout in layouts for statement in layout.statements)
     tables = sorted((table for layout in layouts for table in layout.tables),

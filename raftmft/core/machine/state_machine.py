@@ -21,6 +21,7 @@ from raftmft.core import features
 from raftmft.core.audit.archive import AuditArchive
 from raftmft.core.audit.commands import AuditPack
 from raftmft.core.audit.log import AuditLog, AuditWriter
+from raftmft.core.backup.registry import Backups
 from raftmft.core.command import Command, Envelope, Handlers
 from raftmft.core.features import Features
 from raftmft.core.fs.commands import Publish
@@ -118,8 +119,9 @@ class Machine:
         members = MembersDomain(context, self._known, fs, identity)
         rules = RulesDomain(context, fs, members)
         handlers |= combine(fs, self.retention, self.audit_archive, identity, members, rules)
-        self.pause = RestorePause(context, rules, self.retention, lambda: None)
-        handlers |= self.pause.handlers
+        self.backups = Backups(context, members.registry)
+        self.pause = RestorePause(context, rules, self.retention, self.backups.abandon_jobs)
+        handlers |= combine(self.backups, self.pause)
 
         # Each layer wraps the handlers before it, so a command passes through the last layer first. The order decides
         # which refusal a command gets, and must therefore be the same in all versions.

@@ -1,0 +1,88 @@
+"""Commands for backup targets and their jobs."""
+
+from __future__ import annotations
+
+from raftmft.core.command import NINTH, Command, command
+
+
+@command(200, NINTH)
+class BackupTargetSet(Command):
+    """Adds a target if `base` is 0, and otherwise replaces the settings of the target whose version is `base`.
+
+    `settings` is the JSON form of TargetSettings. `sealed` contains the credentials and the repository's keys.
+    `is_claimed` says that the repository names this cluster as its owner. Value: {}.
+    """
+
+    name: str
+    base: int
+    settings: str
+    sealed: bytes
+    is_claimed: bool = False
+    actor: str = ""
+
+
+@command(201, NINTH)
+class BackupTargetRemove(Command):
+    """Forgets a target and its jobs. Nothing is deleted at its location. Value: {}."""
+
+    name: str
+    actor: str = ""
+
+
+@command(202, NINTH)
+class BackupBegin(Command):
+    """Queues a job and assigns it to `member`. `arguments` is a JSON object. Value: {"job": its id}.
+
+    A job that the leader starts has the time at which it became due in `due_ms`, and is refused if the target has any
+    unfinished job or has already started one for that time. Two consecutive leaders thus start it only once.
+    """
+
+    target: str
+    kind: str
+    member: str
+    arguments: str = "{}"
+    due_ms: int = 0
+    actor: str = ""
+
+
+@command(203, NINTH)
+class BackupAssign(Command):
+    """Ends the attempt `attempt` of a job, whose member is gone, and begins the next one on `member`. Value: {}."""
+
+    job: int
+    attempt: int
+    member: str
+
+
+@command(204, NINTH)
+class BackupEnd(Command):
+    """Ends a job, unless `attempt` has been superseded. It has failed if there is an `error`. Value: {}.
+
+    `result` is a JSON object for display, and `summary` is a line for the audit log. If `good_snapshot` is given, it
+    and `good_ms` identify the target's newest good snapshot, or are "" and 0 if there is none. If `damaged` is given,
+    it replaces the list of snapshots that are known to be damaged.
+    """
+
+    job: int
+    attempt: int
+    error: str = ""
+    summary: str = ""
+    result: str = "{}"
+    good_snapshot: str | None = None
+    good_ms: int = 0
+    damaged: tuple[str, ...] | None = None
+
+
+@command(205, NINTH)
+class BackupCancel(Command):
+    """Cancels all unfinished jobs of a target. Value: {"jobs": their ids}."""
+
+    target: str
+    actor: str = ""
+
+
+@command(206, NINTH)
+class BackupClaimed(Command):
+    """Records that a recovered or restored cluster has become the owner of a target's repository. Value: {}."""
+
+    target: str

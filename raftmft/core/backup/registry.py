@@ -1,0 +1,262 @@
+"""Applies the commands for backup targets and jobs, and answers queries about them.
+
+A target runs one job at a time, so a prune never deletes what a run is relying on. If the member that performs a job
+disappears, the leader begins another *attempt* on another member, and from then on the earlier attempt cannot end the
+job.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from raftmft.core.backup import jobs, targets
+from raftmft.core.backup.commands import (
+    BackupAssign,
+    BackupBegin,
+    BackupCancel,
+    BackupClaimed,
+    BackupEnd,
+    BackupTargetRemove,
+    BackupTargetSet,
+)
+from raftmft.core.backup.jobs import CANCELLED, DONE, FAILED, KINDS, PRUNE, RUN, RUNNING, VERIFY, WAITING, Job
+from raftmft.core.backup.targets import NAME, NAME_RULE, Target, TargetSettings
+from raftmft.core.command import NINTH, Handlers
+from raftmft.core.members.registry import Members
+from raftmft.core.outcome import Code
+from raftmft.core.state import Refuse
+from raftmft.core.wiring import Context
+from raftmft.text.display import clipped
+
+MAX_TARGETS = 16
+MAX_OPEN_JOBS = 8
+MAX_ENDED_JOBS = 20
+"""Both limits apply to each target."""
+MAX_ATTEMPTS = 20
+"""A job fails after this many, because it may be what makes its members fail."""
+MAX_DAMAGED = 1000
+MAX_LINE_CHARS = 600
+_OPEN = f"state IN ('{WAITING}', '{RUNNING}')"
+
+
+class Backups:
+    """The backup targets and their jobs. Queries return nothing below feature level 9."""
+
+    def __init__(self, context: Context, members: Members) -> None:
+        self._state, self._settings, self._audit = context.state, context.settings, context.audit
+        self._members = members
+        self.handlers: Handlers = {
+            BackupTargetSet: self._set, BackupTargetRemove: self._remove, BackupClaimed: self._claimed,
+            BackupBegin: self._begin, BackupAssign: self._assign, BackupEnd: self._end, BackupCancel: self._cancel}
+
+    # --- queries ---------------------------------------------------------------------------------
+    def targets(self) -> list[Target]:
+        """Returns all targets, by name."""
+        return [Target.of(row) for row in self._rows(f"SELECT {targets.COLUMNS} FROM backup_targets ORDER BY name")]
+
+    def target(self, name: str) -> Target | None:
+        """Returns the target with this name, or None."""
+        rows = self._rows(f"SELECT {targets.COLUMNS} FROM backup_targets WHERE name = ?", name)
+        return Target.of(rows[0]) if rows else None
+
+    def jobs(self, target: str) -> list[Job]:
+        """Returns the target's unfinished and recent jobs, oldest first."""
+        return self._jobs("target = ?", target)
+
+    def job(self, job: int) -> Job | None:
+        """Returns the job with this id, or None if it is unknown or has been forgotten."""
+        return next(iter(self._jobs("id = ?", job)), None)
+
+    def running(self) -> list[Job]:
+        """Returns the running job of each target that has one."""
+        return self._jobs("state = ?", RUNNING)
+
+    def is_current(self, job: int, attempt: int) -> bool:
+        """Returns whether this attempt is the one that should be running."""
+        return bool(self._rows("SELECT 1 FROM backup_jobs WHERE id = ? AND attempt = ? AND state = ?",
+                               job, attempt, RUNNING))
+
+    def _jobs(self, condition: str, value: str | int) -> list[Job]:
+        return [Job.of(row) for row in self._rows(
+            f"SELECT {jobs.COLUMNS} FROM backup_jobs WHERE {condition} ORDER BY id", value)]
+
+    def _rows(self, sql: str, *values: object) -> list[tuple[Any, ...]]:
+        return self._state.db.execute(sql, values).fetchall() if self._settings.level >= NINTH else []
+
+    # --- targets ---------------------------------------------------------------------------------
+    def _set(self, command: BackupTargetSet) -> dict[str, Any]:
+        state, name = self._state, command.name
+        try:
+            settings = TargetSettings.decode(command.settings)
+        except (ValueError, RecursionError):
+            raise Refuse(Code.INVALID, "the settings of the backup target are malformed") from None
+        if settings.append_only and settings.keep:
+            raise Refuse(Code.INVALID, "an append-only target keeps every snapshot; omit the --keep options")
+        if not command.base:
+            self._check_new(name)
+            self._rows("INSERT INTO backup_targets (name, version, settings, sealed, owner, added_ms, due_ms, "
+                       "pruned_ms) VALUES (?1, 0, '', x'', '', ?2, ?2, ?2)", name, state.now_ms)
+        else:
+            self._check_change(self._require(name), command.base, settings)
+        self._rows("UPDATE backup_targets SET version = ?, settings = ?, sealed = ? WHERE name = ?",
+                   state.index, settings.encode(), command.sealed, name)
+        if command.is_claimed:
+            self._rows("UPDATE backup_targets SET owner = ? WHERE name = ?", self._settings.cluster_id, name)
+        self._audit.admin(f"backup target {'set' if command.base else 'add'} {name}: "
+                          f"{clipped(settings.describe(), MAX_LINE_CHARS)}"
+                          + "; claimed" * (command.is_claimed and bool(command.base)), actor=command.actor)
+        return {}
+
+    def _check_new(self, name: str) -> None:
+        if not NAME.fullmatch(name):
+            raise Refuse(Code.INVALID, NAME_RULE)
+        if self.target(name) is not None:
+            raise Refuse(Code.EXISTS, f"the backup target {name} exists; change it with raftmft backup target set")
+        if len(self.targets()) >= MAX_TARGETS:
+            raise Refuse(Code.LIMIT, f"a cluster can have at most {MAX_TARGETS} backup targets; remove one first")
+
+    def _check_change(self, target: Target, base: int, settings: TargetSettings) -> None:
+        if target.version != base:
+            raise Refuse(Code.CONFLICT, f"the backup target {target.name} was changed meanwhile; try again")
+        if target.settings.append_only and not settings.append_only:
+            raise Refuse(Code.INVALID, "append-only cannot be turned off; remove the target and add it again, which "
+                                       "needs its passphrase")
+        if settings.schedule != target.settings.schedule:
+            self._rows("UPDATE backup_targets SET due_ms = ? WHERE name = ?", self._state.now_ms, target.name)
+        if settings.keep != target.settings.keep or settings.append_only:
+            # A prune that has already begun would delete by the previous settings.
+            self._cancel_jobs([job for job in self.jobs(target.name) if job.kind == PRUNE],
+                              "the target's settings were changed")
+            self._rows("UPDATE backup_targets SET pruned_ms = ? WHERE name = ?", self._state.now_ms, target.name)
+
+    def _remove(self, command: BackupTargetRemove) -> dict[str, Any]:
+        target = self._require(command.name)
+        self._cancel_jobs(self.jobs(target.name), "the target was removed", command.actor)
+        self._rows("DELETE FROM backup_jobs WHERE target = ?", target.name)
+        self._rows("DELETE FROM backup_targets WHERE name = ?", target.name)
+        self._audit.admin(f"backup target remove {target.name}: {clipped(target.settings.location, MAX_LINE_CHARS)}",
+                          actor=command.actor)
+        return {}
+
+    def _claimed(self, command: BackupClaimed) -> dict[str, Any]:
+        target = self._require(command.target)
+        if target.owner != self._settings.cluster_id:
+            self._rows("UPDATE backup_targets SET owner = ? WHERE name = ?", self._settings.cluster_id, target.name)
+            self._audit.admin(f"backup target {target.name}: taken over from the cluster id {target.owner}")
+        return {}
+
+    def _require(self, name: str) -> Target:
+        if (target := self.target(name)) is None:
+            raise Refuse(Code.NOT_FOUND, no_target(name))
+        return target
+
+    # --- jobs ------------------------------------------------------------------------------------
+    def abandon_jobs(self) -> None:
+        """Cancels all unfinished jobs. A restored state contains the job that was backing it up."""
+        self._rows(f"UPDATE backup_jobs SET state = ?, ended_ms = ?, error = 'the cluster was restored' WHERE {_OPEN}",
+                   CANCELLED, self._state.now_ms)
+
+    def _begin(self, command: BackupBegin) -> dict[str, Any]:
+        state, target, kind = self._state, self._require(command.target), command.kind
+        if kind not in KINDS:
+            raise Refuse(Code.INVALID, f"a backup job is one of {', '.join(KINDS)}")
+        _check_object(command.arguments)
+        if kind != VERIFY and self._settings.is_paused:
+            raise Refuse(Code.CONFLICT, "a restored cluster does not change its backup targets while it is paused; see "
+                                        "raftmft resume --dry-run")
+        if kind == PRUNE and target.settings.append_only:
+            raise Refuse(Code.CONFLICT, f"the backup target {target.name} is append-only, so nothing is deleted there")
+        if kind == PRUNE and any(job.kind == PRUNE and not job.is_over for job in self.jobs(target.name)):
+            raise Refuse(Code.CONFLICT, f"the backup target {target.name} is already being pruned")
+        unfinished = sum(not job.is_over for job in self.jobs(target.name))
+        if command.due_ms:
+            last_ms = target.pruned_ms if kind == PRUNE else target.due_ms
+            if unfinished or command.due_ms <= last_ms:
+                raise Refuse(Code.CONFLICT, "the scheduled job has already begun, or has to wait for another")
+            self._rows(f"UPDATE backup_targets SET {'pruned_ms' if kind == PRUNE else 'due_ms'} = ? WHERE name = ?",
+                       command.due_ms, target.name)
+        if unfinished >= MAX_OPEN_JOBS:
+            raise Refuse(Code.LIMIT, f"the backup target {target.name} has {unfinished} unfinished jobs; wait, or run "
+                                     f"raftmft backup cancel {target.name}")
+        self._rows("INSERT INTO backup_jobs (id, target, kind, actor, member, epoch, attempt, state, began_ms, "
+                   "arguments) VALUES (?, ?, ?, ?, ?, ?, 1, ?, ?, ?)", state.index, target.name, kind,
+                   clipped(command.actor), command.member, self._members.epoch(command.member),
+                   WAITING if unfinished else RUNNING, state.now_ms, command.arguments)
+        self._audit.admin(f"backup {kind} {target.name}: job {state.index} "
+                          f"{'is due by its schedule' if command.due_ms else 'was requested'}", actor=command.actor)
+        return {"job": state.index}
+
+    def _assign(self, command: BackupAssign) -> dict[str, Any]:
+        job = self._current(command.job, command.attempt)
+        if job.attempt >= MAX_ATTEMPTS:
+            return self._end(BackupEnd(job.id, job.attempt, f"the job was interrupted {job.attempt} times by the "
+                                                            "failure or restart of a node; see the nodes' logs"))
+        self._rows("UPDATE backup_jobs SET member = ?, epoch = ?, attempt = attempt + 1 WHERE id = ?",
+                   command.member, self._members.epoch(command.member), job.id)
+        return {}
+
+    def _end(self, command: BackupEnd) -> dict[str, Any]:
+        job, error = self._current(command.job, command.attempt), clipped(command.error, MAX_LINE_CHARS)
+        _check_object(command.result)
+        self._rows("UPDATE backup_jobs SET state = ?, ended_ms = ?, error = ?, result = ? WHERE id = ?",
+                   FAILED if error else DONE, self._state.now_ms, error, command.result, job.id)
+        self._update_health(self._require(job.target), job, command, error)
+        ending = f"failed: {error}" if error else f"succeeded: {clipped(command.summary, MAX_LINE_CHARS)}"
+        self._audit.admin(f"backup {job.kind} {job.target}: job {job.id} {ending}", actor=job.actor, member=job.member)
+        self._advance(job.target)
+        return {}
+
+    def _update_health(self, target: Target, job: Job, command: BackupEnd, error: str) -> None:
+        errors = {kind: text for kind in KINDS if (text := error if kind == job.kind else target.errors.get(kind))}
+        changes: dict[str, object] = {"errors": json.dumps(errors), "failures": target.failures + bool(error)}
+        if job.kind == RUN:
+            changes |= ({"failed_runs": target.failed_runs + 1, "failed_ms": self._state.now_ms} if error else
+                        {"failed_runs": 0})
+        if command.good_snapshot is not None:
+            changes |= {"good_snapshot": command.good_snapshot, "good_ms": command.good_ms}
+        if command.damaged is not None:
+            changes["damaged"] = json.dumps(command.damaged[-MAX_DAMAGED:])
+        self._rows(f"UPDATE backup_targets SET {', '.join(f'{name} = ?' for name in changes)} WHERE name = ?",
+                   *changes.values(), target.name)
+
+    def _cancel(self, command: BackupCancel) -> dict[str, Any]:
+        target = self._require(command.target)
+        return {"jobs": self._cancel_jobs(self.jobs(target.name), "an administrator cancelled it", command.actor)}
+
+    def _cancel_jobs(self, candidates: list[Job], reason: str, actor: str = "") -> list[int]:
+        """Cancels those of one target's jobs that are unfinished, and returns their ids."""
+        unfinished = [job for job in candidates if not job.is_over]
+        for job in unfinished:
+            self._rows("UPDATE backup_jobs SET state = ?, ended_ms = ?, error = ? WHERE id = ?",
+                       CANCELLED, self._state.now_ms, reason, job.id)
+            self._audit.admin(f"backup {job.kind} {job.target}: job {job.id} was cancelled: {reason}", actor=actor)
+        if unfinished:
+            self._advance(unfinished[0].target)
+        return [job.id for job in unfinished]
+
+    def _advance(self, target: str) -> None:
+        """Starts the oldest unfinished job, and forgets the oldest finished ones."""
+        self._rows(f"UPDATE backup_jobs SET state = ? WHERE id = (SELECT min(id) FROM backup_jobs WHERE target = ? AND "
+                   f"{_OPEN})", RUNNING, target)
+        self._rows(f"DELETE FROM backup_jobs WHERE id IN (SELECT id FROM backup_jobs WHERE target = ? AND NOT {_OPEN} "
+                   "ORDER BY id DESC LIMIT -1 OFFSET ?)", target, MAX_ENDED_JOBS)
+
+    def _current(self, job: int, attempt: int) -> Job:
+        if (found := self.job(job)) is None or not self.is_current(job, attempt):
+            raise Refuse(Code.CONFLICT, f"the backup job {job} has ended, or has moved to another member")
+        return found
+
+
+def no_target(name: str) -> str:
+    """Returns the error message for an unknown target."""
+    return f"there is no backup target {clipped(name)}; see raftmft backup target list"
+
+
+def _check_object(text: str) -> None:
+    try:
+        is_object = type(json.loads(text)) is dict
+    except (ValueError, RecursionError):
+        is_object = False
+    if not is_object:
+        raise Refuse(Code.INVALID, "the arguments and result of a backup job are JSON objects")

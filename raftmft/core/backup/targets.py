@@ -1,0 +1,105 @@
+"""Backup targets as the replicated state describes them."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass, field, fields
+from typing import Any
+
+NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,63}")
+"""A name has no dot or slash, so that commands can tell it from a file or a location."""
+NAME_RULE = "a target's name has 1 to 64 letters, digits, hyphens and underscores, and starts with a letter or digit"
+GENERATIONS = ("last", "hourly", "daily", "weekly", "monthly")
+
+
+@dataclass(frozen=True, slots=True)
+class TargetSettings:
+    """What an administrator sets. It contains no secrets.
+
+    `options` belong to the kind of location. `schedule` is in cron syntax, or "" for none. `keep` maps GENERATIONS to
+    the number of snapshots to keep, and is empty if all are kept. `bandwidth` is in bytes per second for the whole
+    cluster, or 0 for no limit.
+    """
+
+    location: str
+    options: Mapping[str, str] = field(default_factory=dict)
+    schedule: str = ""
+    keep: Mapping[str, int] = field(default_factory=dict)
+    append_only: bool = False
+    bandwidth: int = 0
+
+    def encode(self) -> str:
+        """Returns the canonical JSON form."""
+        return json.dumps(asdict(self), sort_keys=True, separators=(",", ":"))
+
+    @classmethod
+    def decode(cls, text: str) -> TargetSettings:
+        """Parses the result of `encode`. Raises ValueError."""
+        values = json.loads(text)
+        if type(values) is not dict or {name: type(value) for name, value in values.items()} != _TYPES:
+            raise ValueError("the settings of a backup target are malformed")
+        settings = cls(**values)
+        if (any(type(value) is not str for value in settings.options.values()) or settings.bandwidth < 0 or any(
+                name not in GENERATIONS or type(count) is not int or count < 1
+                for name, count in settings.keep.items())):
+            raise ValueError("the settings of a backup target are out of range")
+        return settings
+
+    def describe(self) -> str:
+        """Returns one line for the audit log."""
+        keep = ", ".join(f"{self.keep[name]} {name}" for name in GENERATIONS if name in self.keep) or "all"
+        return (f"{self.location}; schedule {self.schedule or 'none'}; keep {keep}; "
+                f"bandwidth {self.bandwidth or 'unlimited'}" + "; append-only" * self.append_only)
+
+
+_TYPES = {"location": str, "options": dict, "schedule": str, "keep": dict, "append_only": bool, "bandwidth": int}
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """A target and its health.
+
+    - `version` is the Raft index of the last change to its settings.
+    - `owner` is the cluster id under which this cluster last claimed the repository.
+    - `due_ms` is the time for which the leader last started a job, or at which the schedule was set.
+    - `good_snapshot` and `good_ms` identify the newest good snapshot, and are "" and 0 if there is none.
+    - `failures` counts all failed jobs. `failed_runs` counts the runs that have failed since the last good one, the
+      latest of them at `failed_ms`.
+    - `errors` maps each kind of job whose latest one failed to its error.
+    - `damaged` lists the snapshots that the latest verification found to be damaged.
+    """
+
+    name: str
+    version: int
+    settings: TargetSettings
+    sealed: bytes = field(repr=False)
+    owner: str
+    added_ms: int
+    due_ms: int
+    pruned_ms: int
+    good_snapshot: str
+    good_ms: int
+    failures: int
+    failed_runs: int
+    failed_ms: int
+    errors: Mapping[str, str]
+    damaged: Sequence[str]
+
+    @classmethod
+    def of(cls, row: Sequence[Any]) -> Target:
+        """Builds a target from the values of COLUMNS."""
+        values = dict(zip(_NAMES, row, strict=True))
+        decoded = {"settings": TargetSettings.decode(values["settings"]), "errors": json.loads(values["errors"]),
+                   "damaged": json.loads(values["damaged"])}
+        return cls(**values | decoded)
+
+    @property
+    def error(self) -> str:
+        """The errors of the latest jobs as one line, or "" if the latest job of each kind succeeded."""
+        return "; ".join(self.errors.values())
+
+
+_NAMES = [one.name for one in fields(Target)]
+COLUMNS = ", ".join(_NAMES)
