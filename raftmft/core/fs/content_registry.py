@@ -130,6 +130,12 @@ def all_positions(reader: sqlite3.Connection) -> Iterator[list[Positioned]]:
         yield [(position, Manifest(size, depth, ids)) for position, size, depth, ids in page]
 
 
+def total_bytes(reader: sqlite3.Connection) -> int:
+    """Returns the size of all content that a walk visits. It reads every reference."""
+    sizes = f"SELECT DISTINCT position, size FROM ({_select(reader, '{position} AS position', 't.size > 0')})"
+    return int(reader.execute(f"SELECT total(size) FROM ({sizes})").fetchone()[0])
+
+
 class ContentIndex:
     """Reads references by position, on the state machine's own connection. Each call sees one consistent state."""
 

@@ -64,6 +64,12 @@ def first(settings: Settings, cluster_key: bytes) -> VaultMake:
     return VaultMake(settings.key, seal(cluster_key, VAULT, _with_new_key(b"")))
 
 
+def sealed_with(cluster_key: bytes, sealed_vault: bytes, name: str, secret: bytes) -> bytes:
+    """Encrypts a secret with the newest key of a vault, as `Vault.seal` does. Raises SealBroken."""
+    keys = _split(unseal(cluster_key, VAULT, sealed_vault))
+    return _NUMBER.pack(len(keys) - 1) + seal(keys[-1], name, secret)
+
+
 def content_keys(joined: bytes) -> list[bytes]:
     """Returns the secrets for ContentKeys, oldest first, given the unsealed vault."""
     keys = _split(joined)
@@ -102,8 +108,7 @@ class Vault:
         """Encrypts a secret, which can be opened only under the same name. Raises RaftmftError or Rejected."""
         if not self._state.machine.settings.sealed_vault:
             await self._epoch.value(first(self._state.machine.settings, self._cluster_key()))
-        keys = self._keys()
-        return _NUMBER.pack(len(keys) - 1) + seal(keys[-1], name, secret)
+        return sealed_with(self._cluster_key(), self._state.machine.settings.sealed_vault, name, secret)
 
     def open(self, name: str, sealed: bytes) -> bytes:
         """Decrypts a secret from the replicated state.

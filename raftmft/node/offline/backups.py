@@ -9,11 +9,11 @@ from __future__ import annotations
 import os
 import secrets
 import sqlite3
-from collections.abc import Sequence
+from collections.abc import Callable, Container, Sequence
 from contextlib import closing
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import Any, BinaryIO, NamedTuple
 
 from blake3 import blake3
 
@@ -30,7 +30,7 @@ from raftmft.cluster.keyring import RingKey, name_of
 from raftmft.core import features
 from raftmft.core.audit import packs
 from raftmft.core.audit.log import AuditLog, AuditWriter
-from raftmft.core.commands import ClusterPause, Command, MemberSpec, Refound
+from raftmft.core.commands import ClusterPause, MemberSpec, Refound
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY, SERVED
 from raftmft.core.machine.state_machine import discard, open_reader
@@ -98,6 +98,14 @@ class Backup:
         return {**table, "members": list(self.members)}
 
 
+class Origin(NamedTuple):
+    """Identifies the snapshot that a state comes from, and its last Raft entry."""
+
+    root: str
+    index: int
+    term: int
+
+
 class _Blocks:
     """Verifies the blocks of an open backup, and separates the state from the audit packs. Raises CorruptFile."""
 
@@ -124,12 +132,16 @@ def examine(source: BinaryIO, scratch: Path) -> Backup:
     path, snapshot = source.name, _header(source)
     blocks = _Blocks(source, snapshot)
     unpack_to(source, path, blocks.state, str(scratch))
+    return verify_state(path, scratch, Origin(snapshot.root.hex(), snapshot.index, snapshot.term), blocks.packs,
+                        blocks.pack)
+
+
+def verify_state(path: str, state: Path, origin: Origin, packs_present: Container[bytes],
+                 read_pack: Callable[[bytes], bytes]) -> Backup:
+    """Verifies the database in the file `state` and its audit chain. Raises CorruptFile, which names `path`."""
     try:
-        reader = open_reader(str(scratch))
-        try:
-            return _facts(path, snapshot, reader, blocks)
-        finally:
-            reader.close()
+        with closing(open_reader(str(state))) as reader:
+            return _facts(path, origin, reader, packs_present, read_pack)
     except sqlite3.DatabaseError as error:
         raise CorruptFile(f"the database in {path} is damaged ({error}); use another backup") from None
 
@@ -141,18 +153,19 @@ def _header(source: BinaryIO) -> Snapshot:
         raise CorruptFile(f"{source.name} is not a valid backup: {error}; use another backup") from None
 
 
-def _facts(path: str, snapshot: Snapshot, reader: sqlite3.Connection, blocks: _Blocks) -> Backup:
+def _facts(path: str, snapshot: Origin, reader: sqlite3.Connection, packs_present: Container[bytes],
+           read_pack: Callable[[bytes], bytes]) -> Backup:
     (sound,) = reader.execute("PRAGMA integrity_check(1)").fetchone()
     if sound != "ok":
         raise CorruptFile(f"the database in {path} is damaged ({sound}); use another backup")
-    state, audit = State(reader), AuditLog(reader, blocks.pack)
+    state, audit = State(reader), AuditLog(reader, read_pack)
     settings = StateSettings(state)
     if state.applied > snapshot.index or not settings.is_bootstrapped:
         raise CorruptFile(f"{path} does not contain a valid cluster (snapshot index {snapshot.index}, state index "
                           f"{state.applied}); use another backup")
     if settings.level > features.CURRENT.newest:
         raise ProgramTooOld(features.too_old(settings.level, features.CURRENT.newest))
-    absent = {pack for pack in audit.packs() if pack.chunk_id not in blocks.packs}
+    absent = {pack for pack in audit.packs() if pack.chunk_id not in packs_present}
     if (bad := audit.verify(absent=absent)) is not None:
         raise CorruptFile(f"{path}: the audit record at index {bad} does not match the preceding records; use another "
                           "backup")
@@ -160,7 +173,7 @@ def _facts(path: str, snapshot: Snapshot, reader: sqlite3.Connection, blocks: _B
     (totp_users,) = reader.execute("SELECT count(*) FROM totp WHERE sealed <> x''").fetchone()
     members = tuple(row[0] for row in reader.execute("SELECT name FROM members ORDER BY name"))
     options = Options(state, settings, AuditWriter(state))
-    return Backup(snapshot.root.hex(), snapshot.index, snapshot.term, settings.cluster, settings.cluster_id,
+    return Backup(snapshot.root, snapshot.index, snapshot.term, settings.cluster, settings.cluster_id,
                   state.now_ms, members, users, totp_users, files, size, audit.count, audit.head,
                   sum(pack.records for pack in absent), settings.replicas,
                   settings.key, options.get(ALGORITHMS_KEY), options.get(ENCRYPTION_KEY) == ON,
@@ -183,23 +196,36 @@ def restore(source: BinaryIO, made: DataDir, settings: Settings, keys: Sequence[
         raise ConfigError(f"{source.name} lacks {backup.audit_missing} old audit records; use a complete backup from "
                           "raftmft backup create, or restore without them with --incomplete-audit")
     blocks = _Blocks(source, _header(source))
+    pause = ClusterPause(os.path.abspath(source.name), backup.root[:16], backup.time_ms, backup.index)
+
+    def begin(refound: Refound, _: bytes) -> None:
+        _store_packs(blocks, made, settings)
+        _begin(source, blocks.state, made, refound.member.id, refound, pause)
+
+    return found_cluster(backup, made, settings, None if keys is None else _opened(source.name, backup, keys), begin)
+
+
+def found_cluster(backup: Backup, made: DataDir, settings: Settings, opened: tuple[bytes, bytes] | None,
+                  begin: Callable[[Refound, bytes], None]) -> Backup:
+    """Creates the keys and the identity of a restored cluster's first member.
+
+    `opened` has the backup's cluster key and its SSH host keys, or is None if they are lost. `begin` gets the command
+    that starts the new cluster and the new cluster key, and writes the snapshot and the journal.
+    """
     authority, cluster_key = make_authority(backup.cluster), secrets.token_bytes(CLUSTER_KEY_SIZE)
-    if keys is None:
+    if opened is None:
         made_keys, sealed_vault = make_host_keys(SERVED[backup.algorithms][0]), b""
         host_keys, host_public_key = join_keys(key for key, _ in made_keys), made_keys[0][1]
     else:
-        key, host_keys = _opened(source.name, backup, keys)
+        key, host_keys = opened
         host_public_key, sealed_vault = backup.host_public_key, resealed(key, cluster_key, backup.sealed_vault)
     me, cluster_id, key_name = secrets.token_hex(8), secrets.token_hex(8), name_of(cluster_key)
     issued = issue_member(authority, me)
     spec = MemberSpec(me, settings.name, settings.advertise, settings.peer_port, settings.gossip_port,
                       settings.sftp_port, issued.fingerprint)
     sealed = seal(cluster_key, HOST_KEY, host_keys), seal(cluster_key, AUTHORITY_KEY, authority.key)
-    _store_packs(blocks, made, settings)
-    pause = ClusterPause(os.path.abspath(source.name), backup.root[:16], backup.time_ms, backup.index)
-    _begin(source, blocks.state, made, me, Refound(
-        "restore", spec, int(expires_at(issued.certificate).timestamp() * 1000), cluster_id, backup.key, key_name,
-        *sealed, host_public_key if keys is None else "", sealed_vault), pause)
+    begin(Refound("restore", spec, int(expires_at(issued.certificate).timestamp() * 1000), cluster_id, backup.key,
+                  key_name, *sealed, host_public_key if opened is None else "", sealed_vault), cluster_key)
     write_member(made, settings, authority.certificate, issued, cluster_key, Seed(
         backup.cluster, cluster_id, me, (spec,), backup.replicas, host_public_key, sealed[0].hex(), sealed[1].hex(),
         founder=False), key_name=key_name)
@@ -226,12 +252,11 @@ def _store_packs(blocks: _Blocks, made: DataDir, settings: Settings) -> None:
                 store.append(chunk_id, blocks.pack(chunk_id))
 
 
-def _begin(source: BinaryIO, snapshot: Snapshot, made: DataDir, me: str, refound: Refound, pause: ClusterPause,
-           further: Sequence[Command] = ()) -> None:
-    """Writes the snapshot, and a journal that starts the new cluster, pauses it, and then applies `further`."""
+def _begin(source: BinaryIO, snapshot: Snapshot, made: DataDir, me: str, refound: Refound, pause: ClusterPause) -> None:
+    """Writes the snapshot, and a journal that starts the new cluster and pauses it."""
     folder = SnapshotFolder(str(made.snapshots))
     with SnapshotWriter(folder, snapshot.index) as writer:
         for (_, block_id), block in zip(snapshot.blocks, blocks_of(source, source.name, snapshot), strict=True):
             writer.add(block, block_id)
         writer.finish(snapshot.term, Configuration((me,)).encode(), snapshot.raw_bytes)
-    begin_journal(made, snapshot.index, snapshot.term, refound, pause, further)
+    begin_journal(made, snapshot.index, snapshot.term, refound, pause)
