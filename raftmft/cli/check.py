@@ -14,7 +14,7 @@ from raftmft.text.display import counted
 
 MOST_SHOWN = 1000
 MAX_REMEDIES = 20
-WORSE = ("ok", "degraded", "unknown", "lost")
+WORSE = ("ok", "restoring", "degraded", "unknown", "lost")
 Key = tuple[int, str, int]
 """Version, kind and id. Older nodes send only the version."""
 
@@ -84,6 +84,9 @@ def show(found: dict[str, Any]) -> None:
             for row in rows[:MOST_SHOWN]])
     if len(rows) > MOST_SHOWN:
         click.echo(f"and {len(rows) - MOST_SHOWN} more; use -o json to list them all")
+    if restoring := sum(row["health"] == "restoring" for row in rows):
+        click.echo(f"{counted(restoring, 'item is', 'items are')} still being restored from the backup; see raftmft "
+                   "status")
     remedies = dict.fromkeys(f"lost {row['what']}: {row['remedy']}" for row in rows if row.get("remedy"))
     for line in list(remedies)[:MAX_REMEDIES]:
         click.echo(line)

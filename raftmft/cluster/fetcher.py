@@ -2,6 +2,8 @@
 
 Members are asked one at a time in rendezvous order, so the owners come first and every member is asked before a chunk
 is reported as lost. The received data is hashed on this node. Wrong data is logged and treated as no answer.
+
+While a restored cluster copies its content from a backup, that backup is asked after the members (node/restore/).
 """
 
 from __future__ import annotations
@@ -9,6 +11,7 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
+from typing import Protocol
 
 import trio
 
@@ -35,6 +38,17 @@ class ChunkUnavailable(RaftmftError):
     retry_is_safe = True
 
 
+class Backup(Protocol):
+    """The backup from which content is being restored (node/restore/source.py)."""
+
+    @property
+    def is_active(self) -> bool:
+        """Whether a restore is in progress."""
+
+    async def read(self, chunk_id: bytes) -> bytes:
+        """Returns the verified chunk. Raises RaftmftError."""
+
+
 class Fetcher:
     """Fetches chunks from other members.
 
@@ -46,12 +60,15 @@ class Fetcher:
     def __init__(self, me: str, get_from: GetFrom, local_chunks: LocalChunks, alive: Callable[[str], bool],
                  ranking: Callable[[bytes], Sequence[str]], *,
                  on_damaged: Callable[[str, bytes], None] = lambda member, chunk_id: None,
-                 has_space: Callable[[], bool] = lambda: True) -> None:
+                 has_space: Callable[[], bool] = lambda: True, backup: Backup | None = None) -> None:
         self._me, self._get_from, self._local_chunks = me, get_from, local_chunks
         self._alive, self._ranking, self._on_damaged, self._has_space = alive, ranking, on_damaged, has_space
         self._limit = trio.CapacityLimiter(MAX_FETCHES)
         self._under_way: dict[bytes, _Transfer] = {}
+        self._backup = backup
         self.counts: Counter[str] = Counter()
+        self.expect: Callable[[Sequence[bytes]], None] = lambda ids: None
+        """Announces chunks that will be read in this order, or one that is being read (node/restore/read_ahead.py)."""
 
     async def fetch(self, chunk_id: bytes) -> Place:
         """Returns the location of the chunk, fetching it if necessary. It may not be durable yet (LocalChunks.durable).
@@ -85,7 +102,7 @@ class Fetcher:
                 await self.fetch(chunk_id)
             except StoreFull:
                 async with self._limit:
-                    return await self._ask_all(chunk_id)
+                    return await self._obtain(chunk_id)
             data = await self._local_chunks.read(chunk_id)
         if data is None:
             raise ChunkUnavailable(f"chunk {chunk_id.hex()[:16]} was dropped while it was read: try again")
@@ -96,7 +113,7 @@ class Fetcher:
         try:
             async with self._limit:
                 logged = self._local_chunks.from_log(chunk_id)
-                data = logged or await self._ask_all(chunk_id)
+                data = logged or await self._obtain(chunk_id)
                 return await self._local_chunks.add(chunk_id, data, is_verified=not logged)
         except ChunkUnavailable as error:
             transfer.failure = str(error)
@@ -104,6 +121,24 @@ class Fetcher:
         finally:
             del self._under_way[chunk_id]
             transfer.done.set()
+
+    async def _obtain(self, chunk_id: bytes) -> bytes | bytearray:
+        backup = self._backup
+        if backup is None or not backup.is_active:
+            return await self._ask_all(chunk_id)
+        try:
+            return await self._ask_all(chunk_id)
+        except ChunkUnavailable:
+            try:
+                return await backup.read(chunk_id)
+            except RaftmftError as error:
+                reason = str(error)
+        # The background copy may have stored the chunk, and ended the restore, since the members were asked.
+        if self._local_chunks.find(chunk_id) is not None and (data := await self._local_chunks.read(chunk_id)):
+            return data
+        if not backup.is_active:
+            return await self._ask_all(chunk_id)
+        raise ChunkUnavailable(f"chunk {chunk_id.hex()[:16]} has not been restored from the backup yet: {reason}")
 
     async def _ask_all(self, chunk_id: bytes) -> bytearray:
         members = [m for m in self._ranking(chunk_id) if m != self._me and self._alive(m)]

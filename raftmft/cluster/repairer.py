@@ -32,7 +32,7 @@ from __future__ import annotations
 import logging
 import struct
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from itertools import groupby
 from operator import itemgetter
 from pathlib import Path
@@ -152,6 +152,8 @@ class Repairer:
     - `copies` is passed to LastCopyRepair, which is skipped without it.
     - `is_busy()` returns whether clients need the disks and the network.
     - Without `logged`, every reference is checked.
+    - `left_to_restore(ids)` returns those of the missing chunks that the copy from a backup will store. They are not
+      fetched. That copy ends with a new placement epoch, so they are checked again.
     """
 
     def __init__(self, manifests_since: ManifestsSince, owned: Callable[[bytes], bool], applied: Callable[[], int],
@@ -159,7 +161,9 @@ class Repairer:
                  placement: Callable[[], int] = lambda: 0,
                  stores: Callable[[], bool] = lambda: True, copies: Copies | None = None,
                  is_busy: Callable[[], bool] = lambda: False, period_s: float = PERIOD_S, settle_s: float = SETTLE_S,
-                 retry_s: float = RETRY_S, logged: Logged | None = None) -> None:
+                 retry_s: float = RETRY_S, logged: Logged | None = None,
+                 left_to_restore: Callable[[list[bytes]], Awaitable[Collection[bytes]]] | None = None) -> None:
+        self._left_to_restore = left_to_restore
         self._manifests_since, self._owned = manifests_since, owned
         self._applied, self._placement = applied, placement
         self._local_chunks, self._fetcher, self._marker = local_chunks, fetcher, marker
@@ -401,7 +405,7 @@ class Repairer:
         """Fetches this member's share of a manifest, and returns the number of chunks that are still missing."""
         if not self._stores():
             return 0  # a witness does not store index chunks either
-        lacking = await self._hold([i for i in manifest.data_ids() if self._owned(i)])
+        lacking = await self._hold([i for i in manifest.data_ids() if self._owned(i)], may_leave=True)
         if not manifest.depth:
             return lacking
         lacking += await self._hold(manifest.index_ids())
@@ -416,14 +420,14 @@ class Repairer:
                 continue
             lacking_before = lacking
             for some in distinct_ids(ids, LOOK_SLICE):
-                lacking += await self._hold([i for i in some if self._owned(i)])
+                lacking += await self._hold([i for i in some if self._owned(i)], may_leave=True)
             if lacking == lacking_before:
                 self._whole[index_id] = None
                 if len(self._whole) > MAX_WHOLE:
                     del self._whole[next(iter(self._whole))]
         return lacking
 
-    async def _hold(self, ids: list[bytes]) -> int:
+    async def _hold(self, ids: list[bytes], *, may_leave: bool = False) -> int:
         """Fetches the missing `ids` and returns the number that failed. The next `_sync` makes the rest durable."""
         places: list[Place] = []
         wanted: list[bytes] = []
@@ -433,6 +437,9 @@ class Repairer:
                 wanted.append(chunk_id)
             else:
                 places.append(place)
+        if wanted and may_leave and self._left_to_restore is not None:
+            left = await self._left_to_restore(wanted)
+            wanted = [chunk_id for chunk_id in wanted if chunk_id not in left]
         lacking = await self._fetch(wanted, places) if wanted else 0
         self._unsynced += places
         if len(self._unsynced) >= MAX_UNSYNCED:

@@ -89,6 +89,7 @@ class Chunks:
 
     def locate(self, ids: list[bytes]) -> list[Place | None]:
         """Returns the place of each chunk, or None for a chunk that this node does not store."""
+        self._fetcher.expect(ids)
         return list(map(self._storage.find, ids))
 
     def begin(self, upload: int, worker: Worker, placement: int, content: Manifest = EMPTY) -> None:

@@ -34,6 +34,8 @@ T = TypeVar("T")
 MAX_PLACEMENTS = 8
 """The number of placements under which a commit is attempted before it fails."""
 FETCH_LIMIT_S = 30.0
+ANNOUNCED_CHUNKS = 64
+"""How many chunks at a time are announced for read-ahead."""
 
 
 class Contents:
@@ -53,7 +55,11 @@ class Contents:
         """
         keys, left = self._keys(), manifest.size
         for index_id in [*manifest.index_ids(), None]:
-            for chunk_id in manifest.data_ids() if index_id is None else split_ids(await self._fetch(index_id)):
+            ids = manifest.data_ids() if index_id is None else split_ids(await self._fetch(index_id))
+            for number, chunk_id in enumerate(ids):
+                if not number % ANNOUNCED_CHUNKS:
+                    self._fetcher.expect(ids[number : number + ANNOUNCED_CHUNKS])
+                self._fetcher.expect([chunk_id])
                 length = min(CHUNK_SIZE, left)
                 left -= length
                 yield bytes(keys.decrypt(await self._fetch(chunk_id), length))

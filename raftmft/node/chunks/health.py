@@ -24,8 +24,10 @@ from raftmft.node.chunks.locator import MAX_IDS
 
 WhoHolds = Callable[[Sequence[bytes], Sequence[str]], Awaitable[dict[str, list[bool] | None]]]
 ReadIndex = Callable[[bytes], Awaitable[bytes | bytearray]]
-OK, DEGRADED, UNKNOWN, LOST = "ok", "degraded", "unknown", "lost"
-VERDICTS = (OK, DEGRADED, UNKNOWN, LOST)
+InBackup = Callable[[list[bytes]], Awaitable[set[bytes]]]
+"""Returns those of the chunks that are in the backup which is being restored. Raises RaftmftError."""
+OK, RESTORING, DEGRADED, UNKNOWN, LOST = "ok", "restoring", "degraded", "unknown", "lost"
+VERDICTS = (OK, RESTORING, DEGRADED, UNKNOWN, LOST)
 """Ordered from best to worst."""
 LOOK_SLICE = 256
 """The number of chunks whose owners are computed before yielding to other tasks."""
@@ -33,12 +35,16 @@ LOOK_SLICE = 256
 
 @dataclass(frozen=True, slots=True)
 class Placing:
-    """The current placement: all members, the storing ones, the effective number of copies, and the full disks."""
+    """The current placement: all members, the storing ones, the effective number of copies, and the full disks.
+
+    `in_backup` is set while content is being restored from a backup.
+    """
 
     members: Sequence[MemberSpec]
     storing: placement.Members
     replicas: int
     full: frozenset[str] = frozenset()
+    in_backup: InBackup | None = None
 
     def owners(self, chunk_id: bytes, *, is_index: bool = False) -> tuple[str, ...]:
         """Returns the ids of the members that should store the chunk."""
@@ -52,6 +58,7 @@ class Health:
     """The health of some content. `verdict` is one of:
 
     - "ok": every member that should store a chunk does.
+    - "restoring": the missing copies are of chunks that are still being restored from a backup.
     - "degraded": some copies are missing.
     - "unknown": a chunk was not found, but a member that did not answer may have it.
     - "lost": no member has one of the chunks.
@@ -82,6 +89,7 @@ class HealthQuery:
         self.wanted: dict[str, list[bytes]] = {}
         """For each member that answered, the chunks that it should store but lacks."""
         self.chunks = 0
+        self._is_backup_silent = False
 
     async def add(self, health: Health, ids: Sequence[bytes], *, is_index: bool = False) -> None:
         """Queues distinct chunks. They are checked by the next `flush` at the latest."""
@@ -100,13 +108,26 @@ class HealthQuery:
         self.silent |= {member for member, answer in held.items() if answer is None}
         answers = {member: answer for member, answer in held.items() if answer is not None}
         self.chunks += len(asked)
+        restoring = await self.being_restored([chunk_id for _, chunk_id, _ in asked])
         for at, (health, chunk_id, is_index) in enumerate(asked):
             health.silent |= self.silent
-            self._judge(health, chunk_id, is_index, {member for member, answer in answers.items() if answer[at]})
+            holders = {member for member, answer in answers.items() if answer[at]}
+            self._judge(health, chunk_id, is_index, holders, is_restoring=chunk_id in restoring)
             if at % LOOK_SLICE == LOOK_SLICE - 1:
                 await trio.lowlevel.checkpoint()
 
-    def _judge(self, health: Health, chunk_id: bytes, is_index: bool, holders: set[str]) -> None:
+    async def being_restored(self, ids: list[bytes]) -> set[bytes]:
+        """Returns those of the chunks that a restore in progress can be expected to supply."""
+        if self._placing.in_backup is None:
+            return set()
+        if not self._is_backup_silent:
+            try:
+                return await self._placing.in_backup(ids)
+            except RaftmftError:
+                self._is_backup_silent = True
+        return set(ids)  # nothing is lost while the backup may return, and `status` reports its error
+
+    def _judge(self, health: Health, chunk_id: bytes, is_index: bool, holders: set[str], *, is_restoring: bool) -> None:
         owners = self._placing.owners(chunk_id, is_index=is_index)
         lacking = [member for member in owners if member not in holders]
         if not lacking:
@@ -115,6 +136,9 @@ class HealthQuery:
             return
         health.lacking += 1
         health.missing_on.update(lacking)
+        if is_restoring:
+            health.worsen(RESTORING)
+            return
         health.worsen(DEGRADED if holders else UNKNOWN if self.silent else LOST)
         for member in lacking:
             if member not in self.silent:
@@ -155,7 +179,8 @@ async def add_part(manifest: Manifest, part: int, health: Health, inquiry: Healt
             await inquiry.add(health, ids)
     except RaftmftError:  # without the index chunk, the file's chunks are unknown
         await inquiry.flush()
-        health.worsen(UNKNOWN if inquiry.silent else LOST)
+        is_restoring = index_ids[part - 1] in await inquiry.being_restored([index_ids[part - 1]])
+        health.worsen(RESTORING if is_restoring else UNKNOWN if inquiry.silent else LOST)
 
 
 async def _named(index_id: bytes, read_index: ReadIndex) -> AsyncIterator[list[bytes]]:

@@ -2,7 +2,8 @@
 
 A copy, a restore or a release moves no bytes, so it would succeed for lost content and could replace a good file with
 an unreadable one. The check looks in the local chunk index, and asks other members only for what is not there. It reads
-index chunks but no data: a copy that is damaged on disk counts until a read or the scrub has found that.
+index chunks but no data: a copy that is damaged on disk counts until a read or the scrub has found that. Content
+that a restored cluster can still read from its backup counts too.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ import trio
 from raftmft.core.manifest import Manifest, distinct_ids
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
-from raftmft.node.chunks.health import ReadIndex, WhoHolds
+from raftmft.node.chunks.health import InBackup, ReadIndex, WhoHolds
 from raftmft.node.chunks.locator import MAX_IDS
 from raftmft.node.errors import Rejected
 
@@ -46,9 +47,10 @@ class Presence:
     """`others()` maps the ids of all other members to their names, including those that are leaving."""
 
     def __init__(self, is_here: Callable[[bytes], bool], others: Callable[[], Mapping[str, str]],
-                 is_alive: Callable[[str], bool], who_holds: WhoHolds, read_index: ReadIndex) -> None:
+                 is_alive: Callable[[str], bool], who_holds: WhoHolds, read_index: ReadIndex,
+                 in_backup: InBackup | None = None) -> None:
         self._is_here, self._others, self._is_alive = is_here, others, is_alive
-        self._who_holds, self._read_index = who_holds, read_index
+        self._who_holds, self._read_index, self._in_backup = who_holds, read_index, in_backup
 
     async def require(self, manifest: Manifest, what: str) -> None:
         """Checks that each chunk is stored somewhere. Raises ContentLost or ContentUnreachable, which name `what`."""
@@ -69,6 +71,11 @@ class Presence:
             missing = {chunk_id for chunk_id in missing if not self._is_here(chunk_id)}
             if missing:
                 silent = await self._ask_others(missing)
+            if missing and self._in_backup is not None:
+                try:
+                    missing -= await self._in_backup(list(missing))
+                except RaftmftError as error:
+                    raise ContentUnreachable(what, f"it has not been restored from the backup yet ({error})") from None
             if not missing:
                 return
             if silent:

@@ -28,20 +28,22 @@ class StandIns:
 
     `storing` and `replicas` are the same as in Chunks, and `copies` and `is_busy` as in Repairer. `dead()` returns the
     members that are currently dead. `after_s()` returns the option `repair.after_s`, where 0 means never.
+    Whenever the number `epoch()` grows, all content is checked again.
     """
 
     def __init__(self, me: str, storing: Callable[[], placement.Members], replicas: Callable[[], int],
                  dead: Callable[[], Collection[str]], after_s: Callable[[], int], manifests_since: ManifestsSince,
                  applied: Callable[[], int], local_chunks: LocalChunks, fetcher: Fetcher,
-                 copies: Copies | None = None, is_busy: Callable[[], bool] = lambda: False) -> None:
+                 copies: Copies | None = None, is_busy: Callable[[], bool] = lambda: False,
+                 epoch: Callable[[], int] = lambda: 0) -> None:
         self._me, self._storing, self._replicas, self._dead, self._after_s = me, storing, replicas, dead, after_s
         self._applied = applied
         self._since: dict[str, float] = {}
         self._gone: frozenset[str] = frozenset()
         self._changes = 0
         self._repairer = Repairer(manifests_since, self._stands_in, applied, local_chunks, fetcher, _Unwritten(),
-                                  placement=lambda: self._changes, stores=lambda: bool(self._gone), copies=copies,
-                                  is_busy=is_busy)
+                                  placement=lambda: self._changes + epoch(), stores=lambda: bool(self._gone),
+                                  copies=copies, is_busy=is_busy)
 
     @property
     def copied(self) -> int:

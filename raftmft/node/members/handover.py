@@ -45,14 +45,15 @@ class Lacking:
 class Handover:
     """Performs these operations, and answers the related requests from other members.
 
-    `states` returns each member's liveness by id: alive, suspect or dead. The constructor registers the request
-    handlers.
+    `states` returns each member's liveness by id: alive, suspect or dead. `is_restoring` returns whether this member
+    still copies its share of a backup's content, which the repairer does not count. The constructor registers the
+    request handlers.
     """
 
     def __init__(self, me: str, links: PeerLinks, driver: RaftDriver, roster: Roster, repairer: Repairer,
-                 states: Callable[[], Mapping[str, str]]) -> None:
+                 states: Callable[[], Mapping[str, str]], is_restoring: Callable[[], bool] = lambda: False) -> None:
         self._me, self._links, self._driver, self._roster, self._repairer = me, links, driver, roster, repairer
-        self.states = states
+        self.states, self._is_restoring = states, is_restoring
         links.handle(HAND_OVER, self._asked_to_hand_over)
         links.handle(STANDING, self._asked_for_standing)
 
@@ -92,7 +93,9 @@ class Handover:
         async def ask(member: str, name: str) -> None:
             try:
                 standing = await self._standing_of(member)
-                if standing["placement"] < placement or standing["through"] < index or standing["missing"]:
+                if isinstance(standing, dict) and standing.get("restoring"):
+                    lacking.append(Lacking(name, COPYING))
+                elif standing["placement"] < placement or standing["through"] < index or standing["missing"]:
                     # Version 0.1.0 reports only the three fields above.
                     is_stuck = bool(standing.get("nowhere"))
                     lacking.append(Lacking(name, STUCK if is_stuck else COPYING, standing.get("chunks"),
@@ -146,4 +149,5 @@ class Handover:
         is_stuck = 0 < repairer.lacking <= repairer.given_up
         return {"placement": repairer.repaired_placement, "through": repairer.repaired_through,
                 "missing": repairer.missing, "nowhere": is_stuck, "chunks": repairer.lacking,
+                "restoring": self._is_restoring(),
                 "bytes": repairer.shortfall.bytes + repairer.missing * CHUNK_SIZE}
