@@ -11,7 +11,9 @@ from raftmft.cli.inputs import read_text
 from raftmft.cli.key_rotation import warn_of_rotation
 from raftmft.cli.output import how_to_run, output_option, print_json
 from raftmft.cluster.listener import open_port
+from raftmft.core.pause import NOTICE
 from raftmft.node.host.datadir import DataDir
+from raftmft.node.host.former_member import cluster_id_of, kept_members
 from raftmft.node.host.preflight import check_host
 from raftmft.node.host.settings import Settings
 from raftmft.node.offline.joining import join_cluster
@@ -49,17 +51,27 @@ def join(data_dir: Path, settings: Settings, member: str | None, text: str | Non
     made = DataDir(data_dir)
     check_host(settings, made)
     is_used = replace and made.path.is_dir() and any(made.path.iterdir())
+    kept_before, old_cluster_id = kept_members(made), cluster_id_of(made) if is_used else None
     with (open_port(settings.listen, settings.peer_port) as port,
           made.replacing_member() if is_used else made.made() as clear):
         admitted = join_cluster(token, settings, made, clear or (lambda: None), replace=replace, first=member,
                                 listening=None if no_check else port)
+    if old_cluster_id not in (None, admitted.cluster_id) and not admitted.is_paused:
+        click.echo(f"Warning: {made.path} belonged to another cluster. When the node starts, it deletes all content "
+                   f"that this cluster does not refer to; copy {made.chunks} first if you need it.", err=True)
     if replace:
         warn_of_rotation("Replacing a member")
     if output == "json":
         print_json({"cluster": admitted.cluster, "name": settings.name, "id": admitted.member, "mode": admitted.mode,
-                    "data_dir": str(data_dir)})
+                    "data_dir": str(data_dir), "paused": admitted.is_paused})
         return
     click.echo(f"{settings.name} is admitted to the cluster {admitted.cluster} (mode {admitted.mode}).")
+    if admitted.is_paused:
+        click.echo(NOTICE)
+    for folder in set(kept_members(made)).difference(kept_before):
+        click.echo(f"This disk may have files that are newer than the backup. Their content is kept until the cluster "
+                   f"is resumed. The former member's state and keys are in {folder}; delete that when you do not need "
+                   "them.")
     click.echo(how_to_run(data_dir))
 
 

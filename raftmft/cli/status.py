@@ -126,6 +126,7 @@ def _lines(document: dict[str, Any]) -> list[str]:
     reasons = [reason for reason in document["reasons"] if reason not in warnings]
     prose = [
         "; ".join([f"cluster {document['cluster']}: {document['verdict']}", *reasons]),
+        *([f"PAUSED: {document['paused']['text']}"] if document.get("paused") else []),
         f"leader {document['leader'] or '(none)'}, term {document['term']}, commit index {document['commit_index']}; "
         f"can lose {counted(lose['members'], 'member')}, {counted(lose['disks'], 'disk')}; "
         f"{counted(document['under_replicated'], 'copy', 'copies')} missing; {_level(document)}",

@@ -30,9 +30,9 @@ from raftmft.core.wiring import Context
 from raftmft.text.display import clipped
 
 COMMAND = "raftmft resume"
-NOTICE = ("The cluster was restored from a backup and is paused: it serves clients, but frees no disk space, and runs "
-          "no rules, schedules, retention, backups or syslog forwarding. To see what resuming will do, run: "
-          f"{COMMAND} --dry-run")
+EFFECTS = "the cluster frees no disk space and runs no rules, schedules, retention, backups or syslog forwarding"
+NOTICE = (f"After a restore, {EFFECTS}. It stays paused until you run '{COMMAND}'; add --dry-run to see what that will "
+          "delete and send.")
 NOT_PAUSED = "the cluster is not paused, so there is nothing to resume; see raftmft status"
 MAX_SOURCE_CHARS, MAX_SNAPSHOT_CHARS = 300, 80
 

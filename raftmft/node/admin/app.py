@@ -38,6 +38,7 @@ from raftmft.node.admin.join_tokens import JoiningApi
 from raftmft.node.admin.members import MembersApi
 from raftmft.node.admin.metrics import Metrics
 from raftmft.node.admin.openapi import with_document
+from raftmft.node.admin.resume import ResumeApi
 from raftmft.node.admin.retention import RetentionApi
 from raftmft.node.admin.reuse import ReuseChecks
 from raftmft.node.admin.rules import RulesApi
@@ -86,6 +87,7 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
         *TokensApi(state, epoch).operations(),
         *AdminsApi(state, epoch, node.vault, node.admin_tls.url).operations(),
         *BackupsApi(state, epoch, node.snapshotter, node.snapshots, node.audit_service.reader).operations(),
+        *ResumeApi(machine, epoch, node.unreferenced).operations(),
         *JoiningApi(node.inviting).operations(),
         *DrillsApi(epoch, node.faults, members.named).operations(),
         doctor_operation(node.doctor, machine),

@@ -9,12 +9,14 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
 from raftmft.node.doctor.doctor import Doctor
 from raftmft.node.keys.export_status import key_export_finding
+from raftmft.node.members.paused import pause_findings
 
 
 def doctor_operation(doctor: Doctor, machine: Machine) -> Operation:
     """Returns the operation. It needs the role operator, because it writes to the disk and connects to other hosts."""
     async def examine(_: Call) -> Any:
-        findings = [*await doctor.examine(), key_export_finding(machine.settings, False)]
+        findings = [*await doctor.examine(), *pause_findings(machine),
+                    key_export_finding(machine.settings, False)]
         return {"findings": [asdict(finding) for finding in findings]}
 
     return Operation("GET", f"{V1}/doctor", "Diagnose this host and its connections to the other members", examine,

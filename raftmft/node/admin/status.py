@@ -7,6 +7,7 @@ from typing import Any
 
 from raftmft.node.admin.context import NodeContext
 from raftmft.node.keys.export_status import key_export_status
+from raftmft.node.members.paused import describe_pause
 from raftmft.node.members.status import describe
 from raftmft.node.rules.problems import RuleChecker
 
@@ -16,6 +17,7 @@ def status_of(node: NodeContext) -> dict[str, Any]:
     machine = node.state.machine
     facts = replace(node.view.facts(), broken_rules=RuleChecker(machine, node.settings).broken_rules())
     status = describe(facts) | {"outdated_workers": node.worker_settings.outdated(),
+                                "paused": describe_pause(machine),
                                 "partial_bytes": machine.catalog.total_partial_bytes(),
                                 "key_export": key_export_status(machine.settings, False)}
     for warning in filter(None, [status["key_export"]["warning"]]):

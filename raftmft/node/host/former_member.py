@@ -18,11 +18,17 @@ from raftmft.node.host.settings import FILE_NAME
 PREFIX = "former-"
 
 
+def cluster_id_of(data_dir: DataDir) -> str | None:
+    """Returns the cluster id of the directory's member, or None if its seed is missing or cannot be read."""
+    try:
+        return data_dir.read_seed().cluster_id
+    except (ConfigError, OSError):
+        return None
+
+
 def belonged_elsewhere(data_dir: DataDir, cluster_id: str) -> bool:
     """Returns whether the directory has the Raft files of a member that is not known to be of this cluster."""
-    with suppress(ConfigError):
-        return data_dir.read_seed().cluster_id != cluster_id
-    return data_dir.journal.parent.is_dir() and any(data_dir.journal.parent.iterdir())
+    return cluster_id_of(data_dir) != cluster_id and any(data_dir.journal.parent.glob("*"))
 
 
 def set_aside(data_dir: DataDir) -> Path:
