@@ -30,9 +30,9 @@ from raftmft.node.admin.audit import iso
 from raftmft.node.admin.fields import Field
 from raftmft.node.admin.guard import LOCAL
 from raftmft.node.audit.reading import AuditReader
+from raftmft.node.doctor.key_export import backup_file_warning
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
-from raftmft.node.keys.export_status import backup_file_warning
 from raftmft.node.state import ReplicatedState
 from raftmft.raft.snapshots import HEAD_BYTES, MAX_BACKUP_BLOCKS, Snapshot, SnapshotFolder, digest, file_bytes
 from raftmft.raft.snapshotter import Snapshotter

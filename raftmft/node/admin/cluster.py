@@ -16,7 +16,7 @@ from raftmft.core import features
 from raftmft.core.members.registry import MemberRow
 from raftmft.errors import RaftmftError
 from raftmft.node.admin.api import V1, Call, Operation
-from raftmft.node.keys.export_status import KEY_EXPORT
+from raftmft.node.doctor.key_export import KEY_EXPORT
 from raftmft.node.members.paused import SHAPE as PAUSED
 
 CATCH_UP_S = 1.0

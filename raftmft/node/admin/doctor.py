@@ -8,7 +8,7 @@ from typing import Any
 from raftmft.core.machine.state_machine import Machine
 from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
 from raftmft.node.doctor.doctor import Doctor
-from raftmft.node.keys.export_status import key_export_finding
+from raftmft.node.doctor.key_export import key_export_finding
 from raftmft.node.members.paused import pause_findings
 
 

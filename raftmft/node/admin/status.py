@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Any
 
 from raftmft.node.admin.context import NodeContext
-from raftmft.node.keys.export_status import key_export_status
+from raftmft.node.doctor.key_export import key_export_status
 from raftmft.node.members.paused import describe_pause
 from raftmft.node.members.status import describe
 from raftmft.node.rules.problems import RuleChecker
