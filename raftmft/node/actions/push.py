@@ -17,13 +17,13 @@ from raftmft.errors import RaftmftError
 from raftmft.interpreter import python_command
 from raftmft.node.actions import allowed_addresses, running
 from raftmft.node.actions.base import Facts, Failed, Job, Kind, Options, check_template, fill, is_yes
+from raftmft.outbound.sftp.pins import pins_in
 from raftmft.text.amounts import duration_of
 
 TIMEOUT_S = 600
 MAX_LAST_SAVE_S = 5
 _FINAL_STATUS = os.EX_DATAERR
 _PUSHER = python_command("-W", "ignore", "-m", "raftmft.outbound.sftp.main")
-_PIN = re.compile(r"SHA256:[A-Za-z0-9+/]{43}|(?:ssh-ed25519|ssh-rsa|ecdsa-sha2-nistp\d+)[ \t]+AAAA[A-Za-z0-9+/]{64,}=*")
 
 
 def _target(template: str, facts: Facts) -> bytes:
@@ -49,7 +49,7 @@ def _check(options: Options) -> None:
     if not to or "\\" in to or {".", ".."} & set(to.split("/")):
         raise ValueError("to must be a path on the server, like in/ or /in/{{date}}/{{name}}, without . or .. or "
                          "backslashes")
-    if not _PIN.search(options["host_key"]):
+    if not pins_in(options["host_key"]):
         raise ValueError("host_key must be the server's public key, as ssh-keyscan prints it, or its SHA256: "
                          "fingerprint")
     if not options["key"] and not options["password"]:
@@ -132,7 +132,7 @@ async def _order(options: Options, job: Job) -> bytes:
     scope = _hashed(json.dumps([job.key, host, port, options["user"], target, is_temporary]))
     return json.dumps({
         "addresses": await allowed_addresses.resolve(job.machine, job.settings, host, port), "port": port,
-        "pins": _PIN.findall(options["host_key"]), "ssh_rsa": is_yes(options, "ssh_rsa"),
+        "pins": pins_in(options["host_key"]), "ssh_rsa": is_yes(options, "ssh_rsa"),
         "target": target, "overwrite": is_yes(options, "overwrite"),
         "temporary": f".raftmft-{_hashed(f'{job.key} {job.settings.name}')}.part" if is_temporary else "",
         "backup": f".raftmft-{scope}.old.part", "scope": scope, "progress": job.progress,

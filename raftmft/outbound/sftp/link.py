@@ -33,13 +33,8 @@ class PushError(Exception):
 
 
 @dataclass(frozen=True, slots=True, repr=False)
-class Order:
-    """What to push, and where.
-
-    `pins` are public keys or fingerprints. `target` is a path in hex. `temporary` and `backup` are names in the
-    target's directory; `temporary` is empty if the file is written under its real name. `progress` is the text that an
-    earlier attempt saved, and applies only if it was saved with the same `scope`.
-    """
+class Login:
+    """How to reach an SFTP server and log in. `pins` are public keys or fingerprints."""
 
     addresses: list[str]
     port: int
@@ -49,6 +44,17 @@ class Order:
     key: str
     passphrase: str
     ssh_rsa: bool
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class Order(Login):
+    """What to push, and where.
+
+    `target` is a path in hex. `temporary` and `backup` are names in the target's directory; `temporary` is empty if the
+    file is written under its real name. `progress` is the text that an earlier attempt saved, and applies only if it
+    was saved with the same `scope`.
+    """
+
     target: str
     temporary: str
     backup: str

@@ -1,4 +1,4 @@
-"""Logs in to the server that a file is pushed to.
+"""Logs in to the server that a file is pushed to, or that stores backups.
 
 This host's own SSH configuration, known hosts, keys and agent are not used.
 """
@@ -8,11 +8,13 @@ from __future__ import annotations
 import socket
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any
 
 import asyncssh
 from asyncssh.packet import PacketDecodeError, SSHPacket
 
-from raftmft.outbound.sftp.link import Order, PushError
+from raftmft.outbound.sftp.link import Login, PushError
 
 MAX_CONNECT_S = 10
 MAX_SILENCE_S = 30
@@ -20,6 +22,18 @@ _ALGORITHMS = ("ssh-ed25519", "ecdsa-sha2-nistp256", "ecdsa-sha2-nistp384", "ecd
                "rsa-sha2-256")
 _SHA1_RSA = "ssh-rsa"
 _KEXINIT_HEADER_BYTES = 17  # the message number and the cookie (RFC 4253, section 7.1)
+
+
+@dataclass(frozen=True, slots=True)
+class OptionNames:
+    """How error messages refer to the caller's options."""
+
+    key_options: str
+    host_key: str
+    allow_sha1: str
+
+
+_PUSH_NAMES = OptionNames("key=, passphrase= and host_key=", "host_key", "set ssh_rsa=yes")
 
 
 class _Client(asyncssh.SSHClient):
@@ -52,11 +66,11 @@ class _Client(asyncssh.SSHClient):
         return _SHA1_RSA.encode() in offered and {b"rsa-sha2-256", b"rsa-sha2-512"}.isdisjoint(offered)
 
 
-def _dial(order: Order) -> socket.socket:
-    for address in order.addresses[:-1]:
+def _dial(login: Login) -> socket.socket:
+    for address in login.addresses[:-1]:
         with suppress(OSError):
-            return socket.create_connection((address, order.port), MAX_CONNECT_S)
-    return socket.create_connection((order.addresses[-1], order.port), MAX_CONNECT_S)
+            return socket.create_connection((address, login.port), MAX_CONNECT_S)
+    return socket.create_connection((login.addresses[-1], login.port), MAX_CONNECT_S)
 
 
 def _key_pairs(key: asyncssh.SSHKey | None, ssh_rsa: bool) -> Sequence[asyncssh.SSHKeyPair] | None:
@@ -70,42 +84,44 @@ def _key_pairs(key: asyncssh.SSHKey | None, ssh_rsa: bool) -> Sequence[asyncssh.
     return pairs
 
 
-async def log_in(order: Order) -> asyncssh.SSHClientConnection:
+async def log_in(login: Login, names: OptionNames = _PUSH_NAMES, **options: Any) -> asyncssh.SSHClientConnection:
     """Connects to a server that has a pinned host key. Raises PushError, asyncssh.Error or OSError.
 
     A fingerprint does not say which of a server's keys it belongs to, so one key type after another is requested.
+    `options` go to asyncssh.connect.
     """
     try:
-        known = [asyncssh.import_public_key(pin) for pin in order.pins if not pin.startswith("SHA256:")]
-        key = asyncssh.import_private_key(order.key + "\n", order.passphrase or None) if order.key else None
+        known = [asyncssh.import_public_key(pin) for pin in login.pins if not pin.startswith("SHA256:")]
+        key = asyncssh.import_private_key(login.key + "\n", login.passphrase or None) if login.key else None
     except ValueError as error:
-        raise PushError(f"{error}; check key=, passphrase= and host_key=") from None
-    client = _Client(order.pins)
+        raise PushError(f"{error}; check {names.key_options}") from None
+    client = _Client(login.pins)
     shown = client.shown
-    allowed = (*_ALGORITHMS, _SHA1_RSA) if order.ssh_rsa else _ALGORITHMS
+    allowed = (*_ALGORITHMS, _SHA1_RSA) if login.ssh_rsa else _ALGORITHMS
     wanted = sorted(allowed, key=lambda name: not any(name.encode() in pin.sig_algorithms for pin in known))
     for _ in allowed:
         try:
             return await asyncssh.connect(
-                sock=_dial(order), client_factory=lambda: client, known_hosts=(known, [], []),
-                server_host_key_algs=wanted, username=order.user, password=order.password or None,
-                client_keys=_key_pairs(key, order.ssh_rsa), config=None, agent_path=None, gss_host=None,
-                x509_trusted_certs=None, login_timeout=MAX_SILENCE_S, keepalive_interval=MAX_SILENCE_S)
+                sock=_dial(login), client_factory=lambda: client, known_hosts=(known, [], []),
+                server_host_key_algs=wanted, username=login.user, password=login.password or None,
+                client_keys=_key_pairs(key, login.ssh_rsa), config=None, agent_path=None, gss_host=None,
+                x509_trusted_certs=None, login_timeout=MAX_SILENCE_S, keepalive_interval=MAX_SILENCE_S, **options)
         except asyncssh.PermissionDenied:
-            may_need_sha1 = key is not None and key.get_algorithm() == _SHA1_RSA and not order.ssh_rsa
-            hint = ", or set ssh_rsa=yes if it accepts only SHA-1 signatures" if may_need_sha1 else ""
-            raise PushError(f"the server refused the login of {order.user}; check user, key and password{hint}"
+            may_need_sha1 = key is not None and key.get_algorithm() == _SHA1_RSA and not login.ssh_rsa
+            hint = f", or {names.allow_sha1} if it accepts only SHA-1 signatures" if may_need_sha1 else ""
+            raise PushError(f"the server refused the login of {login.user}; check user, key and password{hint}"
                             ) from None
         except (asyncssh.HostKeyNotVerifiable, asyncssh.KeyExchangeFailed, asyncssh.ConnectionLost, ConnectionError):
-            needs_sha1 = not order.ssh_rsa and client.signs_rsa_only_with_sha1()
+            needs_sha1 = not login.ssh_rsa and client.signs_rsa_only_with_sha1()
             if needs_sha1 and not shown:
-                raise PushError("the server signs only with ssh-rsa (SHA-1); set ssh_rsa=yes to accept that") from None
-            if not shown or shown[-1].get_fingerprint() in order.pins:
+                raise PushError(f"the server signs only with ssh-rsa (SHA-1); {names.allow_sha1} to accept that"
+                                ) from None
+            if not shown or shown[-1].get_fingerprint() in login.pins:
                 raise
         others = [name for name in wanted if name.encode() not in shown[-1].sig_algorithms]
         if others in ([], wanted):
             break
         wanted = others
-    advice = ("if you pinned its RSA key, which signs only with SHA-1, set ssh_rsa=yes" if needs_sha1
-              else "ask the server's operator before you change host_key")
+    advice = (f"if you pinned its RSA key, which signs only with SHA-1, {names.allow_sha1}" if needs_sha1
+              else f"ask the server's operator before you change {names.host_key}")
     raise PushError(f"the server's host key is {shown[0].get_fingerprint()}, not the pinned one; {advice}")
