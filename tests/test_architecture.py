@@ -27,7 +27,8 @@ ALLOWED: dict[str, tuple[set[str], set[str]]] = {
     "wire": ({"core", "coordination"}, {"msgpack", "blake3"}),
     "store": ({"core"}, {"blake3", "cryptography"}),
     "outbound": ({"core"}, {"asyncssh", "blake3", "cryptography", "requests", "urllib3"}),
-    "repository": ({"core", "store", "outbound", "wire"}, {"blake3", "cryptography", "msgpack", "asyncssh", "urllib3"}),
+    "repository": ({"core", "store", "outbound", "wire"},
+                   {"blake3", "cryptography", "msgpack", "asyncssh", "botocore"}),
     "raft": ({"core", "wire", "logs", "wakeups", "polling"}, {"pysyncobj", "trio", "msgpack"}),
     "cluster": (STORAGE | {"wakeups", "polling"}, {"trio", "cryptography", "blake3", "msgpack"}),
     "node": (STORAGE | {"raft", "cluster", "wakeups", "polling", "traces", "outbound", "repository"},
@@ -207,6 +208,7 @@ def test_scp_and_sftp_do_not_import_each_other() -> None:
                          for line, name in imports(path) if name.startswith(f"raftmft.protocols.ssh.{other}."))
 
 
-def test_only_the_ssh_server_and_the_sftp_client_import_asyncssh() -> None:
+def test_only_the_ssh_server_and_the_sftp_clients_import_asyncssh() -> None:
     assert {path.parent for path in modules() for _, name in imports(path)
-            if name.split(".")[0] == "asyncssh"} == {ROOT / "protocols/ssh", ROOT / "outbound/sftp"}
+            if name.split(".")[0] == "asyncssh"} == {ROOT / "protocols/ssh", ROOT / "outbound/sftp",
+                                                     ROOT / "repository/storage"}

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-import importlib
 import re
+import warnings
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from raftmft.errors import ConfigError
+from raftmft.outbound.sftp.pins import pins_in
 from raftmft.repository.storage import urls
 from raftmft.repository.storage.base import Pace, Resolve, Storage, unpaced
 from raftmft.text.display import clipped
@@ -83,8 +84,6 @@ class Location:
                 raise ConfigError(f"--s3-ca-file: {error}") from None
 
     def _check_sftp(self) -> None:
-        from raftmft.outbound.sftp.pins import pins_in
-
         server = urls.server_of(self.url)
         if not pins_in(self.options.get("host_key", "")):
             raise ConfigError(f"{self} needs --sftp-host-key: the server's SHA256: fingerprint, or a file with its "
@@ -110,6 +109,24 @@ def open_storage(location: Location, *, resolve: Resolve | None = None, pace: Pa
         from raftmft.repository.storage.directory import DirectoryStorage
 
         return DirectoryStorage(urls.directory_of(location.url), pace or unpaced)
-    storage: Storage = importlib.import_module(f"raftmft.repository.storage.{location.kind}").open(
-        location, resolve, pace or unpaced)
-    return storage
+    return (_open_s3 if location.kind == "s3" else _open_sftp)(location, resolve, pace or unpaced)
+
+
+def _open_s3(location: Location, resolve: Resolve | None, pace: Pace) -> Storage:
+    from raftmft.repository.storage.s3 import Credentials, S3Storage
+
+    credentials = Credentials(*(location.secrets.get(name, "") for name in SECRETS["s3"]))
+    return S3Storage(location.url, location.bucket(), credentials, ca=location.options.get("ca") or None,
+                     resolve=resolve, pace=pace)
+
+
+def _open_sftp(location: Location, resolve: Resolve | None, pace: Pace) -> Storage:
+    with warnings.catch_warnings(action="ignore"):  # asyncssh refers to DSA, which cryptography deprecates
+        from raftmft.outbound.sftp.link import Login
+        from raftmft.repository.storage.sftp import SftpStorage
+
+    server, secrets = urls.server_of(location.url), location.secrets
+    login = Login(addresses=[], port=server.port, pins=pins_in(location.options["host_key"]), user=server.user,
+                  password=secrets.get("password", ""), key=secrets.get("key", ""),
+                  passphrase=secrets.get("key_passphrase", ""), ssh_rsa=location.options.get("ssh_rsa") == "yes")
+    return SftpStorage(location.url, server, login, resolve=resolve, pace=pace)

@@ -1,0 +1,152 @@
+"""One SFTP session that blocking code can use from several threads. Its event loop has a thread of its own."""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import getpass
+import os
+import threading
+import time
+from collections.abc import Awaitable, Callable
+from concurrent.futures import Future
+from typing import TypeVar
+
+import asyncssh
+
+from raftmft.outbound.sftp.link import Login, PushError
+from raftmft.outbound.sftp.login import OptionNames, log_in
+from raftmft.repository.storage import network
+from raftmft.repository.storage.network import PermanentError, TransientError
+from raftmft.text.addresses import address_text
+
+T = TypeVar("T")
+MAX_REQUEST_S = 1800.0
+"""The limit for one request while the server answers others."""
+_NAMES = OptionNames(key_options="--sftp-key-file and --sftp-key-passphrase-file", host_key="--sftp-host-key",
+                     allow_sha1="give --sftp-ssh-rsa")
+_CIPHERS = "^aes256-gcm@openssh.com,aes128-gcm@openssh.com"
+"""These come first, because asyncssh's default, ChaCha20, needs several times the CPU."""
+_LOST = "the connection was lost"
+
+
+class Session:
+    """Logs in when it is created. Raises TransientError or PermanentError.
+
+    After a connection error or a timeout, `is_closed` is true and every request raises TransientError.
+    """
+
+    sftp: asyncssh.SFTPClient
+
+    def __init__(self, host: str, login: Login) -> None:
+        self.is_closed = False
+        self._server = address_text(host, login.port)
+        self._reason = _LOST
+        self._connection: asyncssh.SSHClientConnection | None = None
+        self._progress_s = time.monotonic()
+        self._lock = threading.Lock()
+        self._loop = asyncio.new_event_loop()
+        self._loop.set_exception_handler(lambda loop, context: None)  # errors reach the callers through their futures
+        self._thread = threading.Thread(target=self._serve, name="sftp", daemon=True)
+        self._thread.start()
+        try:
+            self.call(lambda: self._log_in(login))
+        except BaseException:
+            self.close()
+            raise
+
+    def submit(self, request: Callable[[], Awaitable[T]]) -> Future[T]:
+        """Starts a request without waiting for it."""
+        async def run() -> T:
+            try:
+                return await request()
+            finally:
+                self.note_progress()
+
+        with self._lock:
+            if self.is_closed:
+                raise self._lost()
+            return asyncio.run_coroutine_threadsafe(run(), self._loop)
+
+    def wait(self, future: Future[T]) -> T:
+        """Returns the result of a request. Raises TransientError, or asyncssh.SFTPError if the server refused it.
+
+        Requests queue behind those of other threads, so the time limit applies to the session's last progress.
+        """
+        began_s = time.monotonic()
+        try:
+            while not future.done():
+                deadline_s = min(max(began_s, self._progress_s) + network.STALL_LIMIT_S, began_s + MAX_REQUEST_S)
+                if (left_s := deadline_s - time.monotonic()) <= 0:
+                    raise TimeoutError
+                try:
+                    return future.result(left_s)
+                except TimeoutError:
+                    continue
+            return future.result()
+        except TimeoutError:
+            self.close("the server does not answer, or is too slow")
+        except (asyncssh.SFTPConnectionLost, asyncssh.SFTPNoConnection, asyncssh.ConnectionLost, BrokenPipeError,
+                ConnectionResetError, concurrent.futures.CancelledError):
+            self.close()
+        except (asyncssh.SFTPBadMessage, ValueError):
+            self.close("the server sent a malformed reply")
+        except asyncssh.SFTPError:
+            raise
+        except (asyncssh.Error, OSError) as error:
+            self.close(network.reason_of(error))
+        raise self._lost()
+
+    def call(self, request: Callable[[], Awaitable[T]]) -> T:
+        """Submits a request and waits for it."""
+        return self.wait(self.submit(request))
+
+    def note_progress(self) -> None:
+        """Restarts the time limit. A request that consists of many replies calls it for each."""
+        self._progress_s = time.monotonic()
+
+    def close(self, reason: str = _LOST) -> None:
+        """Drops the connection, and makes the pending requests of all threads fail with `reason`."""
+        with self._lock:
+            if not self.is_closed:
+                self.is_closed = True
+                self._reason = reason
+                self._loop.call_soon_threadsafe(self._loop.stop)
+        self._thread.join(network.CONNECT_LIMIT_S)
+
+    def _lost(self) -> TransientError:
+        return TransientError(f"{self._server}: {self._reason}")
+
+    async def _log_in(self, login: Login) -> None:
+        _ensure_local_user()
+        try:
+            self._connection = await log_in(login, _NAMES, encryption_algs=_CIPHERS, compression_algs=["none"])
+            self.sftp = await self._connection.start_sftp_client()
+        except PushError as error:
+            raise PermanentError(str(error)) from None
+        except asyncssh.ChannelOpenError:
+            raise PermanentError("the server accepts the login but offers no SFTP; enable it for this user") from None
+
+    def _serve(self) -> None:
+        try:
+            self._loop.run_forever()
+            self._loop.run_until_complete(self._shut_down())
+        finally:
+            self._loop.close()
+
+    async def _shut_down(self) -> None:
+        if self._connection is not None:
+            self._connection.abort()
+        tasks = asyncio.all_tasks() - {asyncio.current_task()}
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+        await asyncio.sleep(0)  # the transport closes its socket in a callback
+
+
+def _ensure_local_user() -> None:
+    """asyncssh needs the local user's name, and a container may have none."""
+    try:
+        getpass.getuser()
+    except (KeyError, OSError):
+        os.environ["USER"] = "raftmft"
