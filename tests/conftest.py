@@ -13,7 +13,7 @@ import pytest
 
 from tests import ports, tiers
 
-pytest_plugins = ["tests.durations", "tests.e2e.fixtures"]
+pytest_plugins = ["tests.durations", "tests.e2e.fixtures", "tests.repository.fixtures"]
 
 IN_CI = bool(os.environ.get("RAFTMFT_CI"))
 MARKERS = (

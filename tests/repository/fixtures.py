@@ -1,122 +1,36 @@
-"""A repository in memory, whose storage can fail or stall at any call."""
+"""Backup targets for any test. Each test process starts MinIO and sshd at most once, so a test must not stop them."""
 
 from __future__ import annotations
 
-import functools
-import random
-import threading
-from collections import Counter
-from collections.abc import Callable, Collection, Iterator
-from pathlib import Path
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
 
-from blake3 import blake3
+import pytest
 
-from raftmft.repository import keys
-from raftmft.repository.repository import Repository
-from raftmft.repository.snapshots import Snapshot, SnapshotDraft, SnapshotInfo, contents_of, load_state
-from raftmft.repository.storage import base
-
-PASSPHRASE = "correct horse battery"
-CLUSTER_KEY = b"k" * 32
-HOUR_MS = 3_600_000
-START_MS = 1_767_225_600_000
-"""2026-01-01 00:00 UTC, a Thursday."""
+if TYPE_CHECKING:  # Most test runs need neither these modules nor botocore.
+    from tests.repository.proxy import FaultyProxy
+    from tests.repository.servers import Minio, Sshd
 
 
-class MemoryStorage:
-    """Calls `before` with the operation and the name ahead of each call. Objects cannot be overwritten."""
+@pytest.fixture(scope="session")
+def minio(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Minio]:
+    from tests.repository.servers import Minio
 
-    def __init__(self, objects: dict[str, bytes] | None = None) -> None:
-        self.objects = {} if objects is None else objects
-        self.calls: Counter[str] = Counter()
-        self.before: Callable[[str, str], None] = lambda operation, name: None
-        self._lock = threading.Lock()
-
-    def __str__(self) -> str:
-        return "memory"
-
-    def put(self, name: str, data: base.Buffer) -> None:
-        self._call("put", name)
-        assert name not in self.objects or name.startswith("retired/")
-        self.objects[base.checked_name(self, name)] = bytes(data)
-
-    def get(self, name: str, offset: int = 0, length: int | None = None) -> bytes:
-        self._call("get", name)
-        if name not in self.objects:
-            raise base.missing(self, name)
-        return self.objects[name][offset:None if length is None else offset + length]
-
-    def list(self, prefix: str) -> Iterator[tuple[str, int]]:
-        self._call("list", prefix)
-        return iter([(name, len(data)) for name, data in self.objects.copy().items() if name.startswith(prefix)])
-
-    def delete(self, name: str) -> None:
-        self._call("delete", name)
-        self.objects.pop(name, None)
-
-    def close(self) -> None:
-        pass
-
-    def _call(self, operation: str, name: str) -> None:
-        with self._lock:
-            self.calls[operation] += 1
-            self.calls[f"{operation} {name.partition('/')[0]}"] += 1
-            self.before(operation, name)
+    with Minio(tmp_path_factory.mktemp("minio")) as server:
+        yield server
 
 
-@functools.cache
-def _created() -> tuple[dict[str, bytes], keys.RepositoryKeys]:
-    storage = MemoryStorage()
-    return storage.objects, keys.create(storage, PASSPHRASE)
+@pytest.fixture
+def s3_proxy(minio: Minio) -> Iterator[FaultyProxy]:
+    from tests.repository.proxy import FaultyProxy
+
+    with FaultyProxy(minio) as proxy:
+        yield proxy
 
 
-def new_storage() -> MemoryStorage:
-    """Returns a storage with an empty repository that the cluster "id1" owns."""
-    storage = MemoryStorage(dict(_created()[0]))
-    repository_in(storage).claim("files", "id1")
-    return storage
+@pytest.fixture(scope="session")
+def backup_sshd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sshd]:
+    from tests.repository.servers import Sshd
 
-
-def repository_in(storage: base.Storage, cache: Path | None = None, *, append_only: bool = False) -> Repository:
-    return Repository(storage, _created()[1], cache, append_only=append_only)
-
-
-def names(storage: MemoryStorage, prefix: str) -> list[str]:
-    return sorted(name for name in storage.objects if name.startswith(prefix))
-
-
-def flipped(data: bytes, at: int) -> bytes:
-    changed = bytearray(data)
-    changed[at] ^= 1
-    return bytes(changed)
-
-
-def blobs(numbers: Collection[int], size: int = 200) -> dict[bytes, bytes]:
-    """Returns one blob for each number, by id."""
-    contents = (random.Random(number).randbytes(size) for number in numbers)
-    return {blake3(content).digest(): content for content in contents}
-
-
-def info_at(time_ms: int) -> SnapshotInfo:
-    return SnapshotInfo(time_ms, "files", "id1", 7, 1, 9, 1, 2, 3, 4, "head", "")
-
-
-def back_up(repository: Repository, folder: Path, chunks: dict[bytes, bytes], hour: float = 0, *,
-            state: bytes | None = None, missing: Collection[bytes] = ()) -> Snapshot:
-    """Does what a run does. The state is the chunks' ids unless it is given."""
-    repository.refresh()
-    repository.write_pack((each, chunks[each]) for each in repository.lacking(list(chunks)) if each not in missing)
-    (folder / "state").write_bytes(b"".join(chunks) if state is None else state)
-    draft = SnapshotDraft(repository)
-    draft.add_contents(chunks)
-    draft.add_state(folder / "state")
-    return draft.commit(info_at(START_MS + int(hour * HOUR_MS)), CLUSTER_KEY, missing=missing)
-
-
-def restored(repository: Repository, folder: Path, snapshot: Snapshot) -> dict[bytes, bytes]:
-    """Reads all of a snapshot that has the default state, and returns its chunks."""
-    ids = [each for piece in contents_of(repository, snapshot) for each in piece]
-    (folder / "loaded").unlink(missing_ok=True)
-    load_state(repository, snapshot, folder / "loaded")
-    assert (folder / "loaded").read_bytes() == b"".join(ids)
-    return dict(repository.read_many(ids))
+    with Sshd(tmp_path_factory.mktemp("sshd")) as server:
+        yield server
