@@ -24,6 +24,7 @@ from raftmft.core.identity.credentials.commands import *
 from raftmft.core.inspection.commands import *
 from raftmft.core.machine.commands import *
 from raftmft.core.members.commands import *
+from raftmft.core.restore.commands import *
 from raftmft.core.retention.commands import *
 from raftmft.core.rules.actions.commands import *
 from raftmft.core.rules.commands import *

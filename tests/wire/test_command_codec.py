@@ -98,6 +98,7 @@ FULL: dict[type[c.Command], c.Command] = {type(x): x for x in (
     c.KeyRotate("b", "k", b"h", b"c", 7, 8, b"v"), c.HostKeyChange("rotate", ("l", "m"), 5, 6, "k", b"h", "a"),
     c.KeyExported("m", ("first", "k"), 5),
     c.TokenCreate("t", "active", 5, "a"), c.CertAdd("m", "f", 5), c.CertRetire("m", "f"), c.CertRevoke("f", "a"),
+    c.RestoreBegin("/b", "s", 5, 6, b"x", "t", "a"), c.RestoreEnd(5, 6, "/u/f"), c.RestoreAbandon("a"),
     c.ClusterPause("/b", "s", 5, 6), c.ClusterResume(True, True, "a"),
     c.Refound("restore", SPEC, 5, "id", "b", "k", b"h", b"c", "ssh-ed25519 A", b"v"),
     c.ConfigSet("k", "v", "a"), c.BanAdd("::/0", 5, "r", "a"), c.BanRemove("::/0", "a"), c.SessionKill(5, "a"),

@@ -51,6 +51,7 @@ from raftmft.core.members.wiring import MembersDomain
 from raftmft.core.options import Options
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.core.pause import RestorePause
+from raftmft.core.restore.source import RestoreSource
 from raftmft.core.retention.enforcement.gate import Protected
 from raftmft.core.retention.management import Retention
 from raftmft.core.rules.actions.wiring import ActionsDomain
@@ -121,7 +122,8 @@ class Machine:
         handlers |= combine(fs, self.retention, self.audit_archive, identity, members, rules)
         self.backups = Backups(context, members.registry)
         self.pause = RestorePause(context, rules, self.retention, self.backups.abandon_jobs)
-        handlers |= combine(self.backups, self.pause)
+        self.restore = RestoreSource(context)
+        handlers |= combine(self.backups, self.pause, self.restore)
 
         # Each layer wraps the handlers before it, so a command passes through the last layer first. The order decides
         # which refusal a command gets, and must therefore be the same in all versions.

@@ -1,0 +1,43 @@
+"""The commands that begin and end the copy of content from a backup."""
+
+from __future__ import annotations
+
+from raftmft.core.command import Command, command
+from raftmft.core.features import NINTH
+
+
+@command(213, NINTH)
+class RestoreBegin(Command):
+    """Makes a snapshot of a backup the source of content that no member stores. It replaces an earlier source.
+
+    `location` is only displayed. Members open the backup target named `target` or, if that is empty, the location and
+    keys in `sealed`, which the vault seals. The snapshot has the content up to the Raft index `through`, which is
+    `total_bytes` in all.
+    """
+
+    location: str
+    snapshot: str
+    through: int
+    total_bytes: int
+    sealed: bytes
+    target: str = ""
+    actor: str = ""
+
+
+@command(214, NINTH)
+class RestoreEnd(Command):
+    """Ends the copy, because the members store their shares under the placement epoch `placement`.
+
+    `missing` counts the chunks that the backup could not supply, and `examples` names some of their files.
+    """
+
+    placement: int
+    missing: int = 0
+    examples: str = ""
+
+
+@command(215, NINTH)
+class RestoreAbandon(Command):
+    """Ends the copy although content may still be only in the backup."""
+
+    actor: str = ""
