@@ -98,6 +98,7 @@ class Moves:
         # A file that is pending inspection has no name yet, so retention does not apply to it.
         files = [inode for inode, _, kind, _, names in rows if kind == FILE and names]
         gate.leaving(source.tree, lambda: self._paths(source, files))
+        gate.history.crossing([row[0] for row in rows], source.tree, target.tree)
         self._state.for_ids("UPDATE inodes SET uid = ?, gid = ? WHERE id IN ({ids})", [row[0] for row in rows],
                             target.tree, principal.uid)
         gate.arrived_all(files, source.tree, target.tree)

@@ -207,6 +207,7 @@ class NameChanges:
         columns = {**columns_of(command.attrs), "ctime": state.now_s}
         if not rights & ATTRIBUTES:
             columns.pop("mode", None)
+        self._namespace.gate.history.changing(inode)
         state.db.execute(f"UPDATE inodes SET {', '.join(f'{column}=?' for column in columns)} WHERE id=?",
                          (*columns.values(), inode))
         self._audit.record("setstat", user=principal.user, path=text, target=label, member=principal.member,

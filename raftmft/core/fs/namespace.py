@@ -432,6 +432,7 @@ class Namespace:
 
     def add_name(self, parent: int, name: bytes, inode: int, kind: int) -> None:
         """Adds a directory entry for an inode. The name must be free."""
+        self.gate.history.naming(parent, name, 0)
         self._state.db.execute("INSERT INTO dentries VALUES (?,?,?,?)", (parent, name, inode, kind))
         if kind == FILE:
             self.gate.named(inode, parent, name)
@@ -443,6 +444,7 @@ class Namespace:
             self.gate.check_directory(inode)
         else:
             self.gate.check(inode, finisher=finisher)
+        self.gate.history.naming(parent, name, inode)
         self._state.db.execute("DELETE FROM dentries WHERE parent=? AND name=?", (parent, name))
 
     def count_names(self, inode: int) -> int:

@@ -54,6 +54,7 @@ from raftmft.core.pause import RestorePause
 from raftmft.core.restore.source import RestoreSource
 from raftmft.core.retention.enforcement.gate import Protected
 from raftmft.core.retention.management import Retention
+from raftmft.core.retention.restore.handlers import RestoreHandlers
 from raftmft.core.rules.actions.wiring import ActionsDomain
 from raftmft.core.rules.wiring import RulesDomain
 from raftmft.core.settings import Settings
@@ -124,6 +125,9 @@ class Machine:
         self.pause = RestorePause(context, rules, self.retention, self.backups.abandon_jobs)
         self.restore = RestoreSource(context)
         handlers |= combine(self.backups, self.pause, self.restore)
+        handlers |= combine(self.backups, self.pause)
+        self.restores = RestoreHandlers(state, fs, self.retention.trash_store, rules.registry, audit)
+        handlers |= self.restores.handlers
 
         # Each layer wraps the handlers before it, so a command passes through the last layer first. The order decides
         # which refusal a command gets, and must therefore be the same in all versions.
@@ -391,6 +395,8 @@ class Machine:
                 more += [self.namespace.fresh.sweep(), self.opens.downloads.sweep()]
             if self.settings.level >= features.SEVENTH:
                 more += [self.plans.sweep(), self.namespace.directories.scan()]
+            if self.settings.level >= features.NINTH:
+                more.append(self.namespace.gate.history.sweep())
             return any(more)
 
         if not self._contain("the sweep", sweep):

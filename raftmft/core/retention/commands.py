@@ -6,7 +6,8 @@ has approved.
 
 from __future__ import annotations
 
-from raftmft.core.command import FIFTH, SEVENTH, Command, command
+from raftmft.core.command import FIFTH, NINTH, SEVENTH, Command, Verdict, command
+from raftmft.core.manifest import Manifest
 
 
 @command(150, FIFTH)
@@ -92,3 +93,63 @@ class TrashEvict(Command):
 
     tree: int
     versions: tuple[int, ...]
+
+
+@command(216, NINTH)
+class RestoreRecord(Command):
+    """Audits the start or the end of a restore to a point in time. Value: {}.
+
+    It also suspends the purging of trash in up to two trees (`pin`), or ends that suspension (`unpin`).
+    """
+
+    text: str
+    pin: tuple[int, ...] = ()
+    unpin: tuple[int, ...] = ()
+    actor: str = ""
+
+
+@command(217, NINTH)
+class RestorePut(Command):
+    """Puts a file, directory or link at `path`, in place of `inode` at `inode_version`, or of nothing if that is 0.
+
+    `origin` is the path that the entry had, and `version` the version that its content had there, or 0. The content is
+    either still referenced under the version `reference`, or was stored in the epoch `placement`. `may_destroy` allows
+    replacing a file that retention does not keep. Value: {}, or {"refused": the reason} for a negative `verdict`.
+    """
+
+    tree: int
+    path: str
+    origin: str
+    kind: int
+    mode: int
+    mtime: int
+    maker: int
+    content: Manifest | None = None
+    digest: str = ""
+    target: bytes = b""
+    version: int = 0
+    reference: int = 0
+    placement: int = 0
+    inode: int = 0
+    inode_version: int = 0
+    is_attributes_only: bool = False
+    may_destroy: bool = False
+    verdict: Verdict = Verdict()
+    source: str = ""
+    actor: str = ""
+
+
+@command(218, NINTH)
+class RestoreRemove(Command):
+    """Removes a file, link or empty directory, if it still is `inode` at `inode_version`. Value: {}.
+
+    `may_destroy` allows removing a file or link from a tree that has no trash.
+    """
+
+    tree: int
+    path: str
+    inode: int
+    inode_version: int
+    may_destroy: bool = False
+    source: str = ""
+    actor: str = ""

@@ -34,7 +34,8 @@ class Expiry:
     def tick(self, command: RetentionTick) -> dict[str, Any]:
         """Advances the retention clock, and returns the trees in which work is due, longest waiting first."""
         now = self._policies.clock_ms()
-        policies = self._policies.all()
+        policies = self._with_pins(self._policies.all(), now)
+        self._gate.history.advance(policies, now)
         waits = sorted((self._due_ms(policy, now) - now, policy.tree) for policy in policies)
         value = {"due": [tree for wait, tree in waits[: command.most] if wait <= 0],
                  "wait_ms": max(0, waits[0][0]) if waits else TICK_MS}
@@ -53,7 +54,8 @@ class Expiry:
         """Purges trash early. The leader chose it from an earlier state (eviction.py), so it is checked again here."""
         if (policy := self._policies.get(command.tree)) is None:
             return {}
-        excess, now = _excess(policy), self._policies.clock_ms()
+        now = self._policies.clock_ms()
+        excess = _excess(*self._with_pins([policy], now))
         for version in command.versions[:FILES_AT_ONCE]:
             for path, size, digest in self._rows(
                     "SELECT path, size, digest FROM kept WHERE version = ? AND +tree = ? AND +file = 0 "
@@ -67,6 +69,7 @@ class Expiry:
         if (policy := self._policies.get(command.tree)) is None:
             return {}
         now = self._policies.clock_ms()
+        (policy,) = self._with_pins([policy], now)
         if _is_over(policy):
             self._forget(policy)
             return {}
@@ -83,6 +86,11 @@ class Expiry:
                 elif error := self._try_expire(policy, file):
                     self._postpone(policy, file, since, now, error if turn == since else "")
         return {}
+
+    def _with_pins(self, policies: list[Policy], now: int) -> list[Policy]:
+        """Counts a restore in progress as a hold on no file, which suspends purging but not expiry."""
+        pinned = self._gate.history.pinned(now)
+        return [policy._replace(holds=policy.holds + 1) if policy.tree in pinned else policy for policy in policies]
 
     def _due_ms(self, policy: Policy, now: int) -> int:
         """Returns the earliest time at which work can be due in the tree, including for files that are added later."""

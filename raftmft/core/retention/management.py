@@ -79,6 +79,7 @@ class Retention:
             self.keepers.forget(new.path)
         self.policies.put(new)
         self._expiry.changed(old, new)
+        self._namespace.gate.history.policy_changed(new)
         return {"done": True}
 
     def _hold(self, command: c.HoldAdd) -> dict[str, Any]:

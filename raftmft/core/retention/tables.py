@@ -6,7 +6,7 @@ times in milliseconds are on the retention clock (enforcement/policies.py).
 
 from __future__ import annotations
 
-from raftmft.core.command import FIFTH, SEVENTH
+from raftmft.core.command import FIFTH, NINTH, SEVENTH
 from raftmft.core.layout import Layout, Table
 
 FIRST_SYNTHETIC_VERSION = 1 << 52
@@ -55,10 +55,30 @@ _LEVEL_7 = (
     "CREATE TABLE expiry_grace (tree INTEGER PRIMARY KEY, changed_at INTEGER NOT NULL, until_ms INTEGER NOT NULL)",
 )
 
+_LEVEL_9 = (
+    # See enforcement/history.py. A history covers the state's times from `since_ms`, which is NULL while its rows are
+    # being deleted. `clock_ms` is when `since_ms` last advanced, and `restores` counts the restores that pin the trash.
+    """CREATE TABLE histories (
+        tree INTEGER PRIMARY KEY, since_ms INTEGER, clock_ms INTEGER NOT NULL, restores INTEGER NOT NULL,
+        pinned_until_ms INTEGER NOT NULL)""",
+    """CREATE TABLE past_names (
+        tree INTEGER NOT NULL, parent INTEGER NOT NULL, name BLOB NOT NULL, time_ms INTEGER NOT NULL,
+        inode INTEGER NOT NULL, PRIMARY KEY (tree, parent, name, time_ms)) WITHOUT ROWID""",
+    "CREATE INDEX past_names_by_time ON past_names (tree, time_ms)",
+    """CREATE TABLE past_inodes (
+        tree INTEGER NOT NULL, inode INTEGER NOT NULL, time_ms INTEGER NOT NULL, kind INTEGER NOT NULL,
+        mode INTEGER NOT NULL, mtime INTEGER NOT NULL, maker INTEGER NOT NULL, version INTEGER NOT NULL,
+        size INTEGER NOT NULL, digest TEXT NOT NULL, target BLOB NOT NULL, fingerprint BLOB NOT NULL,
+        PRIMARY KEY (tree, inode, time_ms)) WITHOUT ROWID""",
+    "CREATE INDEX past_inodes_by_time ON past_inodes (tree, time_ms)",
+)
+
 LAYOUTS = {
     FIFTH: Layout(_LEVEL_5, [
         Table("retention", "clock_ms", 1), Table("policies", "tree", 2), Table("ages", "file", 3),
         Table("kept", "version", 4), Table("holds", "id", 5), Table("keepers", "name", 6),
         Table("keeper_requests", "id", 7)]),
     SEVENTH: Layout(_LEVEL_7, [Table("expiry_grace", "tree", 3)]),
+    NINTH: Layout(_LEVEL_9, [Table("histories", "tree"), Table("past_names", "tree, parent, name, time_ms"),
+                             Table("past_inodes", "tree, inode, time_ms")]),
 }

@@ -84,7 +84,7 @@ class TrashStore:
         file = namespace.add_inode(FILE, mode, view.uid, maker)
         self._rows("UPDATE inodes SET mtime = ?, size = ?, depth = ?, ids = ?, digest = ?, version = ? WHERE id = ?",
                    mtime, size, depth, ids, digest, state.index, file)
-        self._put_name(parent, names[-1], file)
+        self.put_name(parent, names[-1], file)
         # Restart the trash period, because a repair in progress knows the content only by its old version.
         self._rows("UPDATE kept SET gone_ms = max(gone_ms, ?) WHERE version = ?", self._policies.clock_ms(), version)
         self._audit.record("retention", user=clipped(command.actor) or None, path=source, target=target, size=size,
@@ -115,7 +115,7 @@ class TrashStore:
                     if namespace.lookup(directory, one) is None]
             if not free:
                 raise Refuse(Code.EXISTS, "its name is taken in the archive")
-            self._put_name(directory, free[0], file)
+            self.put_name(directory, free[0], file)
             self._audit.record("retention", path=policy.path + path_text(path), size=size, digest=digest,
                                target=tree + path_text((*path[:-1], free[0])), outcome="archived")
 
@@ -140,11 +140,12 @@ class TrashStore:
                 self._rows("UPDATE retention SET directories = directories + 1")
                 inode = FIRST_DIRECTORY + self._rows("SELECT directories FROM retention")[0][0]
                 self._namespace.add_inode(DIRECTORY, DIRECTORY_MODE, view.uid, maker, inode=inode)
-                self._put_name(parent, name, inode, DIRECTORY)
+                self.put_name(parent, name, inode, DIRECTORY)
             parent = inode
         return parent
 
-    def _put_name(self, parent: int, name: bytes, inode: int, kind: int = FILE) -> None:
+    def put_name(self, parent: int, name: bytes, inode: int, kind: int = FILE) -> None:
+        """Gives an inode a free name. Raises Refuse if an upload or a pending file is bound to that name."""
         self._uploads.check_settled(parent, name)
         if self._rows("SELECT 1 FROM uploads WHERE file = 0 AND parent = ? AND name = ? LIMIT 1", parent, name):
             raise Refuse(Code.CONFLICT, "an upload to that name is under way; wait for its end")

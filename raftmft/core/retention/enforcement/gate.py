@@ -2,7 +2,8 @@
 
 Namespace calls the gate whenever it adds or removes a name, so no handler can omit the check. Only code that changes an
 inode in place must call the gate itself: `replacing` for content, `check` for attributes, and `leaving` and
-`arrived_all` for the files in a directory that is moved.
+`arrived_all` for the files in a directory that is moved. It must also report changed attributes and moved directories
+to `history`.
 
 Replaced or removed content becomes a row in `kept`, under the version that it had. It therefore keeps its position in
 the walks of repair, check and member removal (fs/content_registry.py), and the sweep never sees it unreferenced. The
@@ -25,6 +26,7 @@ from raftmft.core.command import Command, Path
 from raftmft.core.identity.access.permissions import session_of
 from raftmft.core.names import MAX_PATH_BYTES, path_text
 from raftmft.core.outcome import Code
+from raftmft.core.retention.enforcement.history import History
 from raftmft.core.retention.enforcement.policies import GRACE_MS, OFF, RESTORABLE_MS, Policies, Policy
 from raftmft.core.retention.tables import FIRST_SYNTHETIC_VERSION
 from raftmft.core.state import Refuse, State
@@ -57,6 +59,7 @@ class RetentionGate:
 
     def __init__(self, state: State, policies: Policies, audit: AuditWriter) -> None:
         self._state, self.policies, self._audit, self._rows = state, policies, audit, policies.rows
+        self.history = History(state, policies)
 
     # --- protection ----------------------------------------------------------------------------------------------
     def check(self, inode: int, *, finisher: int = 0, goes_on: bool = False, discards: bool = False) -> None:
@@ -118,6 +121,7 @@ class RetentionGate:
         if (policy := self.policies.over(file)) is None:
             return
         self.check(file, goes_on=goes_on or bool(finisher), discards=not goes_on)
+        self.history.changing(file)
         if policy.trash_ms and not goes_on:
             self._keep(policy, [(file, path_text(self.path_of(file)))], self.policies.clock_ms())
             self.trim(policy, file)

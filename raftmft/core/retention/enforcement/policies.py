@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from raftmft.core.command import FIFTH, SEVENTH
+from raftmft.core.command import FIFTH, NINTH, SEVENTH
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
 
@@ -80,6 +80,11 @@ class Policies:
     def is_level_7(self) -> bool:
         """Whether the cluster is at feature level 7 or above."""
         return self._settings.level >= SEVENTH
+
+    @property
+    def is_level_9(self) -> bool:
+        """Whether the cluster is at feature level 9 or above."""
+        return self._settings.level >= NINTH
 
     def rows(self, query: str, *values: Any) -> list[Any]:
         """Runs a statement on the retention tables and returns its rows. Below feature level 5, it returns no rows."""

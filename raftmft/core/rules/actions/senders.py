@@ -107,6 +107,7 @@ class Senders:
         """Gives the moved file the times that it would have if the sender had set them before the rule ran."""
         with suppress(Protected):
             self._namespace.gate.check(tombstone.file, finisher=principal.uid)
+            self._namespace.gate.history.changing(tombstone.file)
             self._state.db.execute(
                 "UPDATE inodes SET atime = coalesce(?, atime), mtime = coalesce(?, mtime) WHERE id = ? AND version = ?",
                 (columns.get("atime"), columns.get("mtime"), tombstone.file, tombstone.version))

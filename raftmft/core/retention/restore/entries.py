@@ -1,0 +1,54 @@
+"""The values that the sources, the planner and the executor of a restore exchange."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from raftmft.core.command import Path
+from raftmft.core.manifest import Manifest
+
+
+class Wanted(NamedTuple):
+    """One entry of the tree as it should be. `path` is relative to the requested path, which is () itself.
+
+    `content` is None if a file's content is not available. `maker` is the uid of the entry's creator, or 0. `version`
+    is the Raft index at which this cluster published the content, or 0 if that is unknown. `reference` is the version
+    under which the state still references the content, or 0 if the source has to supply it. `fingerprint` identifies
+    content that is not available (enforcement/history.py).
+    """
+
+    path: Path
+    kind: int
+    mode: int
+    mtime: int
+    maker: int
+    size: int = 0
+    digest: str = ""
+    content: Manifest | None = None
+    target: bytes = b""
+    version: int = 0
+    reference: int = 0
+    fingerprint: bytes = b""
+
+
+class RestoreRequest(NamedTuple):
+    """What an administrator has asked for. Paths are "/USER/path" or "/:FOLDER/path".
+
+    `backup` names a backup target, or is "" for versions and trash. With a backup, `time_ms` can be None, which selects
+    the newest snapshot. `overwrite` allows replacing entries that cannot be recovered afterward, and `delete_newer`
+    allows deleting newer entries in a tree without a trash.
+    """
+
+    path: str
+    time_ms: int | None
+    backup: str = ""
+    to: str = ""
+    is_recursive: bool = False
+    overwrite: bool = False
+    delete_newer: bool = False
+    actor: str = ""
+
+    @property
+    def destination(self) -> str:
+        """The path that the restore changes."""
+        return self.to or self.path
