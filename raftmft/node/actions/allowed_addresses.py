@@ -66,11 +66,17 @@ def objection(text: str, own: Collection[str] = ()) -> str:
     return "a member's own port" if address in map(_plain, own) else ""
 
 
-async def resolve(machine: Machine, settings: Settings, host: str, port: int) -> list[str]:
-    """Returns at least one address to connect to. Raises Failed if the host has none, or if any is refused."""
+async def addresses_of(host: str) -> list[str]:
+    """Returns at least one address of the host, without checking them. Raises Failed if it has none."""
     addresses = (await _addresses(host))[:MAX_ADDRESSES]
     if not addresses:
         raise Failed(f"{clipped(host)} cannot be resolved; check the host name and this member's DNS settings")
+    return addresses
+
+
+async def resolve(machine: Machine, settings: Settings, host: str, port: int) -> list[str]:
+    """Returns at least one address to connect to. Raises Failed if the host has none, or if any is refused."""
+    addresses = await addresses_of(host)
     name = str(ipaddress.ip_address(host)) if ":" in host else host.lower().rstrip(".")
     if {name, address_text(name, port)}.isdisjoint(machine.options.get(HOSTS_KEY)):
         own = await _own(machine, settings, port)

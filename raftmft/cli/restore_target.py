@@ -1,0 +1,30 @@
+"""The part of `raftmft restore` that reads a backup target."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from datetime import datetime
+
+from raftmft.cli.output import progress
+from raftmft.node.host.datadir import DataDir
+from raftmft.node.host.settings import Settings
+from raftmft.node.offline import target_restore
+from raftmft.node.offline.backups import Backup
+from raftmft.repository.keys import unlock
+from raftmft.repository.repository import Repository
+from raftmft.repository.snapshots import Snapshot, select_snapshot
+from raftmft.repository.storage.locations import Location, open_storage
+
+
+def restore_from(location: Location, passphrase: str, made: DataDir, settings: Settings, *, as_of: str | None,
+                 snapshot_id: str | None, incomplete: bool) -> tuple[Backup, Snapshot]:
+    """Creates the data directory from the chosen snapshot. After an error, the directory is as it was before.
+
+    The location is read as the owner of the data directory, so that an error that the node would get appears here.
+    """
+    as_of_ms = None if as_of is None else round(datetime.fromisoformat(as_of).timestamp() * 1000)
+    with closing(open_storage(location)) as storage, progress("restoring") as shown, made.made():
+        with closing(Repository(storage, unlock(storage, passphrase))) as repository:
+            snapshot = select_snapshot(repository, as_of_ms=as_of_ms, snapshot_id=snapshot_id, incomplete=incomplete)
+            return target_restore.restore(repository, location, snapshot, made, settings, incomplete=incomplete,
+                                          progress=shown), snapshot
