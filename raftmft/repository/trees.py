@@ -1,0 +1,175 @@
+"""Reads homes, shared folders and their files from the state in a snapshot, at any feature level."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from raftmft.core.manifest import Manifest
+from raftmft.repository.errors import ObjectDamaged
+
+DIRECTORY, FILE, LINK = 0, 1, 2
+FOLDER_MARK = ":"
+PAGE = 1000
+APPLICATION_ID, FORMAT_VERSION = 0x724D4654, 7
+"""Those of core/machine/database.py, whose import would load the whole state machine."""
+_COLUMNS = "i.id, i.kind, mode, gid, atime, mtime, nlink, version, digest, target, size, depth, ids"
+
+Names = tuple[bytes, ...]
+
+
+class Tree(NamedTuple):
+    """A user's home or a shared folder. `id` is the user's uid or the folder's negative id, and `root` is an inode."""
+
+    name: str
+    is_folder: bool
+    id: int
+    root: int
+
+    @property
+    def label(self) -> str:
+        """The first component of an administrator's path: USER or :FOLDER."""
+        return FOLDER_MARK + self.name if self.is_folder else self.name
+
+
+class Entry(NamedTuple):
+    """A directory, file or symbolic link. `path` is relative to the root of its tree, and times are in seconds.
+
+    `maker` is the uid of the user who created it. `digest` is the BLAKE3 of a file in hexadecimal, or "" if the cluster
+    did not record one. Entries with the same `inode` are hard links.
+    """
+
+    path: Names
+    inode: int
+    kind: int
+    mode: int
+    maker: int
+    atime: int
+    mtime: int
+    nlink: int
+    version: int
+    digest: str
+    target: bytes
+    manifest: Manifest
+
+
+class KeptFile(NamedTuple):
+    """A previous version or an entry of the trash. `path` is escaped as in the audit log and begins with a slash."""
+
+    path: str
+    version: int
+    is_trash: bool
+    mode: int
+    mtime: int
+    digest: str
+    manifest: Manifest
+
+
+class StateTrees:
+    """A state file from `load_state`, opened read-only. It must not change while it is open.
+
+    Methods raise ObjectDamaged. Any thread may call them, but only one at a time.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self.db = sqlite3.connect(f"{path.absolute().as_uri()}?immutable=1", uri=True, check_same_thread=False)
+        try:
+            ((application, version),) = self._rows("SELECT * FROM pragma_application_id, pragma_user_version")
+            if (application, version) != (APPLICATION_ID, FORMAT_VERSION):
+                raise ObjectDamaged(f"the state in this snapshot has format {version}, but this version supports "
+                                    f"format {FORMAT_VERSION}: use the version that wrote it")
+            self._tables = {name for (name,) in self._rows("SELECT name FROM sqlite_master WHERE type = 'table'")}
+        except BaseException:
+            self.db.close()
+            raise
+
+    def close(self) -> None:
+        """Closes the file."""
+        self.db.close()
+
+    def sealed_vault(self) -> bytes:
+        """Returns the vault, which is sealed with the cluster key, or b"" if there is none."""
+        rows = self._rows("SELECT value FROM settings WHERE key = 'sealed_vault'")
+        return bytes(rows[0][0]) if rows else b""
+
+    def trees(self) -> list[Tree]:
+        """Returns all homes and then all shared folders, each sorted by name."""
+        homes = self._rows("SELECT name, uid, home FROM users ORDER BY name")
+        folders = self._rows("SELECT name, id FROM folders ORDER BY name") if "folders" in self._tables else []
+        return ([Tree(name, False, uid, home) for name, uid, home in homes]
+                + [Tree(name, True, number, number) for name, number in folders])
+
+    def tree(self, label: str) -> Tree | None:
+        """Returns the home USER or the shared folder :FOLDER, or None if there is none."""
+        return next((tree for tree in self.trees() if tree.label == label), None)
+
+    def lookup(self, tree: Tree, path: Sequence[bytes] = ()) -> Entry | None:
+        """Returns the entry at a path in a tree, or None. Symbolic links are not followed."""
+        inode = tree.root
+        for name in path:
+            rows = self._rows("SELECT inode FROM dentries WHERE parent = ? AND name = ?", inode, name)
+            if not rows:
+                return None
+            ((inode,),) = rows
+        rows = self._rows(f"SELECT {_COLUMNS} FROM inodes i WHERE id = ?", inode)
+        return _entry(tuple(path), rows[0]) if rows else None
+
+    def children(self, directory: Entry) -> Iterator[Entry]:
+        """Yields the entries of a directory, sorted by name. Raises ObjectDamaged for a name that is not valid."""
+        after = b""
+        while True:
+            rows = self._rows(f"SELECT {_COLUMNS}, d.name FROM dentries d CROSS JOIN inodes i ON i.id = d.inode "
+                              f"WHERE d.parent = ? AND d.name > ? ORDER BY d.name LIMIT {PAGE}", directory.inode, after)
+            for row in rows:
+                after = row[-1]
+                if not is_name(after):
+                    raise ObjectDamaged("the state in this snapshot contains an invalid file name; choose another "
+                                        "snapshot")
+                yield _entry((*directory.path, after), row)
+            if len(rows) < PAGE:
+                return
+
+    def walk(self, top: Entry) -> Iterator[Entry]:
+        """Yields `top` and everything below it, depth first, with each directory before its entries."""
+        levels = [iter([top])]
+        above: list[int | None] = [None]
+        while levels:
+            entry = next(levels[-1], None)
+            if entry is None:
+                levels.pop()
+                above.pop()
+                continue
+            yield entry
+            if entry.kind == DIRECTORY:
+                if entry.inode in above:
+                    raise ObjectDamaged("the state in this snapshot has a directory that contains itself; choose "
+                                        "another snapshot")
+                levels.append(self.children(entry))
+                above.append(entry.inode)
+
+    def kept(self, tree: Tree) -> Iterator[KeptFile]:
+        """Yields the previous versions and the trash of a tree."""
+        after = -1 << 63
+        while "kept" in self._tables and (rows := self._rows(
+                "SELECT path, version, file, mode, mtime, digest, size, depth, ids FROM kept "
+                f"WHERE tree = ? AND version > ? ORDER BY version LIMIT {PAGE}", tree.id, after)):
+            for path, after, file, mode, mtime, digest, *content in rows:
+                yield KeptFile(path, after, file == 0, mode, mtime, digest, Manifest(*content))
+
+    def _rows(self, sql: str, *parameters: object) -> list[Any]:
+        try:
+            return self.db.execute(sql, parameters).fetchall()
+        except sqlite3.Error as error:
+            raise ObjectDamaged(f"the state in this snapshot cannot be read ({error}); choose another "
+                                "snapshot") from None
+
+
+def is_name(name: object) -> bool:
+    """Returns whether this can be the name of a directory entry, and thus cannot lead out of its directory."""
+    return isinstance(name, bytes) and name not in (b"", b".", b"..") and b"/" not in name and b"\0" not in name
+
+
+def _entry(path: Names, row: Any) -> Entry:
+    return Entry._make((path, *row[:10], Manifest(*row[10:13])))
