@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from raftmft.cli.backup_credentials import s3_credentials, secret_line, secret_text
-from raftmft.cli.inputs import read_text
+from raftmft.cli.inputs import passphrase, read_text
 from raftmft.errors import ConfigError
 from raftmft.outbound.sftp.pins import pins_in
 from raftmft.repository.storage import urls
@@ -59,13 +59,12 @@ def location_options(command: Callable[..., Any]) -> Callable[..., Any]:
 @contextmanager
 def opened(location: Location, passphrase_file: str | Path, cache: Path | None = None) -> Iterator[Repository]:
     """Opens the repository at a location with its passphrase, for a command that needs no cluster."""
-    from raftmft.cluster.keyexport import read_passphrase
     from raftmft.repository.keys import unlock
     from raftmft.repository.repository import Repository
 
-    passphrase = read_passphrase(Path(passphrase_file), least=1)
+    secret = passphrase(str(passphrase_file), least=1)
     with (closing(open_storage(location)) as storage,
-          closing(Repository(storage, unlock(storage, passphrase), cache)) as repository):
+          closing(Repository(storage, unlock(storage, secret), cache)) as repository):
         yield repository
 
 

@@ -26,11 +26,12 @@ QUERY_IDS = 4096
 
 _SHARED = f"""
 BEGIN IMMEDIATE;
-CREATE TABLE IF NOT EXISTS packs (number INTEGER PRIMARY KEY, name TEXT NOT NULL, size INTEGER NOT NULL, indexed TEXT);
+CREATE TABLE IF NOT EXISTS packs (number INTEGER PRIMARY KEY, name TEXT NOT NULL, size INTEGER NOT NULL,
+                                  is_indexed INTEGER NOT NULL);
 CREATE TABLE IF NOT EXISTS trailers (number INTEGER PRIMARY KEY, checksum INTEGER, trailer BLOB NOT NULL);
 CREATE TABLE IF NOT EXISTS blobs (id BLOB, pack INTEGER, offset INTEGER, length INTEGER, encoding INTEGER,
                                   PRIMARY KEY (id, pack)) WITHOUT ROWID;
-CREATE TABLE IF NOT EXISTS indexes (name TEXT PRIMARY KEY, bytes INTEGER NOT NULL) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS indexes (name TEXT PRIMARY KEY, bytes INTEGER NOT NULL, numbers TEXT NOT NULL);
 PRAGMA application_id = {APPLICATION_ID};
 PRAGMA user_version = {VERSION};
 COMMIT;
@@ -113,18 +114,17 @@ class Cache:
                 for table, column in (("blobs", "pack"), ("trailers", "number"), ("packs", "number")):
                     self.db.execute(f"DELETE FROM {table} WHERE {column} IN earlier")
 
-    def add(self, packs: Iterable[Pack], index: str | None = None) -> None:
-        """Caches trailers, and the name of the index that contains them. Must be called in a transaction."""
+    def add(self, packs: Iterable[Pack], *, is_indexed: bool = False) -> None:
+        """Caches trailers, and whether an index is known to contain them. Must be called in a transaction."""
         for pack in packs:
             number = number_of(pack.name)
             if self.db.execute("INSERT OR IGNORE INTO packs VALUES (?, ?, ?, ?)",
-                               (number, pack.name, pack.size, index)).rowcount:
+                               (number, pack.name, pack.size, is_indexed)).rowcount:
                 self.db.execute("INSERT OR REPLACE INTO trailers VALUES (?, ?, ?)",
                                 (number, _checksum(pack), pack.trailer))
                 self.db.executemany("INSERT OR IGNORE INTO blobs VALUES (?, ?, ?, ?, ?)", _rows(number, pack.trailer))
-            elif index is not None:
-                self.db.execute("UPDATE packs SET indexed = max(coalesce(indexed, ''), ?) WHERE number = ?",
-                                (index, number))
+            elif is_indexed:
+                self.db.execute("UPDATE packs SET is_indexed = 1 WHERE number = ?", (number,))
 
     def add_written(self, pack: Pack) -> None:
         """Caches a pack that this process has just stored, and counts it as listed."""

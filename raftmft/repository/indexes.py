@@ -12,11 +12,12 @@ there: a pack that is in none is read from its own trailer.
 
 from __future__ import annotations
 
+import json
 import os
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import Any
 
-from raftmft.repository.cache import Cache
+from raftmft.repository.cache import Cache, number_of
 from raftmft.repository.errors import ObjectDamaged
 from raftmft.repository.packs import Pack, is_consistent
 from raftmft.repository.records import INDEX, Records, typed
@@ -65,47 +66,50 @@ class Indexes:
             size = self._fetch(name) if row is None else row[0]
             if isinstance(size, int):
                 self.current[name] = size
-                replaced = range(int(name[11:21], 16), sequence_of(name))
+                replaced = range(_first_of(name), sequence_of(name))
 
     def write(self) -> list[str]:
-        """Writes indexes for the intact packs that are in no current one. Returns the indexes that this replaces.
+        """Writes indexes for the usable packs that are in no current one. Returns the indexes that this replaces.
 
         `load` must have run to its end.
         """
-        numbers, size = [], 0
-        absorbable: dict[str, list[int]] = {name: [] for name, used in self.current.items() if used < INDEX_BYTES}
-        for number, index, length in self._cache.db.execute(
-                "SELECT number, indexed, length(trailer) FROM listed JOIN packs USING (number) "
-                "JOIN trailers USING (number)"):
-            if index in absorbable:
-                absorbable[index].append(number)
-            elif index not in self.current:
-                numbers.append(number)
-                size += length + _PACK_OVERHEAD_BYTES
-        if not numbers:
+        size = sum(self._uncovered(self.current).values())
+        if not size:
             return []
         sequence = first = self._next_sequence()
         absorbed = []
         for name, other in self.current.items():
-            if other > 2 * size or size + other >= INDEX_BYTES:
+            if sequence_of(name) < first and (other > 2 * size or size + other >= INDEX_BYTES):
                 break
             absorbed.append(name)
-            numbers += absorbable[name]
             size += other
-            first = min(first, int(name[11:21], 16))
-        self._store(numbers, sequence, first)
+            first = min(first, _first_of(name))
+        self._store(self._uncovered(self.current.keys() - absorbed), sequence, first)
         return absorbed
 
-    def rewrite(self) -> list[str]:
-        """Writes new indexes for all usable packs. Returns the names of all earlier indexes."""
-        numbers = [number for (number,) in self._cache.db.execute("SELECT number FROM usable")]
-        self._store(numbers, self._next_sequence(), self._next_sequence())
-        return self.names
+    def clean(self) -> list[str]:
+        """Writes indexes that make those with retired or missing packs unnecessary. Returns all unnecessary indexes.
+
+        `load` must have run to its end.
+        """
+        kept = {name for name in self.current if not self._cache.db.execute(
+            "SELECT 1 FROM indexes i, json_each(i.numbers) WHERE i.name = ? AND value NOT IN usable",
+            (name,)).fetchone()}
+        self._store(self._uncovered(kept), self._next_sequence(), self._next_sequence())
+        return [name for name in self.names if name not in kept]
+
+    def _uncovered(self, names: Collection[str]) -> dict[int, int]:
+        """Returns the numbers of the usable packs that are in none of these indexes, and the space that each needs."""
+        return dict(self._cache.db.execute(
+            f"""SELECT number, length(trailer) + {_PACK_OVERHEAD_BYTES} FROM usable JOIN trailers USING (number)
+                WHERE number NOT IN (SELECT n.value FROM json_each(?) AS given
+                                     CROSS JOIN indexes i ON i.name = given.value, json_each(i.numbers) AS n)""",
+            (json.dumps(list(names)),)))
 
     def _next_sequence(self) -> int:
         return next((sequence_of(name) + 1 for name in self.names if sequence_of(name) < _MAX_SEQUENCE // 2), 0)
 
-    def _store(self, numbers: list[int], sequence: int, first: int) -> None:
+    def _store(self, numbers: Iterable[int], sequence: int, first: int) -> None:
         for packs in _groups(map(self._cache.pack, numbers)):
             name = f"{sequence:010x}-{first:010x}-{os.urandom(8).hex()}"
             self._records.write(INDEX, name, packs)
@@ -124,10 +128,15 @@ class Indexes:
     def _remember(self, name: str, packs: list[Pack]) -> int:
         size = sum(len(pack.trailer) + _PACK_OVERHEAD_BYTES for pack in packs)
         with self._cache.transaction():
-            self._cache.add(packs, name)
+            self._cache.add(packs, is_indexed=True)
             self._cache.db.execute("DELETE FROM indexes WHERE name >= ? AND name < ?", (name[11:21], name[:10]))
-            self._cache.db.execute("INSERT OR REPLACE INTO indexes VALUES (?, ?)", (name, size))
+            self._cache.db.execute("INSERT OR REPLACE INTO indexes VALUES (?, ?, ?)",
+                                   (name, size, json.dumps([number_of(pack.name) for pack in packs])))
         return size
+
+
+def _first_of(name: str) -> int:
+    return int(name[11:21], 16)
 
 
 def _groups(packs: Iterable[Pack]) -> Iterator[list[Pack]]:

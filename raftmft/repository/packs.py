@@ -138,3 +138,19 @@ def open_blob(cipher: AESGCM, place: Place, encrypted: Buffer) -> bytes | None:
     except (InvalidTag, zlib.error):
         return None
     return content if blake3(content).digest() == place.id else None
+
+
+def is_intact(keys: RepositoryKeys, pack: Pack, data: bytes) -> bool:
+    """Returns whether `data` is exactly this pack, by checking every byte of it."""
+    cipher, view = keys.cipher(path_of(pack.name)), memoryview(data)
+    length = len(pack.trailer) + TAG_SIZE
+    start = pack.size - length - _LENGTH_SIZE
+    if len(data) != pack.size or view[:HEADER.size] != PACK_HEADER or int.from_bytes(view[-_LENGTH_SIZE:]) != length:
+        return False
+    try:
+        trailer = cipher.decrypt(start.to_bytes(NONCE_SIZE), view[start:-_LENGTH_SIZE], PACK_HEADER)
+    except InvalidTag:
+        return False
+    return trailer == pack.trailer and all(
+        open_blob(cipher, place, view[place.offset:place.offset + place.length]) is not None
+        for place in places_in(pack))

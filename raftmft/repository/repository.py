@@ -125,7 +125,7 @@ class Repository:
     def write_index(self) -> None:
         """Writes an index for the packs that are in none, and merges small indexes into it."""
         def write(cache: Cache) -> list[str]:
-            if not cache.db.execute("SELECT 1 FROM usable JOIN packs USING (number) WHERE indexed IS NULL").fetchone():
+            if not cache.db.execute("SELECT 1 FROM usable JOIN packs USING (number) WHERE NOT is_indexed").fetchone():
                 return []
             indexes = Indexes(self.records, cache)
             indexes.load()

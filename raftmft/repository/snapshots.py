@@ -27,9 +27,6 @@ from raftmft.repository.repository import PackBuffer, Repository
 from raftmft.repository.storage.base import ObjectMissing
 from raftmft.text.display import clipped, counted
 
-__all__ = ["ContentLacking", "NoSnapshot", "Snapshot", "SnapshotDraft", "SnapshotInfo", "cluster_key_of", "contents_of",
-           "list_snapshots", "load_state", "missing_of", "read_snapshot", "select_snapshot", "snapshot_ids", "time_of"]
-
 STATE_BLOCK_BYTES = 64 << 10
 STEP_IDS = 8192
 STEP_BLOBS = 32
@@ -80,7 +77,8 @@ class SnapshotDraft:
         self._repository = repository
         self._buffer = PackBuffer(repository, compress=True)
         self._unchecked: dict[bytes, bytes] = {}
-        self._needed = tempfile.SpooledTemporaryFile(MAX_SPOOL_MEMORY_BYTES, dir=repository.cache_directory)
+        directory = str(repository.cache_directory) if repository.cache_directory else None
+        self._needed = tempfile.SpooledTemporaryFile(MAX_SPOOL_MEMORY_BYTES, dir=directory)
         self._contents = IdListWriter(self._store)
         self._chunks = 0
         self._state: tuple[int, IdList] | None = None
@@ -217,6 +215,16 @@ def list_snapshots(repository: Repository, *, newest: int | None = None) -> tupl
             [str(result) for result in found if isinstance(result, ObjectDamaged)])
 
 
+def matching_id(repository: Repository, ids: list[str], given: str) -> str:
+    """Returns the only id that begins with `given` or has it after its hyphen. Raises NoSnapshot."""
+    matches = [name for name in ids if given and (name.startswith(given) or name.partition("-")[2] == given)]
+    if len(matches) != 1:
+        example = f", such as that of the newest one, {ids[-1]}" if ids else ""
+        raise NoSnapshot(f"{clipped(given, 64)!r} matches {counted(len(matches), 'snapshot')} in {repository}; give "
+                         f"the complete id of a snapshot{example}")
+    return matches[0]
+
+
 def select_snapshot(repository: Repository, *, as_of_ms: int | None = None, snapshot_id: str | None = None,
                     incomplete: bool = False) -> Snapshot:
     """Returns the snapshot with this id, or else the newest one at or before `as_of_ms`.
@@ -229,10 +237,7 @@ def select_snapshot(repository: Repository, *, as_of_ms: int | None = None, snap
     if not ids:
         raise NoSnapshot(f"{repository} contains no snapshots; create one with raftmft backup run")
     if snapshot_id is not None:
-        matches = [name for name in ids if snapshot_id and (name.startswith(snapshot_id) or name[20:] == snapshot_id)]
-        if len(matches) != 1:
-            raise NoSnapshot(f"{clipped(snapshot_id, 64)!r} matches {counted(len(matches), 'snapshot')} in "
-                             f"{repository}; give a complete id, such as that of the newest one, {ids[-1]}")
+        matches = [matching_id(repository, ids, snapshot_id)]
     else:
         matches = ids if as_of_ms is None else [name for name in ids if time_of(name) <= as_of_ms]
         if not matches:

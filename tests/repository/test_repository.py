@@ -12,7 +12,7 @@ from raftmft.repository.errors import ContentLacking, RepositoryError
 from raftmft.repository.repository import Repository
 from raftmft.repository.snapshots import cluster_key_of, contents_of, list_snapshots, load_state, select_snapshot
 from raftmft.repository.storage.directory import DirectoryStorage
-from tests.repository.fixtures import CLUSTER_KEY, PASSPHRASE, back_up, blobs, names, new_storage, repository_in
+from tests.repository.memory import CLUSTER_KEY, PASSPHRASE, back_up, blobs, names, new_storage, repository_in
 
 
 def test_the_location_and_the_passphrase_suffice_to_read_everything(tmp_path: Path) -> None:

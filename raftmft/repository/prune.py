@@ -1,0 +1,292 @@
+"""Removes old snapshots, and the data that only they need.
+
+A prune may crash at any step, or stall and resume after other runs and prunes have completed. No snapshot is damaged by
+that, because a pack is deleted only after these steps:
+
+1. The blobs in it that are still needed have been copied to a new pack.
+2. It has been *retired*, so that no run that lists the target afterwards relies on it.
+3. The caller's `fence` has confirmed that no such run has begun yet, and the repository's owner is unchanged.
+4. A new listing shows that every blob in it that any snapshot needs, including snapshots that have appeared in the
+   meantime, is also in a pack that is not retired.
+
+A pack never ceases to be retired. If a prune stops after step 2, readers still use the pack, and the next prune copies
+what is needed from it. The record is deleted by a later prune that finds the pack gone.
+
+Unused packs are deleted before anything is copied, and the work is done in rounds of growing size, so that a prune
+needs little free space on a target that is full.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Collection, Iterator
+from contextlib import closing
+from dataclasses import dataclass, field
+from functools import partial
+
+from raftmft.repository import packs
+from raftmft.repository.cache import EACH_ID, Cache, number_of
+from raftmft.repository.errors import NoSnapshot, NotOwner, RepositoryError
+from raftmft.repository.generations import Keep, choose
+from raftmft.repository.indexes import Indexes
+from raftmft.repository.parallel import batches
+from raftmft.repository.records import INDEX, RETIRED, SNAPSHOT
+from raftmft.repository.repository import PackBuffer, Repository
+from raftmft.repository.snapshots import Snapshot, matching_id, read_snapshots, snapshot_ids, time_of
+from raftmft.repository.usage import Progress, Usage, no_progress, raise_if_request_failed
+from raftmft.text.display import counted
+
+MIN_USED_SHARE = 0.5
+"""A pack of which less is used is repacked."""
+TINY_PACK_BYTES = 1 << 20
+MIN_TINY_PACKS = 8
+"""Tiny packs are merged when there are this many."""
+FIRST_ROUND_PACKS, ROUND_GROWTH = 8, 4
+STEP_SNAPSHOTS = 256
+MAX_PROBLEMS = 20
+
+# Of several copies of a blob, the one in the pack with the largest needed share is used. After an interrupted prune,
+# that is the new copy.
+_PLAN = f"""
+CREATE TABLE shares (pack INTEGER PRIMARY KEY, share REAL);
+INSERT INTO shares SELECT b.pack, 1.0 * sum(b.length) / l.size FROM needed CROSS JOIN blobs b USING (id)
+    JOIN listed l ON l.number = b.pack GROUP BY b.pack;
+UPDATE shares SET share = share - 1 WHERE pack NOT IN usable;
+CREATE TABLE chosen AS SELECT id, pack, offset, length, encoding, max(share)
+    FROM needed CROSS JOIN blobs USING (id) JOIN shares USING (pack) GROUP BY id;
+CREATE INDEX chosen_by_pack ON chosen (pack, offset);
+CREATE TABLE plan AS SELECT l.name, l.size, l.number IN usable AS is_usable, count(c.id) AS blobs,
+    coalesce(sum(c.length + {packs.ENTRY.size}), 0) AS used FROM listed l LEFT JOIN chosen c ON c.pack = l.number
+    WHERE l.number IN (SELECT number FROM packs) GROUP BY l.number;
+"""
+
+
+@dataclass(slots=True)
+class PruneReport:
+    """What a prune did, or for a dry run, what it would do. `kept` and `removed` are snapshot ids, oldest first.
+
+    `packs_deleted` includes `packs_repacked`, and `freed_bytes` is net of `written_bytes`. `problems` has one line for
+    each kind of damage that was noticed.
+    """
+
+    dry_run: bool = False
+    kept: list[str] = field(default_factory=list)
+    removed: list[str] = field(default_factory=list)
+    packs_deleted: int = 0
+    packs_repacked: int = 0
+    written_bytes: int = 0
+    freed_bytes: int = 0
+    stored_bytes: int = 0
+    problems: list[str] = field(default_factory=list)
+
+
+def prune(repository: Repository, keep: Keep, *, protected: Collection[str] = (), dry_run: bool = False,
+          fence: Callable[[], None] = lambda: None, progress: Progress = no_progress, forget: Collection[str] = (),
+          cluster_id: str | None = None, now_ms: int | None = None) -> PruneReport:
+    """Removes the snapshots that `keep` does not keep and those in `forget`, but never those in `protected`.
+
+    `fence` is called before each round of deletions, and raises if this process is not the only one at work. If
+    `cluster_id` is given, it must be that of the owner. Raises RepositoryError before deleting anything if the
+    repository is append-only, or if it cannot be determined what a kept snapshot needs.
+    """
+    if repository.append_only:
+        raise RepositoryError(f"{repository} is append-only, so nothing is deleted from it; to prune it, turn "
+                              "append-only off after its objects' locks have expired")
+    repository.check_identity()
+    if cluster_id is not None:
+        repository.check_owner(cluster_id)
+    with closing(repository.uncached()) as uncached:
+        work = _Prune(uncached, fence, progress, PruneReport(dry_run))
+        work.select(keep, protected, forget, time.time_ns() // 1_000_000 if now_ms is None else now_ms)
+        # Without any snapshot, the packs are those of an interrupted first run, which will resume.
+        if work.report.kept:
+            work.run()
+    if not dry_run:
+        repository.refresh()
+    return work.report
+
+
+class _Prune:
+    """The steps of one prune."""
+
+    def __init__(self, repository: Repository, fence: Callable[[], None], progress: Progress,
+                 report: PruneReport) -> None:
+        self._repository, self._fence, self._progress, self.report = repository, fence, progress, report
+        self._owner = repository.owner()
+        # Snapshots are listed before packs, so that all of their packs are seen.
+        self._ids = snapshot_ids(repository)
+        self._seen = set(self._ids)
+        self._usage = Usage(repository)
+        self._obsolete_records = [name for (name,) in self._usage.rows(
+            "SELECT name FROM retired WHERE name NOT IN (SELECT name FROM listed)")]
+        self._damaged: set[str] = set()
+
+    def select(self, keep: Keep, protected: Collection[str], forget: Collection[str], now_ms: int) -> None:
+        """Decides which snapshots are kept, and marks what they need."""
+        forgotten = {matching_id(self._repository, self._ids, given) for given in forget}
+        if in_use := forgotten.intersection(protected):
+            raise RepositoryError(f"snapshot {min(in_use)} is in use and cannot be removed; try again after the next "
+                                  "backup, or when the restore from it has finished")
+        times_ms, not_good = {}, set()
+        for done, (name, found) in enumerate(read_snapshots(self._repository, self._ids), 1):
+            if name not in forgotten:
+                times_ms[name] = time_of(name)
+                if not isinstance(found, Snapshot) or found.missing:
+                    not_good.add(name)
+            self._progress("reading snapshots", done, len(self._ids))
+        marked: set[str] = set()
+        # A kept snapshot may turn out to have lost data, and must then not displace an older one that is intact.
+        while True:
+            kept = choose(times_ms, keep, not_good=not_good, now_ms=now_ms) | (times_ms.keys() & protected)
+            if kept <= marked:
+                break
+            self._mark(sorted(kept - marked))
+            marked |= kept
+            self._usage.find_lost()
+            self._damaged.update(self._usage.affected())
+            not_good |= self._damaged
+        if forgotten and kept <= not_good:
+            raise NoSnapshot(f"no good snapshot would remain in {self._repository}; run a backup first")
+        self._damaged &= kept
+        if self._damaged:
+            self.report.problems.append(f"data is lost in {counted(len(self._damaged), 'kept snapshot')}; run raftmft "
+                                        "backup verify for details")
+        self.report.kept = sorted(kept)
+        self.report.removed = sorted((times_ms.keys() | forgotten) - kept)
+
+    def run(self) -> None:
+        """Deletes the other snapshots and the unused data, or only counts them for a dry run."""
+        unused, wasteful = self._plan()
+        report = self.report
+        if report.dry_run:
+            report.packs_deleted, report.packs_repacked = len(unused) + len(wasteful), len(wasteful)
+            report.written_bytes = sum(used for _, used in wasteful.values())
+            report.freed_bytes = sum(size - used for size, used in (*unused.values(), *wasteful.values()))
+        else:
+            self._delete_snapshots()
+            for names in self._rounds("deleting packs", unused):
+                self._delete_packs({name: unused[name][0] for name in names})
+            for names in self._rounds("repacking", wasteful):
+                self._copy_needed(names)
+                report.packs_repacked += self._delete_packs({name: wasteful[name][0] for name in names})
+            report.freed_bytes -= report.written_bytes
+            self._clean_up()
+        report.stored_bytes -= report.freed_bytes
+
+    def _mark(self, names: list[str]) -> None:
+        unreadable: list[str] = []
+        for done, batch in enumerate(batches(names, STEP_SNAPSHOTS)):
+            self._progress("finding used data", done * STEP_SNAPSHOTS, len(names))
+            readable = {name: found for name, found in read_snapshots(self._repository, batch)
+                        if isinstance(found, Snapshot)}
+            unreadable += [name for name in batch if name not in readable]
+            self._usage.add(readable.values())
+        if unreadable := unreadable + self._usage.unreadable():
+            others = f" and {counted(len(unreadable) - 1, 'other')}" if len(unreadable) > 1 else ""
+            raise RepositoryError(f"no data was deleted from {self._repository} because snapshot {unreadable[0]}"
+                                  f"{others} cannot be read; run raftmft backup verify, and remove what is lost with "
+                                  "raftmft backup prune --forget")
+
+    def _plan(self) -> tuple[dict[str, tuple[int, int]], dict[str, tuple[int, int]]]:
+        """Returns the packs to delete and those to repack, each with its size and its used bytes."""
+        def planned(condition: str) -> dict[str, tuple[int, int]]:
+            return {name: (size, used) for name, size, used in self._usage.rows(
+                f"SELECT name, size, used FROM plan WHERE {condition} ORDER BY 1.0 * used / size")}
+
+        self._repository.catalog.use(lambda cache: cache.db.executescript(_PLAN))
+        self.report.stored_bytes = int(self._usage.rows("SELECT total(size) FROM listed")[0][0])
+        unused = planned("blobs = 0")
+        if not self._damaged:
+            # Without a trailer, a pack's content is unknown. It may be what a damaged snapshot lacks.
+            unused |= {name: (size, 0) for name, size in self._usage.rows(
+                "SELECT name, size FROM listed WHERE name IN retired AND number NOT IN (SELECT number FROM packs)")}
+        wasteful = planned(f"blobs > 0 AND (NOT is_usable OR used < size * {MIN_USED_SHARE})")
+        tiny = planned(f"blobs BETWEEN 1 AND {packs.MAX_PACK_BLOBS // 4} AND size < {TINY_PACK_BYTES}")
+        return unused, wasteful | tiny if len(tiny) >= MIN_TINY_PACKS else wasteful
+
+    def _rounds(self, phase: str, planned: Collection[str]) -> Iterator[list[str]]:
+        names, done, size = list(planned), 0, FIRST_ROUND_PACKS
+        while done < len(names):
+            self._progress(phase, done, len(names))
+            yield names[done:done + size]
+            done, size = done + size, size * ROUND_GROWTH
+
+    def _confirm(self) -> None:
+        self._fence()
+        if self._repository.owner() != self._owner:
+            raise NotOwner(f"the prune stopped because another cluster has claimed {self._repository}; give each "
+                           "cluster its own location")
+
+    def _delete_snapshots(self) -> None:
+        for done, batch in enumerate(batches(self.report.removed, STEP_SNAPSHOTS)):
+            self._progress("deleting snapshots", done * STEP_SNAPSHOTS, len(self.report.removed))
+            self._confirm()
+            self._repository.delete(SNAPSHOT.prefix + name for name in batch)
+
+    def _copy_needed(self, names: list[str]) -> None:
+        """Copies the used blobs of these packs. A blob that cannot be read keeps its pack from being deleted."""
+        def chosen() -> Iterator[packs.Place]:
+            for done, name in enumerate(names):
+                self._progress("copying used data", done, len(names))
+                yield from map(packs.Place._make, self._usage.rows(
+                    "SELECT ?, offset, length, encoding, id FROM chosen WHERE pack = ? ORDER BY offset", name,
+                    number_of(name)))
+
+        # Compressed blobs belong to the state, which changes at a different rate than content does.
+        plain, compressed = (PackBuffer(self._repository, compress=each) for each in (False, True))
+        for place, content in self._repository.reader.read_places(chosen()):
+            if isinstance(content, bytes):
+                (compressed if place.encoding else plain).add(place.id, content)
+            else:
+                raise_if_request_failed(content)
+        for buffer in (plain, compressed):
+            buffer.flush()
+            self.report.written_bytes += buffer.written_bytes
+        self._repository.write_index()
+
+    def _delete_packs(self, sizes: dict[str, int]) -> int:
+        """Retires these packs and deletes those that nothing needs. Returns how many it deleted."""
+        self._repository.retire([name for name in sizes
+                                 if not self._usage.rows("SELECT 1 FROM retired WHERE name = ?", name)], "pruned")
+        self._confirm()
+        new = [name for name in snapshot_ids(self._repository) if name not in self._seen]
+        self._repository.refresh()
+        self._mark(new)
+        self._seen.update(new)
+        deletable = []
+        for name in sizes:
+            if not self._repository.catalog.use(partial(_has_only_copy, name)):
+                deletable.append(name)
+            elif len(self.report.problems) < MAX_PROBLEMS:
+                self.report.problems.append(f"{packs.path_of(name)} was kept because it has data that is needed and "
+                                            "was not copied; run raftmft backup verify")
+        self._repository.delete(map(packs.path_of, deletable))
+        self.report.packs_deleted += len(deletable)
+        self.report.freed_bytes += sum(sizes[name] for name in deletable)
+        return len(deletable)
+
+    def _clean_up(self) -> None:
+        """Removes deleted packs from the indexes, and then the records of the packs that earlier prunes deleted."""
+        def clean(cache: Cache) -> list[str]:
+            indexes = Indexes(self._repository.records, cache)
+            indexes.load()
+            return indexes.clean()
+
+        # An index of a missing pack is all that can tell verify which pack a damaged snapshot lacks.
+        unnecessary = [] if self._damaged else self._repository.catalog.use(clean)
+        if unnecessary or (self._obsolete_records and not self._damaged):
+            self._confirm()
+            self._repository.delete(INDEX.prefix + name for name in unnecessary)
+            self._repository.delete(RETIRED.prefix + name for name in self._obsolete_records)
+
+
+def _has_only_copy(name: str, cache: Cache) -> bool:
+    """Returns whether a retired pack contains a needed blob that is in no usable pack."""
+    row = cache.db.execute("SELECT trailer FROM trailers WHERE number = ?", (number_of(name),)).fetchone()
+    if row is None:
+        return False
+    ids = b"".join(blob_id for blob_id, _, _ in packs.ENTRY.iter_unpack(row[0]))
+    return cache.db.execute(
+        f"""{EACH_ID} SELECT 1 FROM wanted w CROSS JOIN needed USING (id) WHERE NOT EXISTS
+            (SELECT 1 FROM blobs b CROSS JOIN usable u ON u.number = b.pack WHERE b.id = w.id AND u.number != ?2)""",
+        (ids, number_of(name))).fetchone() is not None

@@ -1,0 +1,122 @@
+"""A repository in memory, whose storage can fail or stall at any call."""
+
+from __future__ import annotations
+
+import functools
+import random
+import threading
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator
+from pathlib import Path
+
+from blake3 import blake3
+
+from raftmft.repository import keys
+from raftmft.repository.repository import Repository
+from raftmft.repository.snapshots import Snapshot, SnapshotDraft, SnapshotInfo, contents_of, load_state
+from raftmft.repository.storage import base
+
+PASSPHRASE = "correct horse battery"
+CLUSTER_KEY = b"k" * 32
+HOUR_MS = 3_600_000
+START_MS = 1_767_225_600_000
+"""2026-01-01 00:00 UTC, a Thursday."""
+
+
+class MemoryStorage:
+    """Calls `before` with the operation and the name ahead of each call. Data cannot be overwritten."""
+
+    def __init__(self, objects: dict[str, bytes] | None = None) -> None:
+        self.objects = {} if objects is None else objects
+        self.calls: Counter[str] = Counter()
+        self.before: Callable[[str, str], None] = lambda operation, name: None
+        self._lock = threading.Lock()
+
+    def __str__(self) -> str:
+        return "memory"
+
+    def put(self, name: str, data: base.Buffer) -> None:
+        self._call("put", name)
+        assert name not in self.objects or name.startswith(("retired/", "config"))
+        self.objects[base.checked_name(self, name)] = bytes(data)
+
+    def get(self, name: str, offset: int = 0, length: int | None = None) -> bytes:
+        self._call("get", name)
+        if name not in self.objects:
+            raise base.missing(self, name)
+        return self.objects[name][offset:None if length is None else offset + length]
+
+    def list(self, prefix: str) -> Iterator[tuple[str, int]]:
+        self._call("list", prefix)
+        return iter([(name, len(data)) for name, data in self.objects.copy().items() if name.startswith(prefix)])
+
+    def delete(self, name: str) -> None:
+        self._call("delete", name)
+        self.objects.pop(name, None)
+
+    def close(self) -> None:
+        pass
+
+    def _call(self, operation: str, name: str) -> None:
+        with self._lock:
+            self.calls[operation] += 1
+            self.calls[f"{operation} {name.partition('/')[0]}"] += 1
+            self.before(operation, name)
+
+
+@functools.cache
+def _created() -> tuple[dict[str, bytes], keys.RepositoryKeys]:
+    storage = MemoryStorage()
+    return storage.objects, keys.create(storage, PASSPHRASE)
+
+
+def new_storage() -> MemoryStorage:
+    """Returns a storage with an empty repository that the cluster "id1" owns."""
+    storage = MemoryStorage(dict(_created()[0]))
+    repository_in(storage).claim("files", "id1")
+    return storage
+
+
+def repository_in(storage: base.Storage, cache: Path | None = None, *, append_only: bool = False) -> Repository:
+    return Repository(storage, _created()[1], cache, append_only=append_only)
+
+
+def names(storage: MemoryStorage, prefix: str) -> list[str]:
+    return sorted(name for name in storage.objects if name.startswith(prefix))
+
+
+def flipped(data: bytes, at: int) -> bytes:
+    changed = bytearray(data)
+    changed[at] ^= 1
+    return bytes(changed)
+
+
+def blobs(numbers: Collection[int], size: int = 200) -> dict[bytes, bytes]:
+    """Returns one blob for each number, by id."""
+    contents = (random.Random(number).randbytes(size) for number in numbers)
+    return {blake3(content).digest(): content for content in contents}
+
+
+def info_at(time_ms: int) -> SnapshotInfo:
+    return SnapshotInfo(time_ms, "files", "id1", 7, 1, 9, 1, 2, 3, 4, "head", "")
+
+
+def back_up(repository: Repository, folder: Path, chunks: dict[bytes, bytes], hour: float = 0, *,
+            state: bytes | None = None, missing: Collection[bytes] = ()) -> Snapshot:
+    """Does what a run does. The state is the chunks' ids unless it is given."""
+    repository.refresh()
+    repository.write_pack((each, chunks[each]) for each in repository.lacking(list(chunks)) if each not in missing)
+    (folder / "state").write_bytes(b"".join(chunks) if state is None else state)
+    draft = SnapshotDraft(repository)
+    draft.add_contents(chunks)
+    draft.add_state(folder / "state")
+    return draft.commit(info_at(START_MS + int(hour * HOUR_MS)), CLUSTER_KEY, missing=missing)
+
+
+def restored(repository: Repository, folder: Path, snapshot: Snapshot) -> dict[bytes, bytes]:
+    """Reads all of a snapshot that has the default state, and returns its chunks."""
+    ids = [each for piece in contents_of(repository, snapshot) for each in piece]
+    (folder / "loaded").unlink(missing_ok=True)
+    load_state(repository, snapshot, folder / "loaded")
+    assert (folder / "loaded").read_bytes() == b"".join(ids)
+    return dict(repository.read_many(ids))

@@ -1,0 +1,251 @@
+"""A prune keeps the right snapshots, and damages none wherever it crashes or stalls."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable
+from contextlib import closing, suppress
+from pathlib import Path
+
+import pytest
+
+from raftmft.repository import prune as pruning
+from raftmft.repository.errors import ContentLacking, NoSnapshot, NotOwner, RepositoryError
+from raftmft.repository.generations import Keep, choose
+from raftmft.repository.prune import prune
+from raftmft.repository.snapshots import list_snapshots, snapshot_ids
+from raftmft.repository.storage.base import StorageError
+from raftmft.repository.verify import verify
+from tests.repository.memory import (
+    HOUR_MS,
+    START_MS,
+    MemoryStorage,
+    back_up,
+    blobs,
+    flipped,
+    names,
+    new_storage,
+    repository_in,
+    restored,
+)
+
+DAY = 24
+EVERYTHING = blobs(range(60))
+
+
+def kept_hours(hours: list[int], keep: Keep, not_good: tuple[int, ...] = (), now: int = 10**5) -> list[int]:
+    times_ms = {str(hour): START_MS + hour * HOUR_MS for hour in hours}
+    return sorted(map(int, choose(times_ms, keep, not_good=set(map(str, not_good)), now_ms=START_MS + now * HOUR_MS)))
+
+
+def test_generations_keep_the_newest_snapshot_of_each_period() -> None:
+    hours = list(range(40 * DAY))
+    assert kept_hours(hours, Keep()) == hours
+    assert kept_hours(hours, Keep(last=2, hourly=3)) == hours[-3:]
+    assert kept_hours(hours, Keep(daily=2)) == [39 * DAY - 1, 40 * DAY - 1]
+    assert kept_hours(hours, Keep(weekly=3)) == [32 * DAY - 1, 39 * DAY - 1, 40 * DAY - 1]  # February 1 is a Sunday
+    assert kept_hours(hours, Keep(monthly=12)) == [31 * DAY - 1, 40 * DAY - 1]
+    assert kept_hours([0, 100 * DAY], Keep(daily=2)) == [0, 100 * DAY]
+
+
+def test_incomplete_and_future_snapshots_displace_no_good_ones() -> None:
+    assert kept_hours([1, 2, 3, 4, 5, 6], Keep(last=2), not_good=(4, 5, 6)) == [2, 3, 5, 6]
+    assert kept_hours([1, 2, 3], Keep(daily=1), not_good=(1, 3)) == [2, 3]
+    assert kept_hours([1, 2, 3, 900, 901], Keep(last=2), now=3) == [2, 3, 900, 901]
+
+
+def history(folder: Path) -> MemoryStorage:
+    """Keeping the last two snapshots leaves packs that are unused, mostly unused, and fully used."""
+    storage = new_storage()
+    with closing(repository_in(storage)) as repository:
+        for hour, numbers in enumerate([range(20), range(20, 40), range(36, 60), range(38, 60)]):
+            back_up(repository, folder, blobs(numbers), hour)
+    return storage
+
+
+def assert_all_restorable(storage: MemoryStorage, folder: Path, expected: list[str]) -> None:
+    with closing(repository_in(MemoryStorage(storage.objects))) as repository:
+        snapshots, unreadable = list_snapshots(repository)
+        assert not unreadable and {snapshot.id for snapshot in snapshots} >= set(expected)
+        for snapshot in snapshots:
+            assert len(restored(repository, folder, snapshot)) == snapshot.chunks
+
+
+def at_call(storage: MemoryStorage, number: int, action: Callable[[], None], *, and_later: bool = False) -> list[int]:
+    """Runs `action` before a call. The returned list is not empty once that has happened."""
+    counter, reached = itertools.count(), []
+
+    def before(operation: str, name: str) -> None:
+        if (current := next(counter)) == number or (and_later and current > number):
+            reached.append(current)
+            action()
+
+    storage.before = before
+    return reached
+
+
+def test_a_prune_frees_what_a_dry_run_predicts(tmp_path: Path) -> None:
+    storage = history(tmp_path)
+    repository = repository_in(storage, tmp_path / "cache")
+    ids, before = snapshot_ids(repository), dict(storage.objects)
+    predicted = prune(repository, Keep(last=2), dry_run=True)
+    assert storage.objects == before
+    done = prune(repository, Keep(last=2))
+    assert (done.removed, done.kept) == (predicted.removed, predicted.kept) == (ids[:2], ids[2:])
+    assert (done.packs_deleted, done.packs_repacked) == (predicted.packs_deleted, predicted.packs_repacked) == (4, 1)
+    assert done.freed_bytes == pytest.approx(predicted.freed_bytes, rel=0.01)
+    assert done.stored_bytes == sum(len(storage.objects[name]) for name in names(storage, "packs/"))
+    assert repository.lacking(list(EVERYTHING)) == list(blobs(range(36)))
+    assert verify(repository, read_share=1).problems == []
+    assert prune(repository, Keep(last=2)).packs_deleted == 0 and not names(storage, "retired/")
+    assert verify(repository, read_share=1).problems == []
+
+
+def test_tiny_packs_are_merged(tmp_path: Path) -> None:
+    storage = new_storage()
+    repository = repository_in(storage, tmp_path / "cache")
+    for hour in range(pruning.MIN_TINY_PACKS // 2):
+        back_up(repository, tmp_path, blobs([hour]), hour)
+    done = prune(repository, Keep())
+    assert not done.removed and len(names(storage, "packs/")) == 1
+    assert_all_restorable(storage, tmp_path, done.kept)
+
+
+@pytest.mark.parametrize("stays_down", [True, False])
+def test_a_failure_at_any_call_damages_no_snapshot(tmp_path: Path, stays_down: bool) -> None:
+    def fail() -> None:
+        raise StorageError("down")
+
+    original = history(tmp_path)
+    kept = snapshot_ids(repository_in(original))[2:]
+    for number in itertools.count():
+        storage = MemoryStorage(dict(original.objects))
+        reached = at_call(storage, number, fail, and_later=stays_down)
+        with suppress(StorageError), closing(repository_in(storage)) as repository:
+            prune(repository, Keep(last=2))
+        assert_all_restorable(storage, tmp_path, kept)
+        with closing(repository_in(MemoryStorage(storage.objects))) as repository:
+            assert verify(repository).problems == []
+            assert prune(repository, Keep(last=2)).kept == kept
+            assert repository.lacking(list(EVERYTHING)) == list(blobs(range(36)))
+        assert_all_restorable(storage, tmp_path, kept)
+        if not reached:
+            break
+    assert number > 40
+
+
+@pytest.mark.parametrize(("is_fenced", "later_prunes"), [(True, 0), (False, 0), (False, 2)])
+def test_a_prune_that_stalls_at_any_call_damages_no_later_snapshot(tmp_path: Path, is_fenced: bool,
+                                                                   later_prunes: int) -> None:
+    """The later run needs everything that the stalled prune takes for garbage."""
+    original = history(tmp_path)
+    later: list[str] = []
+
+    def overtake() -> None:
+        with closing(repository_in(MemoryStorage(storage.objects))) as repository:
+            later.append(back_up(repository, tmp_path, EVERYTHING, 9).id)
+            for _ in range(later_prunes):
+                prune(repository, Keep(last=1))
+
+    def fence() -> None:
+        if later and is_fenced:
+            raise RepositoryError("the job has another owner")
+
+    for number in itertools.count():
+        storage = MemoryStorage(dict(original.objects))
+        later.clear()
+        reached = at_call(storage, number, overtake)
+        with suppress(RepositoryError), closing(repository_in(storage)) as repository:
+            prune(repository, Keep(last=2), fence=fence)
+        assert_all_restorable(storage, tmp_path, later)
+        if not reached:
+            break
+    assert number > 40
+
+
+def test_a_run_that_stalls_at_any_call_during_a_prune_leaves_no_damaged_snapshot(tmp_path: Path) -> None:
+    def overtake() -> None:
+        with closing(repository_in(MemoryStorage(storage.objects))) as repository:
+            prune(repository, Keep(last=1))
+
+    original, refused = history(tmp_path), 0
+    for number in itertools.count():
+        storage = MemoryStorage(dict(original.objects))
+        reached, made = at_call(storage, number, overtake), []
+        with closing(repository_in(storage)) as repository:
+            try:
+                made.append(back_up(repository, tmp_path, EVERYTHING, 9).id)
+            except ContentLacking:
+                refused += 1
+        assert_all_restorable(storage, tmp_path, made)
+        if not reached:
+            break
+    assert refused
+
+
+def test_packs_are_retired_before_the_fence_and_deleted_after_it(tmp_path: Path) -> None:
+    storage, fenced = history(tmp_path), set()
+
+    def check(operation: str, name: str) -> None:
+        assert not (operation == "delete" and name.startswith("packs/")) or f"retired/{name[8:]}" in fenced
+
+    storage.before = check
+    assert prune(repository_in(storage, tmp_path), Keep(last=2),
+                 fence=lambda: fenced.update(names(storage, "retired/"))).packs_deleted
+
+
+def test_a_prune_stops_when_another_cluster_claims_the_repository(tmp_path: Path) -> None:
+    storage = history(tmp_path)
+    repository = repository_in(storage, tmp_path)
+    with pytest.raises(NotOwner, match="belongs to the cluster 'files'"):
+        prune(repository, Keep(last=1), cluster_id="id2")
+    storage.calls.clear()
+    with pytest.raises(NotOwner, match="another cluster has claimed"):
+        prune(repository, Keep(last=1), fence=lambda: repository.claim("other", "id2"))
+    assert not storage.calls["delete"]
+
+
+def test_an_unreadable_kept_snapshot_stops_all_deletion_until_it_is_forgotten(tmp_path: Path) -> None:
+    storage = history(tmp_path)
+    repository = repository_in(storage, tmp_path)
+    ids = snapshot_ids(repository)
+    storage.objects[f"snapshots/{ids[3]}"] = flipped(storage.objects[f"snapshots/{ids[3]}"], 50)
+    storage.calls.clear()
+    with pytest.raises(RepositoryError, match=f"no data was deleted from memory because snapshot {ids[3]} cannot"):
+        prune(repository, Keep(last=1))
+    with pytest.raises(NoSnapshot, match="no good snapshot would remain"):
+        prune(repository, Keep(), forget=ids)
+    with pytest.raises(RepositoryError, match="is in use"):
+        prune(repository, Keep(), forget=ids[3:], protected=ids[3:])
+    assert not storage.calls["delete"]
+    assert prune(repository, Keep(last=1), forget=[ids[3][-8:]], protected=ids[:1]).kept == [ids[0], ids[2]]
+    assert_all_restorable(storage, tmp_path, [ids[0], ids[2]])
+
+
+def test_a_snapshot_that_has_lost_data_displaces_no_intact_one(tmp_path: Path) -> None:
+    storage = history(tmp_path)
+    repository = repository_in(storage, tmp_path)
+    ids = snapshot_ids(repository)
+    (place,) = repository.catalog.use(lambda cache: cache.places(list(blobs([50]))))
+    del storage.objects[f"packs/{place.pack[0]}/{place.pack}"]
+    done = prune(repository, Keep(last=1))
+    assert done.kept == [ids[1], ids[3]] and done.problems == [
+        "data is lost in 1 kept snapshot; run raftmft backup verify for details"]
+
+
+def test_a_pack_whose_needed_data_cannot_be_copied_is_not_deleted(tmp_path: Path) -> None:
+    storage = history(tmp_path)
+    repository = repository_in(storage, tmp_path)
+    (place,) = repository.catalog.use(lambda cache: cache.places(list(blobs([39]))))
+    path = f"packs/{place.pack[0]}/{place.pack}"
+    storage.objects[path] = flipped(storage.objects[path], place.offset)
+    (problem,) = prune(repository, Keep(last=2)).problems
+    assert problem.startswith(f"{path} was kept") and path in storage.objects
+    assert repository.lacking([place.id]) == [place.id]
+
+
+def test_the_packs_of_an_interrupted_first_run_are_kept(tmp_path: Path) -> None:
+    repository = repository_in(new_storage(), tmp_path)
+    repository.write_pack(EVERYTHING.items())
+    prune(repository, Keep(last=1))
+    assert repository.lacking(list(EVERYTHING)) == []
