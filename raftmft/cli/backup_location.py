@@ -28,7 +28,8 @@ _OPTIONS: dict[str, dict[str, Any]] = {
     "s3_addressing": {"type": click.Choice(["path", "virtual"]),
                       "help": "Send the bucket's name in the path or in the host name.  [default: virtual at AWS, "
                               "otherwise path]"},
-    "s3_ca_file": {"metavar": "FILE", "help": "PEM file with the CA of the S3 service.  [default: the system's CAs]"},
+    "s3_ca_file": {"metavar": "FILE",
+                   "help": "PEM file with the CA of the S3 service.  [default: AWS_CA_BUNDLE, or the system's CAs]"},
     "s3_credentials_file": {"metavar": "FILE",
                             "help": "File (mode 0600) with the access key and the secret key.  [default: "
                                     "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY]"},
@@ -96,7 +97,8 @@ def _s3(given: dict[str, Any], url: str) -> tuple[dict[str, str], dict[str, str]
     options = {"endpoint": given.get("s3_endpoint", usual_endpoint),
                "region": given.get("s3_region", _variable("AWS_REGION", "AWS_DEFAULT_REGION")),
                "addressing": given.get("s3_addressing", "")}
-    if file := given.get("s3_ca_file"):
+    is_tls = urls.bucket_of(url, **options).is_tls
+    if file := given.get("s3_ca_file", _variable("AWS_CA_BUNDLE") if is_tls else ""):
         from raftmft.outbound.tls import certificates_in
 
         try:  # Only the certificates are kept, because the file may also contain a private key.

@@ -16,7 +16,7 @@ from raftmft.text.display import clipped
 OPTIONS = {"directory": (), "s3": ("endpoint", "region", "addressing", "ca"), "sftp": ("host_key", "ssh_rsa")}
 SECRETS = {"directory": (), "s3": ("access_key", "secret_key", "session_token"),
            "sftp": ("key", "key_passphrase", "password")}
-MAX_VALUE_CHARS = 256 << 10
+MAX_VALUE_CHARS = 512 << 10
 _KIND_NAMES = {"directory": "a directory", "s3": "an S3 bucket", "sftp": "an SFTP server"}
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import random
 import socket
-import time
 from collections.abc import Callable
+from time import monotonic, sleep
 from typing import TypeVar
 
 from raftmft.repository.storage.base import Resolve, StorageError
@@ -55,13 +55,13 @@ class Retrier:
                 raise StorageError(f"{self._location}: cannot {action}: {error}") from None
             except TransientError as error:
                 failures += 1
-                deadline_s = min(deadline_s, time.monotonic() + RETRY_WINDOW_S)
+                deadline_s = min(deadline_s, monotonic() + RETRY_WINDOW_S)
                 delay_s = _delay_s(failures, error.retry_after_s)
                 max_attempts = MAX_ATTEMPTS if self.has_answered else MAX_FIRST_CONTACT_ATTEMPTS
-                if failures >= max_attempts or time.monotonic() + delay_s > deadline_s:
+                if failures >= max_attempts or monotonic() + delay_s > deadline_s:
                     raise StorageError(f"{self._location}: cannot {action} ({counted(failures, 'attempt')}): {error}; "
                                        "check the server and the network, then try again") from None
-            time.sleep(delay_s)
+            sleep(delay_s)
 
 
 def _delay_s(failures: int, retry_after_s: float | None) -> float:

@@ -170,7 +170,9 @@ class S3Storage:
         request = AWSRequest(method, f"{'https' if bucket.is_tls else 'http'}://{host}{target}",
                              {"Host": host, **headers}, body or b"")
         self._signer.add_auth(request)
-        signed = {**dict(request.headers.items()), "User-Agent": f"raftmft/{__version__}"}
+        # Proxies may change these two, so they are not signed.
+        signed = {**dict(request.headers.items()), "User-Agent": f"raftmft/{__version__}",
+                  "Accept-Encoding": "identity"}
         response = self._http.request(method, target, signed, body, max_bytes)
         self._retrier.has_answered = True
         return response

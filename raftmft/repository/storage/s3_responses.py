@@ -26,6 +26,8 @@ _TOKEN = "the session token is invalid or has expired; give new credentials"
 _EXPLANATIONS = {
     "InvalidAccessKeyId": "the service does not know the access key; check the credentials",
     "SignatureDoesNotMatch": "the secret key does not match the access key; check the credentials",
+    # Only a listing gets here: the service took the bucket's name for that of an object.
+    "NoSuchKey": "the host name seems to contain the bucket; give s3://BUCKET/PREFIX with --s3-endpoint",
     "ExpiredToken": _TOKEN, "InvalidToken": _TOKEN, "InvalidTokenId": _TOKEN,
     "InvalidObjectState": "the object is in an archive storage class; restore it there, and exclude the prefix from "
                           "lifecycle rules",

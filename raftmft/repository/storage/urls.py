@@ -47,8 +47,8 @@ class Server:
 
 def kind_of(url: str) -> str:
     """Returns "directory", "s3" or "sftp". Raises ConfigError."""
-    if len(url) > MAX_URL_CHARS or one_line(url) != url:
-        raise ConfigError(f"the location is too long or contains control characters; {FORMS}")
+    if len(url) > MAX_URL_CHARS or one_line(url) != url or re.search(r"[\ud800-\udfff]", url):
+        raise ConfigError(f"the location is too long or contains invalid characters; {FORMS}")
     scheme = url.partition(":")[0].lower() if ":" in url else ""
     if url.startswith("/") or scheme == "file":
         return "directory"
@@ -65,7 +65,7 @@ def directory_of(url: str) -> str:
         return url.rstrip("/") or "/"
     if not (match := re.fullmatch(r"(?i:file):(?://(?:localhost)?)?(/[^/].*)", url)):
         raise ConfigError("a file: location needs an absolute path, like file:///mnt/backup")
-    return unquote(match[1]).rstrip("/")
+    return _decoded(match[1]).rstrip("/")
 
 
 def bucket_of(url: str, endpoint: str = "", region: str = "", addressing: str = "") -> Bucket:
@@ -78,7 +78,7 @@ def bucket_of(url: str, endpoint: str = "", region: str = "", addressing: str = 
         if endpoint:
             raise ConfigError("the location already names a host; omit --s3-endpoint, or give s3://BUCKET/PREFIX")
         parts = _web_url(re.sub(r"(?i)^s3:(//)?", "", url))
-        path = unquote(parts.path)
+        path = _decoded(parts.path)
     else:
         domain = "amazonaws.com.cn" if region.startswith("cn-") else "amazonaws.com"
         parts = _web_url(endpoint or f"s3.{region or DEFAULT_REGION}.{domain}")
@@ -123,7 +123,7 @@ def server_of(url: str) -> Server:
             raise ConfigError("to give a port, write the location as sftp://USER@HOST:PORT/PATH")
     else:
         parts = _split(url)
-        path = unquote(parts.path)
+        path = _decoded(parts.path)
     if parts.password is not None:
         raise ConfigError("the location must not contain a password; give it with --sftp-password-file")
     if not parts.username:
@@ -131,7 +131,13 @@ def server_of(url: str) -> Server:
     steps = [step for step in path.split("/") if step not in ("", ".")]
     is_absolute = path.startswith("/") and steps[:1] != ["~"]
     path = "/" * is_absolute + "/".join(steps[1:] if steps[:1] == ["~"] else steps)
-    return Server(unquote(parts.username), _host(parts), parts.port or 22, path or ".")
+    return Server(_decoded(parts.username), _host(parts), parts.port or 22, path or ".")
+
+
+def _decoded(text: str) -> str:
+    if one_line(plain := unquote(text)) != plain:
+        raise ConfigError(f"the location contains an encoded control character; {FORMS}")
+    return plain
 
 
 def _web_url(text: str) -> SplitResult:
