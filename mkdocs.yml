@@ -57,6 +57,7 @@ nav:
       - operations/security.md
       - operations/security-policy.md
       - operations/upgrade.md
+      - operations/backup-targets.md
       - operations/recovery.md
       - operations/runbook.md
   - Reference:
