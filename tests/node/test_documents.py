@@ -10,6 +10,7 @@ from pathlib import Path
 import jsonschema
 import pytest
 import yaml
+from api_world import MEMBERS
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding
@@ -18,7 +19,7 @@ from document_world import Cluster
 from raftmft.cli import rule as rule_command
 from raftmft.cluster.certificates import SealBroken
 from raftmft.core import commands as c
-from raftmft.core.features import SIXTH
+from raftmft.core.features import EIGHTH, SEVENTH, SIXTH
 from raftmft.core.identity.commands import PlanStep
 from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.core.rules.registry import READ_HERE
@@ -38,7 +39,7 @@ NOT_CONFIGURATION = {
     "partials", "audit", "sign_ins", "staged", "guesses", "offenders", "retention", "ages", "kept", "keeper_requests",
     "audit_packs", "audit_blooms", "rule_marks", "events", "unclosed", "writers", "held", "fresh", "tombstones",
     "downloads", "event_results", "plans", "plan_steps", "expiry_grace", "directory_counts", "directory_scan",
-    "restored_trees",
+    "restored_trees", "backup_jobs", "histories", "past_inodes", "past_names",
 }
 """Tables of stored files, of work in progress, and of the members' own bookkeeping."""
 
@@ -81,6 +82,20 @@ async def test_only_what_exists_is_named_as_left_out(cluster: Cluster) -> None:
              "temporary bans (192.0.2.1/32)"]
     assert await left_out() == named
     assert await left_out("true") == [line for line in named if "passwords" not in line]
+
+
+async def test_an_upgraded_cluster_exports_that_its_uploads_are_not_inline(tmp_path: Path) -> None:
+    upgraded, new = Cluster(tmp_path / "upgraded", SEVENTH), Cluster(tmp_path / "new")
+    upgraded.ok(c.UserAdd("ann"))
+    for member in MEMBERS:
+        upgraded.ok(c.MemberBoot(member.id, b"upgraded", "2", EIGHTH))
+    upgraded.ok(c.FeatureRaise(EIGHTH))
+    exported = await upgraded.export()
+    assert (await upgraded.apply_file(exported, prune=True))["changes"] == []
+    assert "upload.inline" not in str(await upgraded.api.get(f"{V1}/export/left-out"))
+    assert new.machine.options.uploads_are_inline
+    await new.apply_file(exported)
+    assert not new.machine.options.uploads_are_inline
 
 
 # --- secrets -----------------------------------------------------------------------------------------------------

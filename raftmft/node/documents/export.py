@@ -23,7 +23,7 @@ def export(stored: Stored, keyring: Keyring, *, hashes: bool = False) -> Fields:
     """Returns all sections, also empty ones, so that `apply --prune` makes another cluster equal."""
     rule_defaults = Rule.defaults()
     return {
-        "options": stored.options,
+        "options": stored.options | stored.inherited_options,
         **{section: {name: _tenant(stored, kind, name, hashes) for name in stored.catalog.names(kind)}
            for kind, section in SECTIONS.items()},
         "rules": {name: _changed(rule.spec, rule_defaults) | {"actions": _action_lines(name, rule.spec)}

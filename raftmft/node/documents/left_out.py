@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from raftmft.core.features import FIFTH, FIRST, THIRD
+from raftmft.core.features import FIFTH, FIRST, NINTH, THIRD
 from raftmft.core.identity.access.fields import DIRECTORY
 from raftmft.core.options import ENCRYPTION_KEY, ON, OPTIONS
 from raftmft.node.documents.export import SECRETS, has_client_secret
@@ -45,6 +45,8 @@ LEFT_OUT = (
     Omission("revoked_proofs", "revocations of removed certificate authorities",
              "SELECT DISTINCT authority FROM revoked_proofs WHERE authority NOT IN (SELECT fingerprint FROM user_cas)",
              "revoke them again if you add such an authority"),
+    Omission("backup_targets", "backup targets", "SELECT name FROM backup_targets",
+             "add them with raftmft backup target add, which needs their passphrases", NINTH),
 )
 ALWAYS_LEFT_OUT = {
     "host_keys": "SSH host keys: clients see new keys unless you use raftmft hostkey import or restore a backup",
@@ -62,7 +64,8 @@ def left_out(stored: Stored, keyring: Keyring, *, hashes: bool = False) -> list[
         if names := _names(stored, omission.query, omission.level):
             lines.append(f"{omission.what} ({some_of(names)}): {omission.remedy}")
     if own := [f"{row.key}={row.value}" for row in stored.option_rows
-               if not row.is_set and row.value != _NEW_CLUSTER_DEFAULTS[row.key]]:
+               if not row.is_set and row.value != _NEW_CLUSTER_DEFAULTS[row.key]
+               and row.key not in stored.inherited_options]:
         lines.append(f"defaults that a new cluster may not share ({', '.join(own)}): to keep them, add them to options")
     if stored.settings.get("sealed_audit_key", b""):
         lines.append("the key that signs audit checkpoints: another cluster generates its own")

@@ -41,7 +41,8 @@ def _plan_options(plan: Plan) -> None:
     with about("options"):
         wanted = OptionValues.read(given)
     for key, text in (dict.fromkeys(stored if plan.prunes("options") else (), "") | wanted).items():
-        if text == stored.get(key, "") or (plan.only_new and key in stored):
+        is_unchanged = text in (stored.get(key, ""), plan.stored.inherited_options.get(key))
+        if is_unchanged or (plan.only_new and key in stored):
             continue
         if OPTIONS[key].level > plan.stored.level:
             raise ValueError(f"option {key}: {not_yet(OPTIONS[key].level, plan.stored.level)}")

@@ -11,7 +11,7 @@ from raftmft.core.audit.log import AuditWriter
 from raftmft.core.features import FIFTH, THIRD
 from raftmft.core.identity.admins.accounts import Provider
 from raftmft.core.identity.credentials.user_cas import UserCaRow, UserCas
-from raftmft.core.options import OptionRow, Options
+from raftmft.core.options import INLINE_KEY, OPTIONS, OptionRow, Options
 from raftmft.core.retention.enforcement.policies import OFF, Policy
 from raftmft.core.retention.keepers import Keepers
 from raftmft.core.rules.registry import Rule
@@ -45,6 +45,15 @@ class Stored:
     def options(self) -> dict[str, str]:
         """The options that are set."""
         return {row.key: row.value for row in self.option_rows if row.is_set}
+
+    @cached_property
+    def inherited_options(self) -> dict[str, str]:
+        """The options that are exported although they are not set, because an upgrade gave them another default.
+
+        Other such defaults turn a protection off, so they are not carried into a new cluster (left_out.py).
+        """
+        return {row.key: row.value for row in self.option_rows
+                if row.key == INLINE_KEY and not row.is_set and row.value != OPTIONS[row.key].default}
 
     @cached_property
     def seeds(self) -> dict[str, bytes]:
