@@ -10,6 +10,7 @@ import click
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.exit_codes import DEGRADED, NO_QUORUM, SUCCESS
 from raftmft.cli.output import print_json, size_text, terminal_width
+from raftmft.cli.status_backups import backup_lines, backup_warnings
 from raftmft.cli.tables import table_lines, wrapped
 from raftmft.errors import NodeUnreachable, RaftmftError
 from raftmft.node.members import zone_tolerance
@@ -32,8 +33,11 @@ POLL_S, WATCH_EVERY_S = 0.2, 1.0
 def status(client: Client, output: str, wait: str | None, timeout: float, watch: bool) -> int:
     """Show the cluster's health and failure tolerance.
 
-    Shows the members, their disk usage, and how many members and disks the cluster can currently lose. The exit code is
-    0 if the cluster is healthy, 3 if it is degraded, 4 if it has no quorum, and 5 if the node is unreachable.
+    Shows the members, their disk usage, how many members and disks the cluster can currently lose, and the age of the
+    last good backup on each target.
+
+    The exit code is 0 if the cluster is healthy, 3 if it is degraded, 4 if it has no quorum, and 5 if the node is
+    unreachable.
     """
     if wait:
         wait_for(client, "/readyz", timeout)
@@ -122,7 +126,7 @@ def _duration(seconds: int) -> str:
 
 def _lines(document: dict[str, Any]) -> list[str]:
     lose, members, width = document["can_lose"], document["members"], terminal_width()
-    warnings = list(filter(None, [document.get("key_export", {}).get("warning")]))
+    warnings = backup_warnings(document)
     reasons = [reason for reason in document["reasons"] if reason not in warnings]
     prose = [
         "; ".join([f"cluster {document['cluster']}: {document['verdict']}", *reasons]),
@@ -132,7 +136,7 @@ def _lines(document: dict[str, Any]) -> list[str]:
         f"{counted(document['under_replicated'], 'copy', 'copies')} missing; {_level(document)}",
         *_serving(members), *zone_tolerance.describe_zones(document.get("zones", [])),
         *([_space(document)] if "live_bytes" in document else []),
-        *(f"warning: {warning}" for warning in warnings)]
+        *backup_lines(document)]
     roles = table_lines(("name", "mode", "role", "state", "applied", "sessions", "load", "disk free", "version"), [
         (m["name"], m["mode"], m["role"], m["state"], m["applied_index"], m["sessions"], f"{m['load']:.2f}",
          size_text(m["disk_free_bytes"]), m["version"]) for m in members], width)

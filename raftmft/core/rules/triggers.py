@@ -28,11 +28,12 @@ from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
 DOWNLOAD, QUOTA, EXPIRY, MEMBER_DOWN, SCHEDULE = "download", "quota", "expiry", "member-down", "schedule"
+BACKUP_FAILED = "backup-failed"
 _OF_RECORD = {"publish": UPLOAD, "read_end": DOWNLOAD, "remove": "delete", "rename": RENAME, "mkdir": "mkdir",
               "login": "login", "login_refused": "login-refused"}
 INSPECT = "inspect"
 """This trigger creates no events; see core/inspection."""
-TRIGGERS = (*_OF_RECORD.values(), INSPECT, QUOTA, EXPIRY, MEMBER_DOWN, SCHEDULE)
+TRIGGERS = (*_OF_RECORD.values(), INSPECT, QUOTA, EXPIRY, MEMBER_DOWN, BACKUP_FAILED, SCHEDULE)
 WITH_FILE = (UPLOAD, DOWNLOAD, RENAME)
 NEARLY_FULL_PERCENT = 90
 

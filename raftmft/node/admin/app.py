@@ -21,7 +21,7 @@ from raftmft.node.admin.bans import BansApi
 from raftmft.node.admin.certs import CertsApi
 from raftmft.node.admin.check import CheckApi
 from raftmft.node.admin.cluster import NodeApi
-from raftmft.node.admin.collectors import measure
+from raftmft.node.admin.collectors import measure, measure_targets
 from raftmft.node.admin.config import ConfigApi
 from raftmft.node.admin.context import NodeContext
 from raftmft.node.admin.directories import DirectoriesApi
@@ -92,7 +92,7 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
         *DrillsApi(epoch, node.faults, members.named).operations(),
         doctor_operation(node.doctor, machine),
     ]
-    metrics = Metrics(lambda: measure(node), node.seed.cluster, node.settings.name)
+    metrics = Metrics(lambda: measure(node), node.seed.cluster, node.settings.name, lambda: measure_targets(machine))
     return with_document([_recorded(one, epoch) for one in operations]), [*about.open_routes(), *metrics.open_routes()]
 
 

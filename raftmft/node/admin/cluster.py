@@ -16,6 +16,7 @@ from raftmft.core import features
 from raftmft.core.members.registry import MemberRow
 from raftmft.errors import RaftmftError
 from raftmft.node.admin.api import V1, Call, Operation
+from raftmft.node.backup.health import TARGET_HEALTH
 from raftmft.node.doctor.key_export import KEY_EXPORT
 from raftmft.node.members.paused import SHAPE as PAUSED
 
@@ -30,7 +31,7 @@ STATUS = {
     "can_lose": {"members": int, "disks": int}, "under_replicated": int, "feature_level": int,
     "live_bytes": int, "reclaimable_bytes": int, "room_bytes": int, "partial_bytes": int, "outdated_workers": int,
     "to_copy": {"chunks": int, "bytes": int, "seconds": (int, None)},
-    "key_export": KEY_EXPORT, "paused": (PAUSED, None),
+    "backups": [TARGET_HEALTH], "key_export": KEY_EXPORT, "paused": (PAUSED, None),
     "zones": [{"name": str, "members": [str], "can_lose": bool, "reason": str}],
     "members": [{"name": str, "zone": str, "mode": str, "role": str, "state": str, "applied_index": int,
                  "sessions": int, "load": float, "disk_free_bytes": int, "version": str, "feature_level": int,

@@ -5,14 +5,30 @@ The cost of reading a value must not grow with the number of files or audit reco
 
 from __future__ import annotations
 
+from typing import Any
+
+from raftmft.core.machine.state_machine import Machine
 from raftmft.core.members.certificates import LISTED
+from raftmft.core.members.key_exports import OUTDATED
 from raftmft.node.admin.context import NodeContext
 from raftmft.node.admin.status import status_of
+from raftmft.node.backup.health import OVERDUE, health_of
+from raftmft.node.host.clock import now_ms
 
 
 def measure(node: NodeContext) -> dict[str, float]:
     """Returns the current value of every metric, by its name without the prefix."""
     return {**_of_cluster(node), **_of_raft(node), **_of_clients(node), **_of_content(node), **_expiries(node)}
+
+
+def measure_targets(machine: Machine) -> dict[str, dict[str, float]]:
+    """Returns the values of the metrics that each backup target has, by the target's name."""
+    return {
+        health.target.name: {
+            "backup_last_good_timestamp_seconds": health.target.good_ms / 1000, "backup_overdue": health.has(OVERDUE),
+            "backup_failing": bool(health.target.errors), "backup_damaged_snapshots": len(health.target.damaged),
+            "backup_running": health.job is not None, "backup_failures": health.target.failures}
+        for health in health_of(machine, now_ms())}
 
 
 def _of_cluster(node: NodeContext) -> dict[str, float]:
@@ -26,8 +42,17 @@ def _of_cluster(node: NodeContext) -> dict[str, float]:
         "rules_broken": len(status["broken_rules"]),
         "inspection_rules_broken": sum(rule["affects_inspection"] for rule in status["broken_rules"]),
         "files": files, "file_bytes": size, "partial_bytes": status["partial_bytes"],
-        "audit_records": machine.audit.count,
+        "audit_records": machine.audit.count, **_of_recovery(status),
         **{f"events_{name}": count for name, count in machine.rules.counts().items()}}
+
+
+def _of_recovery(status: dict[str, Any]) -> dict[str, float]:
+    export, restore = status["key_export"], status.get("restore")
+    return {
+        "backup_targets": len(status["backups"]), "paused": status["paused"] is not None,
+        "key_export_outdated": export["state"] == OUTDATED and bool(export["warning"]),
+        "restore_progress_ratio": restore["percent"] / 100 if restore else 1,
+        "restore_failing": bool(restore and restore["error"])}
 
 
 def _of_raft(node: NodeContext) -> dict[str, float]:

@@ -7,16 +7,16 @@ from typing import Any
 
 from raftmft.core.machine.state_machine import Machine
 from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
+from raftmft.node.doctor.backups import backup_findings
 from raftmft.node.doctor.doctor import Doctor
-from raftmft.node.doctor.key_export import key_export_finding
+from raftmft.node.host.clock import now_ms
 from raftmft.node.members.paused import pause_findings
 
 
 def doctor_operation(doctor: Doctor, machine: Machine) -> Operation:
     """Returns the operation. It needs the role operator, because it writes to the disk and connects to other hosts."""
     async def examine(_: Call) -> Any:
-        findings = [*await doctor.examine(), *pause_findings(machine),
-                    key_export_finding(machine.settings, False)]
+        findings = [*await doctor.examine(), *pause_findings(machine), *backup_findings(machine, now_ms())]
         return {"findings": [asdict(finding) for finding in findings]}
 
     return Operation("GET", f"{V1}/doctor", "Diagnose this host and its connections to the other members", examine,

@@ -69,7 +69,21 @@ GAUGES = {
         "Expiry of the admin port's certificate, in Unix time, or 0 if the port does not use TLS",
     "host_key_end_timestamp_seconds":
         "When the SSH host keys are replaced by their successors, in Unix time, or 0 if no rotation is in progress",
+    "backup_targets": "Number of backup targets of the cluster",
+    "key_export_outdated":
+        "1 if the cluster key was rotated after the last recorded key export and no target has a good backup",
+    "paused": "1 while a restored cluster is paused and waits for raftmft resume, otherwise 0",
+    "restore_progress_ratio": "Share of the content that a restored cluster has copied from its backup; otherwise 1",
+    "restore_failing": "1 if a restored cluster cannot copy content from its backup; see raftmft status",
 }
+TARGET_GAUGES = {
+    "backup_last_good_timestamp_seconds": "Time of the target's last good backup, in Unix time, or 0 if it has none",
+    "backup_overdue": "1 if the target should have a newer good backup by now, or a first one, otherwise 0",
+    "backup_failing": "1 if the latest backup, verification or prune of the target failed, otherwise 0",
+    "backup_damaged_snapshots": "Snapshots on the target that its latest verification found to be damaged",
+    "backup_running": "1 while a backup, verification or prune of the target is in progress, otherwise 0",
+}
+TARGET_COUNTERS = {"backup_failures": "Backups, verifications and prunes that have failed since the target was added"}
 COUNTERS = {
     "operations": "SFTP requests other than READ and WRITE that this node has received since it started",
     "raft_leader_changes":
@@ -87,10 +101,14 @@ COUNTERS = {
 
 
 class Metrics:
-    """A Prometheus collector. `values()` returns the current value of each metric in GAUGES and COUNTERS."""
+    """A Prometheus collector. `values()` returns the current value of each metric in GAUGES and COUNTERS.
 
-    def __init__(self, values: Callable[[], Mapping[str, float]], cluster: str, member: str) -> None:
-        self._values = values
+    `of_targets()` returns those in TARGET_GAUGES and TARGET_COUNTERS, by the name of the backup target.
+    """
+
+    def __init__(self, values: Callable[[], Mapping[str, float]], cluster: str, member: str,
+                 of_targets: Callable[[], Mapping[str, Mapping[str, float]]] = dict) -> None:
+        self._values, self._of_targets = values, of_targets
         self._build = {"version": __version__, "python": platform.python_version(), "cluster_name": cluster,
                        "member": member}
         self._registry = CollectorRegistry(auto_describe=False)
@@ -107,6 +125,13 @@ class Metrics:
             yield GaugeMetricFamily(f"raftmft_{name}", text, value=values[name])
         for name, text in COUNTERS.items():
             yield CounterMetricFamily(f"raftmft_{name}", text, value=values[name])
+        targets = self._of_targets()
+        for name, text in (TARGET_GAUGES | TARGET_COUNTERS).items():
+            kind = GaugeMetricFamily if name in TARGET_GAUGES else CounterMetricFamily
+            family = kind(f"raftmft_{name}", text, labels=["target"])
+            for target, of_target in targets.items():
+                family.add_metric([target], of_target[name])
+            yield family
 
     def open_routes(self) -> list[Route]:
         """Returns the routes that need no authentication."""

@@ -6,7 +6,9 @@ from dataclasses import replace
 from typing import Any
 
 from raftmft.node.admin.context import NodeContext
+from raftmft.node.backup.health import describe_targets, has_good_backup
 from raftmft.node.doctor.key_export import key_export_status
+from raftmft.node.host.clock import now_ms
 from raftmft.node.members.paused import describe_pause
 from raftmft.node.members.status import describe
 from raftmft.node.rules.problems import RuleChecker
@@ -19,8 +21,10 @@ def status_of(node: NodeContext) -> dict[str, Any]:
     status = describe(facts) | {"outdated_workers": node.worker_settings.outdated(),
                                 "paused": describe_pause(machine),
                                 "partial_bytes": machine.catalog.total_partial_bytes(),
-                                "key_export": key_export_status(machine.settings, False)}
-    for warning in filter(None, [status["key_export"]["warning"]]):
+                                "backups": describe_targets(machine, now_ms()),
+                                "key_export": key_export_status(machine.settings, has_good_backup(machine))}
+    of_targets = [warning for target in status["backups"] for warning in target["warnings"]]
+    for warning in filter(None, [*of_targets, status["key_export"]["warning"]]):
         status["reasons"].append(warning)
         status["configuration_warnings"].append(warning)
     return status

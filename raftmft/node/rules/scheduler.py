@@ -1,4 +1,4 @@
-"""Creates the events for schedules, upcoming expiries and dead members, and reassigns the events of dead members.
+"""Creates the events for schedules, expiries, dead members and failed backups, and reassigns dead members' events.
 
 Each event is proposed with a *mark*, such as the scheduled time. The state machine ignores a mark that it has already
 recorded, so two consecutive leaders cannot create the same event twice.
@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
+from itertools import product
 
 import trio
 
@@ -18,8 +19,9 @@ from raftmft.core.members.certificates import LISTED
 from raftmft.core.rules.actions.commands import TombstonesExpire
 from raftmft.core.rules.commands import EventsTake, Happened
 from raftmft.core.rules.registry import Rule
-from raftmft.core.rules.triggers import EXPIRY, MEMBER_DOWN, SCHEDULE
+from raftmft.core.rules.triggers import BACKUP_FAILED, EXPIRY, MEMBER_DOWN, SCHEDULE
 from raftmft.errors import RaftmftError
+from raftmft.node.backup.health import PROBLEMS, health_of
 from raftmft.node.epoch import Epoch
 from raftmft.node.host.clock import now_ms
 from raftmft.node.resources.rules import runs
@@ -65,7 +67,7 @@ class RuleScheduler:
             if machine.tombstones.has_expired(now - TOMBSTONES_LATE_MS):
                 await self._epoch.execute(TombstonesExpire(now))
             gone = {member for member, silent_s in self._dead().items() if silent_s >= DEAD_AFTER_S}
-            news += [*self._runs(now), *self._deaths(gone)]
+            news += [*self._runs(now), *self._deaths(gone), *self._backup_problems(now)]
             await self._reassign_events(gone | {member for member, silent_s in status.contacts.items()
                                                 if silent_s >= CUT_OFF_AFTER_S})
         # What is still true when a paused cluster is resumed is reported then.
@@ -88,6 +90,18 @@ class RuleScheduler:
                 if row.joined and (row.id in gone or (row.id not in self._dead() and contacts.get(row.id, 0) < 1)):
                     yield Happened(rule.name, MEMBER_DOWN, f"{MEMBER_DOWN} {row.id}", int(row.id in gone),
                                    f"the member {row.name} is down")
+
+    def _backup_problems(self, now: int) -> Iterator[Happened]:
+        """The mark is 0 while a target does not have a kind of problem, so each problem creates one event.
+
+        Otherwise it is the time at which the target was added, which differs if its name is used again.
+        """
+        rules = self._machine.rules.on(BACKUP_FAILED)
+        for health in health_of(self._machine, now) if rules else ():
+            texts = {problem.kind: problem.text for problem in health.problems}
+            for rule, kind in product(rules, PROBLEMS):
+                yield Happened(rule.name, BACKUP_FAILED, f"{BACKUP_FAILED} {health.target.name} {kind}",
+                               health.target.added_ms if kind in texts else 0, texts.get(kind, ""))
 
     def _expiries(self, now: int, leads: bool) -> Iterator[Happened]:
         machine = self._machine

@@ -14,8 +14,8 @@ from contextlib import suppress
 from typing import Any, NamedTuple, Protocol
 
 from raftmft.cluster.certificates import SealBroken
-from raftmft.core.features import SIXTH, not_yet
-from raftmft.core.rules.triggers import SCHEDULE
+from raftmft.core.features import NINTH, SIXTH, not_yet
+from raftmft.core.rules.triggers import BACKUP_FAILED, SCHEDULE
 from raftmft.errors import RaftmftError
 from raftmft.node.actions.base import Kind
 from raftmft.node.resources.common import references
@@ -78,6 +78,8 @@ async def assembled(before: Spec, fields: Spec, wanted: Sequence[Wanted] | None,
     for action in actions if level < SIXTH else ():
         if newer := sorted(_LEVEL_6_OPTIONS & action.given.keys()):
             raise ValueError(f"{action.name} {newer[0]}=: {not_yet(SIXTH, level)}")
+    if level < NINTH and BACKUP_FAILED in spec["on"]:
+        raise ValueError(f"the trigger {BACKUP_FAILED}: {not_yet(NINTH, level)}")
     check_rule(spec, actions)
     inputs_of(spec)
     if len(json.dumps(spec)) > MAX_RULE_BYTES:

@@ -1,0 +1,32 @@
+"""The lines of `raftmft status` about backups and the key export."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from raftmft.core.command import NINTH
+from raftmft.text.ages import age_text
+
+
+def backup_warnings(status: dict[str, Any]) -> list[str]:
+    """Returns those of the status document's reasons that `backup_lines` prints. Earlier versions report none."""
+    of_targets = [warning for target in status.get("backups", []) for warning in target["warnings"]]
+    return [*of_targets, *filter(None, [status.get("key_export", {}).get("warning")])]
+
+
+def backup_lines(status: dict[str, Any]) -> list[str]:
+    """Returns a line for each target, and then the warnings."""
+    lines = [_target_line(target) for target in status.get("backups", [])]
+    if not lines and status["feature_level"] >= NINTH:
+        lines.append("no backup target is configured (see raftmft backup target add --help)")
+    return [*lines, *(f"warning: {warning}" for warning in backup_warnings(status))]
+
+
+def _target_line(target: dict[str, Any]) -> str:
+    age_s, job = target["age_seconds"], target["running"]
+    parts = ["no good backup yet" if age_s is None else f"last good backup {age_text(age_s)} ago"]
+    if not target["schedule"]:
+        parts.append("no schedule")
+    if job is not None:
+        parts.append(f"{job['kind']} in progress" + (f" on {job['member']}" if job["member"] else ""))
+    return f"backup target {target['name']}: {', '.join(parts)}"

@@ -1,0 +1,1 @@
+"""Backups to targets: schedules, jobs, and the child processes that do their work."""
