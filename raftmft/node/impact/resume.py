@@ -43,6 +43,9 @@ def complete(impact: Impact, machine: Machine, pause: Pause, counts: Counts, dro
     impact.lines += later_lines
     _add_schedules(impact, machine, pause, drop_events, now_ms)
     _add_syslog(impact, machine, pause)
+    impact.warnings += [f"Takes over the backup target {target.name} ({target.settings.location}): this cluster will "
+                        "write to it and prune it, and the old cluster will be refused."
+                        for target in machine.backups.targets()]
     impact.warnings.append("If the cluster that made the backup is still running, do not resume this one: both would "
                            "run the same rules and use the same receivers.")
 
