@@ -41,7 +41,7 @@ ALLOWED: dict[str, tuple[set[str], set[str]]] = {
     "protocols": ({"core", "wire", "logs", "traces", "files"}, {"asyncssh", "cryptography"}),
     "worker": (STORAGE | {"traces", "files", "protocols"}, {"uvloop"}),
     "bench": ({"core", "files", "protocols"}, set()),
-    "drill": ({"core", "files", "protocols", "bench"}, {"jinja2"}),
+    "drill": ({"core", "files", "protocols", "bench"}, {"jinja2", "blake3"}),
     "cli": (STORAGE | {"raft", "cluster", "node", "files", "protocols", "bench", "drill", "outbound", "repository"},
             {"click", "rich", "trio", "cryptography", "argon2", "msgpack", "yaml"}),
 }

@@ -21,7 +21,7 @@ from raftmft.errors import RaftmftError
 from raftmft.protocols.ssh.sftp import packets, status
 
 PIECE, UNDER_WAY = 32 << 10, 64
-START_LIMIT_S, END_LIMIT_S = 30.0, 5.0
+START_LIMIT_S, END_LIMIT_S, STALL_LIMIT_S = 30.0, 5.0, 600.0
 STAMP = struct.Struct(">QQ")
 MAX_REPLY = 1 << 20
 _BYTES = os.urandom(PIECE)
@@ -177,6 +177,31 @@ class Session:
         await self._call(packets.CLOSE, handle)
         return bytes(data)
 
+    async def stream(self, path: bytes, consume: Callable[[bytes], object]) -> int:
+        """Downloads a file of any size, passes its pieces to `consume` in order, and returns the number of bytes."""
+        handle = _text(await self._call(packets.OPEN, _text(path), _TO_READ))
+        sent, replies = deque[int](), dict[int, bytes]()
+        offset, size, window = 0, 0, 2
+        end: bytes | None = None
+        while sent or end is None:
+            while end is None and len(sent) < window:
+                self._send(packets.READ, handle, struct.pack(">QI", offset, PIECE))
+                sent.append(self._number)
+                offset += PIECE
+            while sent[0] not in replies:  # Replies may arrive in any order.
+                reply = await self._packet_within(STALL_LIMIT_S)
+                replies[int.from_bytes(reply[1:5], "big")] = reply
+            reply = replies.pop(sent.popleft())
+            if end is None and reply[0] == packets.STATUS:
+                end = reply
+            elif end is None:
+                consume(reply[9:])
+                size, window = size + len(reply) - 9, min(window + 1, UNDER_WAY)
+        await self._call(packets.CLOSE, handle)
+        if (refusal := _refusal(end)).code != status.EOF:
+            raise refusal
+        return size
+
     async def size(self, path: str) -> int | None:
         """Returns the size of a file, or None if the server refuses the request."""
         try:
@@ -219,11 +244,17 @@ class Session:
         """Returns the payload of the next reply: a handle, data, or b"" for OK."""
         body = await self._packet()
         if body[0] == packets.STATUS:
-            code, length = struct.unpack_from(">II", body, 5)
-            if code != status.OK:
-                raise Refused(code, body[13 : 13 + length].decode(errors="replace"))
+            if int.from_bytes(body[5:9], "big") != status.OK:
+                raise _refusal(body)
             return b""
         return body[9:]
+
+    async def _packet_within(self, limit_s: float) -> bytes:
+        try:
+            async with asyncio.timeout(limit_s):
+                return await self._packet()
+        except TimeoutError:
+            raise SessionLost(f"the server did not answer within {limit_s:g} s") from None
 
     async def _packet(self) -> bytes:
         try:
@@ -233,6 +264,11 @@ class Session:
             return await self._stdout.readexactly(length)
         except (asyncio.IncompleteReadError, ConnectionError):
             raise SessionLost("the session ended") from None
+
+
+def _refusal(reply: bytes) -> Refused:
+    code, length = struct.unpack_from(">II", reply, 5)
+    return Refused(code, reply[13 : 13 + length].decode(errors="replace"))
 
 
 def _text(value: str | bytes) -> bytes:

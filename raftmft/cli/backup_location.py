@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 import os
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -55,6 +55,17 @@ def location_options(command: Callable[..., Any]) -> Callable[..., Any]:
     for name, settings in reversed(_OPTIONS.items()):
         click.option(_flag(name), **settings)(with_locate)
     return with_locate
+
+
+def location_words(values: Mapping[str, Any]) -> list[str]:
+    """Returns the --s3-* and --sftp-* options among a command's values, for a command that runs in any directory."""
+    def word(name: str, value: str | bool) -> str:
+        if isinstance(value, bool):
+            return _flag(name)
+        is_file = name.endswith("_file") or (name == "sftp_host_key" and os.path.exists(value))
+        return f"{_flag(name)}={os.path.abspath(value) if is_file else value}"
+
+    return [word(name, values[name]) for name in _OPTIONS if values.get(name)]
 
 
 @contextmanager

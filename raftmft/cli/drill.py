@@ -7,8 +7,8 @@ import os
 import signal
 import socket
 import tempfile
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Callable, Sequence
+from contextlib import nullcontext, suppress
 from itertools import product
 from pathlib import Path
 from typing import Any
@@ -16,19 +16,25 @@ from typing import Any
 import click
 
 from raftmft import __version__
+from raftmft.cli.backup_location import location_options, location_words
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.drill_run import Drill, DrillSettings, utc_now
+from raftmft.cli.drill_target import TargetDrill, summary
 from raftmft.cli.exit_codes import FAILED
-from raftmft.cli.output import print_json, print_table, progress, say
+from raftmft.cli.inputs import Share
+from raftmft.cli.output import print_json, print_table, progress, say, size_text
 from raftmft.cli.systemd import schedule_drill
 from raftmft.cli.target import Target, found_or_started
 from raftmft.drill import report as reports
+from raftmft.drill.restored_files import SAMPLE_BYTES, SAMPLE_FILES
 from raftmft.drill.traffic import USUAL_RATE
 from raftmft.drill.verdict import KINDS
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.host.owner import user_text
 from raftmft.node.members.faults import MAX_SECONDS, PARTITION
+from raftmft.repository.storage.locations import Location
 
+RESTORE = "restore-backup"
 FILE = click.Path(exists=True, dir_okay=False, resolve_path=True)
 
 
@@ -50,52 +56,93 @@ FILE = click.Path(exists=True, dir_okay=False, resolve_path=True)
               help="The directory for the report.  [default: the current directory, or /var/log/raftmft with "
                    "--schedule]")
 @click.option("--key-export", type=FILE, help="For restore-backup: also test this key export.")
-@click.option("--passphrase-file", type=FILE, help="File with the passphrase of the key export.")
+@click.option("--from", "source", metavar="LOCATION",
+              help="For restore-backup: restore the newest snapshot of the backup target at this location, and read "
+                   "files back.")
+@click.option("--read-share", type=Share(),
+              help=f"With --from: the share of the files to read back, such as 5% or 100%.  [default: {SAMPLE_FILES} "
+                   f"files, up to {size_text(SAMPLE_BYTES)}]")
+@click.option("--passphrase-file", type=FILE, help="File with the passphrase of the backup target or the key export.")
 @click.option("--schedule", metavar="WHEN",
               help="Install a systemd timer on this host instead of running now. WHEN is a calendar expression such as "
                    "monthly or 'Sun 03:00', or off to remove the timer.")
 @click.option("--dev", "dev_nodes", type=click.IntRange(3, 9),
               help="Start a temporary local cluster with this many nodes, and run the drill on it.")
+@location_options
 @node_options(required=False)
 def drill(client: Client | None, output: str, kinds: tuple[str, ...], yes: bool, rounds: int, member: str | None,
           seconds: int, max_gap: float, report_dir: Path | None, key_export: str | None, passphrase_file: str | None,
-          rate: int, schedule: str | None, dev_nodes: int | None) -> int:
+          rate: int, schedule: str | None, dev_nodes: int | None, source: str | None, read_share: float | None,
+          locate: Callable[[str], Location]) -> int:
     """Test failover under SFTP load and write a report.
 
     KIND is kill-leader, kill-node, pause, disk-full, rolling-restart, restore-backup, partition (only on a 'raftmft
     dev' cluster), or all. One member fails at a time, and only while the cluster can tolerate it. Client sessions on
     that member end as they would in a real failure.
 
+    With --from, restore-backup restores a backup target into a paused scratch node under TMPDIR, downloads files from
+    it, and compares them with their recorded digests. It reports the recovery point and the time until serving. It only
+    reads the target, and needs neither a running cluster nor --yes.
+
     The OpenSSH client must be installed on this host. The report is written to drill-TIME.html and drill-TIME.json. The
     exit code is 1 if any drill fails.
     """
-    if (key_export is None) != (passphrase_file is None):
+    from_target = _target_drill(kinds, source, locate, passphrase_file, read_share, key_export)
+    if from_target is None and (key_export is None) != (passphrase_file is None):
         raise click.UsageError("give --key-export and --passphrase-file together, or neither of them")
+    needs_cluster = from_target is None or set(kinds) != {RESTORE}
     restoring = (f"--key-export={key_export}", f"--passphrase-file={passphrase_file}") if key_export else ()
     if schedule is not None:
         if schedule != "off":
             if client is None or client.data_dir is None or dev_nodes:
                 raise click.UsageError("--schedule must be run on a member's host; give its --data-dir")
-            _allowed(client, kinds, member, yes)
+            _allowed(client, kinds, member, yes or not needs_cluster)
         words = [*kinds, "--yes", f"--rounds={rounds}", f"--seconds={seconds}", f"--max-gap={max_gap}", *restoring,
                  *([f"--member={member}"] if member else []), f"--rate={rate}",
+                 *(from_target.words() if from_target else ()),
                  f"--report-dir={report_dir or '/var/log/raftmft'}"]
         say(output, {"schedule": schedule}, schedule_drill(schedule, words, client.data_dir if client else None))
         return 0
-    if client is not None and not dev_nodes:
+    if needs_cluster and client is not None and not dev_nodes:
         _allowed(client, kinds, member, yes)  # before anything is created
     folder = report_dir or Path()
     folder.mkdir(parents=True, exist_ok=True)
     tempfile.TemporaryFile(dir=folder).close()
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the temporary user is removed
-    with found_or_started(client, dev_nodes, "drill") as target:
-        settings = DrillSettings(rate, seconds, max_gap, member, restoring)
-        report = _rehearse(target, _allowed(target.client, kinds, member, yes), rounds, settings)
+    with found_or_started(client, dev_nodes, "drill") if needs_cluster else nullcontext() as target:
+        report = _head()
+        if target is not None:
+            allowed = [kind for kind in _allowed(target.client, kinds, member, yes)
+                       if from_target is None or kind != RESTORE]
+            report |= _rehearse(target, allowed, rounds, DrillSettings(rate, seconds, max_gap, member, restoring))
+        if from_target is not None and report["passed"]:
+            with progress(RESTORE) as tell:
+                restore = from_target.run(tell)
+            report |= {"restore": restore, "passed": restore["passed"], "asked": [*report["asked"], RESTORE],
+                       "cluster": report["cluster"] or restore["cluster"] or restore["source"]}
+        report["ended"] = utc_now()
         page = reports.write(report, folder)
         print_json(report) if output == "json" else _show(report, page)
-    if not report["drills"]:
+    if not report["drills"] and report["restore"] is None:
         raise RaftmftError(report["stopped"])
     return 0 if report["passed"] else FAILED
+
+
+def _target_drill(kinds: Sequence[str], source: str | None, locate: Callable[[str], Location],
+                  passphrase_file: str | None, read_share: float | None, key_export: str | None) -> TargetDrill | None:
+    """Returns the drill that --from asks for, or None without that option."""
+    options = location_words(click.get_current_context().params)
+    if source is None:
+        if options or read_share is not None:
+            raise click.UsageError(f"{options[0].partition('=')[0] if options else '--read-share'} needs --from")
+        return None
+    if RESTORE not in kinds and "all" not in kinds:
+        raise click.UsageError(f"--from applies only to the kind {RESTORE}; add that")
+    if key_export is not None:
+        raise click.UsageError("--key-export is not needed with --from, because the snapshot contains the keys")
+    if passphrase_file is None:
+        raise click.UsageError("--from needs --passphrase-file, with the passphrase of the backup target")
+    return TargetDrill(locate(source), options, passphrase_file, read_share)
 
 
 def _allowed(client: Client, kinds: Sequence[str], member: str | None, yes: bool) -> list[str]:
@@ -114,12 +161,18 @@ def _allowed(client: Client, kinds: Sequence[str], member: str | None, yes: bool
     return [kind for kind in KINDS if is_dev or kind != PARTITION] if "all" in kinds else list(dict.fromkeys(kinds))
 
 
-def _rehearse(target: Target, kinds: Sequence[str], rounds: int, settings: DrillSettings) -> dict[str, Any]:
-    """Runs the drills and returns the report. Stops after the first drill that fails."""
-    client, drills, stopped, audit = target.client, list[dict[str, Any]](), "", None
-    head = {"version": 1, "cluster": client.get("/api/v1/status")["cluster"], "began": utc_now(),
+def _head() -> dict[str, Any]:
+    """Returns the report before any drill has run."""
+    return {"version": 1, "cluster": "", "began": utc_now(), "program": __version__,
             "by": f"{os.environ.get('SUDO_USER') or user_text(os.getuid())} on {socket.gethostname()}",
-            "program": __version__, "user": target.user, "members": client.get("/api/v1/members")["members"],
+            "members": [], "asked": [], "passed": True, "stopped": "", "audit": None, "drills": [], "restore": None}
+
+
+def _rehearse(target: Target, kinds: Sequence[str], rounds: int, settings: DrillSettings) -> dict[str, Any]:
+    """Runs the drills and returns their part of the report. Stops after the first drill that fails."""
+    client, drills, stopped, audit = target.client, list[dict[str, Any]](), "", None
+    head = {"cluster": client.get("/api/v1/status")["cluster"], "user": target.user,
+            "members": client.get("/api/v1/members")["members"],
             "asked": kinds, "rounds": rounds, "rate": settings.rate, "fault_s": settings.fault_s,
             "max_gap_s": settings.max_gap_s}
     try:
@@ -133,16 +186,23 @@ def _rehearse(target: Target, kinds: Sequence[str], rounds: int, settings: Drill
     with suppress(RaftmftError):
         last = client.get("/api/v1/audit/search", limit=1)["records"][0]
         audit = {"index": last["index"], "hash": last["hash"]}
-    return {**head, "ended": utc_now(), "passed": not stopped and all(one["passed"] for one in drills),
+    return {**head, "passed": not stopped and all(one["passed"] for one in drills),
             "stopped": stopped, "audit": audit, "drills": drills}
 
 
 def _show(report: dict[str, Any], page: Path) -> None:
-    if not report["drills"]:
-        return
+    if report["drills"]:
+        _show_drills(report)
+    if report["restore"] is not None:
+        click.echo("\n".join(summary(report["restore"])))
+    if report["drills"] or report["restore"] is not None:
+        click.echo(f"report: {page}")
+
+
+def _show_drills(report: dict[str, Any]) -> None:
     print_table(("drill", "uploads", "failed", "lost", "longest gap", "linearizable", "verdict"), [
         (one["kind"], one["uploads"], one["failed"], len(one["lost"]) if one["read_back"] else "?",
          f"{one['longest_gap_s']:.1f} s", "yes" if one["linearizable"] else "no",
          "passed" if one["passed"] else "FAILED") for one in report["drills"]])
-    for line in filter(None, (*report["drills"][-1]["reasons"], report["stopped"], f"report: {page}")):
+    for line in filter(None, (*report["drills"][-1]["reasons"], report["stopped"])):
         click.echo(line)

@@ -58,6 +58,19 @@ class Size(Read):
         return size
 
 
+class Share(Read):
+    """A percentage like 5% or 0,5 %, as a fraction above 0 and up to 1."""
+
+    name = "percent"
+
+    def read(self, text: str) -> float:
+        """Returns the fraction. The sign % is required, because 1 could mean either 1% or everything."""
+        number = re.fullmatch(r"(\d{1,3}(?:[.,]\d{1,9})?) ?%", text.strip(), re.ASCII)
+        if number is None or not 0 < (percent := float(number[1].replace(",", "."))) <= 100:
+            raise ValueError(f"{text[:40]!r} is not a share; give a percentage above 0% and up to 100%, such as 5%")
+        return percent / 100
+
+
 class Duration(Read):
     """A duration like 90s, 30 min, 1h30m, 7d or 2w, between `least` seconds and `days` days."""
 

@@ -48,12 +48,17 @@ class Target:
 def found_or_started(client: Client | None, dev_nodes: int | None, purpose: str, user: str | None = None,
                      key: str | None = None) -> Iterator[Target]:
     """Yields the client's cluster, or a temporary one of `dev_nodes`. Without `user`, creates a temporary user."""
-    if shutil.which("ssh") is None:
-        raise ConfigError("ssh was not found on this host; install the OpenSSH client")
+    require_ssh()
     with tempfile.TemporaryDirectory(prefix=f"raftmft-{purpose}-") as name:
         folder = Path(name)
         with _dev(folder, dev_nodes) if dev_nodes else _running(client, folder, purpose, user, key) as target:
             yield target
+
+
+def require_ssh() -> None:
+    """Raises ConfigError unless the OpenSSH client is installed."""
+    if shutil.which("ssh") is None:
+        raise ConfigError("ssh was not found on this host; install the OpenSSH client")
 
 
 def write_known_hosts(target: Target) -> None:

@@ -10,13 +10,14 @@ import jinja2
 
 from raftmft.drill import traffic
 from raftmft.drill.verdict import KINDS
+from raftmft.text.amounts import size_text
 
 
 def write(report: dict[str, Any], folder: Path) -> Path:
     """Writes both files without overwriting any, and returns the path of the HTML page."""
     templates = jinja2.Environment(loader=jinja2.PackageLoader(__package__, "."), autoescape=True,
                                    undefined=jinja2.StrictUndefined, trim_blocks=True)
-    html = templates.get_template("report.html").render(report, kinds=KINDS, traffic=traffic)
+    html = templates.get_template("report.html").render(report, kinds=KINDS, traffic=traffic, size=size_text)
     page = folder / f"drill-{report['began'].replace(':', '')}.html"
     for path, text in ((page.with_suffix(".json"), json.dumps(report, indent=1)), (page, html)):
         with path.open("x", encoding="utf-8") as file:

@@ -27,8 +27,8 @@ KINDS = {
     "pause": Kind("A member is frozen with its connections open, and resumed later.", True),
     "disk-full": Kind("A member behaves as if its disk were full. The disk is not actually filled.", False),
     "rolling-restart": Kind("Each member in turn is stopped gracefully, as by SIGTERM, and restarted.", False),
-    "restore-backup": Kind("A backup is restored into a scratch cluster, where the drill's user logs in and checks the "
-                           "name and size of each earlier upload. Backups contain no file content.", False),
+    "restore-backup": Kind("A backup of the state, without file content, is restored into a paused scratch cluster, "
+                           "where the drill's user checks the name and size of each earlier upload.", False),
     "partition": Kind("A member is cut off from the others, but not from clients, for a while.", True),
 }
 
