@@ -59,6 +59,7 @@ nav:
       - operations/upgrade.md
       - operations/backup-targets.md
       - operations/recovery.md
+      - operations/restored-cluster.md
       - operations/runbook.md
   - Reference:
       - reference/commands.md
