@@ -10,7 +10,9 @@ import click
 from raftmft.cli import check
 from raftmft.cli.client import Client, Conflict, NotFound, node_options
 from raftmft.cli.exit_codes import FAILED
+from raftmft.cli.file_restore import restore_as_of
 from raftmft.cli.impact import Preview, previewed
+from raftmft.cli.inputs import Moment
 from raftmft.cli.output import print_json, print_table, say, size_text
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.text.display import counted
@@ -113,37 +115,74 @@ def trash(client: Client, output: str, path: str) -> None:
     _tell_kept(output, _all(client, "trash", "version", path=as_text(path)))
 
 
-@file.command(epilog="Example: raftmft file restore /:inbox/may.csv --version 4711 --overwrite")
+@file.command(epilog="Example: raftmft file restore /:inbox --all --as-of 2027-03-01T08:00:00Z --dry-run")
 @click.argument("path")
 @click.option("--version", type=click.IntRange(min=1),
               help="The version to restore, from 'raftmft file versions'.  [default: the one most recently deleted or "
                    "replaced]")
-@click.option("--to", metavar="PATH", default="", help="Restore the file to this path instead.")
+@click.option("--as-of", type=Moment(back=True), metavar="TIME",
+              help="Put PATH back as it was at this time, like 2027-03-01T08:00:00Z or 2h (ago). Without an offset, "
+                   "the time is in UTC.")
+@click.option("--from", "backup", metavar="NAME",
+              help="Restore from this backup target: its newest snapshot, or the last one at or before --as-of.")
+@click.option("--snapshot", metavar="ID", help="With --from, restore from this snapshot.")
+@click.option("--to", metavar="PATH", default="", help="Restore to this path instead.")
 @click.option("--overwrite", is_flag=True,
               help="Replace an existing file. The replaced file is kept if the retention policy keeps versions or "
-                   "trash.")
+                   "trash. With --as-of or --from, this is needed only if it would not be kept, or exists at --to.")
 @click.option("--all", "every", is_flag=True,
-              help="Restore every file in the trash below PATH whose path is not in use.")
+              help="With --as-of or --from, restore a whole directory, home or folder. Otherwise, restore every file "
+                   "in the trash below PATH whose path is not in use.")
+@click.option("--delete-newer", is_flag=True,
+              help="With --all and --as-of or --from, permanently delete newer files if there is no trash for them.")
 @node_options
 @previewed
-def restore(client: Client, output: str, preview: Preview, path: str, version: int | None, to: str,
-            overwrite: bool, every: bool) -> None:
-    """Restore an earlier version or a file from the trash.
+def restore(client: Client, output: str, preview: Preview, path: str, version: int | None, as_of: str | None,
+            backup: str | None, snapshot: str | None, to: str, overwrite: bool, every: bool,
+            delete_newer: bool) -> None:
+    """Restore a file or a tree from versions, trash or a backup.
 
     PATH is /USER/path or /:FOLDER/path. Missing parent directories are created.
+
+    With --as-of or --from, overwritten, renamed and deleted files come back, unchanged files are left alone, and newer
+    files go to the trash. --dry-run lists every step. The exit code is 1 if any entry cannot be restored. It is safe to
+    run the command again.
     """
+    if backup == "" or snapshot == "":
+        raise click.UsageError("--from and --snapshot cannot be empty.")
+    if snapshot and (as_of or not backup):
+        raise click.UsageError("--snapshot needs --from, and cannot be combined with --as-of.")
+    if delete_newer and (to or not every or not (as_of or backup)):
+        raise click.UsageError("--delete-newer needs --all with --as-of or --from, and cannot be combined with --to.")
+    if not (as_of or backup):
+        _restore_kept(client, output, preview, path, version, to, overwrite=overwrite, every=every)
+        return
+    if version:
+        raise click.UsageError("--version cannot be combined with --as-of or --from.")
+    body = {"path": as_text(path), "as_of": as_of, "from": backup, "snapshot": snapshot, "to": as_text(to),
+            "all": every, "overwrite": overwrite, "delete_newer": delete_newer}
+    restore_as_of(client, output, preview, {key: value for key, value in body.items() if value is not None})
+
+
+def _restore_kept(client: Client, output: str, preview: Preview, path: str, version: int | None, to: str, *,
+                  overwrite: bool, every: bool) -> None:
     def bring(where: str) -> Any:
         return client.call("POST", "/api/v1/file/restore",
                            {"path": where, "version": version or 0, "to": as_text(to), "overwrite": overwrite})
 
     if every and (version or to or overwrite):
-        raise click.UsageError("--all cannot be combined with --version, --to or --overwrite.")
+        raise click.UsageError("--all cannot be combined with --version, --to or --overwrite, unless --as-of or "
+                               "--from is given.")
     preview.confirm("file restore", "Replace the file?", path=as_text(path), to=as_text(to), overwrite=overwrite)
     if not every:
         done = bring(as_text(path))
         say(output, done, f"version {done['version']} is restored as {done['path']}")
         return
-    free = {row["path"] for row in _all(client, "trash", "version", path=as_text(path)) if not row["replaced"]}
+    rows = _all(client, "trash", "version", path=as_text(path))
+    free = {row["path"] for row in rows if not row["replaced"]}
+    if any(row["replaced"] for row in rows) or _keeps_versions(client, as_text(path)):
+        click.echo("Note: --all skips overwritten files, and restores the last content of deleted ones. To go back to "
+                   "a point in time, add --as-of TIME.", err=True)
     restored, errors = [], []
     for where in sorted(free):
         try:
@@ -153,6 +192,13 @@ def restore(client: Client, output: str, preview: Preview, path: str, version: i
     if errors:
         raise Conflict(f"{len(errors)} of {counted(len(free), 'file')} not restored: {errors[0]}")
     say(output, restored, f"{counted(len(free), 'file')} restored")
+
+
+def _keeps_versions(client: Client, path: str) -> bool:
+    """Returns whether the path's tree may have overwritten files that its trash does not show."""
+    tree = "/" + path.removeprefix("/").partition("/")[0]
+    return any(one["path"] == tree and one["versions"] and one["kept_files"]
+               for one in client.get("/api/v1/retention")["policies"])
 
 
 def _print_partials(rows: list[dict[str, Any]]) -> None:

@@ -76,6 +76,8 @@ from raftmft.node.chunks.unreferenced import UnreferencedCounter
 from raftmft.node.doctor.doctor import Doctor
 from raftmft.node.epoch import Epoch
 from raftmft.node.fault_injection import fault_injectors
+from raftmft.node.file_restore.job import Services as RestoreServices
+from raftmft.node.file_restore.service import FileRestores
 from raftmft.node.host.clock import now_ms
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.full_disk import FullDiskWait
@@ -341,6 +343,8 @@ class Components:
         self.rule_scheduler = RuleScheduler(self.state.machine, self.epoch, self.driver, self.view.dead, lambda: {
             f"the certificate of {self.settings.name}'s admin port": self.admin_tls.end_s,
             "the certificate of the cluster's authority": self.admin_tls.authority_end_s})
+        self.file_restores = FileRestores(RestoreServices(self.state.machine, self.epoch, self.presence,
+                                                          self.inspection_runner, self.data_dir.state.parent))
         self.admin_port = AdminPort(self, self.listeners)
 
     def _load(self) -> Load:

@@ -19,6 +19,7 @@ from raftmft.core.retention.restore.entries import RestoreRequest
 from raftmft.core.retention.restore.past import PastTree, history_since_ms
 from raftmft.core.retention.restore.plan import Plan
 from raftmft.core.state import Refuse
+from raftmft.wire.commands import decode_envelope, encode_envelope
 
 DAY = 24 * HOUR
 
@@ -69,7 +70,7 @@ class Restore:
 
     def run(self):
         for command in self.commands():
-            assert self.w.ok(command) == {}
+            assert self.w.ok(decode_envelope(encode_envelope(c.Envelope(command))).command) == {}
         return self.actions
 
 

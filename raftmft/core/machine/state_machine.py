@@ -125,9 +125,8 @@ class Machine:
         self.pause = RestorePause(context, rules, self.retention, self.backups.abandon_jobs)
         self.restore = RestoreSource(context)
         handlers |= combine(self.backups, self.pause, self.restore)
-        handlers |= combine(self.backups, self.pause)
-        self.restores = RestoreHandlers(state, fs, self.retention.trash_store, rules.registry, audit)
-        handlers |= self.restores.handlers
+        self.file_restore = RestoreHandlers(state, fs, self.retention.trash_store, rules.registry, audit)
+        handlers |= self.file_restore.handlers
 
         # Each layer wraps the handlers before it, so a command passes through the last layer first. The order decides
         # which refusal a command gets, and must therefore be the same in all versions.

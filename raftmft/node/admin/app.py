@@ -30,6 +30,7 @@ from raftmft.node.admin.documents import DocumentsApi
 from raftmft.node.admin.drills import DrillsApi
 from raftmft.node.admin.events import EventsApi
 from raftmft.node.admin.evidence import EvidenceApi
+from raftmft.node.admin.file_restores import FileRestoresApi
 from raftmft.node.admin.files import FilesApi
 from raftmft.node.admin.hostkeys import HostKeysApi
 from raftmft.node.admin.impact import ImpactApi
@@ -79,6 +80,7 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
         *HostKeysApi(epoch, node.host_keys, node.worker_settings.settled).operations(),
         *FilesApi(state, epoch, node.placing, node.locator.who_holds, node.fetcher.read).operations(),
         *RetentionApi(state, epoch, reuse).operations(),
+        *FileRestoresApi(node.file_restores).operations(),
         *ImpactApi(state, epoch, node.view.facts).operations(),
         *CheckApi(epoch, node.survey, node.view.members, lambda: machine.namespace.all_chunk_totals()[0]).operations(),
         *ScrubApi(node.scrubs, node.view.members, lambda: machine.options.get(SCRUB_KEY)).operations(),

@@ -21,6 +21,7 @@ from raftmft.node.chunks.survey import Survey
 from raftmft.node.chunks.unreferenced import UnreferencedCounter
 from raftmft.node.doctor.doctor import Doctor
 from raftmft.node.epoch import Epoch
+from raftmft.node.file_restore.service import FileRestores
 from raftmft.node.host.datadir import DataDir, Seed
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.clusterkeys import ClusterKeys
@@ -69,6 +70,7 @@ class NodeContext(Protocol):
     survey: Survey
     unreferenced: UnreferencedCounter
     presence: Presence
+    file_restores: FileRestores
     local_chunks: LocalChunks
     fetcher: Fetcher
     pool: BulkPool

@@ -35,8 +35,8 @@ class RestoreRequest(NamedTuple):
     """What an administrator has asked for. Paths are "/USER/path" or "/:FOLDER/path".
 
     `backup` names a backup target, or is "" for versions and trash. With a backup, `time_ms` can be None, which selects
-    the newest snapshot. `overwrite` allows replacing entries that cannot be recovered afterward, and `delete_newer`
-    allows deleting newer entries in a tree without a trash.
+    `snapshot` or else the newest one. `overwrite` allows replacing entries that cannot be recovered afterward, and
+    `delete_newer` allows deleting newer entries in a tree without a trash.
     """
 
     path: str
@@ -47,6 +47,7 @@ class RestoreRequest(NamedTuple):
     overwrite: bool = False
     delete_newer: bool = False
     actor: str = ""
+    snapshot: str = ""
 
     @property
     def destination(self) -> str:

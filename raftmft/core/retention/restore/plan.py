@@ -17,8 +17,11 @@ from raftmft.core.names import MAX_NAME_BYTES, path_text
 from raftmft.core.retention.commands import RestorePut, RestoreRemove
 from raftmft.core.retention.restore.entries import Wanted
 
-CREATE, REPLACE, ATTRIBUTES, REMOVE, LEAVE = ACTIONS = ("create", "replace", "attributes", "remove", "leave")
-"""What a step does. LEAVE lists an entry that is newer than the requested time and stays."""
+CREATE, REPLACE, ATTRIBUTES, REPAIR, REMOVE = CHANGES = ("create", "replace", "attributes", "repair", "remove")
+"""The actions that change something. REPAIR brings back lost chunks of a file that is otherwise as wanted."""
+LEAVE = "leave"
+"""The action that only lists an entry which is newer than the requested time, and stays."""
+TOTALS = (*CHANGES, LEAVE, "problems", "permanent", "unchanged")
 PAGE = 1000
 _WANTED = "path, kind, mode, mtime, maker, size, digest, depth, ids, target, version, reference, fingerprint"
 
@@ -43,6 +46,11 @@ class Step(NamedTuple):
     is_inspected: bool = False
     is_done: bool = False
     number: int = 0
+
+    @property
+    def needs_content(self) -> bool:
+        """Whether the source must supply chunks for this step."""
+        return self.kind == FILE and self.size > 0 and self.action in (CREATE, REPLACE, REPAIR)
 
 
 class Growth(NamedTuple):
@@ -107,6 +115,8 @@ class Plan:
                    f"{', '.join(Growth._fields)})")
         db.execute("CREATE INDEX steps_by_phase ON steps (phase)")
         db.execute("CREATE INDEX steps_by_path ON steps (path)")
+        db.execute("CREATE TABLE matching (path, size, depth, ids)")
+        db.execute("CREATE TABLE lost (path PRIMARY KEY) WITHOUT ROWID")
 
     # --- wanted entries ------------------------------------------------------------------------------------------
     def add_wanted(self, entries: Iterable[Wanted]) -> None:
@@ -124,7 +134,32 @@ class Plan:
         row = self._db.execute("SELECT * FROM wanted WHERE path = ?", (key_of(path),)).fetchone()
         return None if row is None else _wanted(row)
 
+    # --- current files that have the wanted content --------------------------------------------------------------
+    def add_matching(self, path: Path, content: Manifest) -> None:
+        """Adds a file, so that the node can check whether its chunks exist."""
+        self._db.execute("INSERT INTO matching VALUES (?,?,?,?)",
+                         (key_of(path), content.size, content.depth, content.ids))
+
+    def matching(self, after: int) -> list[tuple[int, Path, Manifest]]:
+        """Returns a page of these files, each with a number for `after`."""
+        return [(number, _path_of(key), Manifest(*content)) for number, key, *content in self._db.execute(
+            f"SELECT rowid, * FROM matching WHERE rowid > ? ORDER BY rowid LIMIT {PAGE}", (after,))]
+
+    def add_lost(self, paths: Iterable[Path]) -> None:
+        """Marks files whose chunks no member has."""
+        self._db.executemany("INSERT OR IGNORE INTO lost VALUES (?)", [(key_of(path),) for path in paths])
+
+    def is_lost(self, path: Path) -> bool:
+        """Returns whether a file was marked as lost."""
+        return self._db.execute("SELECT 1 FROM lost WHERE path = ?", (key_of(path),)).fetchone() is not None
+
     # --- steps ---------------------------------------------------------------------------------------------------
+    def clear(self) -> None:
+        """Deletes the result of a comparison."""
+        self.unchanged = 0
+        for table in ("steps", "matching"):
+            self._db.execute(f"DELETE FROM {table}")
+
     def add_step(self, step: Step, growth: Growth) -> None:
         """Adds a step, and gives it the next number."""
         self._db.execute(f"INSERT INTO steps VALUES ({','.join('?' * (len(step) + len(growth)))})",
@@ -137,10 +172,11 @@ class Plan:
             "WHERE number = ?",
             [(one.action, one.is_permanent, one.problem, one.is_inspected, one.is_done, one.number) for one in steps])
 
-    def listed(self, after: int, limit: int) -> list[Step]:
-        """Returns a page of all steps, in the order of their numbers, which is that of their paths."""
+    def listed(self, after: int, limit: int, only_undone: bool = False) -> list[Step]:
+        """Returns a page of the steps, in the order of their paths. `only_undone` selects problems and LEAVE."""
+        which = f"(problem != '' OR action = '{LEAVE}')" if only_undone else "1"
         return [_step(row) for row in self._db.execute(
-            "SELECT * FROM steps WHERE number > ? ORDER BY number LIMIT ?", (after, limit))]
+            f"SELECT * FROM steps WHERE number > ? AND {which} ORDER BY number LIMIT ?", (after, limit))]
 
     def runnable(self, after: Step | None) -> list[tuple[Step, Wanted | None, Growth]]:
         """Returns the next steps to carry out, all of one phase. Only an empty list means that there are no more."""
@@ -165,12 +201,13 @@ class Plan:
         return self._db.execute(f"SELECT 1 FROM steps WHERE path = ? AND action IN ('{CREATE}', '{REMOVE}') AND "
                                 "problem != ''", (key_of(path),)).fetchone() is not None
 
-    def totals(self) -> dict[str, int]:
-        """Returns the number of steps without a problem for each action, and "unchanged", "problems", "permanent"."""
-        sums = [*(f"problem = '' AND action = '{action}'" for action in ACTIONS), "problem != ''",
-                "problem = '' AND is_permanent"]
+    def totals(self, only_done: bool = False) -> dict[str, int]:
+        """Returns the counts in TOTALS: of the steps that are planned or, with `only_done`, that were carried out."""
+        counts = "is_done" if only_done else "problem = ''"
+        sums = [*(f"{counts} AND action = '{action}'" for action in CHANGES), f"action = '{LEAVE}'", "problem != ''",
+                f"{counts} AND is_permanent"]
         row = self._db.execute(f"SELECT {', '.join(f'total({one})' for one in sums)} FROM steps").fetchone()
-        return dict(zip((*ACTIONS, "problems", "permanent"), map(int, row), strict=True), unchanged=self.unchanged)
+        return dict(zip(TOTALS, (*map(int, row), self.unchanged), strict=True))
 
 
 def _wanted(row: Any) -> Wanted:
@@ -180,4 +217,6 @@ def _wanted(row: Any) -> Wanted:
 
 
 def _step(row: Any) -> Step:
-    return Step(_path_of(row[0]), *row[1 : len(Step._fields)])
+    step = Step(_path_of(row[0]), *row[1 : len(Step._fields)])
+    return step._replace(is_permanent=bool(step.is_permanent), is_inspected=bool(step.is_inspected),
+                         is_done=bool(step.is_done))

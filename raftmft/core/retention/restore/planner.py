@@ -19,6 +19,7 @@ from raftmft.core.fs.namespace import DIRECTORY, FILE, LINK
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.profiles import Profiles
+from raftmft.core.manifest import Manifest
 from raftmft.core.names import MAX_PATH_BYTES, check_path, path_text
 from raftmft.core.options import Options
 from raftmft.core.outcome import Code
@@ -31,6 +32,7 @@ from raftmft.core.retention.restore.plan import (
     CREATE,
     LEAVE,
     REMOVE,
+    REPAIR,
     REPLACE,
     Growth,
     Places,
@@ -66,13 +68,14 @@ class _Current(NamedTuple):
     mtime: int
     size: int
     digest: str
+    depth: int
     ids: bytes
     target: bytes
     version: int
     names: int
 
 
-_COLUMNS = "i.id, i.kind, mode, mtime, size, digest, ids, target, version, nlink"
+_COLUMNS = "i.id, i.kind, mode, mtime, size, digest, depth, ids, target, version, nlink"
 
 
 class Planner:
@@ -103,7 +106,8 @@ class Planner:
 
     # --- the difference ------------------------------------------------------------------------------------------
     def compare(self) -> None:
-        """Adds a step for each difference between the wanted entries and the destination."""
+        """Adds a step for each difference. Call it again after marking files as lost in the plan."""
+        self._plan.clear()
         self._check_top()
         obstacle: Path | None = None
         for wanted, current in _paired(self._plan.all_wanted(), self._walk()):
@@ -194,11 +198,18 @@ class Planner:
 
     def _update(self, wanted: Wanted, current: _Current) -> None:
         request, is_same = self._request, _is_same_content(wanted, current)
+        is_lost = is_same and wanted.size > 0 and self._plan.is_lost(wanted.path)
+        if is_lost and wanted.content is not None and wanted.content.ids == current.ids:
+            self._plan.add_step(Step(wanted.path, REPAIR, FILE, wanted.size, GROWING), Growth())
+        elif is_lost:
+            is_same = False
+        elif is_same and wanted.kind == FILE and wanted.size:
+            self._plan.add_matching(wanted.path, Manifest(current.size, current.depth, current.ids))
         step = Step(wanted.path, ATTRIBUTES, wanted.kind, wanted.size, GROWING, current.inode, current.version)
         if wanted.kind == DIRECTORY and self._is_too_long(wanted.path):
             self._plan.add_step(step._replace(problem="its path is too long to compare what is in it"), Growth())
         elif is_same and (_has_same_attributes(wanted, current) or (request.to and not request.overwrite)):
-            self._plan.unchanged += 1
+            self._plan.unchanged += not is_lost
         elif wanted.kind == DIRECTORY:
             self._plan.add_step(step, Growth())
         elif is_same and current.names == 1:  # otherwise, the file's other names would change too
@@ -285,7 +296,7 @@ class Planner:
                            files=quota.files + total.files).check(growth.file_bytes, max(0, growth.files))
         if growth.names > 0:
             self._namespace.directories.check(policy.tree, total.names + growth.names)
-        if wanted is not None and step.action != ATTRIBUTES and self._screening.case_of(self.places.put(step, wanted)):
+        if wanted and step.action in (CREATE, REPLACE) and self._screening.case_of(self.places.put(step, wanted)):
             if wanted.kind == LINK:
                 raise Refuse(Code.CONFLICT, NO_LINK)
             step = step._replace(is_inspected=True)
