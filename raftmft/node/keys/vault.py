@@ -21,29 +21,22 @@ re-encrypted, and keeps its key number.
 
 from __future__ import annotations
 
-import secrets
 import struct
 from collections.abc import Callable
-from itertools import pairwise
-
-from blake3 import blake3
 
 from raftmft.cluster.certificates import CLUSTER_KEY_SIZE, SealBroken, seal, unseal
 from raftmft.core.commands import VaultMake
 from raftmft.core.settings import Settings
 from raftmft.node.epoch import Epoch
 from raftmft.node.state import ReplicatedState
-from raftmft.store.contentkeys import WITH_GMAC_NONCES
+from raftmft.store.vaultkeys import VAULT, content_keys, split_keys, with_new_key
 
-VAULT = "vault"
 HOST_KEY = "ssh host key"
 AUTHORITY_KEY = "certificate authority key"
 """The names under which the cluster key seals these values."""
 MAX_KEYS = 1000
 """Further rotations add no key, because the vault must fit into one command."""
 _NUMBER = struct.Struct(">H")
-_CONTENT_CONTEXT = "raftmft 2026-12 key of stored content v1"
-_MARKER_CONTEXT = "raftmft 2026-12 marker of keys with GMAC nonces v1"
 
 
 def resealed(old: bytes, new: bytes, sealed_vault: bytes) -> bytes:
@@ -55,47 +48,19 @@ def resealed(old: bytes, new: bytes, sealed_vault: bytes) -> bytes:
         return b""
     keys = unseal(old, VAULT, sealed_vault)
     if len(keys) < MAX_KEYS * CLUSTER_KEY_SIZE:
-        keys = _with_new_key(keys)
+        keys = with_new_key(keys)
     return seal(new, VAULT, keys)
 
 
 def first(settings: Settings, cluster_key: bytes) -> VaultMake:
     """Returns the command that creates the vault with its first key."""
-    return VaultMake(settings.key, seal(cluster_key, VAULT, _with_new_key(b"")))
+    return VaultMake(settings.key, seal(cluster_key, VAULT, with_new_key(b"")))
 
 
 def sealed_with(cluster_key: bytes, sealed_vault: bytes, name: str, secret: bytes) -> bytes:
     """Encrypts a secret with the newest key of a vault, as `Vault.seal` does. Raises SealBroken."""
-    keys = _split(unseal(cluster_key, VAULT, sealed_vault))
+    keys = split_keys(unseal(cluster_key, VAULT, sealed_vault))
     return _NUMBER.pack(len(keys) - 1) + seal(keys[-1], name, secret)
-
-
-def content_keys(joined: bytes) -> list[bytes]:
-    """Returns the secrets for ContentKeys, oldest first, given the unsealed vault."""
-    keys = _split(joined)
-    marker = _marker_position(keys)
-    return [blake3(key, derive_key_context=_CONTENT_CONTEXT).digest() + (WITH_GMAC_NONCES if number > marker else b"")
-            for number, key in enumerate(keys) if number != marker]
-
-
-def _with_new_key(joined: bytes) -> bytes:
-    """Appends a random key to the unsealed vault, preceded by a marker if the vault has none."""
-    keys, new = _split(joined), secrets.token_bytes(CLUSTER_KEY_SIZE)
-    return joined + new if _marker_position(keys) < len(keys) else joined + _marker_for(new) + new
-
-
-def _marker_for(key: bytes) -> bytes:
-    return blake3(key, derive_key_context=_MARKER_CONTEXT).digest(CLUSTER_KEY_SIZE)
-
-
-def _marker_position(keys: list[bytes]) -> int:
-    """Returns the index of the marker, or the number of keys if there is none."""
-    return next((number for number, (key, following) in enumerate(pairwise(keys))
-                 if secrets.compare_digest(key, _marker_for(following))), len(keys))
-
-
-def _split(joined: bytes) -> list[bytes]:
-    return [joined[at : at + CLUSTER_KEY_SIZE] for at in range(0, len(joined), CLUSTER_KEY_SIZE)]
 
 
 class Vault:
@@ -126,7 +91,7 @@ class Vault:
         return content_keys(self._unsealed())
 
     def _keys(self) -> list[bytes]:
-        return _split(self._unsealed())
+        return split_keys(self._unsealed())
 
     def _unsealed(self) -> bytes:
         sealed = self._state.machine.settings.sealed_vault
