@@ -12,12 +12,11 @@ from typing import Any
 
 import click
 
+from raftmft.cli.backup_extract import extract
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.output import output_option, print_json, progress, size_text
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.errors import ConfigError, RaftmftError
-from raftmft.node.admin.audit import iso
-from raftmft.node.offline.backups import examine
 from raftmft.raft.snapshots import MAX_BACKUP_BLOCKS, SnapshotFolder, SnapshotWriter, digest, read_header
 from raftmft.text.display import counted
 from raftmft.wire.frames import FrameError
@@ -36,6 +35,9 @@ def backup() -> None:
     Secrets in a backup are encrypted with the cluster key, which is not included. Also keep an export of the current
     key; see 'raftmft key export'.
     """
+
+
+backup.add_command(extract)
 
 
 @backup.command(epilog="Example: raftmft backup create --out files.backup")
@@ -118,6 +120,10 @@ def verify(file: str, output: str) -> None:
     Checks every hash in the backup FILE, its database, and the whole hash chain of its audit log. The state is unpacked
     into the temporary directory (TMPDIR) for this.
     """
+    # These load the whole node, which would delay every other backup command.
+    from raftmft.node.admin.audit import iso
+    from raftmft.node.offline.backups import examine
+
     with open(file, "rb") as source, progress("checking the backup"), \
             tempfile.TemporaryDirectory(prefix="raftmft-") as folder:
         found = examine(source, Path(folder) / "state.db")

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from contextlib import closing
+from itertools import groupby
 
 from raftmft.errors import RaftmftError
 from raftmft.repository.catalog import Catalog
@@ -22,6 +24,7 @@ MAX_COMPRESSED_BLOBS = 64
 MAX_GAP_BYTES = 128 << 10
 READ_AHEAD = 3
 MAX_REFRESHES = 3
+_ADVICE = "try another snapshot"
 
 
 class BlobReader:
@@ -57,7 +60,28 @@ class BlobReader:
                     raise error
                 on_error(blob_id, error)
 
-    def read_places(self, places: Iterable[Place]) -> Iterator[Result]:
+    def read_in_order(self, ids: Iterable[bytes]) -> Generator[bytes | RaftmftError, None, None]:
+        """Yields the content of each blob in the given order, or the reason why it cannot be read.
+
+        Neighbors in a pack are read with one request. A failure of the whole location is raised.
+        """
+        gone: set[str] = set()
+        for batch in batches(ids, BATCH_IDS):
+            best = self.best_places(list(set(batch)))
+            places = (best[blob_id] for blob_id, _ in groupby(batch) if blob_id in best)
+            with closing(self.read_places(places)) as results:
+                for blob_id, repeats in groupby(batch):
+                    place, content = next(results) if blob_id in best else (None, self._unavailable(blob_id))
+                    if not isinstance(content, bytes):
+                        content = self._other_copy(blob_id, place, content, gone)
+                    for _ in repeats:
+                        yield content
+
+    def best_places(self, ids: Sequence[bytes]) -> dict[bytes, Place]:
+        """Returns the preferred copy of each blob that is in a listed pack."""
+        return {place.id: place for place in reversed(self._catalog.use(lambda cache: cache.places(ids)))}
+
+    def read_places(self, places: Iterable[Place]) -> Generator[Result, None, None]:
         """Yields the content of each place, or the reason why it cannot be read. `places` should be sorted."""
         for results in in_parallel(self._read_range, _ranges(places), READ_AHEAD):
             failure = results[0][1]
@@ -65,6 +89,18 @@ class BlobReader:
                 # Raises if the whole location is down, instead of waiting for every other range to fail.
                 check_identity(self._storage, self._keys)
             yield from results
+
+    def _other_copy(self, blob_id: bytes, failed: Place | None, error: RaftmftError,
+                    gone: set[str]) -> bytes | RaftmftError:
+        """Tries the remaining copies. The target is listed again once for each pack that a prune may have moved."""
+        pack = "" if failed is None else failed.pack
+        if (failed is None or isinstance(error, ObjectMissing)) and pack not in gone:
+            gone.add(pack)
+            check_identity(self._storage, self._keys)
+            self._catalog.refresh()
+        for _, content in self._read_copies({blob_id: error}, set() if failed is None else {failed}):
+            return content
+        return self._unavailable(blob_id) if isinstance(error, ObjectMissing) else error
 
     def _read_copies(self, unread: dict[bytes, RaftmftError | None],
                      tried: set[Place]) -> Iterator[tuple[bytes, bytes]]:
@@ -101,12 +137,10 @@ class BlobReader:
         return any(error is None or isinstance(error, ObjectMissing) for error in unread.values())
 
     def _damaged(self, path: str) -> BlobUnavailable:
-        return BlobUnavailable(f"{path} in {self._storage} is damaged; run raftmft backup verify to see which "
-                               "snapshots are affected")
+        return BlobUnavailable(f"{path} in {self._storage} is damaged; {_ADVICE}")
 
     def _unavailable(self, blob_id: bytes) -> BlobUnavailable:
-        return BlobUnavailable(f"the pack with blob {blob_id.hex()[:16]} is missing from {self._storage}; run raftmft "
-                               "backup verify to see which snapshots are affected")
+        return BlobUnavailable(f"the pack with blob {blob_id.hex()[:16]} is missing from {self._storage}; {_ADVICE}")
 
 
 def _ranges(places: Iterable[Place]) -> Iterator[list[Place]]:
