@@ -36,6 +36,7 @@ PLANNING, PLANNED, RUNNING, FINISHED, FAILED = "planning", "planned", "running",
 START_LIMIT_S = 900.0
 """How long a plan waits to be started."""
 NOT_DELETED = "it was not deleted, because another step has failed; run the command again"
+_LAST_MS = 253_402_300_799_000  # the end of the year 9999, which a wrong clock can exceed
 _T = TypeVar("_T")
 
 
@@ -51,7 +52,7 @@ class Services(NamedTuple):
 
 def time_text(time_ms: int) -> str:
     """Formats a time in UTC, with milliseconds only if it has any."""
-    moment = datetime.fromtimestamp(time_ms / 1000, UTC)
+    moment = datetime.fromtimestamp(min(time_ms, _LAST_MS) / 1000, UTC)
     return moment.isoformat(timespec="milliseconds" if time_ms % 1000 else "seconds").replace("+00:00", "Z")
 
 
