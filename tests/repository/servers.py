@@ -157,8 +157,11 @@ class Sshd:
     def start(self) -> None:
         if os.getuid() == 0:
             Path("/run/sshd").mkdir(exist_ok=True)
+        command = [str(SSHD), "-f", str(self.folder / "config")]
+        if b"persourcepenalties" in subprocess.check_output([*command, "-T"]):  # would lock out the following tests
+            command += ["-o", "PerSourcePenalties=no"]
         with open(self.folder / "log", "wb") as log:
-            self.process = subprocess.Popen([str(SSHD), "-D", "-e", "-f", self.folder / "config"], stderr=log)
+            self.process = subprocess.Popen([*command, "-D", "-e"], stderr=log)
         wait_for("sshd", lambda: b"Server listening" in (self.folder / "log").read_bytes())
 
     def stop(self) -> None:

@@ -11,6 +11,7 @@ from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
+import asyncssh
 import pytest
 
 from raftmft.repository.storage import base, network
@@ -47,6 +48,20 @@ def test_transfers_survive_a_lost_connection(backup_sshd: Sshd) -> None:
         assert storage.get("packs/ab/pack") == DATA
         assert sum(pieces) > len(DATA)
     assert files_in(target.directory) == {"packs/ab/pack"}
+
+
+def test_a_file_is_complete_and_synced_before_it_gets_its_name(backup_sshd: Sshd,
+                                                               monkeypatch: pytest.MonkeyPatch) -> None:
+    target, synced, fsync = backup_sshd.target(), [], asyncssh.SFTPClientFile.fsync
+
+    async def recording_fsync(file: asyncssh.SFTPClientFile) -> None:
+        await fsync(file)
+        synced.append(((await file.stat()).size, "pack" in files_in(target.directory)))
+
+    monkeypatch.setattr(asyncssh.SFTPClientFile, "fsync", recording_fsync)
+    with closing(open_storage(target.location)) as storage:
+        storage.put("pack", DATA)
+    assert synced == [(len(DATA), False)]
 
 
 def test_a_server_that_hangs_and_then_is_gone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures
 import getpass
+import logging
 import os
 import threading
 import time
@@ -28,6 +29,10 @@ _NAMES = OptionNames(key_options="--sftp-key-file and --sftp-key-passphrase-file
 _CIPHERS = "^aes256-gcm@openssh.com,aes128-gcm@openssh.com"
 """These come first, because asyncssh's default, ChaCha20, needs several times the CPU."""
 _LOST = "the connection was lost"
+_THREAD_NAME = "backup-sftp"
+
+# asyncio warns of each write to a lost connection, which would bury the one line that reports the loss.
+logging.getLogger("asyncio").addFilter(lambda record: record.threadName != _THREAD_NAME)
 
 
 class Session:
@@ -47,7 +52,7 @@ class Session:
         self._lock = threading.Lock()
         self._loop = asyncio.new_event_loop()
         self._loop.set_exception_handler(lambda loop, context: None)  # errors reach the callers through their futures
-        self._thread = threading.Thread(target=self._serve, name="sftp", daemon=True)
+        self._thread = threading.Thread(target=self._serve, name=_THREAD_NAME, daemon=True)
         self._thread.start()
         try:
             self.call(lambda: self._log_in(login))
