@@ -52,6 +52,10 @@ from raftmft.errors import PromisesLost, RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.admin.tls import AdminTls
 from raftmft.node.audit.service import AuditService
+from raftmft.node.backup.access import TargetAccess
+from raftmft.node.backup.run import RunServices
+from raftmft.node.backup.service import BackupService
+from raftmft.node.backup.uploader import Uploader
 from raftmft.node.chunks.chunks import Chunks
 from raftmft.node.chunks.confirmation import Confirmation
 from raftmft.node.chunks.contents import Contents
@@ -288,6 +292,10 @@ class Components:
         self.vault = Vault(self.state, self.epoch, self.keys.present)
         self.contents = Contents(self.me, self.state.machine, self.epoch, self.fetcher, self.coverage, in_use,
                                  self.vault.content_keys, self.presence)
+        access = TargetAccess(self.state.machine, self.vault, self.settings, self.data_dir)
+        uploader = Uploader(self.state.machine, self.epoch, self.links, access, self.local_chunks, self.fetcher)
+        self.backups = BackupService(RunServices(self.me, self.state.machine, self.epoch, self.driver, self.view,
+                                                 self.keys, in_use, uploader), self.state, self.links, access)
         self.reads = Reads(self.state, self.epoch, self.me)
         self.inspection_runner = InspectionRunner(self.me, self.state, self.epoch, self.vault, self.contents,
                                                   self.settings,

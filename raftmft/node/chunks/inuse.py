@@ -35,6 +35,8 @@ KEY_SIZE = 8
 DOUBT_S = 3600.0
 """How long the node's own content stays in use after a commit with an unknown outcome."""
 _WORDS = ID_SIZE // KEY_SIZE
+Consult = Callable[[set[int]], Awaitable[set[int]]]
+"""Returns those of the keys that are in use, or may be. Raises RaftmftError."""
 
 
 def key_of(chunk_id: bytes) -> int:
@@ -77,6 +79,7 @@ class InUse:
         self._uploads: dict[int, Used] = {}
         self._made: dict[Used, float] = {}  # the value is the time until which the content counts
         self._reads: dict[int, dict[int, tuple[int, int, Manifest]]] = {}
+        self._consulted: list[Consult] = []
         self._asking: dict[trio.Event, None] = {}  # ordered, so that simulations are reproducible
         self.collect_opens: Callable[[], Awaitable[None]] | None = None
         """Reports the opens that workers have answered themselves through `opened`, or raises RaftmftError."""
@@ -154,6 +157,15 @@ class InUse:
         """Keeps the content in use for DOUBT_S, because a command that references it may still be committed."""
         self._made[used] = trio.current_time() + DOUBT_S
 
+    @contextmanager
+    def consulting(self, consult: Consult) -> Iterator[None]:
+        """Passes queries on to `consult` until the block ends. It is for more chunks than memory can list."""
+        self._consulted.append(consult)
+        try:
+            yield
+        finally:
+            self._consulted.remove(consult)
+
     # --- reads -----------------------------------------------------------------------------------
     def opened(self, session: int, number: int, file: int, version: int, content: Manifest) -> None:
         """Records that a session has opened this version for reading."""
@@ -183,6 +195,8 @@ class InUse:
             if not self._is_live(upload):
                 del self._uploads[upload]
         found: set[int] = set()
+        for consult in list(self._consulted):
+            found |= await consult(keys)
         contents: dict[Manifest, None] = {}
         self._made = {used: until for used, until in self._made.items() if until > trio.current_time()}
         for used in [*self._uploads.values(), *self._made]:
