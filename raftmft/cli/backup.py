@@ -2,138 +2,40 @@
 
 from __future__ import annotations
 
-import base64
-import binascii
-import os
-import tempfile
-from collections.abc import Callable
-from pathlib import Path
-from typing import Any
+import importlib
 
 import click
 
-from raftmft.cli.backup_extract import extract
-from raftmft.cli.client import Client, node_options
-from raftmft.cli.output import output_option, print_json, progress, size_text
 from raftmft.cli.suggestions import CommandGroup
-from raftmft.errors import ConfigError, RaftmftError
-from raftmft.raft.snapshots import MAX_BACKUP_BLOCKS, SnapshotFolder, SnapshotWriter, digest, read_header
-from raftmft.text.display import counted
-from raftmft.wire.frames import FrameError
 
-CREATE_LIMIT_S = 6 * 3600.0
-"""The node reads the whole audit log once before it answers, with a time limit of its own for each pack."""
+_COMMANDS = {"target": ("target", "target"), "run": ("jobs", "run"), "list": ("snapshots", "list_"),
+             "verify": ("snapshots", "verify"), "prune": ("jobs", "prune"), "jobs": ("jobs", "jobs"),
+             "cancel": ("jobs", "cancel"), "extract": ("extract", "extract"), "create": ("file", "create")}
+"""Command name -> (its module's name after "backup_", attribute)."""
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft backup create --out files.backup")
+class BackupGroup(CommandGroup):
+    """Imports a command only when it is needed, because some load libraries that take longer than a small backup."""
+
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        """Returns the names in the order in which they are usually needed."""
+        return list(_COMMANDS)
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        """Imports the command."""
+        if cmd_name not in _COMMANDS:
+            return None
+        module, name = _COMMANDS[cmd_name]
+        command: click.Command = getattr(importlib.import_module(f"raftmft.cli.backup_{module}"), name)
+        return command
+
+
+@click.group(cls=BackupGroup, epilog="Example: raftmft backup run offsite")
 def backup() -> None:
-    """Create and verify backups of the cluster's metadata.
+    """Back up the cluster, and verify and extract backups.
 
-    A backup contains the replicated state: users, file names, settings and the audit log. It does not contain file
-    content, which is protected by its copies on several members.
+    A backup target is a directory, an S3 bucket or an SFTP server. It receives encrypted, incremental snapshots of
+    everything: users, settings, the audit log and the content of all files. Start with 'raftmft backup target add'.
 
-    Secrets in a backup are encrypted with the cluster key, which is not included. Also keep an export of the current
-    key; see 'raftmft key export'.
+    To restore, see 'raftmft restore' for a whole cluster and 'raftmft file restore' for files.
     """
-
-
-backup.add_command(extract)
-
-
-@backup.command(epilog="Example: raftmft backup create --out files.backup")
-@click.option("--out", type=click.Path(),
-              help="The file to create, with mode 0600.  [default: CLUSTER-INDEX.backup in the current directory]")
-@click.option("--incomplete-audit", is_flag=True, help="Omit old audit records that no reachable member can supply.")
-@node_options
-def create(client: Client, output: str, out: str | None, incomplete_audit: bool) -> None:
-    """Create a backup from a running node.
-
-    The backup contains the replicated state at this moment, but no file content. An existing file is never overwritten.
-    """
-    if out is not None:
-        _check_new(Path(out))
-    with progress("creating a backup") as tell:
-        made = client.call("POST", "/api/v1/backups" + "?incomplete_audit=true" * incomplete_audit,
-                           timeout_s=CREATE_LIMIT_S)
-        target = Path(out if out is not None else f"{made['cluster']}-{made['index']}.backup").absolute()
-        _check_new(target)
-        fetch(client, made, target, tell)
-    told = {"file": str(target), **{name: made[name] for name in ("cluster", "cluster_id", "index", "time", "root")},
-            "bytes": target.stat().st_size, "audit_missing": made.get("audit_missing", 0),
-            "key_export_warning": made.get("key_export_warning", "")}
-    _tell_missing(str(target), told["audit_missing"])
-    if told["key_export_warning"]:
-        click.echo(f"Warning: {told['key_export_warning']}", err=True)
-    if output == "json":
-        print_json(told)
-        return
-    click.echo(f"{target}: the state of {made['cluster']} as of entry {made['index']}, {size_text(told['bytes'])}, "
-               f"root {made['root']}")
-
-
-def _tell_missing(file: str, records: int) -> None:
-    if records:
-        click.echo(f"{file} lacks {counted(records, 'old audit record')}; keep a backup or export that has them",
-                   err=True)
-
-
-def _check_new(path: Path) -> None:
-    if os.path.lexists(path):
-        raise ConfigError(f"{path} exists and is not overwritten; choose another file with --out")
-
-
-def fetch(client: Client, made: dict[str, Any], target: Path, tell: Callable[[str], None]) -> None:
-    """Downloads a backup. The file gets its name only once it is complete, verified and synced to disk."""
-    wrong = RaftmftError("the node sent a different backup than it announced; try again")
-    try:
-        header = base64.b64decode(made["header"], validate=True)
-        wanted = read_header(header, MAX_BACKUP_BLOCKS)
-        if digest(header).hex() != made["root"]:
-            raise wrong
-        folder = SnapshotFolder(f"{target}.part")
-        with SnapshotWriter(folder, wanted.index, MAX_BACKUP_BLOCKS) as writer:
-            for number, (_, block_id) in enumerate(wanted.blocks):
-                data = base64.b64decode(client.get("/api/v1/backups/block", root=made["root"], number=number)["data"],
-                                        validate=True)
-                if digest(data) != block_id:
-                    raise wrong
-                writer.add(data, block_id)
-                tell(f"block {number + 1} of {len(wanted.blocks)}")
-            writer.finish(wanted.term, wanted.configuration, wanted.raw_bytes)
-        part = folder.name(wanted)
-    except (FrameError, binascii.Error, KeyError, TypeError):
-        raise wrong from None
-    try:
-        os.link(part, target)  # unlike a rename it replaces nothing
-    except FileExistsError:
-        _check_new(target)
-    finally:
-        os.unlink(part)
-
-
-@backup.command(epilog="Example: raftmft backup verify files.backup")
-@click.argument("file", type=click.Path())
-@output_option
-def verify(file: str, output: str) -> None:
-    """Verify a backup without contacting a node.
-
-    Checks every hash in the backup FILE, its database, and the whole hash chain of its audit log. The state is unpacked
-    into the temporary directory (TMPDIR) for this.
-    """
-    # These load the whole node, which would delay every other backup command.
-    from raftmft.node.admin.audit import iso
-    from raftmft.node.offline.backups import examine
-
-    with open(file, "rb") as source, progress("checking the backup"), \
-            tempfile.TemporaryDirectory(prefix="raftmft-") as folder:
-        found = examine(source, Path(folder) / "state.db")
-    told = {"file": str(Path(file).absolute()), "ok": True, **found.told(), "time": iso(found.time_ms)}
-    del told["time_ms"]
-    _tell_missing(file, found.audit_missing)
-    if output == "json":
-        print_json(told)
-        return
-    click.echo(f"{file} is valid: {found.cluster} (id {found.cluster_id}) as of entry {found.index}, "
-               f"{iso(found.time_ms)}; members {', '.join(found.members)}; {counted(found.users, 'user')}, "
-               f"{counted(found.files, 'file')}, {size_text(found.file_bytes)}; "
-               f"{counted(found.audit_records, 'audit record')}, head {found.audit_head}; root {found.root}")

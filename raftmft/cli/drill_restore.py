@@ -9,7 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from raftmft.bench.session import Session
-from raftmft.cli.backup import CREATE_LIMIT_S, fetch
+from raftmft.cli.backup_file import CREATE_LIMIT_S, fetch
 from raftmft.cli.drill_scratch import run, scratch_node
 from raftmft.cli.target import Target, write_known_hosts
 from raftmft.errors import RaftmftError

@@ -56,7 +56,7 @@ HEADINGS: dict[str, dict[str, tuple[str, str, str]]] = {
         "audit": ("raftmft.cli.audit", "audit", "Search, export and verify the audit log."),
     },
     "Backup and recovery": {
-        "backup": ("raftmft.cli.backup", "backup", "Create and verify backups of the cluster's metadata."),
+        "backup": ("raftmft.cli.backup", "backup", "Back up the cluster, and verify and extract backups."),
         "key": ("raftmft.cli.key", "key", "Export the cluster key for disaster recovery."),
         "restore": ("raftmft.cli.restore", "restore", "Create a new single-member cluster from a backup."),
         "resume": ("raftmft.cli.resume", "resume", "End the pause of a restored cluster."),

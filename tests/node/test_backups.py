@@ -10,7 +10,7 @@ import trio
 from api_world import MEMBERS, Client, World, bearer
 from blake3 import blake3
 
-from raftmft.cli.backup import fetch
+from raftmft.cli.backup_file import fetch
 from raftmft.core import commands as c
 from raftmft.core.audit.packs import MAGIC, Pack
 from raftmft.core.features import SIXTH

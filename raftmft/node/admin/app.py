@@ -16,6 +16,7 @@ from raftmft.node.admin.admin_tokens import TokensApi
 from raftmft.node.admin.admins import AdminsApi
 from raftmft.node.admin.api import Call, Operation
 from raftmft.node.admin.audit import AuditApi
+from raftmft.node.admin.backup_targets import BackupTargetsApi
 from raftmft.node.admin.backups import BackupsApi
 from raftmft.node.admin.bans import BansApi
 from raftmft.node.admin.certs import CertsApi
@@ -90,6 +91,7 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
         *AdminsApi(state, epoch, node.vault, node.admin_tls.url).operations(),
         *BackupsApi(state, epoch, node.snapshotter, node.snapshots, node.audit_service.reader).operations(),
         *ResumeApi(machine, epoch, node.unreferenced).operations(),
+        *BackupTargetsApi(machine, epoch, node.backups).operations(),
         *JoiningApi(node.inviting).operations(),
         *DrillsApi(epoch, node.faults, members.named).operations(),
         doctor_operation(node.doctor, machine),

@@ -11,6 +11,7 @@ from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.cluster.repairer import Repairer
 from raftmft.node.admin.tls import AdminTls
 from raftmft.node.audit.service import AuditService
+from raftmft.node.backup.service import BackupService
 from raftmft.node.chunks.health import Placing
 from raftmft.node.chunks.locator import ChunkLocator
 from raftmft.node.chunks.presence import Presence
@@ -63,6 +64,7 @@ class NodeContext(Protocol):
     worker_settings: WorkerSettings
     renewal: Renewal
     audit_service: AuditService
+    backups: BackupService
     handover: Handover
     locator: ChunkLocator
     scrubber: Scrubber
