@@ -4,10 +4,10 @@ Interpreter start-up and imports are most of what such a process costs in a test
 its own arguments, environment, streams, signals and exit code. `tests/e2e/test_processes.py`, the README's commands,
 the demo, the soaks and the benchmarks start the program as users do.
 
-A *fork server* has the modules loaded and forks on request. A long-lived fork must be a child of the process that asked
-for it, so that `wait` and the workers' parent-death signal work: the server forks twice while that process is a
-subreaper (prctl(2)). A node has threads and locks and cannot fork safely, so its first workers are forked before it
-starts, and wait for their arguments.
+A *fork server* has the modules loaded, and the caches filled that depend on nothing but the code, and forks on request.
+A long-lived fork must be a child of the process that asked for it, so that `wait` and the workers' parent-death signal
+work: the server forks twice while that process is a subreaper (prctl(2)). A node has threads and locks and cannot fork
+safely, so its first workers are forked before it starts, and wait for their arguments.
 """
 
 from __future__ import annotations
@@ -125,12 +125,18 @@ class _Forked(subprocess.Popen):
     def _fork(self, request: Request, fds: list[int]) -> int:
         prctl = ctypes.CDLL(None).prctl
         with _adopting:
-            server = _server(f"nodes{next(_turns) if request.arguments[3:4] == ['node'] else 0}")
+            server = _server(_server_for(request.arguments))
             prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
             try:
                 return _ask(server, request, fds)
             finally:
                 prctl(PR_SET_CHILD_SUBREAPER, 0, 0, 0, 0)
+
+
+def _server_for(arguments: list[str]) -> str:
+    if arguments[2] == WORKER_MODULE:
+        return "nodes0"
+    return f"nodes{next(_turns)}" if arguments[3:4] == ["node"] else "commands"
 
 
 def _ask(server: socket.socket, request: Request, fds: list[int]) -> int:
@@ -165,11 +171,15 @@ def _serve(name: str) -> None:
     from raftmft.cli.main import COMMANDS
 
     warnings.filterwarnings("ignore", "DSA is deprecated")
-    modules = [COMMANDS[command][0] for command in COMMANDS.keys() - NOT_SHORT]
-    if name != "commands":
-        modules = ["raftmft.cli.node", "raftmft.node.process", WORKER_MODULE, "tests.e2e.injection"]
-    for module in modules:
+    if name == "commands":
+        modules = [COMMANDS[command][0] for command in COMMANDS.keys() - NOT_SHORT]
+    else:
+        modules = ["raftmft.cli.node", "raftmft.node.process", WORKER_MODULE]
+    for module in [*modules, "raftmft.node.host.restart", "tests.e2e.injection"]:
         importlib.import_module(module)
+    _build_validators()
+    if name != "commands":
+        _compile_routes()
     gc.collect()
     gc.freeze()
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # nobody waits for the forks here
@@ -185,6 +195,28 @@ def _serve(name: str) -> None:
             _run(request, fds)
         for fd in fds:
             os.close(fd)
+
+
+def _build_validators() -> None:
+    """Builds the validators of the settings and the loaded models, which each fork would build at their first use."""
+    from raftmft.node.host import settings
+    from raftmft.node.resources.common.model import Resource
+
+    settings._model()
+    models = [Resource]
+    for model in models:
+        models += model.__subclasses__()
+        model.model_rebuild()
+
+
+def _compile_routes() -> None:
+    """Leaves the patterns of the admin API's paths in the cache of `re`."""
+    from unittest.mock import MagicMock
+
+    from raftmft.node.admin.api import build
+    from raftmft.node.admin.app import admin_api
+
+    build(*admin_api(MagicMock()))
 
 
 def _receive(requests: socket.socket) -> tuple[Request, list[int]] | None:
