@@ -19,6 +19,14 @@ from playwright.sync_api import Browser, Page, sync_playwright
 from tests.e2e.harness import Cluster
 
 PASSWORD = "correct horse báttery"
+DISABLED_FEATURES = (
+    # Each window would load the address bar's suggestions as two web pages, which takes over a second of CPU time.
+    "WebUIOmniboxPopup", "WebUIOmniboxAimPopup",
+    # Chromium reads only the last --disable-features, so these repeat what Playwright disables.
+    "AimEnabled", "AvoidCorsURLLoaderRestartOnRedirect", "AvoidUnnecessaryBeforeUnloadCheckSync",
+    "DestroyProfileOnBrowserClose", "HttpsFirstBalancedModeAutoEnable", "HttpsUpgrades", "LensOverlay", "MediaRouter",
+    "NetworkTimeServiceQuerying", "OptimizationHints", "PaintHolding", "PreconnectToSearch",
+    "SuppressFullscreenFromUnfocusedView", "ThirdPartyStoragePartitioning")
 _numbers = itertools.count(2)
 
 
@@ -98,6 +106,6 @@ class Person:
 def chromium() -> Iterator[Browser]:
     """It finds no host but this one: the panel must work offline."""
     with sync_playwright() as playwright, playwright.chromium.launch(executable_path=shutil.which("chromium"), args=[
-            "--disable-gpu", "--disable-quic", "--no-proxy-server",
+            "--disable-gpu", "--disable-quic", "--no-proxy-server", f"--disable-features={','.join(DISABLED_FEATURES)}",
             "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.*"]) as browser:
         yield browser
