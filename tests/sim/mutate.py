@@ -24,6 +24,7 @@ FOLDER = Path(__file__).parent / "mutants"
 MAX_SEEDS = 400
 LIMIT_S = 600.0
 _TEST_FILE = re.compile(r"Run: (tests/\S+\.py)")
+_PATCHED = re.compile(r"^--- a/(\S+)", re.MULTILINE)
 _FAILED = re.compile(r"^seed (\d+) failed: (.*)$", re.MULTILINE)
 
 
@@ -48,11 +49,21 @@ def first_line(name: str) -> str:
 
 
 def apply(name: str, tree: Path) -> None:
-    """Copies what the simulation needs to `tree`, and breaks it. AssertionError if the patch does not fit any more."""
+    """Copies what the simulation needs to `tree`, and breaks it."""
     skip = shutil.ignore_patterns("__pycache__", "*.pyc")
     shutil.copytree(ROOT / "raftmft", tree / "raftmft", ignore=skip)
     shutil.copytree(ROOT / "tests" / "sim", tree / "tests" / "sim", ignore=skip)
     (tree / "tests" / "__init__.py").touch()
+    patch(name, tree)
+
+
+def patched_files(name: str) -> list[str]:
+    """The paths that the mutant changes, from the root of the checkout."""
+    return _PATCHED.findall((FOLDER / f"{name}.patch").read_text())
+
+
+def patch(name: str, tree: Path) -> None:
+    """Breaks the files in `tree`. AssertionError if the patch does not fit any more."""
     done = subprocess.run(["git", "apply", "--whitespace=nowarn", str(FOLDER / f"{name}.patch")], cwd=tree,
                           capture_output=True, text=True,
                           env={**os.environ, "GIT_CEILING_DIRECTORIES": str(tree.parent)})

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 
 import pytest
@@ -19,7 +20,10 @@ MUST_BE_THERE = {
 
 @pytest.mark.parametrize("name", mutate.names())
 def test_a_mutant_fits_the_source(name: str, tmp_path: Path) -> None:
-    mutate.apply(name, tmp_path)
+    for file in mutate.patched_files(name):
+        (tmp_path / file).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(mutate.ROOT / file, tmp_path / file)
+    mutate.patch(name, tmp_path)
     changed = [path for path in (tmp_path / "raftmft").rglob("*.py")
                if path.read_bytes() != (mutate.ROOT / path.relative_to(tmp_path)).read_bytes()]
     assert changed, "the patch changes nothing"
