@@ -1,18 +1,27 @@
 """A restored cluster stays paused until it is resumed, and the preview of that tells what will happen."""
 
+from contextlib import closing
+from types import SimpleNamespace
+
 import pytest
+from machine_world import World
 from retention_world import ONE, TWO
 from rules_world import Ruled
 
 from raftmft.core import commands as c
 from raftmft.core import pause as pause_module
-from raftmft.core.options import QUEUE_KEY
+from raftmft.core.features import CURRENT, FIRST, LEVELS
+from raftmft.core.options import OPTIONS, QUEUE_KEY
 from raftmft.core.outcome import Code
 from raftmft.node.chunks.unreferenced import Unreferenced
+from raftmft.node.host.datadir import DataDir
 from raftmft.node.impact import resume
 from raftmft.node.impact.view import open_view
 from raftmft.node.members.paused import describe_pause
-from raftmft.node.rules.scheduler import due_run
+from raftmft.node.offline.restored_journal import begin_journal
+from raftmft.node.rules.scheduler import RuleScheduler, due_run
+from raftmft.raft import offline
+from raftmft.raft.journal import Journal
 
 DAY_MS = 86_400_000
 CLEAN = {"n1": Unreferenced()}
@@ -40,6 +49,43 @@ def w(tmp_path):
     world.rise()
     world.ann = world.login("ann")
     return world
+
+
+@pytest.mark.parametrize("level", [level.number for level in LEVELS])
+def test_a_backup_of_any_level_is_paused_and_has_the_options_of_an_upgraded_cluster(tmp_path, level):
+    restored, upgraded = worlds = World(tmp_path / "restored.db"), World(tmp_path / "upgraded.db")
+    for world in worlds:
+        if level > FIRST:
+            world.rise(level)
+        world.user()
+        world.put(world.login(), "file")
+    upgraded.rise()
+    made = DataDir(tmp_path)
+    made.journal.parent.mkdir()
+    me = c.MemberSpec("id-new", "new", "10.0.0.9", 7400, 7400, 2222, "9" * 64)
+    begin_journal(made, restored.index, 1, c.Refound("restore", me, 5, "new id", "", "key2", b"host", b"ca"),
+                  c.ClusterPause("/not/utf-8/\udcff", "first", 1, restored.index), [c.UserAdd("further")])
+    with closing(Journal(str(made.journal))) as journal:
+        offline.replay(journal, restored.machine)
+    settings = restored.machine.settings
+    assert settings.is_paused and settings.level == CURRENT.newest and restored.machine.users.get("further")
+    assert [key for key in OPTIONS if restored.machine.options.get(key) != upgraded.machine.options.get(key)] == []
+
+
+async def test_a_schedule_creates_no_event_until_the_pause_ends(w):
+    async def execute(command):
+        w.ok(command)
+
+    w.rule(on=("schedule",), schedule="0 3 * * *")
+    w.pause()
+    w.now_ms += DAY_MS
+    leader = SimpleNamespace(status=lambda: SimpleNamespace(role="leader", contacts={}))
+    scheduler = RuleScheduler(w.machine, SimpleNamespace(execute=execute), leader, dict, dict)
+    await scheduler.look(w.now_ms)
+    assert w.due() == []
+    w.ok(c.ClusterResume())
+    await scheduler.look(w.now_ms)
+    assert len(w.due()) == 1
 
 
 def test_the_pause_and_its_end_are_audited(w):

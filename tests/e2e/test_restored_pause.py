@@ -101,7 +101,6 @@ def test_nothing_is_deleted_or_sent_until_the_cluster_is_resumed(hosts: Hosts, t
         assert hosts.json(old, "status")["paused"] is None
         assert "is not paused" in refused(hosts.run("resume", "--data-dir", str(restored.data_dir)))
 
-    run(rescue, "recover", "--i-accept-data-loss", "files")
     hosts.start(rescue)
     hosts.wait_ready(rescue)
     assert get(rescue, "newer") == newer
