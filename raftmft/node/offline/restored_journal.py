@@ -30,7 +30,8 @@ def begin_journal(made: DataDir, index: int, term: int, refound: Refound, pause:
     of options, as when the leader raises it right after the start.
     """
     me, level, now_ms = refound.member.id, features.CURRENT.newest, time.time_ns() // 1_000_000
-    pause = replace(pause, source=clipped(pause.source, MAX_SOURCE_CHARS))  # A file's name need not be valid UTF-8.
+    source = pause.source.encode(errors="replace").decode()  # A file's name need not be valid UTF-8.
+    pause = replace(pause, source=clipped(source, MAX_SOURCE_CHARS))
     commands = (refound, MemberBoot(me, b"restore", __version__, level), FeatureRaise(level), pause, *further)
     with closing(Journal(str(made.journal))) as journal:
         offline.begin_behind(journal, index, term, me, [command_of(Envelope(one), now_ms) for one in commands])
