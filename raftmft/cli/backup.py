@@ -10,7 +10,8 @@ from raftmft.cli.suggestions import CommandGroup
 
 _COMMANDS = {"target": ("target", "target"), "run": ("jobs", "run"), "list": ("snapshots", "list_"),
              "verify": ("snapshots", "verify"), "prune": ("jobs", "prune"), "jobs": ("jobs", "jobs"),
-             "cancel": ("jobs", "cancel"), "extract": ("extract", "extract"), "create": ("file", "create")}
+             "cancel": ("jobs", "cancel"), "extract": ("extract", "extract"), "create": ("file", "create"),
+             "retry-restore": ("restore", "retry_restore"), "abandon-restore": ("restore", "abandon_restore")}
 """Command name -> (its module's name after "backup_", attribute)."""
 
 

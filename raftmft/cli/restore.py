@@ -39,6 +39,8 @@ from raftmft.text.display import counted
 @click.option("--snapshot", metavar="ID", help="With --from: use this snapshot. See 'raftmft backup list'.")
 @click.option("--incomplete", is_flag=True,
               help="With --from: accept a snapshot that lacks some content or old audit records.")
+@click.option("--on-demand", is_flag=True,
+              help="With --from: read only the content that is needed, and copy the rest after 'raftmft resume'.")
 @click.option("--key-export", type=click.Path(),
               help="With FILE: a key export from the time of the backup. It restores the SSH host keys and other "
                    "secrets.")
@@ -51,7 +53,7 @@ from raftmft.text.display import counted
 @output_option
 def restore(file: str | None, source: str | None, locate: Callable[[str], Location], data_dir: Path,
             settings: Settings, passphrase_file: str | None, as_of: str | None, snapshot: str | None, incomplete: bool,
-            key_export: str | None, new_host_key: bool, incomplete_audit: bool, output: str) -> None:
+            on_demand: bool, key_export: str | None, new_host_key: bool, incomplete_audit: bool, output: str) -> None:
     """Create a new single-member cluster from a backup.
 
     With --from, a snapshot of a backup target is restored, including the content of files. The target's passphrase is
@@ -68,7 +70,8 @@ def restore(file: str | None, source: str | None, locate: Callable[[str], Locati
     """
     made = DataDir(data_dir)
     if file is not None and source is None:
-        _refuse("applies only with --from", {"--as-of": as_of, "--snapshot": snapshot, "--incomplete": incomplete})
+        _refuse("applies only with --from",
+                {"--as-of": as_of, "--snapshot": snapshot, "--incomplete": incomplete, "--on-demand": on_demand})
         restored = _from_file(file, made, settings, key_export, passphrase_file, new_host_key, incomplete_audit)
         _report(restored, data_dir, settings, output, {}, _losses(restored) if new_host_key else [])
         return
@@ -84,10 +87,11 @@ def restore(file: str | None, source: str | None, locate: Callable[[str], Locati
     location, phrase = locate(source), passphrase(passphrase_file)
     check_host(settings, made)
     restored, chosen = restore_from(location, phrase, made, settings, as_of=as_of, snapshot_id=snapshot,
-                                    incomplete=incomplete)
+                                    incomplete=incomplete, on_demand=on_demand)
     time = f"{datetime.fromtimestamp(chosen.info.time_ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"
-    notes = [f"Snapshot {chosen.id} of {time} has {size_text(restored.file_bytes)} of files. The node copies them from "
-             f"{location} while it serves clients; to wait for that, run: raftmft status --wait restored"]
+    how = (f"reads them from {location} on demand, and copies them once the cluster is resumed." if on_demand else
+           f"copies them from {location} while it serves clients. To wait for it, run: raftmft status --wait restored")
+    notes = [f"Snapshot {chosen.id} of {time} has {size_text(restored.file_bytes)} of files. The node {how}"]
     if chosen.missing or restored.audit_missing:
         notes.append(f"The snapshot is incomplete: it lacks {counted(chosen.missing, 'chunk')} and "
                      f"{counted(restored.audit_missing, 'old audit record')}. After the copy, raftmft file list "

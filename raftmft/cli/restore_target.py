@@ -17,7 +17,7 @@ from raftmft.repository.storage.locations import Location, open_storage
 
 
 def restore_from(location: Location, passphrase: str, made: DataDir, settings: Settings, *, as_of: str | None,
-                 snapshot_id: str | None, incomplete: bool) -> tuple[Backup, Snapshot]:
+                 snapshot_id: str | None, incomplete: bool, on_demand: bool) -> tuple[Backup, Snapshot]:
     """Creates the data directory from the chosen snapshot. After an error, the directory is as it was before.
 
     The location is read as the owner of the data directory, so that an error that the node would get appears here.
@@ -27,4 +27,4 @@ def restore_from(location: Location, passphrase: str, made: DataDir, settings: S
         with closing(Repository(storage, unlock(storage, passphrase))) as repository:
             snapshot = select_snapshot(repository, as_of_ms=as_of_ms, snapshot_id=snapshot_id, incomplete=incomplete)
             return target_restore.restore(repository, location, snapshot, made, settings, incomplete=incomplete,
-                                          progress=shown), snapshot
+                                          on_demand=on_demand, progress=shown), snapshot

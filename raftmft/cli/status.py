@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import math
 import time
 from typing import Any
 
 import click
 
+from raftmft.cli.backup_restore import restore_lines, wait_until_restored
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.exit_codes import DEGRADED, NO_QUORUM, SUCCESS
 from raftmft.cli.output import print_json, size_text, terminal_width
@@ -18,19 +20,19 @@ from raftmft.text.display import counted
 
 EXIT = {"ok": SUCCESS, "degraded": DEGRADED, "no-quorum": NO_QUORUM}
 POLL_S, WATCH_EVERY_S = 0.2, 1.0
+READY_LIMIT_S = 120.0
 
 
 @click.command(epilog="Example: raftmft status --wait ready --data-dir /var/lib/raftmft")
-@click.option("--wait", type=click.Choice(["ready"]),
-              help="First wait until this node serves clients and has all its content. Configuration warnings then do "
-                   "not affect the exit code.")
-@click.option(
-    "--timeout", type=click.FloatRange(min=0), default=120.0, show_default=True,
-    help="How long --wait may take, in seconds."
-)
+@click.option("--wait", type=click.Choice(["ready", "restored"]),
+              help="First wait until this node serves clients and has all its content, except what is being restored "
+                   "from a backup. 'restored' waits for that too. Configuration warnings then do not affect the exit "
+                   "code.")
+@click.option("--timeout", type=click.FloatRange(min=0),
+              help="How long --wait may take, in seconds.  [default: 120, and no limit for restoring content]")
 @click.option("--watch", is_flag=True, help="Refresh every second until Ctrl-C.")
 @node_options
-def status(client: Client, output: str, wait: str | None, timeout: float, watch: bool) -> int:
+def status(client: Client, output: str, wait: str | None, timeout: float | None, watch: bool) -> int:
     """Show the cluster's health and failure tolerance.
 
     Shows the members, their disk usage, how many members and disks the cluster can currently lose, and the age of the
@@ -39,8 +41,11 @@ def status(client: Client, output: str, wait: str | None, timeout: float, watch:
     The exit code is 0 if the cluster is healthy, 3 if it is degraded, 4 if it has no quorum, and 5 if the node is
     unreachable.
     """
+    began = time.monotonic()
     if wait:
-        wait_for(client, "/readyz", timeout)
+        wait_for(client, "/readyz", READY_LIMIT_S if timeout is None else timeout)
+    if wait == "restored":
+        wait_until_restored(client, began, math.inf if timeout is None else timeout)
     if watch and output == "table" and terminal_width():
         _watch(client)
     while True:
@@ -128,6 +133,8 @@ def _lines(document: dict[str, Any]) -> list[str]:
     lose, members, width = document["can_lose"], document["members"], terminal_width()
     warnings = backup_warnings(document)
     reasons = [reason for reason in document["reasons"] if reason not in warnings]
+    if (restore := document.get("restore")) and restore["seconds"] is not None and not restore["error"]:
+        reasons[reasons.index(restore["text"])] += f", about {_duration(restore['seconds'])} left"
     prose = [
         "; ".join([f"cluster {document['cluster']}: {document['verdict']}", *reasons]),
         *([f"PAUSED: {document['paused']['text']}"] if document.get("paused") else []),
@@ -136,7 +143,7 @@ def _lines(document: dict[str, Any]) -> list[str]:
         f"{counted(document['under_replicated'], 'copy', 'copies')} missing; {_level(document)}",
         *_serving(members), *zone_tolerance.describe_zones(document.get("zones", [])),
         *([_space(document)] if "live_bytes" in document else []),
-        *backup_lines(document)]
+        *restore_lines(document), *backup_lines(document)]
     roles = table_lines(("name", "mode", "role", "state", "applied", "sessions", "load", "disk free", "version"), [
         (m["name"], m["mode"], m["role"], m["state"], m["applied_index"], m["sessions"], f"{m['load']:.2f}",
          size_text(m["disk_free_bytes"]), m["version"]) for m in members], width)

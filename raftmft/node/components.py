@@ -108,6 +108,8 @@ from raftmft.node.members.roster import INTRODUCTION, Roster
 from raftmft.node.members.view import ClusterView
 from raftmft.node.offline.bootstrap import bootstrap_command
 from raftmft.node.panel.port import AdminPort
+from raftmft.node.restore.source import BackupSource
+from raftmft.node.restore.wiring import Restoring
 from raftmft.node.rules.attempt import Services as ActionServices
 from raftmft.node.rules.delivery import Delivery
 from raftmft.node.rules.inspection import InspectionRunner
@@ -221,14 +223,16 @@ class Components:
         self.pool = BulkPool(self._dial)
         self.replicator = Replicator(self.me, self.pool.chain, self.view.alive, self.links.hears,
                                      lambda chunk_id: self.view.takers(chunk_id, self.space.takes), self.space.takes)
+        self.restore_source = source = BackupSource(self.state, self.storage)
         self.fetcher = Fetcher(self.me, self.pool.get, self.local_chunks, self.view.alive, self.view.places,
-                               has_space=self.space.has_space)
+                               has_space=self.space.has_space, backup=source)
         self.logged = LoggedChunks(self.state, self.replica, self.storage, self.local_chunks, self.view.owns)
-        self.repairer = Repairer(self.state.manifests_since, self.view.owns,
+        self.repairer = Repairer(source.manifests_after_snapshot, self.view.owns,
                                  lambda: self.state.applied, self.local_chunks, self.fetcher, self.repair_mark,
                                  placement=self.placement,
                                  stores=lambda: any(member.id == self.me for member in self.view.storing()),
-                                 copies=self._copies_elsewhere, is_busy=self.view.is_busy, logged=self.logged)
+                                 copies=self._copies_elsewhere, is_busy=self.view.is_busy, logged=self.logged,
+                                 left_to_restore=source.known_in_backup)
         self.scrubber = Scrubber(self.storage, self.local_chunks, self.repairer, self.data_dir.scrub_mark,
                                  lambda: self.state.machine.options.get(SCRUB_KEY), now_ms,
                                  lambda ids: files_of(ids, self.state, self.fetcher.read))
@@ -237,8 +241,8 @@ class Components:
         self.stand_ins = StandIns(
             self.me, self.view.storing, self.view.replicas, self.view.dead,
             lambda: self.state.machine.options.get(REPAIR_KEY) if self.state.machine.settings.level >= SECOND else 0,
-            self.state.manifests_since, lambda: self.state.applied, self.local_chunks, self.fetcher,
-            self._copies_elsewhere, self.view.is_busy)
+            source.manifests_after_snapshot, lambda: self.state.applied, self.local_chunks, self.fetcher,
+            self._copies_elsewhere, self.view.is_busy, self.placement)
         self.scrubs = Scrubs(self.me, self.links, self.scrubber)
         self.survey = Survey(self.me, self.links, self.state, self.repairer, self.placing, self.locator.who_holds,
                              self.fetcher.read, self.logged.is_here)
@@ -246,7 +250,7 @@ class Components:
                                  self.view.storing, self.view.replicas, self.placement, self.view.write_quorum)
         self.presence = Presence(self.logged.is_here,
                                  lambda: {m.id: m.name for m in self.view.members() if m.id != self.me},
-                                 self.view.alive, self.locator.who_holds, self.fetcher.read)
+                                 self.view.alive, self.locator.who_holds, self.fetcher.read, source.in_backup)
         self.state.subscribe(self._applied, (*CONTENT_COMMANDS, ConfigSet, Arrange, PlanStep))
         self.deduplicator = Deduplicator(self.me, self.links, self.local_chunks, self.fetcher.read, self.state)
         self.forwarding = Forwarding(self.me, self.pool.chain, lambda member: self.view.member(member) is not None)
@@ -296,6 +300,9 @@ class Components:
         uploader = Uploader(self.state.machine, self.epoch, self.links, access, self.local_chunks, self.fetcher)
         self.backups = BackupService(RunServices(self.me, self.state.machine, self.epoch, self.driver, self.view,
                                                  self.keys, in_use, uploader), self.state, self.links, access)
+        self.restoring = Restoring(self.me, self.state, self.epoch, self.links, self.view, self.restore_source,
+                                   self.storage, self.space, self.fetcher, self.repair_mark, access, self.vault,
+                                   self.logged.is_here, self._copies_on_any)
         self.reads = Reads(self.state, self.epoch, self.me)
         self.inspection_runner = InspectionRunner(self.me, self.state, self.epoch, self.vault, self.contents,
                                                   self.settings,
@@ -328,7 +335,7 @@ class Components:
         bootstrap = bootstrap_command(self.seed) if self.seed.founder else None
         self.duties = LeaderDuties(self.driver, self.state, bootstrap, self.view.dead, self.me)
         self.handover = Handover(self.me, self.links, self.driver, self.roster, self.repairer,
-                                 self.view.states)
+                                 self.view.states, self.restoring.lacks_share)
         self.confirmation = Confirmation(
             self.me, self.logged, lambda: self.state.applied, self.view.placed, self.handover.markers,
             lambda chunk_id: self.view.takers(chunk_id, self.space.takes), self.coverage.ensure_chunks)
@@ -391,11 +398,17 @@ class Components:
         return await self.locator.copies(ids, [m.id for m in self.view.storing()
                                                if m.id != self.me and self.view.alive(m.id)])
 
+    async def _copies_on_any(self, ids: list[bytes]) -> list[int]:
+        """Like `_copies_elsewhere`, but includes the members that are leaving."""
+        return await self.locator.copies(ids, [m.id for m in self.view.members()
+                                               if m.id != self.me and self.view.alive(m.id)])
+
     def placing(self) -> Placing:
         """Returns the inputs that currently determine the owners of chunks."""
         storing = self.view.storing()
         return Placing(self.view.members(), storing, self.view.replicas(),
-                       frozenset(member.id for member in storing if not self.space.takes(member.id)))
+                       frozenset(member.id for member in storing if not self.space.takes(member.id)),
+                       self.restore_source.in_backup if self.restore_source.is_active else None)
 
     def _link_up(self, member: str) -> None:
         self.driver.peer_connected(member)

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import Command, command
-from raftmft.core.features import NINTH
+from raftmft.core.command import NINTH, Command, command
 
 
 @command(213, NINTH)
@@ -12,7 +11,7 @@ class RestoreBegin(Command):
 
     `location` is only displayed. Members open the backup target named `target` or, if that is empty, the location and
     keys in `sealed`, which the vault seals. The snapshot has the content up to the Raft index `through`, which is
-    `total_bytes` in all.
+    `total_bytes` in all. With `on_demand`, the background copy waits for as long as the cluster is paused.
     """
 
     location: str
@@ -22,6 +21,7 @@ class RestoreBegin(Command):
     sealed: bytes
     target: str = ""
     actor: str = ""
+    on_demand: bool = False
 
 
 @command(214, NINTH)

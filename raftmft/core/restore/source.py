@@ -36,6 +36,7 @@ class Restore:
     sealed: bytes
     target: str
     missing: int
+    on_demand: bool
 
 
 class RestoreSource:
@@ -52,7 +53,7 @@ class RestoreSource:
             return None
         return Restore(state, get("restore_location", ""), get("restore_snapshot", ""), get("restore_through", 0),
                        get("restore_bytes", 0), get("restore_sealed", b""), get("restore_target", ""),
-                       get("restore_missing", 0))
+                       get("restore_missing", 0), bool(get("restore_on_demand", 0)))
 
     def current(self) -> Restore | None:
         """Returns the restore that is in progress, or None."""
@@ -69,7 +70,8 @@ class RestoreSource:
         self._store({
             RESTORING_SNAPSHOT: snapshot, "restore_state": COPYING, "restore_location": location,
             "restore_snapshot": snapshot, "restore_through": command.through, "restore_bytes": command.total_bytes,
-            "restore_sealed": command.sealed, "restore_target": clipped(command.target), "restore_missing": 0})
+            "restore_sealed": command.sealed, "restore_target": clipped(command.target), "restore_missing": 0,
+            "restore_on_demand": int(command.on_demand)})
         self._audit.admin(f"restore of content begins: snapshot {snapshot} from {location}", actor=command.actor)
         return {}
 

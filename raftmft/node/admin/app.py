@@ -40,6 +40,7 @@ from raftmft.node.admin.join_tokens import JoiningApi
 from raftmft.node.admin.members import MembersApi
 from raftmft.node.admin.metrics import Metrics
 from raftmft.node.admin.openapi import with_document
+from raftmft.node.admin.restore import RestoreApi
 from raftmft.node.admin.resume import ResumeApi
 from raftmft.node.admin.retention import RetentionApi
 from raftmft.node.admin.reuse import ReuseChecks
@@ -92,6 +93,7 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
         *BackupsApi(state, epoch, node.snapshotter, node.snapshots, node.audit_service.reader).operations(),
         *ResumeApi(machine, epoch, node.unreferenced).operations(),
         *BackupTargetsApi(machine, epoch, node.backups).operations(),
+        *RestoreApi(state, epoch, node.backups.access).operations(),
         *JoiningApi(node.inviting).operations(),
         *DrillsApi(epoch, node.faults, members.named).operations(),
         doctor_operation(node.doctor, machine),

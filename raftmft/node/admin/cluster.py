@@ -19,6 +19,7 @@ from raftmft.node.admin.api import V1, Call, Operation
 from raftmft.node.backup.health import TARGET_HEALTH
 from raftmft.node.doctor.key_export import KEY_EXPORT
 from raftmft.node.members.paused import SHAPE as PAUSED
+from raftmft.node.restore.service import LAST_RESTORE, RESTORE
 
 CATCH_UP_S = 1.0
 """How long the member list waits for the latest state. The list must also work without a quorum."""
@@ -32,6 +33,7 @@ STATUS = {
     "live_bytes": int, "reclaimable_bytes": int, "room_bytes": int, "partial_bytes": int, "outdated_workers": int,
     "to_copy": {"chunks": int, "bytes": int, "seconds": (int, None)},
     "backups": [TARGET_HEALTH], "key_export": KEY_EXPORT, "paused": (PAUSED, None),
+    "restore": (RESTORE, None), "last_restore": (LAST_RESTORE, None),
     "zones": [{"name": str, "members": [str], "can_lose": bool, "reason": str}],
     "members": [{"name": str, "zone": str, "mode": str, "role": str, "state": str, "applied_index": int,
                  "sessions": int, "load": float, "disk_free_bytes": int, "version": str, "feature_level": int,

@@ -35,6 +35,7 @@ from raftmft.node.members.inviting import Inviting
 from raftmft.node.members.redundancy import RedundancyCheck
 from raftmft.node.members.renewal import Renewal
 from raftmft.node.members.view import ClusterView
+from raftmft.node.restore.wiring import Restoring
 from raftmft.node.services.dispatch import Dispatch
 from raftmft.node.services.logins import Logins
 from raftmft.node.state import ReplicatedState
@@ -65,6 +66,7 @@ class NodeContext(Protocol):
     renewal: Renewal
     audit_service: AuditService
     backups: BackupService
+    restoring: Restoring
     handover: Handover
     locator: ChunkLocator
     scrubber: Scrubber

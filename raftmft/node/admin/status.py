@@ -23,6 +23,11 @@ def status_of(node: NodeContext) -> dict[str, Any]:
                                 "partial_bytes": machine.catalog.total_partial_bytes(),
                                 "backups": describe_targets(machine, now_ms()),
                                 "key_export": key_export_status(machine.settings, has_good_backup(machine))}
+    status |= node.restoring.describe()
+    if status["restore"]:
+        status["reasons"].append(status["restore"]["text"])
+        status["can_lose"]["disks"] = 0  # without the backup
+        status["verdict"] = "degraded" if status["verdict"] == "ok" else status["verdict"]
     of_targets = [warning for target in status["backups"] for warning in target["warnings"]]
     for warning in filter(None, [*of_targets, status["key_export"]["warning"]]):
         status["reasons"].append(warning)

@@ -37,11 +37,11 @@ from raftmft.text.display import counted
 
 
 def restore(repository: Repository, location: Location, snapshot: Snapshot, made: DataDir, settings: Settings, *,
-            incomplete: bool, progress: Callable[[str], None]) -> Backup:
+            incomplete: bool, on_demand: bool, progress: Callable[[str], None]) -> Backup:
     """Restores the snapshot as the first member of a new cluster, in a directory that `made.made()` has just created.
 
     The repository must have been unlocked with its passphrase. With `incomplete`, packs of the audit log may be
-    missing. Raises RaftmftError or OSError.
+    missing. For `on_demand`, see RestoreBegin. Raises RaftmftError or OSError.
     """
     info, name, state = snapshot.info, f"snapshot {snapshot.id} in {location}", made.state.parent / "backup.db"
     if info.level > features.CURRENT.newest:
@@ -64,9 +64,9 @@ def restore(repository: Repository, location: Location, snapshot: Snapshot, made
                              sealed_source.encode(location, repository.keys.for_cluster()))
         SnapshotFolder(str(made.snapshots)).make(str(state), info.index, info.term,
                                                  Configuration((refound.member.id,)).encode())
+        source = RestoreBegin(str(location), snapshot.id, info.index, content_bytes, sealed, on_demand=on_demand)
         begin_journal(made, info.index, info.term, refound,
-                      ClusterPause(str(location), snapshot.id, info.time_ms, info.index),
-                      [RestoreBegin(str(location), snapshot.id, info.index, content_bytes, sealed)])
+                      ClusterPause(str(location), snapshot.id, info.time_ms, info.index), [source])
 
     progress("creating the cluster")
     try:

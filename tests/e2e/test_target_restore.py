@@ -1,0 +1,223 @@
+"""`raftmft restore --from`: a new cluster serves from its backup at once, and copies the content whatever happens."""
+
+from __future__ import annotations
+
+import json
+import random
+import shutil
+import signal
+from collections.abc import Iterator
+from contextlib import closing
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import asyncssh
+import pytest
+
+from raftmft.cli.client import Client
+from raftmft.repository.storage.locations import open_storage
+from tests.e2e.harness import wait_for
+from tests.e2e.hosts import Done, Host, Hosts, port_options, refused, snapshot
+from tests.e2e.injection import FAST_REPAIR
+from tests.e2e.test_backup import host_key
+from tests.e2e.test_recover import add_user, get, put, sftp_port
+from tests.repository.proxy import SLOW_DOWN, STALL, FaultyProxy, Request
+
+pytestmark = pytest.mark.timings(FAST_REPAIR)
+FILES = {"small": b"a small file", "medium": random.Random(1).randbytes(3_000_000),
+         "indexed": random.Random(2).randbytes(2_000_000) + bytes(64 << 20)}
+"""The last one is large enough for an index chunk."""
+
+
+@dataclass(frozen=True)
+class Backup:
+    """A target with two snapshots, of a cluster that is gone. Only the later one has the file "later"."""
+
+    folder: Path
+    passphrase: Path
+    first: str
+    host_key: str
+
+
+@pytest.fixture(scope="module")
+def backup(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Backup]:
+    base = tmp_path_factory.mktemp("old")
+    hosts, folder, passphrase = Hosts(base, timings=FAST_REPAIR), base / "target", base / "pass"
+    passphrase.write_text("correct horse battery staple\n")
+    passphrase.chmod(0o600)
+    folder.mkdir()
+    try:
+        old = hosts.init("old", "--name", "old")
+        hosts.start(old)
+        hosts.wait_ready(old)
+        add_user(hosts, old, "ann")
+        for name, content in FILES.items():
+            put(old, name, content)
+        hosts.json(old, "backup", "target", "add", "nas", str(folder), "--passphrase-file", str(passphrase))
+        hosts.json(old, "backup", "run", "nas")
+        (first,) = (path.name for path in (folder / "snapshots").iterdir())
+        put(old, "later", b"only in the second snapshot")
+        hosts.json(old, "backup", "run", "nas")
+        key = host_key(sftp_port(old))
+    finally:
+        hosts.destroy()
+    yield Backup(folder, passphrase, first, key)
+
+
+@pytest.fixture
+def copied(backup: Backup, tmp_path: Path) -> Path:
+    """A copy of the target, at a location that the restored state does not know."""
+    return Path(shutil.copytree(backup.folder, tmp_path / "replica"))
+
+
+def run_restore(hosts: Hosts, backup: Backup, location: str | Path, *options: str) -> Done:
+    return hosts.run("restore", "--from", str(location), "--passphrase-file", str(backup.passphrase), "--data-dir",
+                     str(hosts.folder / "a"), "--name", "a", "--advertise", "127.0.0.1", "--listen", "127.0.0.1",
+                     *port_options(), *options)
+
+
+def run(hosts: Hosts, host: Host, *words: str) -> Done:
+    return hosts.run(*words, "--data-dir", str(host.data_dir))
+
+
+def status(host: Host) -> Any:
+    return Client(str(host.data_dir), None).get("/api/v1/status")
+
+
+def wait_restored(hosts: Hosts, host: Host) -> Done:
+    return run(hosts, host, "status", "--wait", "restored", "--timeout", "50")
+
+
+def restore_records(hosts: Hosts, host: Host) -> list[str]:
+    records = hosts.json_lines(host, "audit", "query", "--kind", "admin")
+    return [record["target"] for record in records if record["target"].startswith("restore of content")]
+
+
+def largest_pack(folder: Path) -> Path:
+    return max((path for path in (folder / "packs").rglob("*") if path.is_file()), key=lambda path: path.stat().st_size)
+
+
+def flip(path: Path, offset: int) -> None:
+    data = bytearray(path.read_bytes())
+    data[offset] ^= 1
+    path.write_bytes(data)
+
+
+def test_a_refused_restore_says_why_and_leaves_nothing(hosts: Hosts, backup: Backup, copied: Path,
+                                                       tmp_path: Path) -> None:
+    wrong = tmp_path / "wrong"
+    wrong.write_text("another passphrase\n")
+    wrong.chmod(0o600)
+    assert "passphrase" in refused(run_restore(hosts, backup, copied, "--passphrase-file", str(wrong)))
+    assert str(tmp_path / "unmounted") in refused(run_restore(hosts, backup, tmp_path / "unmounted"))
+    assert f"the oldest one is {backup.first}" in refused(run_restore(hosts, backup, copied, "--as-of", "2020-01-01"))
+    assert "either --as-of or --snapshot" in refused(
+        run_restore(hosts, backup, copied, "--as-of", "1h", "--snapshot", backup.first), 2)
+    assert "not needed with --from" in refused(run_restore(hosts, backup, copied, "--new-host-key"), 2)
+    shutil.rmtree(copied / "packs")
+    assert "the state of snapshot" in refused(run_restore(hosts, backup, copied))
+    assert not (tmp_path / "a").exists()
+    (tmp_path / "a").mkdir()
+    (tmp_path / "a" / "precious").write_text("kept")
+    assert "not empty" in refused(run_restore(hosts, backup, backup.folder))
+    assert [path.name for path in (tmp_path / "a").iterdir()] == ["precious"]
+
+
+def test_the_copy_waits_for_an_unmounted_target_and_for_a_member_that_joins(hosts: Hosts, backup: Backup,
+                                                                           copied: Path) -> None:
+    before = snapshot(copied)
+    a = hosts._made("a", run_restore(hosts, backup, copied, "--snapshot", backup.first))
+    away = copied.rename(copied.with_name("away"))
+    copied.mkdir()
+    hosts.start(a)
+    assert run(hosts, a, "status", "--wait", "ready").returncode == 0
+    assert host_key(sftp_port(a)) == backup.host_key
+    assert str(copied) in wait_for("the error", lambda: status(a)["restore"]["error"])
+    shown = run(hosts, a, "status")
+    assert shown.returncode == 3 and f"restoring content from {copied}: 0 % of" in shown.stdout.decode()
+    assert "not restored after 0 s" in refused(run(hosts, a, "status", "--wait", "restored", "--timeout", "0"))
+    assert hosts.json(a, "file", "show", "/ann/indexed")["health"] == "restoring"
+    with pytest.raises(asyncssh.SFTPError, match="has not been restored from the backup yet"):
+        get(a, "small")
+    put(a, "new", FILES["medium"][::-1])
+
+    b = hosts.join("b", hosts.token(a))
+    hosts.start(b)
+    hosts.wait_ready(b)
+    wait_for("the new file's second copy", lambda: hosts.json(b, "file", "show", "/ann/new")["health"] == "ok")
+    copied.rmdir()
+    away.rename(copied)
+    assert wait_restored(hosts, b).returncode == 0
+    assert snapshot(copied) == before
+    shutil.rmtree(copied)
+    assert hosts.json(b, "check", "sync")["lacking"] == []
+    assert {name: get(b, name) for name in FILES} == FILES
+    with pytest.raises(asyncssh.SFTPNoSuchFile):
+        get(b, "later")
+    assert restore_records(hosts, b) == [f"restore of content {what}: snapshot {backup.first} from {copied}"
+                                         for what in ("begins", "is complete")]
+    assert run(hosts, b, "audit", "verify").returncode == 0
+
+
+def test_a_damaged_pack_is_named_and_can_be_retried_or_abandoned(hosts: Hosts, backup: Backup, copied: Path) -> None:
+    pack = largest_pack(copied)
+    flip(pack, 2_000_000)
+    a = hosts._made("a", run_restore(hosts, backup, copied))
+    hosts.start(a)
+    assert f"{copied} could not supply 1 chunk" in refused(wait_restored(hosts, a))
+    (lost,) = json.loads(run(hosts, a, "check", "sync", "-o", "json").stdout)["lacking"]
+    assert lost["health"] == "lost" and restore_records(hosts, a)[-1].endswith(f"those of /ann{lost['path']}")
+    assert get(a, "later") == b"only in the second snapshot"
+
+    away = copied.rename(copied.with_name("away"))
+    hosts.json(a, "backup", "retry-restore")
+    assert run(hosts, a, "backup", "abandon-restore").returncode != 0 and status(a)["restore"], "it needs --yes"
+    hosts.json(a, "backup", "abandon-restore", "--yes")
+    assert "was abandoned" in refused(wait_restored(hosts, a))
+    assert "no content is being restored" in refused(run(hosts, a, "backup", "abandon-restore", "--yes"))
+    shutil.rmtree(away)
+
+    hosts.json(a, "backup", "retry-restore", "--from", "nas")
+    assert wait_restored(hosts, a).returncode == 0
+    assert hosts.json(a, "check", "sync")["lacking"] == []
+    assert "no unfinished restore" in refused(run(hosts, a, "backup", "retry-restore"))
+
+
+def reads_many_chunks(request: Request) -> bool:
+    first, _, last = request.headers.get("Range", "bytes=0-0").removeprefix("bytes=").partition("-")
+    return "/packs/" in request.path and int(last or first) - int(first) > 1_500_000
+
+
+def test_a_bucket_serves_downloads_while_the_copy_survives_503_and_a_kill(hosts: Hosts, backup: Backup,
+                                                                          s3_proxy: FaultyProxy) -> None:
+    bucket = s3_proxy.target()  # on loopback, which the restored options do not allow
+    with closing(open_storage(bucket.location)) as storage:
+        for path in filter(Path.is_file, backup.folder.rglob("*")):
+            storage.put(str(path.relative_to(backup.folder)), path.read_bytes())
+    s3_proxy.requests.clear()
+    s3_proxy.inject(SLOW_DOWN)
+    assert "SlowDown" in refused(run_restore(hosts, backup, *bucket.arguments))
+    s3_proxy.heal()
+    a = hosts._made("a", run_restore(hosts, backup, *bucket.arguments))
+    secret = bucket.location.secrets["secret_key"].encode()
+    assert not any(secret in content for content in snapshot(a.data_dir).values())
+
+    s3_proxy.inject(STALL, when=reads_many_chunks)
+    hosts.start(a)
+    hosts.wait_ready(a)
+    assert get(a, "medium") == FILES["medium"]
+    assert status(a)["restore"]["error"] == ""
+    assert hosts.json(a, "file", "show", "/ann/medium")["health"] == "ok"
+    assert hosts.json(a, "file", "show", "/ann/small")["health"] == "restoring"
+
+    hosts.end(a, signal.SIGKILL)
+    s3_proxy.heal()
+    s3_proxy.inject(SLOW_DOWN, path="/packs/")
+    hosts.start(a)
+    hosts.wait_ready(a)
+    assert "SlowDown" in wait_for("the error", lambda: status(a)["restore"]["error"])
+    s3_proxy.heal()
+    assert wait_restored(hosts, a).returncode == 0
+    assert hosts.json(a, "check", "sync")["lacking"] == []
+    assert {request.method for request in s3_proxy.requests} == {"GET"}
