@@ -49,7 +49,7 @@ def problem(words: list[str]) -> str | None:
 
 def problem_of(command: click.Command, words: list[str]) -> str | None:
     known = {name for parameter in command.params for name in (*parameter.opts, *parameter.secondary_opts)} | {"--help"}
-    given = {option for word in words for option in re.findall(r"^\[?(--?[a-z][a-z-]*)", word)}
+    given = {option for word in words for option in re.findall(r"^\[?(--?[a-z][a-z0-9-]*)", word)}
     unknown = given - known
     return f"{command.name} has no {', '.join(sorted(unknown))}" if unknown else None
 
