@@ -46,7 +46,7 @@ def test_every_command_is_listed_with_every_option(pages: dict[str, str]) -> Non
         first_cells = " ".join(re.findall(r"^\| (`.*?) \|", text, re.MULTILINE))
         accepted = {name for parameter in command.params for name in (*parameter.opts, *parameter.secondary_opts)
                     if name.startswith("-")}
-        assert set(re.findall(r"`(--?[a-z-]+)", first_cells)) == accepted, words
+        assert set(re.findall(r"`(--?[a-z][a-z0-9-]*)", first_cells)) == accepted, words
 
 
 def test_every_exit_code_has_a_meaning() -> None:
