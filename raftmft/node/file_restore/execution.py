@@ -61,7 +61,7 @@ class Executor:
         raise RaftmftError("the cluster's members keep changing")
 
     async def _attempt(self, batch: Sequence[Work], ended: list[Step]) -> list[Work]:
-        """Returns the steps whose content must be supplied again, because the placement epoch has changed."""
+        """Returns the steps whose content must be supplied again, because an epoch has changed."""
         stale: list[Work] = []
 
         async def carry_out(work: Work) -> None:
@@ -79,13 +79,15 @@ class Executor:
         return stale
 
     async def _step(self, step: Step, wanted: Wanted | None, supply: Supply) -> str | None:
-        """Returns "" if the step is done, the problem if it has failed, and None if the placement epoch is stale."""
+        """Returns "" if the step is done, the problem if it has failed, and None if the supply is stale."""
         if step.needs_content and step.path in supply.failed:
             return supply.failed[step.path]
         if step.action == REPAIR:
             return ""
         command = self._places.command(step, wanted, supply.placement)
         for _ in range(MAX_ATTEMPTS):
+            if supply.boot_epoch not in (None, self._epoch.number):
+                return None
             outcome = await self._epoch.execute(command, timeout_s=COMMAND_LIMIT_S)
             if (rejection := outcome.rejection) is None:
                 return str(outcome.value.get("refused", ""))

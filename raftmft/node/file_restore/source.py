@@ -11,10 +11,14 @@ from raftmft.core.retention.restore.entries import RestoreRequest, Wanted
 
 
 class Supply(NamedTuple):
-    """The placement epoch in which new copies were acknowledged, and the reason for each file that is not supplied."""
+    """The placement epoch in which new copies were acknowledged, and the reason for each file that is not supplied.
+
+    If `boot_epoch` is set, the content is protected from the sweep only while this member is in that epoch.
+    """
 
     placement: int
     failed: Mapping[Path, str]
+    boot_epoch: int | None = None
 
 
 class Source(Protocol):
