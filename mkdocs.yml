@@ -40,6 +40,7 @@ nav:
       - guides/actions.md
       - guides/inspection.md
       - Retention and legal holds: guides/retention.md
+      - Restore files and users: guides/restore.md
       - guides/evidence.md
       - guides/configuration.md
       - guides/panel.md

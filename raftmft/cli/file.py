@@ -14,6 +14,7 @@ from raftmft.cli.file_restore import restore_as_of
 from raftmft.cli.impact import Preview, previewed
 from raftmft.cli.inputs import Moment
 from raftmft.cli.output import print_json, print_table, say, size_text
+from raftmft.cli.recreation import restore_removed_folder
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.text.display import counted
 
@@ -124,7 +125,8 @@ def trash(client: Client, output: str, path: str) -> None:
               help="Put PATH back as it was at this time, like 2027-03-01T08:00:00Z or 2h (ago). Without an offset, "
                    "the time is in UTC.")
 @click.option("--from", "backup", metavar="NAME",
-              help="Restore from this backup target: its newest snapshot, or the last one at or before --as-of.")
+              help="Restore from this backup target: the newest snapshot that contains PATH, or the last one at or "
+                   "before --as-of.")
 @click.option("--snapshot", metavar="ID", help="With --from, restore from this snapshot.")
 @click.option("--to", metavar="PATH", default="", help="Restore to this path instead.")
 @click.option("--overwrite", is_flag=True,
@@ -147,6 +149,9 @@ def restore(client: Client, output: str, preview: Preview, path: str, version: i
     With --as-of or --from, overwritten, renamed and deleted files come back, unchanged files are left alone, and newer
     files go to the trash. --dry-run lists every step. The exit code is 1 if any entry cannot be restored. It is safe to
     run the command again.
+
+    With --from and --all, a shared folder that has been removed is recreated with its settings and grants. For a
+    removed user, see 'raftmft user restore'.
     """
     if backup == "" or snapshot == "":
         raise click.UsageError("--from and --snapshot cannot be empty.")
@@ -161,7 +166,9 @@ def restore(client: Client, output: str, preview: Preview, path: str, version: i
         raise click.UsageError("--version cannot be combined with --as-of or --from.")
     body = {"path": as_text(path), "as_of": as_of, "from": backup, "snapshot": snapshot, "to": as_text(to),
             "all": every, "overwrite": overwrite, "delete_newer": delete_newer}
-    restore_as_of(client, output, preview, {key: value for key, value in body.items() if value is not None})
+    given = {key: value for key, value in body.items() if value is not None}
+    if not restore_removed_folder(client, output, given, dry_run=preview.dry_run):
+        restore_as_of(client, output, preview, given)
 
 
 def _restore_kept(client: Client, output: str, preview: Preview, path: str, version: int | None, to: str, *,

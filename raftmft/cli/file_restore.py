@@ -12,7 +12,7 @@ import click
 from raftmft.cli.client import Client, NotFound
 from raftmft.cli.impact import Preview
 from raftmft.cli.output import print_json, progress
-from raftmft.errors import NodeUnreachable, RaftmftError
+from raftmft.errors import NodeUnreachable, OutcomeUnknown, RaftmftError
 from raftmft.text.display import counted, one_line
 
 ROUTE = "/api/v1/file/restores"
@@ -59,6 +59,9 @@ def run_restore(client: Client, body: dict[str, Any], *, dry_run: bool, may_ask:
         return {**restore, "dry_run": dry_run, "steps": list(_steps(client, route, undone=not dry_run))}
     except NodeUnreachable as error:
         raise NodeUnreachable(f"{error} The restore may be incomplete; {_REPEAT}, on any node") from None
+    except OutcomeUnknown:
+        raise OutcomeUnknown(f"the node at {client.where} stopped responding, so the restore may be incomplete; "
+                             f"{_REPEAT}, on any node") from None
     finally:
         with suppress(RaftmftError):
             client.call("DELETE", route)
@@ -66,17 +69,24 @@ def run_restore(client: Client, body: dict[str, Any], *, dry_run: bool, may_ask:
 
 def report(output: str, restore: Restore) -> None:
     """Prints the result of `run_restore`. Raises RaftmftError if the restore is, or would be, incomplete."""
+    print_json(restore) if output == "json" else print_restore(restore)
+    require_complete(restore)
+
+
+def print_restore(restore: Restore) -> None:
+    """Prints the result of `run_restore` as text."""
+    for step in restore["steps"]:
+        click.echo(_line(step))
+    click.echo(_summary(restore, is_past=not restore["dry_run"]))
+    if restore["counts"]["leave"]:
+        click.echo("Newer entries stay because there is no trash; --delete-newer deletes them permanently.")
+    if restore["dry_run"]:
+        click.echo("Dry run: nothing was changed.")
+
+
+def require_complete(restore: Restore) -> None:
+    """Raises RaftmftError if the restore is, or would be, incomplete."""
     counts, is_dry_run = restore["counts"], restore["dry_run"]
-    if output == "json":
-        print_json(restore)
-    else:
-        for step in restore["steps"]:
-            click.echo(_line(step))
-        click.echo(_summary(restore, is_past=not is_dry_run))
-        if counts["leave"]:
-            click.echo("Newer entries stay because there is no trash; --delete-newer deletes them permanently.")
-        if is_dry_run:
-            click.echo("Dry run: nothing was changed.")
     if restore["error"]:
         raise RaftmftError(f"the restore has stopped: {restore['error']}; {_REPEAT}")
     if counts["problems"]:

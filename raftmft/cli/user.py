@@ -12,6 +12,7 @@ from raftmft.cli.impact import Preview, previewed
 from raftmft.cli.importing.command import import_users
 from raftmft.cli.inputs import LAST_SECOND, Moment, Networks, new_password, public_keys
 from raftmft.cli.output import print_json, print_table, progress, usage_text
+from raftmft.cli.recreation import restore_user
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.cli.terms import given, label, print_terms, route, term_options, value_text
 from raftmft.cli.totp import totp
@@ -32,6 +33,7 @@ def user() -> None:
 
 user.add_command(totp)
 user.add_command(import_users)
+user.add_command(restore_user)
 
 
 _must_change = click.option("--must-change-password/--may-keep-password", default=None,

@@ -82,6 +82,9 @@ from raftmft.node.epoch import Epoch
 from raftmft.node.fault_injection import fault_injectors
 from raftmft.node.file_restore.job import Services as RestoreServices
 from raftmft.node.file_restore.service import FileRestores
+from raftmft.node.from_backup.chunks import ChunkImport
+from raftmft.node.from_backup.recreation import Recreation
+from raftmft.node.from_backup.source import BackupSources
 from raftmft.node.host.clock import now_ms
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.full_disk import FullDiskWait
@@ -360,6 +363,11 @@ class Components:
             "the certificate of the cluster's authority": self.admin_tls.authority_end_s})
         self.file_restores = FileRestores(RestoreServices(self.state.machine, self.epoch, self.presence,
                                                           self.inspection_runner, self.data_dir.state.parent))
+        sources = BackupSources(self.state.machine, self.backups.access, ChunkImport(
+            self.me, self.state.machine, self.epoch, self.fetcher, self.coverage, self.chunks.in_use, self.locator,
+            lambda: [m.id for m in self.view.members() if self.view.alive(m.id)], self.vault.content_keys))
+        self.file_restores.open_backup = sources.open
+        self.recreation = Recreation(self.state, self.epoch, self.vault, sources.open_tree)
         self.admin_port = AdminPort(self, self.listeners)
 
     def _load(self) -> Load:

@@ -42,6 +42,7 @@ from raftmft.node.admin.metrics import Metrics
 from raftmft.node.admin.openapi import with_document
 from raftmft.node.admin.restore import RestoreApi
 from raftmft.node.admin.resume import ResumeApi
+from raftmft.node.admin.recreation import RecreationApi
 from raftmft.node.admin.retention import RetentionApi
 from raftmft.node.admin.reuse import ReuseChecks
 from raftmft.node.admin.rules import RulesApi
@@ -83,6 +84,7 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
         *FilesApi(state, epoch, node.placing, node.locator.who_holds, node.fetcher.read).operations(),
         *RetentionApi(state, epoch, reuse).operations(),
         *FileRestoresApi(node.file_restores).operations(),
+        *RecreationApi(node.recreation).operations(),
         *ImpactApi(state, epoch, node.view.facts).operations(),
         *CheckApi(epoch, node.survey, node.view.members, lambda: machine.namespace.all_chunk_totals()[0]).operations(),
         *ScrubApi(node.scrubs, node.view.members, lambda: machine.options.get(SCRUB_KEY)).operations(),

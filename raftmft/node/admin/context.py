@@ -23,6 +23,7 @@ from raftmft.node.chunks.unreferenced import UnreferencedCounter
 from raftmft.node.doctor.doctor import Doctor
 from raftmft.node.epoch import Epoch
 from raftmft.node.file_restore.service import FileRestores
+from raftmft.node.from_backup.recreation import Recreation
 from raftmft.node.host.datadir import DataDir, Seed
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.clusterkeys import ClusterKeys
@@ -75,6 +76,7 @@ class NodeContext(Protocol):
     unreferenced: UnreferencedCounter
     presence: Presence
     file_restores: FileRestores
+    recreation: Recreation
     local_chunks: LocalChunks
     fetcher: Fetcher
     pool: BulkPool

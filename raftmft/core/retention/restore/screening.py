@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from raftmft.core.fs.namespace import FILE, LINK
+from raftmft.core.identity.restored_trees import EMPTY as UNCONFIGURED
 from raftmft.core.inspection.scope import Case
 from raftmft.core.manifest import EMPTY
 from raftmft.core.retention.commands import RestorePut
@@ -17,7 +18,7 @@ class Screening:
     """Computes cases, and changes nothing.
 
     A file counts as an upload by its creator. A condition that cannot be evaluated counts as met: the client's network,
-    and the users and groups if the creator is unknown.
+    the users and groups if the creator is unknown, and the groups if the creator is itself being restored.
     """
 
     def __init__(self, state: State, registry: RuleRegistry) -> None:
@@ -33,7 +34,9 @@ class Screening:
             return None
         row = self._state.db.execute("SELECT name FROM users WHERE uid = ?", (command.maker,)).fetchone()
         user, content = row[0] if row else "", command.content or EMPTY
-        ignored = ["networks", *(() if user else ("users", "groups")),
+        lacks_groups = self._state.db.execute("SELECT 1 FROM restored_trees WHERE tree = ? AND stage = ?",
+                                              (command.maker, UNCONFIGURED)).fetchone()
+        ignored = ["networks", *(() if user else ("users", "groups")), *(("groups",) if lacks_groups else ()),
                    *(("min_bytes", "max_bytes") if command.kind == LINK else ())]
         before, after = (self._registry.facts(user=user, path="/" + file.split("/", 2)[-1], size=content.size,
                                               file=file) for file in (command.origin, command.path))
