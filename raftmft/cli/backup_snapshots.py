@@ -13,7 +13,7 @@ from click.core import ParameterSource
 from raftmft.cli.backup_jobs import no_wait, perform, route_of
 from raftmft.cli.backup_location import location_options, opened
 from raftmft.cli.client import Client, node_options
-from raftmft.cli.inputs import Read
+from raftmft.cli.inputs import Percent
 from raftmft.cli.output import print_json, print_table, progress, size_text
 from raftmft.core.backup.targets import NAME
 from raftmft.errors import RaftmftError
@@ -29,19 +29,6 @@ NO_NODE = ("give --data-dir or --admin for the name of a cluster's backup target
 passphrase_option = click.option(
     "--passphrase-file", envvar="RAFTMFT_PASSPHRASE_FILE", type=click.Path(),
     help="File with the passphrase, to read a LOCATION without a cluster.  [env: RAFTMFT_PASSPHRASE_FILE]")
-
-
-class Percent(Read):
-    """A share like 10%, 10 or all, in whole percent."""
-
-    name = "percent"
-
-    def read(self, text: str) -> int:
-        """Returns the percentage."""
-        match = re.fullmatch(r"([0-9]{1,3}) ?%?", "100" if text.strip().lower() == "all" else text.strip())
-        if match is None or int(match[1]) > 100:
-            raise ValueError(f"{text[:40]!r} is not a whole percentage; give 0% to 100%")
-        return int(match[1])
 
 
 def _is_name(text: str, passphrase_file: str | None) -> bool:

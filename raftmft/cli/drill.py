@@ -21,7 +21,7 @@ from raftmft.cli.client import Client, node_options
 from raftmft.cli.drill_run import Drill, DrillSettings, utc_now
 from raftmft.cli.drill_target import TargetDrill, summary
 from raftmft.cli.exit_codes import FAILED
-from raftmft.cli.inputs import Share
+from raftmft.cli.inputs import Percent
 from raftmft.cli.output import print_json, print_table, progress, say, size_text
 from raftmft.cli.systemd import schedule_drill
 from raftmft.cli.target import Target, found_or_started
@@ -59,7 +59,7 @@ FILE = click.Path(exists=True, dir_okay=False, resolve_path=True)
 @click.option("--from", "source", metavar="LOCATION",
               help="For restore-backup: restore the newest snapshot of the backup target at this location, and read "
                    "files back.")
-@click.option("--read-share", type=Share(),
+@click.option("--read-data", type=Percent(),
               help=f"With --from: the share of the files to read back, such as 5% or 100%.  [default: {SAMPLE_FILES} "
                    f"files, up to {size_text(SAMPLE_BYTES)}]")
 @click.option("--passphrase-file", type=FILE, help="File with the passphrase of the backup target or the key export.")
@@ -72,7 +72,7 @@ FILE = click.Path(exists=True, dir_okay=False, resolve_path=True)
 @node_options(required=False)
 def drill(client: Client | None, output: str, kinds: tuple[str, ...], yes: bool, rounds: int, member: str | None,
           seconds: int, max_gap: float, report_dir: Path | None, key_export: str | None, passphrase_file: str | None,
-          rate: int, schedule: str | None, dev_nodes: int | None, source: str | None, read_share: float | None,
+          rate: int, schedule: str | None, dev_nodes: int | None, source: str | None, read_data: int | None,
           locate: Callable[[str], Location]) -> int:
     """Test failover under SFTP load and write a report.
 
@@ -87,7 +87,7 @@ def drill(client: Client | None, output: str, kinds: tuple[str, ...], yes: bool,
     The OpenSSH client must be installed on this host. The report is written to drill-TIME.html and drill-TIME.json. The
     exit code is 1 if any drill fails.
     """
-    from_target = _target_drill(kinds, source, locate, passphrase_file, read_share, key_export)
+    from_target = _target_drill(kinds, source, locate, passphrase_file, read_data, key_export)
     if from_target is None and (key_export is None) != (passphrase_file is None):
         raise click.UsageError("give --key-export and --passphrase-file together, or neither of them")
     needs_cluster = from_target is None or set(kinds) != {RESTORE}
@@ -129,12 +129,12 @@ def drill(client: Client | None, output: str, kinds: tuple[str, ...], yes: bool,
 
 
 def _target_drill(kinds: Sequence[str], source: str | None, locate: Callable[[str], Location],
-                  passphrase_file: str | None, read_share: float | None, key_export: str | None) -> TargetDrill | None:
+                  passphrase_file: str | None, read_data: int | None, key_export: str | None) -> TargetDrill | None:
     """Returns the drill that --from asks for, or None without that option."""
     options = location_words(click.get_current_context().params)
     if source is None:
-        if options or read_share is not None:
-            raise click.UsageError(f"{options[0].partition('=')[0] if options else '--read-share'} needs --from")
+        if options or read_data is not None:
+            raise click.UsageError(f"{options[0].partition('=')[0] if options else '--read-data'} needs --from")
         return None
     if RESTORE not in kinds and "all" not in kinds:
         raise click.UsageError(f"--from applies only to the kind {RESTORE}; add that")
@@ -142,7 +142,7 @@ def _target_drill(kinds: Sequence[str], source: str | None, locate: Callable[[st
         raise click.UsageError("--key-export is not needed with --from, because the snapshot contains the keys")
     if passphrase_file is None:
         raise click.UsageError("--from needs --passphrase-file, with the passphrase of the backup target")
-    return TargetDrill(locate(source), options, passphrase_file, read_share)
+    return TargetDrill(locate(source), options, passphrase_file, read_data)
 
 
 def _allowed(client: Client, kinds: Sequence[str], member: str | None, yes: bool) -> list[str]:

@@ -39,18 +39,18 @@ LIFTED_LIMITS = {DOWNLOAD_KEY: 0, "login.rate_per_address": MAX_RATE}
 
 @dataclass(frozen=True, slots=True)
 class TargetDrill:
-    """The settings of the drill. `options` tell `raftmft restore` how to reach the location. `share` is the fraction of
-    files to read, or None for the default sample.
+    """The settings of the drill. `options` tell `raftmft restore` how to reach the location. `percent` is the share of
+    the files to read, or None for the default sample.
     """
 
     location: Location
     options: Sequence[str]
     passphrase_file: str
-    share: float | None
+    percent: int | None
 
     def words(self) -> list[str]:
         """Returns the options with which `raftmft drill` repeats this drill."""
-        return [*self._reaching(), *([f"--read-share={100 * self.share:f}%"] if self.share else [])]
+        return [*self._reaching(), *([] if self.percent is None else [f"--read-data={self.percent}"])]
 
     def _reaching(self) -> list[str]:
         return [f"--from={self.location}", *self.options, f"--passphrase-file={self.passphrase_file}"]
@@ -59,7 +59,7 @@ class TargetDrill:
         """Returns the drill's section of the report. Figures that it could not determine are None."""
         require_ssh()
         report: dict[str, Any] = {
-            "source": str(self.location), "read_share": self.share, "reasons": [],
+            "source": str(self.location), "read_percent": self.percent, "reasons": [],
             **dict.fromkeys(("cluster", "snapshot", "snapshot_time", "age_s", "serving_after_s", "files", "file_bytes",
                              "missing_chunks", "read"))}
         try:
@@ -83,7 +83,7 @@ class TargetDrill:
                 report["reasons"].append(f"the target lacks {counted(missing, 'chunk')} of snapshot "
                                          f"{restored['snapshot']}; run raftmft backup verify, and then a new backup")
             with closing(open_reader(str(DataDir(node.data_dir).state))) as state:
-                sample = Sample(state, self.share)
+                sample = Sample(state, self.percent)
                 _check_space(node, sample)
                 found = asyncio.run(read_back(sample, _prepare_logins(node, folder), tell))
             report["reasons"] += found.failures
@@ -127,7 +127,7 @@ def _check_space(node: Scratch, sample: Sample) -> None:
     free = node.client.get("/api/v1/status")["room_bytes"]
     if sample.size > free:
         raise RaftmftError(f"the sample has {size_text(sample.size)}, but {node.data_dir.parents[1]} has space for "
-                           f"only {size_text(free)}; set TMPDIR to a larger disk, or give a smaller --read-share")
+                           f"only {size_text(free)}; set TMPDIR to a larger disk, or give a smaller --read-data")
 
 
 def _prepare_logins(node: Scratch, folder: Path) -> Callable[[Tree], list[str]]:

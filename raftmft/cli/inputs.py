@@ -58,17 +58,17 @@ class Size(Read):
         return size
 
 
-class Share(Read):
-    """A percentage like 5% or 0,5 %, as a fraction above 0 and up to 1."""
+class Percent(Read):
+    """A share like 10%, 10 or all, in whole percent."""
 
     name = "percent"
 
-    def read(self, text: str) -> float:
-        """Returns the fraction. The sign % is required, because 1 could mean either 1% or everything."""
-        number = re.fullmatch(r"(\d{1,3}(?:[.,]\d{1,9})?) ?%", text.strip(), re.ASCII)
-        if number is None or not 0 < (percent := float(number[1].replace(",", "."))) <= 100:
-            raise ValueError(f"{text[:40]!r} is not a share; give a percentage above 0% and up to 100%, such as 5%")
-        return percent / 100
+    def read(self, text: str) -> int:
+        """Returns the percentage."""
+        match = re.fullmatch(r"([0-9]{1,3}) ?%?", "100" if text.strip().lower() == "all" else text.strip())
+        if match is None or int(match[1]) > 100:
+            raise ValueError(f"{text[:40]!r} is not a whole percentage; give 0% to 100%")
+        return int(match[1])
 
 
 class Duration(Read):

@@ -22,7 +22,6 @@ SAMPLE_FILES, SAMPLE_BYTES = 100, 1 << 30
 """The limits of the default sample. The large and the small file are added to it."""
 MAX_FAILURES = 20
 """Reading stops after this many files have failed, because each may take a while to fail."""
-_PARTS = 1_000_000
 _FILES = ("FROM inodes WHERE version > 0 AND nlink > 0 "
           "AND uid IN (SELECT uid FROM users UNION ALL SELECT id FROM folders)")
 
@@ -60,15 +59,15 @@ class ReadBack:
 class Sample:
     """A random choice of current files, which always includes a large and a small one.
 
-    Each file is chosen with the probability `share`. If that is None, SAMPLE_FILES and SAMPLE_BYTES apply.
+    Each file is chosen with a probability of `percent`. If that is None, SAMPLE_FILES and SAMPLE_BYTES apply.
     """
 
-    def __init__(self, state: sqlite3.Connection, share: float | None) -> None:
+    def __init__(self, state: sqlite3.Connection, percent: int | None) -> None:
         self._state, self._ids, self.size = state, array("q"), 0
-        always = self._large_and_small() | (self._usual() if share is None else set())
+        always = self._large_and_small() | (self._usual() if percent is None else set())
         for number, size in state.execute(
-                f"SELECT id, size {_FILES} AND (id IN ({','.join('?' * len(always))}) OR abs(random() % {_PARTS}) < ?) "
-                "ORDER BY uid, version", (*always, (share or 0) * _PARTS)):
+                f"SELECT id, size {_FILES} AND (id IN ({','.join('?' * len(always))}) OR abs(random() % 100) < ?) "
+                "ORDER BY uid, version", (*always, percent or 0)):
             self._ids.append(number)
             self.size += size
 
