@@ -40,9 +40,9 @@ from raftmft.node.admin.join_tokens import JoiningApi
 from raftmft.node.admin.members import MembersApi
 from raftmft.node.admin.metrics import Metrics
 from raftmft.node.admin.openapi import with_document
+from raftmft.node.admin.recreation import RecreationApi
 from raftmft.node.admin.restore import RestoreApi
 from raftmft.node.admin.resume import ResumeApi
-from raftmft.node.admin.recreation import RecreationApi
 from raftmft.node.admin.retention import RetentionApi
 from raftmft.node.admin.reuse import ReuseChecks
 from raftmft.node.admin.rules import RulesApi

@@ -164,4 +164,4 @@ class Recreation:
 def _check_same(request: Request, present: Lineage | None, saved: SavedAccount) -> None:
     if present is not None and present.origin != saved.origin:
         raise Rejected(Code.CONFLICT, f"the {request.kind} {request.name} in this snapshot is not the one whose "
-                                      "restore was started; choose another snapshot, or first remove the unfinished one")
+                                      "restore was started; choose another snapshot, or remove the unfinished one")
