@@ -320,7 +320,7 @@ class _Extraction:
             if isinstance(each, RaftmftError):
                 raise _Unreadable(str(each))
             try:
-                chunk = self._keys.decrypt(each, min(left, CHUNK_SIZE), self._buffer)
+                chunk = self._keys.decrypt(each, min(left, CHUNK_SIZE), self._buffer if left >= CHUNK_SIZE else None)
             except RaftmftError as error:
                 raise _Unreadable(str(error)) from None
             left -= CHUNK_SIZE

@@ -68,6 +68,7 @@ class _Key:
 
         self.name = derived("key name")[:NAME_SIZE]
         self._key = AES256(derived("encryption"))
+        self._aead = AESGCM(derived("encryption"))
         self._gmac = AESGCM(derived("GMAC")) if secret[SECRET_SIZE:] == WITH_GMAC_NONCES else None
         self._for_nonces = derived("nonces" if self._gmac is None else "GMAC nonces")
 
@@ -82,7 +83,9 @@ class _Key:
         room[end : end + TAG_SIZE] = encryptor.tag
         return room[: end + TAG_SIZE]
 
-    def decrypt(self, stored: memoryview, room: memoryview) -> memoryview:
+    def decrypt(self, stored: memoryview, room: memoryview | None) -> memoryview:
+        if room is None:  # for a small chunk, creating a decryptor would cost more than decrypting
+            return memoryview(self._aead.decrypt(stored[NAME_SIZE:_HEAD], stored[_HEAD:], None))
         end = len(stored) - TAG_SIZE
         decryptor = Cipher(self._key, GCM(bytes(stored[NAME_SIZE:_HEAD]), bytes(stored[end:]))).decryptor()
         length = decryptor.update_into(stored[_HEAD:end], room)
@@ -125,6 +128,6 @@ class ContentKeys:
         if key is None:
             raise KeyUnknown("this file's content is encrypted with a key that this cluster does not have")
         try:
-            return key.decrypt(memoryview(stored), memoryview(bytearray(len(stored))) if room is None else room)
+            return key.decrypt(memoryview(stored), room)
         except InvalidTag:
             raise RaftmftError("a chunk of this file cannot be decrypted: its manifest is damaged") from None
