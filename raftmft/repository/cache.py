@@ -6,15 +6,22 @@ stale file therefore cannot make a blob appear to be stored.
 
 Neither can a damaged one. A blob counts as stored only if a row has its 256-bit id together with the 64-bit number of a
 listed pack, which is the start of that pack's random name. An altered row matches nothing, so the blob is sent again.
+
+Most runs ask about the same batches of ids as the run before. When a batch is found complete, a *proof* therefore
+records the packs that contain it, and the next run only checks that those packs are still usable. A proof includes a
+hash of the ids and the packs, so an altered one proves nothing.
 """
 
 from __future__ import annotations
 
+import json
 import sqlite3
 import zlib
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
+
+from blake3 import blake3
 
 from raftmft.core.manifest import ID_SIZE
 from raftmft.repository.packs import ENTRY, MAX_BLOB_BYTES, MAX_PACK_BYTES, PACK_HEADER, Pack, Place
@@ -23,6 +30,9 @@ APPLICATION_ID, VERSION = int.from_bytes(b"RMFC"), 1
 MAX_MEMORY_KIB = 8192
 LOCK_TIMEOUT_S = 120
 QUERY_IDS = 4096
+MIN_PROOF_IDS = 256
+MAX_PROOF_BYTES = 8192
+PROOF_SLOTS = 4096
 
 _SHARED = f"""
 BEGIN IMMEDIATE;
@@ -32,6 +42,7 @@ CREATE TABLE IF NOT EXISTS trailers (number INTEGER PRIMARY KEY, checksum INTEGE
 CREATE TABLE IF NOT EXISTS blobs (id BLOB, pack INTEGER, offset INTEGER, length INTEGER, encoding INTEGER,
                                   PRIMARY KEY (id, pack)) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS indexes (name TEXT PRIMARY KEY, bytes INTEGER NOT NULL, numbers TEXT NOT NULL);
+CREATE TABLE IF NOT EXISTS proofs (slot INTEGER PRIMARY KEY, packs BLOB NOT NULL, hash BLOB NOT NULL);
 PRAGMA application_id = {APPLICATION_ID};
 PRAGMA user_version = {VERSION};
 COMMIT;
@@ -146,11 +157,27 @@ class Cache:
         """Returns those of `ids` that are in no usable pack, in their order."""
         found = []
         for start in range(0, len(ids), QUERY_IDS):
-            rows = self.db.execute(f"""{EACH_ID} SELECT at FROM wanted w WHERE NOT EXISTS
-                (SELECT 1 FROM blobs b CROSS JOIN usable u ON u.number = b.pack WHERE b.id = w.id)""",
-                                   (b"".join(ids[start:start + QUERY_IDS]),))
-            found += [ids[start + at // ID_SIZE] for (at,) in rows]
+            found += [ids[start + at // ID_SIZE] for at in self._lacking_at(b"".join(ids[start:start + QUERY_IDS]))]
         return found
+
+    def _lacking_at(self, joined: bytes) -> list[int]:
+        key = blake3(joined).digest()
+        slot = int.from_bytes(key) % PROOF_SLOTS
+        rows = self.db.execute("SELECT CAST(packs AS BLOB), hash FROM proofs WHERE slot = ?", (slot,)).fetchall()
+        for packs, proof in rows:
+            if packs and proof == blake3(packs, key=key).digest() and not self.db.execute(
+                    "SELECT 1 FROM json_each(?) WHERE value NOT IN usable", (packs.decode(),)).fetchall():
+                return []
+        # The LIMIT keeps SQLite from merging the subquery, which would look each id up twice.
+        ((numbers, positions),) = self.db.execute(f"""{EACH_ID}
+            SELECT json_group_array(DISTINCT pack), json_group_array(at) FILTER (WHERE pack IS NULL) FROM (
+                SELECT at, (SELECT b.pack FROM blobs b CROSS JOIN usable u ON u.number = b.pack WHERE b.id = w.id) pack
+                FROM wanted w LIMIT {QUERY_IDS})""", (joined,))
+        lacking: list[int] = sorted(json.loads(positions))
+        if not lacking and len(joined) >= MIN_PROOF_IDS * ID_SIZE and len(packs := numbers.encode()) <= MAX_PROOF_BYTES:
+            self.db.execute("INSERT OR REPLACE INTO proofs VALUES (?, ?, ?)",
+                            (slot, packs, blake3(packs, key=key).digest()))
+        return lacking
 
     def places(self, ids: Sequence[bytes]) -> list[Place]:
         """Returns all copies of these blobs in listed packs. Those in retired or truncated packs come last."""

@@ -70,8 +70,8 @@ class Repository:
         try:
             return None if name is None else self.records.read(OWNER, name, decode_owner)
         except ObjectDamaged as error:
-            raise ObjectDamaged(f"{error}, so the repository's owner is unknown; remove the backup target and add it "
-                                "again") from None
+            raise ObjectDamaged(f"{error}, so the repository's owner is unknown; if no other cluster uses it, run "
+                                "raftmft backup target set with --take-over") from None
 
     def check_owner(self, cluster_id: str) -> None:
         """Raises NotOwner if another cluster has claimed the repository."""

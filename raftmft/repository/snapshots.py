@@ -7,6 +7,7 @@ supply. Its id begins with its time, so a snapshot can be selected from the list
 
 from __future__ import annotations
 
+import math
 import os
 import tempfile
 from collections.abc import Collection, Iterable, Iterator
@@ -242,7 +243,7 @@ def select_snapshot(repository: Repository, *, as_of_ms: int | None = None, snap
         matches = ids if as_of_ms is None else [name for name in ids if time_of(name) <= as_of_ms]
         if not matches:
             raise NoSnapshot(f"{repository} has no snapshot from that time or earlier; the oldest one is {ids[0]}")
-    chosen = matches[-1]
+    chosen = _latest(repository, matches)
     try:
         snapshot = read_snapshot(repository, chosen)
     except (ObjectDamaged, ObjectMissing) as error:
@@ -300,6 +301,19 @@ def missing_of(repository: Repository, snapshot: Snapshot) -> Iterator[list[byte
 def cluster_key_of(repository: Repository, snapshot: Snapshot) -> bytes:
     """Returns the cluster key as of the snapshot. The repository's keys must come from the passphrase."""
     return repository.keys.unseal(SNAPSHOT.prefix + snapshot.id, snapshot.sealed_key)
+
+
+def _latest(repository: Repository, ids: list[str]) -> str:
+    """Returns the newest of these sorted ids. One that cannot be read is assumed to be the newest of its time.
+
+    Times are equal while a cluster's clock stands still, which it does after a host's clock has been set back.
+    """
+    def order(result: tuple[str, Snapshot | ObjectDamaged]) -> float:
+        return result[1].info.index if isinstance(result[1], Snapshot) else math.inf
+
+    stamp = ids[-1].partition("-")[0]
+    tied = [name for name in ids if name.startswith(stamp)]
+    return ids[-1] if len(tied) == 1 else max(read_snapshots(repository, tied), key=order, default=ids[-1:])[0]
 
 
 def _stamp(time_ms: int) -> str:
