@@ -69,6 +69,7 @@ nav:
       - reference/api.md
       - reference/metrics.md
       - reference/exit-codes.md
+      - reference/backup-format.md
       - reference/glossary.md
       - contract.md
       - surface.md

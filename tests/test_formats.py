@@ -34,10 +34,14 @@ from raftmft.raft import segment, snapshots
 from raftmft.raft.configuration import Configuration
 from raftmft.raft.journal import Journal
 from raftmft.raft.snapshots import SnapshotFolder
+from raftmft.repository import keys
+from raftmft.repository.errors import ObjectDamaged
+from raftmft.repository.snapshots import read_snapshot
 from raftmft.store import format
 from raftmft.store.index import ChunkIndex
 from raftmft.store.writer import SegmentWriter
 from tests import forked
+from tests.repository import memory
 
 PASSPHRASE = "correct horse battery"
 CHUNK = b"content" * 1000
@@ -204,6 +208,21 @@ def test_an_export_receipt_of_another_version_is_not_read(member: DataDir) -> No
     assert export_receipts.read_receipt(path) == receipt
     path.write_bytes(path.read_bytes().replace(b'"format": 1', b'"format": %d' % OTHER))
     assert export_receipts.read_receipt(path) is None
+
+
+def test_every_backup_object_has_a_magic_and_another_version_is_refused(tmp_path: Path) -> None:
+    storage = memory.new_storage()
+    repository = memory.repository_in(storage, tmp_path / "cache")
+    made = memory.back_up(repository, tmp_path, memory.blobs([1]))
+    repository.retire(["0" * 32], "pruned")
+    magics = {"config": b"RMFTREPO", "config.copy": b"RMFTREPO", "packs": b"RMFTPACK", "index": b"RMFTINDX",
+              "snapshots": b"RMFTBSNP", "owners": b"RMFTOWNR", "retired": b"RMFTRETD"}
+    assert {(name.partition("/")[0], data[:12]) for name, data in storage.objects.items()} == {
+        (kind, magic + keys.VERSION.to_bytes(4)) for kind, magic in magics.items()}
+    storage.objects = {name: data[:8] + OTHER.to_bytes(4) + data[12:] for name, data in storage.objects.items()}
+    for read in (lambda: keys.unlock(storage, PASSPHRASE), lambda: read_snapshot(repository, made.id)):
+        with pytest.raises(ObjectDamaged, match=f"format {OTHER}, but this version supports format {keys.VERSION}"):
+            read()
 
 
 def test_a_dev_cluster_of_another_version_is_refused(tmp_path: Path) -> None:

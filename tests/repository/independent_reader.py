@@ -1,4 +1,4 @@
-"""Reads the newest snapshot in a directory, following docs/reference/backup-format.md. It imports nothing of raftmft."""
+"""Reads the newest snapshot in a directory as docs/reference/backup-format.md describes, without raftmft."""
 
 from __future__ import annotations
 
