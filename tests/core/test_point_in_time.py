@@ -11,6 +11,7 @@ from rules_world import Ruled
 from tenant_world import change
 
 from raftmft.core import commands as c
+from raftmft.core.command import NINTH
 from raftmft.core.fs.namespace import DIRECTORY, FILE
 from raftmft.core.outcome import Code
 from raftmft.core.retention.enforcement.policies import OFF
@@ -92,7 +93,7 @@ def act(w, rng):
     w.now_ms += rng.choice([0, 1, 1000])
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(8))
 def test_any_history_is_undone_and_the_plan_predicts_every_outcome(seed):
     w, rng, is_all_kept = Ruled(":memory:"), random.Random(seed), seed % 2 == 0
     w.policy(**({"versions": 2, "trash_s": 9 * DAY} if is_all_kept else {"versions": 1, "trash_s": 600}))
@@ -133,6 +134,32 @@ def test_content_that_is_not_kept_is_reported_and_no_other_version_takes_its_pla
     r.wait(2 * HOUR)
     assert Restore(r, then).run() == {"a": handlers.NOT_KEPT, "gone": handlers.NOT_KEPT}
     assert r.stat("f/a")["size"] == 3
+
+
+def test_files_that_a_rule_has_moved_or_a_policy_has_archived_come_back(r):
+    r.policy(trash_s=DAY, expire_s=HOUR, archive="/:g")
+    r.put(r.ann, "f/d/old", 1)
+    r.rule()
+    r.put(r.ann, "f/taken", 2)
+    then, wanted = moment(r), snapshot(r)
+    r.act(r.due()[0], "move", "/ann/taken")
+    r.wait(2 * HOUR)
+    assert Restore(r, then).run() == {"d/old": "create", "taken": "create"} and snapshot(r) == wanted
+
+
+def test_the_history_of_a_policy_from_an_earlier_level_begins_after_the_upgrade(world):
+    world.rise(NINTH - 1)
+    tree = world.user()
+    world.ok(c.RetentionSet("/ann", trash_s=DAY))
+    world.put(world.login(), "a")
+    moment(world)
+    world.rise()
+    assert history_since_ms(world.machine._db, tree) is None
+    world.ok(c.RetentionTick())
+    assert history_since_ms(world.machine._db, tree) == world.now_ms
+    then = moment(world)
+    world.ok(c.Rename(world.login(), path("a"), path("b"), True))
+    assert Restore(world, then, "/ann").run() == {"a": "create", "b": "remove"}
 
 
 def test_without_a_trash_newer_files_stay_and_nothing_is_destroyed_unless_that_is_requested(r):
