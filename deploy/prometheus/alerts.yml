@@ -156,3 +156,56 @@ groups:
         annotations:
           summary: "A rule refers to something that is missing or not allowed"
           runbook: docs/operations/runbook.md#raftmftrulebroken
+      - alert: RaftmftBackupFailed
+        expr: max by (job, target) (raftmft_backup_failing) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The latest backup, verification or prune of the target {{ $labels.target }} failed"
+          runbook: docs/operations/runbook.md#raftmftbackupfailed
+      - alert: RaftmftBackupOverdue
+        expr: >-
+          max by (job, target) (raftmft_backup_overdue) > 0
+          and max by (job, target) (raftmft_backup_last_good_timestamp_seconds) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The target {{ $labels.target }} has no recent good backup"
+          runbook: docs/operations/runbook.md#raftmftbackupoverdue
+      - alert: RaftmftBackupMissing
+        expr: >-
+          max by (job, target) (raftmft_backup_overdue) > 0
+          and max by (job, target) (raftmft_backup_last_good_timestamp_seconds) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The target {{ $labels.target }} has no good backup at all"
+          runbook: docs/operations/runbook.md#raftmftbackupmissing
+      - alert: RaftmftBackupDamaged
+        expr: max by (job, target) (raftmft_backup_damaged_snapshots) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Snapshots on the target {{ $labels.target }} are damaged"
+          runbook: docs/operations/runbook.md#raftmftbackupdamaged
+      - alert: RaftmftKeyExportOutdated
+        expr: max by (job) (raftmft_key_export_outdated) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The key export cannot restore new backups"
+          runbook: docs/operations/runbook.md#raftmftkeyexportoutdated
+      - alert: RaftmftPaused
+        expr: max by (job) (raftmft_paused) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "A restored cluster is paused, and runs no rules, retention or backups"
+          runbook: docs/operations/runbook.md#raftmftpaused
+      - alert: RaftmftRestoreFailing
+        expr: max by (job) (raftmft_restore_failing) > 0
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "A restored cluster cannot copy its content from the backup"
+          runbook: docs/operations/runbook.md#raftmftrestorefailing

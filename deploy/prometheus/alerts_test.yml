@@ -215,3 +215,70 @@ tests:
       - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftRuleBroken",alertstate="firing"}[2h]))
         eval_time: 2h
         exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftBackupFailed
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_backup_failing{job="raftmft-ill",target="far"}', values: 1x200}
+      - {series: 'raftmft_backup_failing{job="raftmft-well",target="far"}', values: 1x5 0x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftBackupFailed",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftBackupOverdue
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_backup_overdue{job="raftmft-ill",target="far"}', values: 1x200}
+      - {series: 'raftmft_backup_last_good_timestamp_seconds{job="raftmft-ill",target="far"}', values: 60x200}
+      - {series: 'raftmft_backup_overdue{job="raftmft-well",target="far"}', values: 0x200}
+      - {series: 'raftmft_backup_last_good_timestamp_seconds{job="raftmft-well",target="far"}', values: 60x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftBackupOverdue",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftBackupMissing
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_backup_overdue{job="raftmft-ill",target="far"}', values: 1x200}
+      - {series: 'raftmft_backup_last_good_timestamp_seconds{job="raftmft-ill",target="far"}', values: 0x200}
+      - {series: 'raftmft_backup_overdue{job="raftmft-well",target="far"}', values: 0x200}
+      - {series: 'raftmft_backup_last_good_timestamp_seconds{job="raftmft-well",target="far"}', values: 0x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftBackupMissing",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftBackupDamaged
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_backup_damaged_snapshots{job="raftmft-ill",target="far"}', values: 2x200}
+      - {series: 'raftmft_backup_damaged_snapshots{job="raftmft-well",target="far"}', values: 0x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftBackupDamaged",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftKeyExportOutdated
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_key_export_outdated{job="raftmft-ill"}', values: 1x200}
+      - {series: 'raftmft_key_export_outdated{job="raftmft-well"}', values: 1x30 0x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftKeyExportOutdated",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftPaused
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_paused{job="raftmft-ill"}', values: 1x200}
+      - {series: 'raftmft_paused{job="raftmft-well"}', values: 1x30 0x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftPaused",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftRestoreFailing
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_restore_failing{job="raftmft-ill"}', values: 1x200}
+      - {series: 'raftmft_restore_failing{job="raftmft-well"}', values: 1x5 0x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftRestoreFailing",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]

@@ -114,7 +114,7 @@ def _overdue(target: Target, age_s: int | None, job: Job | None) -> Problem:
     found = (f"target {name} has no good backup" if age_s is None else
              f"the backup to target {name} is overdue: the last good one is {age_text(age_s)} old")
     advice = (f"run raftmft backup run {name}" if job is None else
-              f"a {_JOB_NAMES[job.kind]} is in progress; see raftmft backup target show {name}")
+              f"a {_JOB_NAMES[job.kind]} is in progress; see raftmft backup jobs {name}")
     return Problem(OVERDUE, found, advice)
 
 
