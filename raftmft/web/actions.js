@@ -10,6 +10,7 @@
 //   confirm    the name of the value that must be typed to confirm
 //   confirmIf  confirmation is required only if this field is set
 //   trial      the body of a dry run, whose result is shown first
+//   follow     a function that continues after the request, with its response, and returns the response to show
 //   result     the keys of the response to show
 //   reword     a function that converts the response for display
 //   leadsTo    the page to open afterward
@@ -17,6 +18,7 @@
 //              `key={other}` sends another value, and `key=text` sends a constant
 
 import { ask } from "./api.js";
+import { followJob, followRecreation, followRestore } from "./backup-jobs.js";
 import { exactSize, localTime, quoted } from "./format.js";
 import { checkAudit, checkFiles, doctor, removeMember } from "./jobs.js";
 import { T } from "./texts.js";
@@ -32,7 +34,8 @@ export const mayDo = (role, needed) =>
 
 /**
  * `option` is added to the command if the field is filled, with {} replaced by the value. If an edit clears the field,
- * `otherwise` is added instead, or `option` with `emptied` as its value.
+ * `otherwise` is added instead, or `option` with `emptied` as its value. `sentAs: "a.b"` puts the value into the object
+ * `a`. A field that `repeats` another must match it, and is not sent.
  */
 const field = (name, option, more) => ({ name, option, ...more });
 const needed = (name, option, more) => field(name, option, { required: true, ...more });
@@ -92,6 +95,40 @@ const grant = (kind) => operator("POST /folders/{folder}/grants", "folder grant 
 const revoke = (kind) => operator(`DELETE /folders/{folder}/grants?${kind}={name}&at={at}&path={path}`,
   `folder revoke {folder} --${kind} {name} --at {at} --path {path}`,
   { impact: `folder-revoke?name={folder}&${kind}={name}&at&path` });
+const nested = (object) => (name, option, more) => field(name, option, { sentAs: `${object}.${name}`, ...more });
+const [ofLocation, credential] = [nested("options"), nested("credentials")];
+const LOCATIONS = {
+  directory: [],
+  s3: [
+    ofLocation("endpoint", "--s3-endpoint {}"), ofLocation("region", "--s3-region {}"),
+    credential("access_key", "--s3-credentials-file FILE", { required: true }),
+    credential("secret_key", "", { ...secret, required: true }),
+    ...folded(credential("session_token", "", secret), ofLocation("addressing", "--s3-addressing {}"),
+      field("ca_certificate", "--s3-ca-file FILE", { ...lines, sentAs: "options.ca" }))],
+  sftp: [
+    ofLocation("host_key", "--sftp-host-key {}", { ...lines, required: true }),
+    field("private_key", "--sftp-key-file FILE", { ...lines, sentAs: "credentials.key" }),
+    credential("password", "--sftp-password-file FILE", secret),
+    ...folded(credential("key_passphrase", "--sftp-key-passphrase-file FILE", secret),
+      ofLocation("ssh_rsa", "--sftp-ssh-rsa", { ...flag, read: () => "yes" }))],
+};
+const ofTarget = [
+  field("schedule", "--schedule {}", { emptied: "off" }),
+  ...["last", "hourly", "daily", "weekly", "monthly"].map((it) => field(`keep_${it}`, `--keep-${it} {}`, whole)),
+  ...folded(field("bandwidth", "--bandwidth {}", bytes), field("take_over", "--take-over", flag),
+    field("append_only", "--append-only", { ...flag, otherwise: "" }))];
+const targetActions = Object.entries(LOCATIONS).flatMap(([kind, fields]) => [
+  [`${kind}TargetAdd`, admin("POST /backup-targets", "backup target add {name} {location}", { fields: [
+    needed("name"), needed("location"), ...fields, needed("passphrase", "--passphrase-file FILE", secret),
+    needed("passphrase_again", "", { ...secret, repeats: "passphrase" }), ...ofTarget] })],
+  [`${kind}TargetMove`, admin("PATCH /backup-targets/{name}", "backup target set {name}", {
+    fields: [needed("location", "--location {}"), ...fields] })]]);
+const backupJob = { follow: followJob, result: ["outcome"] };
+const fromTarget = (more) => field("backup_target", "--from {}", { sentAs: "from", ...more });
+const pointInTime = [field("as_of", "--as-of {}", { type: "datetime-local" }), field("snapshot", "--snapshot {}")];
+const recreate = (kind, command, ...fields) => admin("POST /recreate/start", command, {
+  fields: [needed("name"), fromTarget({ required: true }), ...pointInTime, ...fields], body: { kind },
+  trial: { kind, dry_run: true }, follow: followRecreation, result: ["outcome"] });
 
 export const ACTIONS = {
   join: admin("POST /join-tokens", "token create", {
@@ -206,6 +243,30 @@ export const ACTIONS = {
   fileRestore: operator("POST /file/restore", "file restore {path}", {
     fields: [needed("path"), field("version", "--version {}", whole), field("to", "--to {}"),
       field("overwrite", "--overwrite", flag)], impact: "file-restore?path&to&overwrite" }),
+  restoreAsOf: operator("POST /file/restores", "file restore {path}", {
+    fields: [needed("path"), field("all", "--all", flag), pointInTime[0], fromTarget(), pointInTime[1],
+      ...folded(field("to", "--to {}"), field("overwrite", "--overwrite", flag),
+        field("delete_newer", "--delete-newer", flag))],
+    trial: {}, follow: followRestore, result: ["outcome", "steps"] }),
+
+  ...Object.fromEntries(targetActions),
+  targetSet: admin("PATCH /backup-targets/{name}", "backup target set {name}", { fields: ofTarget, edits: true }),
+  targetRemove: admin("DELETE /backup-targets/{name}", "backup target remove {name}", {
+    confirm: "name", leadsTo: "backups" }),
+  backupRun: operator("POST /backup-targets/{name}/run", "backup run {name}", backupJob),
+  backupVerify: operator("POST /backup-targets/{name}/verify", "backup verify {name}", {
+    fields: [field("read_percent", "--read-data {}%", whole)], ...backupJob }),
+  backupPrune: admin("POST /backup-targets/{name}/prune", "backup prune {name}", {
+    fields: folded(field("forget", "--forget {}", list)), trial: { dry_run: true }, confirm: "name", ...backupJob }),
+  backupCancel: admin("POST /backup-targets/{name}/cancel", "backup cancel {name}"),
+  userRestore: recreate("user", "user restore {name}", field("enable", "--enable", flag)),
+  folderRestore: recreate("folder", "file restore /:{name} --all"),
+  resume: admin("POST /resume", "resume", {
+    fields: [field("drop_events", "--drop-events", flag)], confirm: "cluster", result: ["outcome"],
+    reword: ({ done }) => ({ outcome: done ? T.backups.resumed : T.needsSecond }),
+    impact: "resume?drop_events=false&drop_events" }),
+  restoreRetry: admin("POST /restore", "backup retry-restore", { fields: [fromTarget({ sentAs: "target" })] }),
+  restoreAbandon: admin("DELETE /restore", "backup abandon-restore", { confirm: "cluster" }),
 
   scrub: operator("POST /scrub", "scrub --now", { fields: [field("member", "--member {}")] }),
   checkFiles: viewer("GET /check", "check sync", { run: checkFiles, result: ["outcome"] }),
@@ -320,10 +381,20 @@ export async function perform(action, values, before, tell, signal) {
   const fields = given(action, values, before).filter(({ inRoute }) => !inRoute);
   if (action.edits && !fields.length) throw new Error(T.unchanged);
   for (const one of fields) {
-    body[one.sentAs ?? one.name] = await sent(one, values[one.name]);
+    if (one.repeats) {
+      if (values[one.name] !== values[one.repeats]) throw new Error(T.entriesDiffer(T.labels[one.repeats]));
+      continue;
+    }
+    const [key, inner] = (one.sentAs ?? one.name).split(".");
+    const value = await sent(one, values[one.name]);
+    body[key] = inner ? { ...body[key], [inner]: value } : value;
   }
-  return ask(method, path, { body: Object.keys(body).length ? body : undefined }).then(action.reword);
+  const answer = await ask(method, path, { body: Object.keys(body).length ? body : undefined }).then(action.reword);
+  return action.follow ? action.follow(answer, { body, isTrial: !!action.isTrial, tell, signal }) : answer;
 }
+
+/** Returns the dry run of an action that has a `trial`. */
+export const asTrial = (action) => ({ ...action, body: action.trial, isTrial: true });
 
 /** Returns the values that the action's preview depends on, or null if it has none or a required field is empty. */
 export function impactInput(action, values) {

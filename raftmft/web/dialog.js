@@ -1,6 +1,6 @@
 // The dialog that all actions share. It shows the effect, the fields, the equivalent command and the result.
 
-import { ACTIONS, commandOf, perform, typedOf } from "./actions.js";
+import { ACTIONS, asTrial, commandOf, perform, typedOf } from "./actions.js";
 import { Impact, useImpact } from "./impact.js";
 import { html, useLayoutEffect, useRef, useState } from "./preact.js";
 import { T } from "./texts.js";
@@ -43,7 +43,7 @@ export function Dialog({ name, subject, about, onDone, onClose }) {
     tell(T.working);
     try {
       const now = { ...subject, ...valuesOf(event.target) };
-      const answer = await perform(mustTry ? { ...action, body: action.trial } : action, now, before, tell, end.signal);
+      const answer = await perform(mustTry ? asTrial(action) : action, now, before, tell, end.signal);
       if (mustTry) return setState({ trial: { of: now, answer } });
       if (action.leadsTo) location.hash = href(action.leadsTo);
       onDone(T.done(title));
@@ -67,7 +67,8 @@ export function Dialog({ name, subject, about, onDone, onClose }) {
       ${action.fields.filter(({ isFolded }) => !isFolded).map(input)}
       ${folded.length > 0 && html`
         <details onInvalidCapture=${unfold}><summary>${T.more}</summary>${folded.map(input)}</details>`}
-      ${isTried && html`<div class="trial" tabindex="-1"><p>${T.tried}</p>${told(trial.answer)}</div>`}
+      ${isTried && html`
+        <div class="trial" tabindex="-1"><p>${words.tried ?? T.tried}</p>${told(trial.answer)}</div>`}
       ${action.impact && html`<${Impact} ...${preview} />`}
       ${wanted && html`<${Input} name="confirmed" label=${T.confirm(wanted)} />`}
       ${hasCommand && command(commandOf(action, values, before) + (mustTry ? " --dry-run" : ""))}

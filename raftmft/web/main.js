@@ -7,6 +7,7 @@ import { time } from "./format.js";
 import { useLive } from "./live.js";
 import { Admins, Tokens } from "./pages/access.js";
 import { Audit } from "./pages/audit.js";
+import { Backups, BackupTarget, RestoreNotices } from "./pages/backups.js";
 import { Cluster, Member } from "./pages/cluster.js";
 import { Directories, Directory } from "./pages/directories.js";
 import { File, Files, Health, Uploads } from "./pages/files.js";
@@ -14,7 +15,7 @@ import { Held } from "./pages/held.js";
 import { Events, Rule, Rules } from "./pages/rules.js";
 import { Retention } from "./pages/retention.js";
 import { Bans, Sessions } from "./pages/sessions.js";
-import { Backups, Certificates, Documents, HostKeys, Options } from "./pages/settings.js";
+import { Certificates, Documents, HostKeys, Options } from "./pages/settings.js";
 import { Folder, Folders, Group, Groups } from "./pages/sharing.js";
 import { Invitation, SignIn } from "./pages/signin.js";
 import { Authorities, User, Users } from "./pages/users.js";
@@ -31,13 +32,12 @@ const MENU = [
   { admins: Admins, tokens: Tokens, backups: Backups },
 ];
 const PAGES = Object.assign(
-  { rule: Rule },
+  { rule: Rule, target: BackupTarget },
   { member: Member, user: User, group: Group, folder: Folder, directory: Directory, file: File }, ...MENU);
 const ABOVE = {
-  rule: "rules",
+  rule: "rules", target: "backups",
   member: "cluster", user: "users", group: "groups", folder: "folders", directory: "directories", file: "files" };
-const NEEDS = {
-  rules: "operator", admins: "admin", tokens: "admin", backups: "admin", directories: "admin", documents: "operator" };
+const NEEDS = { rules: "operator", admins: "admin", tokens: "admin", directories: "admin", documents: "operator" };
 const OF_MANAGERS = ["users", "user", "groups", "group", "sessions"];
 
 function App() {
@@ -108,6 +108,7 @@ function Frame({ me, page, query, onOut }) {
       </nav>
       <main class=${live.blindSince ? "blind" : ""}>
         ${live.blindSince && html`<${Blind} live=${live} />`}
+        ${live.status && html`<${RestoreNotices} status=${live.status} />`}
         <h1 ref=${heading} tabindex="-1">${T.pages[page]}</h1>
         <p role="status" class=${said && "notice good"}>${said && text(said)}</p>
         <${PAGES[page]} query=${query} />

@@ -1,18 +1,11 @@
-// All text of the panel. A translation replaces this file. Error messages and option descriptions come from the node.
+// The text of the panel. A translation replaces this file, backup-texts.js and phrases.js. Error messages and option
+// descriptions come from the node.
 
+import * as ofBackups from "./backup-texts.js";
 import { number, size } from "./format.js";
+import { action, counted, edit, listed, sentence } from "./phrases.js";
 
-const counted = (count, one, many = `${one}s`) => `${number(count)} ${count === 1 ? one : many}`;
-const listed = (names) => new Intl.ListFormat("en").format(names);
-/** Capitalizes a phrase from the node, and adds a period if it has none. */
-export const sentence = (phrase) => `${phrase[0].toUpperCase()}${phrase.slice(1)}${/[.?]$/.test(phrase) ? "" : "."}`;
-/**
- * `label` is the text of the button, of the dialog's title and, unless `more.submit` is set, of its submit button.
- * `effect` is a string, or a function of the subject.
- */
-const action = (label, effect, more) =>
-  ({ label, effect: typeof effect === "string" ? () => effect : effect, ...more });
-const edit = (effect, more) => action("Edit", effect, { submit: "Save", ...more });
+export { sentence };
 
 const ONCE = "Copy it now, because it will not be shown again.";
 const ROLES = "A viewer has read-only access. An operator can also manage users, sessions, bans and members. "
@@ -43,7 +36,7 @@ export const T = {
     health: "Storage health", retention: "Retention",
     rules: "Rules", rule: "Rule", events: "Events", held: "Pending files",
     options: "Options", documents: "Apply and export", hostkeys: "Host keys", certificates: "Certificates",
-    admins: "Administrators", tokens: "API tokens", backups: "Backups",
+    admins: "Administrators", tokens: "API tokens", backups: "Backups", target: "Backup target",
   },
 
   // --- all pages
@@ -81,6 +74,7 @@ export const T = {
   noQuorumToSignIn: "You cannot sign in here because this node has no quorum. "
     + "Try another node, or run raftmft status on this one.",
   newPassword: "At least 12 characters.",
+  entriesDiffer: (label) => `${label}: the two entries do not match.`,
   passwordsDiffer: "The passwords do not match.",
   scan: "Scan the QR code with an authenticator app, or enter the setup key below it. "
     + "Then enter the one-time code that the app shows.",
@@ -205,19 +199,11 @@ export const T = {
     export: "Export configuration",
     withHashes: "Export with password hashes",
   },
-  backups: {
-    what: "A backup contains the current users, file metadata, options and audit log. "
-      + "It does not contain the content of files.",
-    download: "Download backup",
-    onHost: "Command-line tasks",
-    why: "These tasks need access to a host's files or a stopped node, so they are not available in the panel.",
-    verify: "Verify a backup",
-    key: "Export the cluster key, which decrypts the secrets in a backup",
-    restore: "Restore a backup to a new cluster",
-  },
+  backups: ofBackups.backups,
 
   /** Column headings and field labels, by the API's keys. */
   labels: {
+    ...ofBackups.labels,
     // general
     actions: "Actions", address: "Address", by: "Created by", command: "Command", comment: "Comment",
     enabled: "Enabled", expires: "Expires", id: "ID", kind: "Type", name: "Name", note: "Note", outcome: "Result",
@@ -282,6 +268,7 @@ export const T = {
 
   /** The help text below a field, by the API's keys. An action's own `hints` take precedence. */
   hints: {
+    ...ofBackups.hints,
     // users and bans
     expires: "In your time zone. Leave empty for no expiry.",
     from: "Networks, such as 192.0.2.0/24. Leave empty to allow any address.",
@@ -327,7 +314,7 @@ export const T = {
     // rules and events
     actions: "One per line, run in order. Example: webhook url=https://example.com/in",
     on: "One per line: upload, download, delete, rename, mkdir, login, login-refused, quota, expiry, member-down, "
-      + "schedule or inspect.",
+      + "backup-failed, schedule or inspect.",
     schedule: "A cron expression. Example: 30 6 * * mon-fri Europe/Berlin.",
     waiting: "Also selects the rule's events that have not failed yet.",
     // options, documents and host keys
@@ -357,6 +344,8 @@ export const T = {
 
   /** The text of each entry of ACTIONS in actions.js. `after` is shown above the result. */
   actions: {
+    ...ofBackups.actions,
+
     // members
     join: action("Add member", "Creates a single-use token that allows one host to join the cluster.", {
       after: `Pass this token to raftmft join on the new host. ${ONCE}`,

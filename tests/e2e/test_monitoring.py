@@ -22,6 +22,7 @@ import yaml
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
 from raftmft.cli.dev import free_ports
+from raftmft.cluster.certificates import write_file
 from tests import forked
 from tests.e2e.harness import RAFTMFT, wait_for
 
@@ -145,6 +146,10 @@ def test_every_alert_is_tested_and_has_its_page():
 
 def test_prometheus_checks_the_certificate_and_has_an_answer_for_every_chart(node, tmp_path):
     node.sftp("n1", f"put {__file__} a\nget a {tmp_path}/a\n")
+    write_file(tmp_path / "pass", b"a long passphrase of ours")
+    (tmp_path / "far").mkdir()
+    node.run("backup", "target", "add", "far", str(tmp_path / "far"), "--passphrase-file", str(tmp_path / "pass"))
+    node.run("backup", "run", "far")
     text, (port,) = scrape(node), free_ports(1)
     subprocess.run([program("promtool"), "check", "metrics"], input=text, text=True, check=True)
     assert set(re.findall(r"raftmft_\w+", str(ALERTS))) <= set(re.findall(r"(?m)^\w+", text))

@@ -198,8 +198,8 @@ def test_every_change_of_the_api_is_an_action_with_its_role_its_fields_and_a_rea
         [name, type === "datetime-local" ? "2099-01-01T00:00" : "it's $(x)"]));
       return Object.entries(ACTIONS).map(([name, action]) => ({
         route: action.route, role: action.role, command: commandOf(action, values(action)),
-        sent: action.run ? [] : [...action.fields.filter((f) => !f.inRoute).map((f) => f.sentAs ?? f.name),
-          ...Object.keys({ ...action.body, ...action.trial })],
+        sent: action.run ? [] : [...action.fields.filter((f) => !f.inRoute && !f.repeats)
+          .map((f) => (f.sentAs ?? f.name).split(".")[0]), ...Object.keys({ ...action.body, ...action.trial })],
         words: [T.actions[name]?.label, ...action.fields.map((field) => T.labels[field.name])] }));
     }""")
 
@@ -212,6 +212,8 @@ def test_every_change_of_the_api_is_an_action_with_its_role_its_fields_and_a_rea
     sent["post /members//fault"] = {"kind", "seconds"}  # a step of raftmft drill, which needs SFTP clients
     for route in ("post /rules", "patch /rules/"):  # only commands resolve references to files and variables
         sent[route] = {"secrets"}
+    sent |= {"post /file/restores//start": set(), "delete /file/restores/": set(),  # later steps, in backup-jobs.js
+             "post /recreate/finish": {"kind", "name", "from", "enable", "snapshot", "complete"}}
     for action in actions:
         words = tuple(shlex.split(action["command"]))
         (leaf,) = [leaf for leaf in LEAVES if words[: len(leaf)] == leaf]

@@ -13,6 +13,7 @@ import trio
 from starlette.responses import StreamingResponse
 from starlette.types import Receive, Scope, Send
 
+from raftmft.core.backup.jobs import Job
 from raftmft.core.members.certificates import LISTED
 from raftmft.node.admin.api import MANAGER, TOO_OFTEN, Call, Operation, error
 from raftmft.node.admin.audit import iso
@@ -22,7 +23,7 @@ from raftmft.node.host.clock import now_ms
 from raftmft.node.panel.history import LoadHistory
 from raftmft.node.panel.tickets import Tickets
 
-EVERY_S = 2.0
+EVERY_S, PROGRESS_LIMIT_S = 2.0, 0.5
 MAX_STREAMS = 64
 """A quarter of the admin port's connections."""
 LONGEST_S = 600.0
@@ -50,6 +51,7 @@ class Live:
         """
         if after is None:
             await self._history.fetch_past()
+        progress = await self._backup_progress()
         if (person := self._tickets.find(ticket)) is None or person.role == MANAGER:
             return None
         node = self._node
@@ -62,7 +64,21 @@ class Live:
             "members": {m.name: {"id": m.id, "weight": m.weight, "panel": self._history.panels.get(m.id, ""),
                                  "certificate_end": iso(ends[m.id]) if m.id in ends else None}
                         for m in node.view.members()},
+            "backup_progress": progress,
             "is_first": after is None, "samples": [one for one in self._history.samples if one[0] > (after or 0)]}
+
+    async def _backup_progress(self) -> dict[int, Any]:
+        """Returns the progress of the running backup jobs by id. A member that is slow to answer is left out."""
+        progress = {}
+
+        async def ask(job: Job) -> None:
+            progress[job.id] = await self._node.backups.progress_of(job)
+
+        with trio.move_on_after(PROGRESS_LIMIT_S):
+            async with trio.open_nursery() as nursery:
+                for job in self._node.state.machine.backups.running():
+                    nursery.start_soon(ask, job)
+        return progress
 
 
 class _Events(AsyncIterator[str]):

@@ -6,6 +6,7 @@ import { number, size, time } from "../format.js";
 import { html, Panel, useContext } from "../preact.js";
 import { sentence, T } from "../texts.js";
 import { badge, buttons, command, errorNotice, facts, link, Loaded, Table, text, when, word } from "../widgets.js";
+import { lastGood } from "./backups.js";
 
 /** Certificates are renewed 30 days before they expire, so one that expires within this time is overdue. */
 const LATE_MS = 21 * 86_400_000;
@@ -31,7 +32,8 @@ export function Cluster() {
     </section>
     ${facts({
       live_bytes: size(status.live_bytes), room_bytes: size(status.room_bytes),
-      reclaimable_bytes: size(status.reclaimable_bytes), to_copy: status.to_copy.chunks, here: live.here,
+      reclaimable_bytes: size(status.reclaimable_bytes), to_copy: status.to_copy.chunks, last_good: lastGood(status),
+      here: live.here,
     })}
     <h2>${T.members}</h2>
     <${Table} label=${T.members} rows=${membersOf(live)} columns=${{

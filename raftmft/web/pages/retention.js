@@ -27,6 +27,7 @@ export const Retention = ({ query: { path, after } }) => html`
     overdue: null, actions: (_, row) => buttons(["retentionRemove"], row, row.path),
   }} />
   <h2>${T.kept}</h2>
+  ${buttons(["restoreAsOf"], { path, all: true })}
   <${Filter}><${Input} name="path" label=${T.findKept} value=${path} /><//>
   ${path && [kept("trash", T.labels.trash_s, { path, after }, "version"),
     kept("versions", T.labels.versions, { path })]}

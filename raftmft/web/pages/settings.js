@@ -1,4 +1,4 @@
-// The Options, Apply and export, Host keys, Certificates and Backups pages.
+// The Options, Apply and export, Host keys and Certificates pages.
 
 import { useAnswer } from "../api.js";
 import { html, Panel, useContext } from "../preact.js";
@@ -62,16 +62,3 @@ export const Certificates = () => html`
     expires: (_, { not_after }) => when(not_after, T.unknown),
     actions: (_, one) => buttons([one.state === "listed" && "certRevoke"], one, one.name),
   }} />`;
-
-export const Backups = () => html`
-  <p>${T.backups.what}</p>
-  <p><a class="button primary" download href="/panel/backup">${T.backups.download}</a></p>
-  ${command("backup create")}
-  <h2>${T.backups.onHost}</h2>
-  <p>${T.backups.why}</p>
-  <${Table} label=${T.backups.onHost} columns=${{ task: null, command: code }} rows=${[
-    { task: T.backups.verify, command: "raftmft backup verify FILE" },
-    { task: T.backups.key, command: "raftmft key export --data-dir /var/lib/raftmft --passphrase-file - --out FILE" },
-    { task: T.backups.restore, command: "raftmft restore --help" },
-  ]} />
-  ${buttons(["recover"])}`;

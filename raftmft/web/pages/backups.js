@@ -1,0 +1,142 @@
+// The Backups and Backup target pages, and the notices about a restored cluster that appear on every page.
+//
+// Health and progress come from the live status. Polling the API instead would keep an idle sign-in from expiring.
+
+import { useAnswer } from "../api.js";
+import { quoted, size } from "../format.js";
+import { html, Panel, useContext } from "../preact.js";
+import { sentence, T } from "../texts.js";
+import {
+  badge, buttons, code, command, errorNotice, facts, href, link, Loaded, PagedTable, Table, text, when,
+} from "../widgets.js";
+
+const MAX_SNAPSHOTS = 500;
+const B = T.backups;
+const age = ({ age_seconds: seconds }) => (seconds === null ? B.noneYet : B.ago(seconds));
+const kindOf = ({ location }) => location.match(/^(s3|sftp)\b/)?.[1] ?? "directory";
+
+/** The age of each target's last good backup, for the Cluster page. */
+export const lastGood = ({ backups }) => (backups.length
+  ? backups.map((one) => html`<div>${link(one.name, "target", { name: one.name })}: ${age(one)}</div>`)
+  : link(B.notConfigured, "backups"));
+
+export function RestoreNotices({ status: { paused, restore } }) {
+  return html`
+    ${paused && html`
+      <section class="notice warn" aria-label=${B.paused}>
+        <strong>${B.paused}</strong>
+        <p>${text(B.restoredFrom(paused))} ${text(paused.text)}</p>
+        ${buttons(["resume"])}
+      </section>`}
+    ${restore && html`
+      <section class=${restore.error ? "notice bad" : "notice"} aria-label=${B.restoring}>
+        <strong>${B.restoring}</strong>
+        <progress max="100" value=${restore.percent} aria-label=${B.restoring} />
+        <p>${text(B.copied(restore))} ${restore.error && text(sentence(restore.error))}</p>
+        ${restore.error && buttons(["restoreRetry", "restoreAbandon"])}
+      </section>`}`;
+}
+
+function Running({ job }) {
+  const { progress } = job;
+  return html`
+    <div class="notice">
+      <p>${text(B.running(job))}</p>
+      ${progress?.total > 0 && html`
+        <progress max=${progress.total} value=${progress.done} aria-label=${B.running(job)} />`}
+    </div>`;
+}
+
+function Target({ target, hasLink }) {
+  const { live } = useContext(Panel);
+  const { name, location, schedule, next_run, bandwidth, append_only, options } = target;
+  const health = live.status?.backups.find((one) => one.name === name);
+  const job = health?.running && { ...health.running, progress: live.backup_progress[health.running.id] };
+  const counts = Object.entries(target.keep).map(([period, count]) => [`keep_${period}`, count]);
+  const subject = { ...options, ...Object.fromEntries(counts), name, location, schedule, bandwidth, append_only,
+    ca_certificate: options.ca, ssh_rsa: !!options.ssh_rsa };
+  return html`
+    <section class="target" aria-label=${name}>
+      <h2>${text(name)}</h2>
+      ${health?.warnings.map((warning) => html`<p class="notice warn">${text(sentence(warning))}</p>`)}
+      ${job && html`<${Running} job=${job} />`}
+      ${facts({
+        last_good: health ? age(health) : T.unknown, schedule: code(schedule) || B.manual,
+        ...(next_run && Date.parse(next_run) > live.now_ms && { next_run: when(next_run) }), keep: B.kept(target),
+        bandwidth: bandwidth ? T.aSecond(size(bandwidth)) : B.unlimited, location: code(location),
+      })}
+      <div class="buttons">
+        ${hasLink && html`
+          <a class="button" href=${href("target", { name })} aria-label="${B.details}: ${name}">${B.details}</a>`}
+        ${buttons(["backupRun", "backupVerify", !append_only && "backupPrune", job && "backupCancel", "targetSet",
+          `${kindOf(target)}TargetMove`, "targetRemove"], subject, name)}
+      </div>
+    </section>`;
+}
+
+function BackupFile({ keyExport }) {
+  return html`
+    <h2>${B.file}</h2>
+    <p>${B.what} ${keyExport && B.keyExport[keyExport.state]}</p>
+    <p><a class="button" download href="/panel/backup">${B.download}</a></p>
+    ${command("backup create")}
+    <h2>${B.onHost}</h2>
+    <p>${B.why}</p>
+    <${Table} label=${B.onHost} columns=${{ task: null, command: code }} rows=${[
+      { task: B.verify, command: "raftmft backup verify FILE" },
+      { task: B.key, command: "raftmft key export --data-dir /var/lib/raftmft --passphrase-file - --out FILE" },
+      { task: B.restore, command: "raftmft restore --help" },
+    ]} />
+    ${buttons(["recover"])}`;
+}
+
+export function Backups() {
+  const { role, live: { status } } = useContext(Panel);
+  const show = ({ targets }) => (targets.length
+    ? targets.map((target) => html`<${Target} key=${target.name} target=${target} hasLink />`)
+    : html`<p class="empty">${B.noTargets}</p>`);
+  const last = status && !status.restore && status.last_restore;
+  return html`
+    ${last && last.outcome !== "complete" && html`
+      <section class="notice bad" aria-label=${B.restoreIncomplete}>
+        <strong>${B.restoreIncomplete}</strong>
+        <p>${text(B.notCopied(last))}</p>
+        ${buttons(["restoreRetry"])}
+      </section>`}
+    <p>${B.aboutTargets}</p>
+    ${buttons(["directoryTargetAdd", "s3TargetAdd", "sftpTargetAdd"])}
+    <${Loaded} state=${useAnswer("/backup-targets")} show=${show} words="backup target list" />
+    ${role === "admin" && html`<${BackupFile} keyExport=${status?.key_export} />`}`;
+}
+
+function History({ name }) {
+  const { role } = useContext(Panel);
+  const path = `/backup-targets/${encodeURIComponent(name)}`;
+  const restore = ({ id }) => buttons([role === "admin" && "restoreAsOf"], { backup_target: name, snapshot: id }, id);
+  const showSnapshots = ({ snapshots, total, problems }) => html`
+    ${problems.map(errorNotice)}
+    <${PagedTable} label=${B.snapshots} rows=${snapshots.toReversed()} columns=${{
+      time: (time) => when(time), state: badge, snapshot: (_, { id }) => code(id), users: null, files: null,
+      file_bytes: size, actions: (_, row) => restore(row),
+    }} />
+    ${total > snapshots.length && html`<p>${B.newestOf(snapshots.length, total)}</p>`}`;
+  const showJobs = ({ jobs }) => html`
+    <${Table} label=${B.jobs} rows=${jobs.toReversed()} columns=${{
+      began: (time) => when(time), kind: null, state: badge, started_by: (_, { actor }) => actor || B.bySchedule,
+      outcome: (_, job) => (job.ended ? job.error || B.result(job) : B.running(job)),
+    }} />`;
+  return html`
+    <h2>${B.snapshots}</h2>
+    ${buttons(["userRestore", "folderRestore"], { backup_target: name })}
+    <${Loaded} state=${useAnswer(`${path}/snapshots`, { limit: MAX_SNAPSHOTS })} show=${showSnapshots}
+      words="backup list ${quoted(name)}" />
+    <h2>${B.jobs}</h2>
+    <${Loaded} state=${useAnswer(`${path}/jobs`)} show=${showJobs} words="backup jobs ${quoted(name)}" />`;
+}
+
+export function BackupTarget({ query: { name = "" } }) {
+  const { value, error } = useAnswer("/backup-targets");
+  if (!value) return errorNotice(error) || html`<p class="empty" aria-busy="true">${T.loading}</p>`;
+  const target = value.targets.find((one) => one.name === name);
+  return target ? html`<${Target} target=${target} /><${History} name=${name} />` : errorNotice(B.noSuchTarget);
+}

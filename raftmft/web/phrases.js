@@ -1,0 +1,15 @@
+// The building blocks of the panel's text, for texts.js and backup-texts.js.
+
+import { number } from "./format.js";
+
+export const counted = (count, one, many = `${one}s`) => `${number(count)} ${count === 1 ? one : many}`;
+export const listed = (names) => new Intl.ListFormat("en").format(names);
+/** Capitalizes a phrase from the node, and adds a period if it has none. */
+export const sentence = (phrase) => `${phrase[0].toUpperCase()}${phrase.slice(1)}${/[.?]$/.test(phrase) ? "" : "."}`;
+/**
+ * `label` is the text of the button, of the dialog's title and, unless `more.submit` is set, of its submit button.
+ * `effect` is a string, or a function of the subject.
+ */
+export const action = (label, effect, more) =>
+  ({ label, effect: typeof effect === "string" ? () => effect : effect, ...more });
+export const edit = (effect, more) => action("Edit", effect, { submit: "Save", ...more });
