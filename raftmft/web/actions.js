@@ -257,7 +257,8 @@ export const ACTIONS = {
   backupVerify: operator("POST /backup-targets/{name}/verify", "backup verify {name}", {
     fields: [field("read_percent", "--read-data {}%", whole)], ...backupJob }),
   backupPrune: admin("POST /backup-targets/{name}/prune", "backup prune {name}", {
-    fields: folded(field("forget", "--forget {}", list)), trial: { dry_run: true }, confirm: "name", ...backupJob }),
+    fields: folded(field("forget", "--forget {}", list)), trial: { dry_run: true }, confirm: "name", ...backupJob,
+    result: ["outcome", "removed"] }),
   backupCancel: admin("POST /backup-targets/{name}/cancel", "backup cancel {name}"),
   userRestore: recreate("user", "user restore {name}", field("enable", "--enable", flag)),
   folderRestore: recreate("folder", "file restore /:{name} --all"),

@@ -1,13 +1,13 @@
 // Follows backup jobs and restores of files after the request that starts them. See `follow` in actions.js.
 
 import { ask } from "./api.js";
-import { T } from "./texts.js";
+import { sentence, T } from "./texts.js";
 
 const WAIT_MS = 1000;
 const MAX_STEPS = 200;
 
 /** Waits for a run, prune or verification. The job continues if the dialog is closed. */
-export async function followJob(started, { isTrial, tell, signal }) {
+export async function followJob(started, { tell, signal }) {
   let job = started;
   while (!job.ended) {
     tell(T.backups.running(job));
@@ -15,7 +15,7 @@ export async function followJob(started, { isTrial, tell, signal }) {
   }
   if (job.state !== "done") throw new Error(job.error);
   const { removed_snapshots: removed = [], warnings = [] } = job.result;
-  return { outcome: [T.backups.result(job, isTrial), ...warnings.map(T.impact.warning), ...removed] };
+  return { outcome: [T.backups.result(job), ...warnings.map(sentence)].join(" "), removed };
 }
 
 /** Waits for the plan of a restore and, unless this is a trial, carries it out. Closing the dialog stops it. */

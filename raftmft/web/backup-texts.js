@@ -33,7 +33,7 @@ function duration(seconds) {
 const RESULTS = {
   run: ({ snapshot, files, file_bytes, sent_bytes }) =>
     `Saved snapshot ${snapshot} with ${counted(files, "file")} (${size(file_bytes)}). Sent ${size(sent_bytes)}.`,
-  prune: ({ removed, kept, freed_bytes }, isTrial) => `${isTrial ? "Would delete" : "Deleted"} `
+  prune: ({ removed, kept, freed_bytes, dry_run }) => `${dry_run ? "Would delete" : "Deleted"} `
     + `${counted(removed, "snapshot")} and ${size(Math.max(0, freed_bytes))}, leaving ${counted(kept, "snapshot")}.`,
   verify: () => "No damage was found.",
 };
@@ -47,14 +47,14 @@ export const backups = {
   newestOf: (shown, all) => `Showing the newest ${number(shown)} of ${counted(all, "snapshot")}.`,
   ago: (seconds) => `${duration(seconds)} ago`,
   kept: ({ keep, append_only }) => Object.entries(keep).filter(([, count]) => count)
-    .map(([period, count]) => `${count} ${period}`).join(", ") || (append_only ? "all (append-only)" : "all"),
+    .map(([period, count]) => `${count} ${period === "last" ? "latest" : period}`).join(", ") || (append_only ? "all (append-only)" : "all"),
   running: ({ kind, member, state, progress }) => {
     if (state === "waiting") return "Waiting for an earlier job.";
     const amount = progress?.unit === "bytes" ? size : number;
     const share = progress?.total ? `, ${amount(progress.done)} of ${amount(progress.total)}` : "";
     return `${JOBS[kind]} in progress on ${member}${progress ? `: ${progress.phase}${share}` : ""}.`;
   },
-  result: ({ kind, result }, isTrial = result.dry_run) => RESULTS[kind](result, isTrial),
+  result: ({ kind, result }) => RESULTS[kind](result),
 
   paused: "This restored cluster is paused",
   restoredFrom: ({ source, backup_time }) => `It was restored from ${source}, as of ${time(backup_time)}.`,
@@ -107,7 +107,7 @@ export const labels = {
   last_good: "Last good backup", location: "Location", passphrase: "Passphrase", passphrase_again: "Confirm passphrase",
   read_percent: "Data to read (%)", region: "Region", secret_key: "Secret key", session_token: "Session token",
   snapshot: "Snapshot", ssh_rsa: "Accept RSA signatures with SHA-1", started_by: "Started by", steps: "Steps",
-  take_over: "Take over a repository that belongs to another cluster",
+  removed: "Affected snapshots", take_over: "Take over a repository that belongs to another cluster",
 };
 
 export const hints = {
