@@ -67,8 +67,8 @@ class BackupService:
         """Returns the fields of a running job's Progress, or None if its member does not report any."""
         question = {"job": job.id, "attempt": job.attempt}
         with suppress(RaftmftError, KeyError, TypeError, ValueError):
-            answer = (await self._answer(job.member, question) if job.member == self._node.me else
-                      await self._links.request(job.member, OPERATION, question, timeout_s=ASK_LIMIT_S))
+            answer: Any = (await self._answer(job.member, question) if job.member == self._node.me else
+                           await self._links.request(job.member, OPERATION, question, timeout_s=ASK_LIMIT_S))
             return asdict(Progress(str(answer["phase"]), int(answer["done"]), int(answer["total"]),
                                    str(answer["unit"])))
         return None
