@@ -93,7 +93,7 @@ class BackupService:
 
     async def _attempt(self, job: Job, scope: trio.CancelScope, progress: Progress) -> None:
         with scope:
-            log.info("backup %s %s: job %d, attempt %d begins", job.kind, job.target, job.id, job.attempt)
+            log.info("%s begins: job %d, attempt %d", _title(job), job.id, job.attempt, extra=fields(index=job.id))
             try:
                 result = await self._perform(job, progress)
             except (RaftmftError, OSError) as error:
@@ -130,9 +130,9 @@ class BackupService:
     async def _report(self, job: Job, result: JobResult) -> None:
         """Commits the end of the job. It retries until the attempt is cancelled, which its own end also does."""
         if result.error:
-            log.error("backup %s %s failed: %s", job.kind, job.target, result.error, extra=fields(index=job.id))
+            log.error("%s failed: %s", _title(job), result.error, extra=fields(index=job.id))
         else:
-            log.info("backup %s %s succeeded: %s", job.kind, job.target, result.summary, extra=fields(index=job.id))
+            log.info("%s succeeded: %s", _title(job), result.summary, extra=fields(index=job.id))
         end = BackupEnd(job.id, job.attempt, result.error, result.summary, json.dumps(result.result),
                         result.good_snapshot, result.good_ms, result.damaged)
         while True:
@@ -140,3 +140,7 @@ class BackupService:
                 await self._node.epoch.execute(end)
                 return
             await trio.sleep(AGAIN_S)
+
+
+def _title(job: Job) -> str:
+    return f"backup {job.kind} {job.target}"
