@@ -58,6 +58,7 @@ nav:
       - operations/security.md
       - operations/security-policy.md
       - operations/upgrade.md
+      - operations/backups.md
       - operations/backup-targets.md
       - operations/recovery.md
       - operations/restored-cluster.md

@@ -131,6 +131,7 @@ def test_a_failing_bucket_fails_the_run_and_the_next_one_resumes(lone, s3_proxy,
     assert backups.extracted() == {"data": data}
 
 
+@pytest.mark.promise(11)
 def test_damage_is_found_and_repaired_and_lost_content_is_never_good(lone, tmp_path):
     backups = Backups(lone, tmp_path)
     lone.store_plain()
@@ -154,6 +155,7 @@ def test_damage_is_found_and_repaired_and_lost_content_is_never_good(lone, tmp_p
     assert backups.json("prune", "t", "--dry-run")["result"]["removed_snapshots"] == [first]
     assert len(backups.states()) == 2
     assert backups.json("prune", "t")["result"]["removed_snapshots"] == [first]
+    assert re.search(f"{truncated.name}.* is truncated.*no snapshot is affected", backups.error("verify", "t"))
     backups.json("verify", "t", "--read-data", "100%")
     good = backups.target()
     assert backups.states() == ["good"] and good["error"] == ""
