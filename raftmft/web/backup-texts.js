@@ -15,7 +15,8 @@ const STOPS = "Closing this dialog stops the restore. It is safe to repeat it.";
 const PREVIEW = { tried: "Nothing has been changed yet. This is what would happen:" };
 const SCHEDULE = { schedule: "A cron expression, such as 30 2 * * * Europe/Berlin. Leave empty for manual runs only." };
 const LOCATIONS = {
-  directory: "An absolute path that is mounted on every host.", s3: "s3://BUCKET/PREFIX", sftp: "sftp://USER@HOST/PATH",
+  directory: "An absolute path that is mounted on every host.", s3: "s3://BUCKET/PREFIX or https://HOST/BUCKET/PREFIX",
+  sftp: "sftp://USER@HOST/PATH",
 };
 const add = (label, kind) => action(label, "The location must be empty, or contain a repository that the passphrase "
   + "opens. The cluster does not store the passphrase, and nothing can be restored without it.",
@@ -153,6 +154,7 @@ export const actions = {
       + "snapshot.", backup_target: "Needs the role admin. Leave empty to restore from versions and trash.",
     snapshot: "The ID of a snapshot on that target, instead of a time.", to: "Leave empty to restore in place.",
     overwrite: "Also replaces files that would not be kept as a version or in the trash." } }),
-  userRestore: recreate("user", "Recreates the user with its home, credentials, limits, groups and grants."),
+  userRestore: recreate("user", "Recreates the user with its home, credentials, limits, groups and grants. "
+    + "The user stays disabled unless you enable it."),
   folderRestore: recreate("folder", "Recreates the shared folder with its files and settings."),
 };

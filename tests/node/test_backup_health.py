@@ -68,7 +68,8 @@ def test_a_failure_is_reported_until_a_job_of_its_kind_succeeds(cluster: Cluster
     running = begin(cluster)
     assert lines(cluster) == [
         "backup target far: last good backup 3 h ago, no schedule, run in progress on n1",
-        "warning: the last backup of target far failed: no space left (to try again, run raftmft backup run far)"]
+        "warning: the last backup of target far failed: no space left "
+        "(after fixing that, run raftmft backup run far)"]
     assert warned(cluster) == ["backup far"]
     values = measure_targets(cluster.machine)["far"]
     assert values.keys() == (TARGET_GAUGES | TARGET_COUNTERS).keys()

@@ -101,7 +101,7 @@ def _describe(health: TargetHealth, machine: Machine) -> dict[str, Any]:
 def _failures(target: Target) -> list[Problem]:
     name = target.name
     problems = [Problem(kind, f"the last {_JOB_NAMES[kind]} of target {name} failed: {error}",
-                        f"to try again, run raftmft backup {kind} {name}")
+                        f"after fixing that, run raftmft backup {kind} {name}")
                 for kind, error in target.errors.items() if not (kind == VERIFY and target.damaged)]
     if target.damaged:
         problems.append(Problem(DAMAGED, f"target {name} has {counted(len(target.damaged), 'damaged snapshot')}",

@@ -13,7 +13,18 @@ import {
 const MAX_SNAPSHOTS = 500;
 const B = T.backups;
 const age = ({ age_seconds: seconds }) => (seconds === null ? B.noneYet : B.ago(seconds));
-const kindOf = ({ location }) => location.match(/^(s3|sftp)\b/)?.[1] ?? "directory";
+const warning = (line) => html`<p class="notice warn">${text(sentence(line))}</p>`;
+
+/** The same distinction as `kind_of` in repository/storage/urls.py. */
+function kindOf({ location }) {
+  if (/^(\/|file:)/i.test(location)) return "directory";
+  return /^(s3|https?):/i.test(location) ? "s3" : "sftp";
+}
+
+/** The warnings about backups and the key export. They do not affect the verdict, so they are shown apart from it. */
+export const backupWarnings = ({ backups, key_export }) =>
+  [...backups.flatMap(({ warnings }) => warnings), key_export.warning].filter(Boolean);
+export const BackupWarnings = ({ status }) => backupWarnings(status).map(warning);
 
 /** The age of each target's last good backup, for the Cluster page. */
 export const lastGood = ({ backups }) => (backups.length
@@ -58,7 +69,7 @@ function Target({ target, hasLink }) {
   return html`
     <section class="target" aria-label=${name}>
       <h2>${text(name)}</h2>
-      ${health?.warnings.map((warning) => html`<p class="notice warn">${text(sentence(warning))}</p>`)}
+      ${health?.warnings.map(warning)}
       ${job && html`<${Running} job=${job} />`}
       ${facts({
         last_good: health ? age(health) : T.unknown, schedule: code(schedule) || B.manual,

@@ -6,7 +6,7 @@ import { number, size, time } from "../format.js";
 import { html, Panel, useContext } from "../preact.js";
 import { sentence, T } from "../texts.js";
 import { badge, buttons, command, errorNotice, facts, link, Loaded, Table, text, when, word } from "../widgets.js";
-import { lastGood } from "./backups.js";
+import { BackupWarnings, backupWarnings, lastGood } from "./backups.js";
 
 /** Certificates are renewed 30 days before they expire, so one that expires within this time is overdue. */
 const LATE_MS = 21 * 86_400_000;
@@ -30,6 +30,7 @@ export function Cluster() {
         <p>${text(T.serving(status.members))}</p>
         ${status.zones.map((zone) => html`<p>${text(T.zone(zone))}</p>`)}`}
     </section>
+    <${BackupWarnings} status=${status} />
     ${facts({
       live_bytes: size(status.live_bytes), room_bytes: size(status.room_bytes),
       reclaimable_bytes: size(status.reclaimable_bytes), to_copy: status.to_copy.chunks, last_good: lastGood(status),
@@ -63,8 +64,10 @@ function advice(live) {
   const lines = members.flatMap(({ name, state, disk, mode, certificate_end: end }) =>
     (state === "alive" ? [disk, mode, end && Date.parse(end) < live.now_ms + LATE_MS && "certificate"] : [state])
       .map((what) => T.advice[what]?.(name)));
-  lines.push(...status.configuration_warnings.map(sentence));
-  lines.push(...status.reasons.filter((reason) => reason.includes("UDP"))); // blocked gossip has no field of its own
+  const shownApart = backupWarnings(status);
+  lines.push(...status.configuration_warnings.filter((line) => !shownApart.includes(line)).map(sentence));
+  // Blocked gossip has no field of its own.
+  lines.push(...status.reasons.filter((reason) => reason.includes("UDP") && !shownApart.includes(reason)));
   if (status.to_copy.chunks) lines.push(T.advice.toCopy(status.to_copy));
   const newest = Math.max(...members.map((member) => member.feature_level));
   lines.push(...members.filter((member) => member.feature_level < newest).map(({ name }) => T.advice.older(name)));
