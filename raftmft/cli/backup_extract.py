@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import tempfile
 import time
-from collections.abc import Callable
-from contextlib import closing
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
 from dataclasses import asdict
 from datetime import UTC, datetime
 from pathlib import Path
@@ -18,17 +18,17 @@ from raftmft.cli.inputs import LAST_SECOND, Moment
 from raftmft.cli.output import output_option, progress, say, size_text
 from raftmft.core.names import bytes_of
 from raftmft.errors import RaftmftError
-from raftmft.repository.storage.locations import Location
+from raftmft.repository.storage.locations import Location, open_storage
 from raftmft.text.display import counted
 
 if TYPE_CHECKING:
     from raftmft.repository.extract import ExtractReport
-    from raftmft.repository.repository import Repository
-    from raftmft.repository.snapshots import Snapshot
+    from raftmft.repository.keys import RepositoryKeys
 
 MAX_LISTED_FAILURES = 1000
 """The limit for `-o json`. Standard error has all of them."""
 PROGRESS_INTERVAL_S = 0.2
+STATE = "state.db"
 
 
 @click.command(epilog="Example: raftmft backup extract /mnt/backups/files --passphrase-file pass --to out --path "
@@ -53,16 +53,16 @@ PROGRESS_INTERVAL_S = 0.2
 def extract(location: str, locate: Callable[[str], Location], passphrase_file: str, to: str, as_of: str | None,
             snapshot_id: str | None, paths: tuple[str, ...], versions: bool, trash: bool, incomplete: bool,
             output: str) -> None:
-    """Write the files in a backup to a directory, without a cluster.
+    """Write a backup's files to a directory.
 
-    LOCATION is that of a backup target: a directory, s3://BUCKET/PREFIX or sftp://USER@HOST/PATH. It is only read.
-    Homes are written to DIR/USER and shared folders to DIR/:FOLDER, unencrypted.
+    LOCATION is that of a backup target: a directory, s3://BUCKET/PREFIX or sftp://USER@HOST/PATH. It is only read,
+    and no cluster is needed. Homes are written to DIR/USER and shared folders to DIR/:FOLDER, unencrypted.
 
     Nothing is overwritten, and files that are already there are skipped, so an interrupted command can be repeated. A
     file that cannot be extracted is named, the others are still written, and the exit code is 1. The cluster's metadata
     is unpacked into the temporary directory (TMPDIR) meanwhile.
     """
-    from raftmft.repository.snapshots import select_snapshot
+    from raftmft.repository.snapshots import cluster_key_of, load_state, select_snapshot
 
     if as_of is not None and snapshot_id is not None:
         raise click.UsageError("give either --as-of or --snapshot.")
@@ -80,9 +80,14 @@ def extract(location: str, locate: Callable[[str], Location], passphrase_file: s
         if len(failures) < MAX_LISTED_FAILURES:
             failures.append(line)
 
-    with opened(locate(location), passphrase_file) as repository:
-        snapshot = select_snapshot(repository, as_of_ms=as_of_ms, snapshot_id=snapshot_id, incomplete=incomplete)
-        report = _extract(repository, snapshot, names, Path(to), versions, trash, on_failure)
+    place = locate(location)
+    with tempfile.TemporaryDirectory(prefix="raftmft-") as folder:
+        scratch = Path(folder).absolute()
+        with opened(place, passphrase_file, scratch) as repository, progress("reading the metadata"):
+            snapshot = select_snapshot(repository, as_of_ms=as_of_ms, snapshot_id=snapshot_id, incomplete=incomplete)
+            load_state(repository, snapshot, scratch / STATE)
+            cluster_key = cluster_key_of(repository, snapshot)
+        report = _extract(place, repository.keys, cluster_key, scratch, names, Path(to), versions, trash, on_failure)
     moment = f"{datetime.fromtimestamp(snapshot.info.time_ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"
     result = {"snapshot": snapshot.id, "time": moment, "cluster": snapshot.info.cluster,
               "to": click.format_filename(Path(to).absolute()), **asdict(report), "failures": failures}
@@ -96,11 +101,12 @@ def extract(location: str, locate: Callable[[str], Location], passphrase_file: s
                            "snapshot with --as-of, and for names that are taken, an empty directory")
 
 
-def _extract(repository: Repository, snapshot: Snapshot, paths: list[tuple[bytes, ...]], to: Path, versions: bool,
-             trash: bool, on_failure: Callable[[str], None]) -> ExtractReport:
+def _extract(location: Location, keys: RepositoryKeys, cluster_key: bytes, scratch: Path,
+             paths: list[tuple[bytes, ...]], to: Path, versions: bool, trash: bool,
+             on_failure: Callable[[str], None]) -> ExtractReport:
     from raftmft.cluster.certificates import unseal
     from raftmft.repository import extract as extraction
-    from raftmft.repository.snapshots import cluster_key_of, load_state
+    from raftmft.repository.repository import Repository
     from raftmft.repository.trees import StateTrees
     from raftmft.store.contentkeys import ContentKeys
     from raftmft.store.vaultkeys import VAULT, content_keys
@@ -111,15 +117,18 @@ def _extract(repository: Repository, snapshot: Snapshot, paths: list[tuple[bytes
         nonlocal shown_at
         if (now := time.monotonic()) - shown_at >= PROGRESS_INTERVAL_S:
             shown_at = now
-            show(f"{counted(report.files, 'file')}, {size_text(report.file_bytes)} of {size_text(report.total_bytes)}")
+            show(f"{counted(report.files + report.unchanged, 'file')}, {size_text(report.file_bytes)} of "
+                 f"{size_text(report.total_bytes)}")
 
-    with tempfile.TemporaryDirectory(prefix="raftmft-") as scratch, progress("extracting") as show:
-        show("reading the metadata")
-        load_state(repository, snapshot, Path(scratch, "state.db"))
-        with closing(StateTrees(Path(scratch, "state.db"))) as state:
-            selections = extraction.select(state, paths, versions=versions, trash=trash)
-            keys = ContentKeys()
-            if sealed := state.sealed_vault():
-                keys.go_by(content_keys(unseal(cluster_key_of(repository, snapshot), VAULT, sealed)), encrypts=False)
-            return extraction.extract(repository, state, keys, selections, to, scratch=Path(scratch), versions=versions,
-                                      trash=trash, on_failure=on_failure, progress=show_progress)
+    @contextmanager
+    def open_repository() -> Iterator[Repository]:
+        with closing(open_storage(location)) as storage, closing(Repository(storage, keys, scratch)) as repository:
+            yield repository
+
+    with closing(StateTrees(scratch / STATE)) as state, progress("extracting") as show:
+        selections = extraction.select(state, paths, versions=versions, trash=trash)
+        content = ContentKeys()
+        if sealed := state.sealed_vault():
+            content.go_by(content_keys(unseal(cluster_key, VAULT, sealed)), encrypts=False)
+        return extraction.extract(open_repository, state, content, selections, to, scratch=scratch, versions=versions,
+                                  trash=trash, on_failure=on_failure, progress=show_progress)

@@ -1,7 +1,8 @@
 """Writes the files of a snapshot to a directory, without a cluster.
 
-The directories are created first, and the files are queued in a temporary database. They are then written in the order
-in which their content is stored, so that each pack is read with few requests whatever the files' names are.
+The directories are created first, and the files are queued in a temporary database. They are written in the order of
+their upload, which is about the order in which they are stored, so that each pack is read with few requests whatever
+the files' names are. A large extraction is divided among several processes.
 """
 
 from __future__ import annotations
@@ -11,39 +12,35 @@ import os
 import sqlite3
 import stat
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import closing, suppress
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from dataclasses import dataclass
-from itertools import chain, islice
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-from blake3 import blake3
-
-from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE, MAX_STORED, Manifest, chunk_count
 from raftmft.core.names import MAX_NAME_BYTES, bytes_of, path_text
-from raftmft.errors import ConfigError, RaftmftError
+from raftmft.errors import ConfigError
 from raftmft.repository.destination import Destination, confined_target
 from raftmft.repository.errors import ObjectDamaged, RepositoryError
-from raftmft.repository.packs import Buffer
-from raftmft.repository.parallel import batches
+from raftmft.repository.file_writer import FILE_COST_BYTES, File, FileWriter, Unreadable, failure_line, names_of
+from raftmft.repository.processes import Send, run_forked
 from raftmft.repository.repository import Repository
 from raftmft.repository.trees import DIRECTORY, FILE, Entry, Names, StateTrees, Tree, is_name
 from raftmft.store.contentkeys import ContentKeys
 
 VERSIONS, TRASH = b".versions", b".trash"
 """No user's name begins with a dot, so these directories cannot collide with a home."""
-STEP_FILES = 4096
-STEP_CHUNKS = 16384
-_FATAL = {errno.ENOSPC, errno.EDQUOT, errno.EROFS}
-_EXISTS = "something else has this name in the destination and is not overwritten"
-_QUEUE = """
+MAX_PROCESSES = 4
+MIN_BYTES_PER_PROCESS = 64 << 20
+SLICES_PER_PROCESS = 16
+_COLUMNS = ", ".join(File._fields)
+_VALUES = ", ".join("?" * (len(File._fields) + 1))
+_QUEUE = f"""
 PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF;
-CREATE TABLE files (path, mode, atime, mtime, digest, size, depth, ids, inode, pack, offset);
-CREATE TABLE further_names (path, mode, atime, mtime, digest, size, depth, ids, inode);
-CREATE TABLE linked (inode INTEGER PRIMARY KEY, path);
+CREATE TABLE files ({_COLUMNS}, version);
+CREATE TABLE hard_links ({_COLUMNS}, inode);
+CREATE TABLE written (inode INTEGER PRIMARY KEY, path);
 CREATE TABLE symbolic_links (path, target, atime, mtime);
 CREATE TABLE directories (path, atime, mtime);
-BEGIN;
 """
 
 
@@ -66,24 +63,6 @@ class Selection(NamedTuple):
     tree: Tree
     path: Names
     entry: Entry | None
-
-
-class _File(NamedTuple):
-    """A file to write. `path` is relative to the destination, and `inode` is 0 unless the file has several names."""
-
-    path: bytes
-    mode: int
-    atime: int
-    mtime: int
-    digest: str
-    size: int
-    depth: int
-    ids: bytes
-    inode: int
-
-
-class _Unreadable(Exception):
-    """One file's content cannot be read. The other files may be intact."""
 
 
 def select(state: StateTrees, paths: Sequence[Names], *, versions: bool = False,
@@ -111,23 +90,48 @@ def select(state: StateTrees, paths: Sequence[Names], *, versions: bool = False,
     return found
 
 
-def extract(repository: Repository, state: StateTrees, keys: ContentKeys, selections: Sequence[Selection], to: Path, *,
-            scratch: Path, versions: bool = False, trash: bool = False, on_failure: Callable[[str], None],
-            progress: Callable[[ExtractReport], None]) -> ExtractReport:
+def extract(open_repository: Callable[[], AbstractContextManager[Repository]], state: StateTrees, keys: ContentKeys,
+            selections: Sequence[Selection], to: Path, *, scratch: Path, versions: bool = False, trash: bool = False,
+            on_failure: Callable[[str], None], progress: Callable[[ExtractReport], None]) -> ExtractReport:
     """Writes the selected paths below `to`. Each entry that fails is passed to `on_failure` as one line.
 
-    Raises StorageError if the location becomes unavailable, and RepositoryError if the destination is full.
+    The process may fork, so the caller must not have the repository open. Raises RaftmftError if the location becomes
+    unavailable or the destination is full.
     """
-    try:
-        with closing(Destination(to)) as destination, closing(sqlite3.connect(scratch / "queue.db")) as queue:
-            queue.executescript(_QUEUE)
-            work = _Extraction(repository, keys, destination, queue, on_failure, progress)
+    with (_local_errors(to, scratch), closing(Destination(to)) as destination,
+          closing(sqlite3.connect(scratch / "queue.db")) as queue):
+        @contextmanager
+        def open_writer(on_progress: Callable[[int, int], None], failed: Callable[[str], None]) -> Iterator[FileWriter]:
+            with _local_errors(to, scratch), open_repository() as repository:
+                yield FileWriter(repository.reader, keys, destination, on_progress, failed)
+
+        queue.executescript(_QUEUE)
+        work = _Extraction(state, destination, queue, on_failure, progress)
+        with open_writer(work.add_progress, work.add_failure) as writer:
             for selection in selections:
-                work.plan(state, selection)
+                work.plan(selection, writer)
                 if versions or trash:
-                    work.plan_kept(_kept_files(state, selection, versions, trash))
-            work.write()
-            return work.report
+                    work.plan_kept(_kept_files(state, selection, versions, trash), writer)
+            shares = work.divide()
+            work.write_hard_links(writer)
+            if len(shares) == 1:
+                writer.write(_files_in(queue, shares[0]))
+
+        def write_share(number: int, send: Send) -> None:
+            with (open_writer(lambda *done: send(done), send) as writer,
+                  closing(sqlite3.connect(f"{(scratch / 'queue.db').as_uri()}?immutable=1", uri=True)) as own):
+                writer.write(_files_in(own, shares[number]))
+
+        if len(shares) > 1:
+            run_forked(len(shares), write_share, work.receive)
+        work.finish()
+        return work.report
+
+
+@contextmanager
+def _local_errors(to: Path, scratch: Path) -> Iterator[None]:
+    try:
+        yield
     except OSError as error:
         advice = "free space there and run the command again, which keeps the finished files" \
             if error.errno in (errno.ENOSPC, errno.EDQUOT) else "choose another directory with --to"
@@ -138,220 +142,181 @@ def extract(repository: Repository, state: StateTrees, keys: ContentKeys, select
 
 
 class _Extraction:
-    """The steps of one extraction."""
+    """The steps of one extraction that its first process takes."""
 
-    def __init__(self, repository: Repository, keys: ContentKeys, destination: Destination, queue: sqlite3.Connection,
+    def __init__(self, state: StateTrees, destination: Destination, queue: sqlite3.Connection,
                  on_failure: Callable[[str], None], progress: Callable[[ExtractReport], None]) -> None:
-        self._repository, self._keys, self._destination, self._queue = repository, keys, destination, queue
+        self._state, self._destination, self._queue = state, destination, queue
         self._on_failure, self._progress = on_failure, progress
-        self._buffer = memoryview(bytearray(MAX_STORED))
         self.report = ExtractReport()
 
-    def plan(self, state: StateTrees, selection: Selection) -> None:
+    def plan(self, selection: Selection, writer: FileWriter) -> None:
         """Creates the selected directories, and queues their files and links."""
         label = selection.tree.label.encode()
         if not is_name(label):
             raise ObjectDamaged("the state in this snapshot contains an invalid user name; choose another snapshot")
-        if selection.entry is not None and self._make_parents((label, *selection.path)):
-            self._enqueue(self._walk(label, state.walk(selection.entry)))
+        if selection.entry is None or not self._make_parents((label, *selection.path)):
+            return
+        skipped: Names | None = None
+        for entry in self._state.walk(selection.entry, plain_files=False):
+            if skipped is not None and entry.path[:len(skipped)] == skipped:
+                continue
+            path = b"/".join((label, *entry.path))
+            if entry.kind == FILE:
+                self._plan_hard_link(path, entry, writer)
+            elif entry.kind != DIRECTORY:
+                self._queue.execute("INSERT INTO symbolic_links VALUES (?, ?, ?, ?)",
+                                    (path, confined_target(entry.path[:-1], entry.target), entry.atime, entry.mtime))
+            elif not self._plan_directory(path, entry, writer):
+                skipped = entry.path
 
-    def plan_kept(self, files: Iterable[_File]) -> None:
+    def plan_kept(self, files: Iterable[File], writer: FileWriter) -> None:
         """Queues previous versions and entries of the trash."""
-        self._enqueue(file for file in files if self._make_parents(_names(file.path)) and self._is_absent(file))
+        self._queue.executemany(f"INSERT INTO files VALUES ({_VALUES})", (
+            (*file, 0) for file in files
+            if self._make_parents(names_of(file.path)) and self._compare(file, writer) is None))
 
-    def write(self) -> None:
-        """Writes what was queued. Symbolic links come after the files, and the times of directories come last."""
-        self._write_files(map(_File._make, self._queue.execute(
-            "SELECT path, mode, atime, mtime, digest, size, depth, ids, inode FROM files ORDER BY pack, offset")))
-        for row in self._queue.execute("SELECT * FROM further_names"):
-            self._write_further_name(_File._make(row))
-        for path, target, *times in self._queue.execute("SELECT * FROM symbolic_links"):
+    def divide(self) -> list[list[range]]:
+        """Sorts the queued files into the table `ordered`. Returns the ranges of its rows that each process writes."""
+        self._queue.executescript("CREATE TABLE ordered AS SELECT rowid AS file, size FROM files ORDER BY version")
+        count, size = self._queue.execute("SELECT count(*), total(size) FROM ordered").fetchone()
+        self.report.total_bytes += int(size)
+        total = int(size) + count * FILE_COST_BYTES
+        processes = max(1, min(MAX_PROCESSES, len(os.sched_getaffinity(0)), count, total // MIN_BYTES_PER_PROCESS))
+        shares: list[list[range]] = [[] for _ in range(processes)]
+        loads, start, cost = [0] * processes, 1, 0
+        for row, size in self._queue.execute("SELECT rowid, size FROM ordered"):
+            cost += size + FILE_COST_BYTES
+            if cost * processes * SLICES_PER_PROCESS >= total or row == count:
+                idlest = loads.index(min(loads))
+                shares[idlest].append(range(start, row + 1))
+                loads[idlest] += cost
+                start, cost = row + 1, 0
+        return shares
+
+    def write_hard_links(self, writer: FileWriter) -> None:
+        """Writes each file under its first name and links the others, or copies them if linking fails."""
+        def note(file: File) -> None:
+            self._queue.execute("INSERT OR IGNORE INTO written SELECT inode, path FROM hard_links WHERE path = ?",
+                                (file.path,))
+
+        def firsts() -> Iterator[File]:
+            for columns in self._queue.execute(f"SELECT {_COLUMNS} FROM hard_links WHERE rowid IN firsts"):
+                self.report.total_bytes += (file := File(*columns)).size
+                yield file
+
+        self._queue.executescript("""CREATE INDEX hard_links_by_path ON hard_links (path); CREATE TABLE firsts AS
+            SELECT min(rowid) FROM hard_links WHERE inode NOT IN (SELECT inode FROM written) GROUP BY inode""")
+        writer.write(firsts(), note)
+        for *columns, first in self._queue.execute(f"""SELECT h.{_COLUMNS}, w.path FROM hard_links h
+                LEFT JOIN written w USING (inode) WHERE h.rowid NOT IN firsts"""):
+            file = File(*columns)
+            with suppress(OSError):
+                if first is not None:
+                    self._destination.hard_link(names_of(file.path), names_of(first))
+                    self.add_progress(1, 0)
+                    continue
+            self.report.total_bytes += file.size
+            writer.write([file])
+        self._queue.commit()
+
+    def finish(self) -> None:
+        """Creates the symbolic links, and then sets the times of the directories."""
+        for path, target, atime, mtime in self._queue.execute("SELECT * FROM symbolic_links"):
             try:
-                if self._destination.symbolic_link(_names(path), target):
+                if self._destination.symbolic_link(names_of(path), target):
                     self.report.links += 1
                     with suppress(OSError):  # not every file system has times for links
-                        self._destination.set_times(_names(path), (times[0], times[1]))
+                        self._destination.set_times(names_of(path), (atime, mtime))
                 else:
                     self.report.unchanged += 1
             except (OSError, ValueError) as error:
-                self._fail(path, error)
+                self.add_failure(failure_line(path, error))
         for path, atime, mtime in self._queue.execute("SELECT * FROM directories"):
             try:
-                self._destination.set_times(_names(path), (atime, mtime))
+                self._destination.set_times(names_of(path), (atime, mtime))
             except OSError as error:
-                self._fail(path, error)
+                self.add_failure(failure_line(path, error))
 
-    def _walk(self, label: bytes, entries: Iterable[Entry]) -> Iterator[_File]:
-        is_new: dict[int, bool] = {}  # for each depth, whether the current directory there was just created
-        skipped: Names | None = None
-        for entry in entries:
-            if skipped is not None and entry.path[:len(skipped)] == skipped:
-                continue
-            names, depth = (label, *entry.path), len(entry.path)
-            path = b"/".join(names)
-            if entry.kind == FILE:
-                manifest = entry.manifest
-                file = _File(path, entry.mode, entry.atime, entry.mtime, entry.digest, manifest.size, manifest.depth,
-                             manifest.ids, entry.inode if entry.nlink > 1 else 0)
-                if is_new.get(depth - 1) or self._is_absent(file):
-                    yield file
-            elif entry.kind == DIRECTORY:
-                try:
-                    is_new[depth] = self._destination.make_directory(names, entry.mode)
-                except OSError as error:
-                    self._fail(path, error, ", so nothing below it was extracted")
-                    skipped = entry.path
-                    continue
-                self.report.directories += 1
-                if is_new[depth]:
-                    self._queue.execute("INSERT INTO directories VALUES (?, ?, ?)", (path, entry.atime, entry.mtime))
-            else:
-                self._queue.execute("INSERT INTO symbolic_links VALUES (?, ?, ?, ?)",
-                                    (path, confined_target(entry.path[:-1], entry.target), entry.atime, entry.mtime))
+    def add_progress(self, files: int, size: int) -> None:
+        """Counts written files and bytes."""
+        self.report.files += files
+        self.report.file_bytes += size
+        self._progress(self.report)
+
+    def add_failure(self, line: str) -> None:
+        """Counts and reports a path that was not extracted."""
+        self.report.failed += 1
+        self._on_failure(line)
+
+    def receive(self, process: int, message: Any) -> None:
+        """Handles a failure or the progress of another process."""
+        if isinstance(message, str):
+            self.add_failure(message)
+        else:
+            self.add_progress(*message)
+
+    def _plan_directory(self, path: bytes, entry: Entry, writer: FileWriter) -> bool:
+        try:
+            is_new = self._destination.make_directory(names_of(path), entry.mode)
+        except OSError as error:
+            self.add_failure(f"{failure_line(path, error)}, so nothing below it was extracted")
+            return False
+        self.report.directories += 1
+        prefix = path + b"/"
+        rows: Iterable[Any] = ((prefix + row[-1], *row[:-1]) for row in self._state.plain_files(entry))
+        if is_new:
+            self._queue.execute("INSERT INTO directories VALUES (?, ?, ?)", (path, entry.atime, entry.mtime))
+        else:
+            rows = (row for row in rows if self._compare(File(*row[:-1]), writer) is None)
+        self._queue.executemany(f"INSERT INTO files VALUES ({_VALUES})", rows)
+        self._progress(self.report)
+        return True
+
+    def _plan_hard_link(self, path: bytes, entry: Entry, writer: FileWriter) -> None:
+        """Queues a file that has several names, or that was selected by itself."""
+        content = entry.manifest
+        file = File(path, entry.mode, entry.atime, entry.mtime, entry.digest, content.size, content.depth, content.ids)
+        is_same = self._compare(file, writer)
+        if is_same is None:
+            self._queue.execute(f"INSERT INTO hard_links VALUES ({_VALUES})", (*file, entry.inode))
+        elif is_same:
+            self._queue.execute("INSERT OR IGNORE INTO written VALUES (?, ?)", (entry.inode, path))
 
     def _make_parents(self, names: Names) -> bool:
         try:
             for depth in range(1, len(names)):
                 self._destination.make_directory(names[:depth], 0o755)
         except OSError as error:
-            self._fail(b"/".join(names), error)
+            self.add_failure(failure_line(b"/".join(names), error))
             return False
         return True
 
-    def _is_absent(self, file: _File) -> bool:
-        """Returns whether the file has to be written. Otherwise it is counted as unchanged or as failed."""
+    def _compare(self, file: File, writer: FileWriter) -> bool | None:
+        """Returns None if the file's name is free. Otherwise counts it, and returns whether it is already there."""
         try:
-            found = self._destination.status(_names(file.path))
+            found = self._destination.status(names_of(file.path))
             if found is None:
-                return True
+                return None
             if not stat.S_ISREG(found.st_mode) or found.st_size != file.size or \
-                    self._destination.digest(_names(file.path)) != (file.digest or self._digest_of(file)):
-                raise FileExistsError(errno.EEXIST, _EXISTS)
-        except (OSError, _Unreadable) as error:
-            self._fail(file.path, error)
-        else:
-            self.report.unchanged += 1
-            self._note_written(file)
-        return False
-
-    def _digest_of(self, file: _File) -> str:
-        digest = blake3()
-        for chunk in self._chunks(file, self._repository.reader.read_in_order(_each_id(self._data_ids(file)))):
-            digest.update(chunk)
-        return digest.hexdigest()
-
-    def _enqueue(self, files: Iterable[_File]) -> None:
-        for batch in batches(filter(self._is_first_name, files), STEP_FILES):
-            places = self._repository.reader.best_places([file.ids[:ID_SIZE] for file in batch if file.ids])
-            self._queue.executemany(
-                "INSERT INTO files VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
-                [(*file, *places.get(file.ids[:ID_SIZE], ("", 0))[:2]) for file in batch])
-            self.report.total_bytes += sum(file.size for file in batch)
-            self._progress(self.report)
-
-    def _is_first_name(self, file: _File) -> bool:
-        if not file.inode or self._queue.execute("INSERT OR IGNORE INTO linked VALUES (?, NULL)",
-                                                 (file.inode,)).rowcount:
-            return True
-        self._queue.execute("INSERT INTO further_names VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", file)
-        return False
-
-    def _note_written(self, file: _File) -> None:
-        if file.inode:
-            self._queue.execute("INSERT OR REPLACE INTO linked VALUES (?, ?)", (file.inode, file.path))
-
-    def _write_further_name(self, file: _File) -> None:
-        """Makes a hard link, or else a copy."""
-        (first,) = self._queue.execute("SELECT path FROM linked WHERE inode = ?", (file.inode,)).fetchone()
-        if first is not None:
-            with suppress(OSError):
-                self._destination.hard_link(_names(file.path), _names(first))
-                self.report.files += 1
-                return
-        self.report.total_bytes += file.size
-        self._write_files([file])
-
-    def _write_files(self, files: Iterable[_File]) -> None:
-        batch: list[tuple[_File, bytes]] = []
-        chunks = 0
-        for file in files:
-            try:
-                batch.append((file, self._data_ids(file)))
-            except _Unreadable as error:
-                self._fail(file.path, error)
-                continue
-            chunks += chunk_count(file.size) or 1
-            if chunks >= STEP_CHUNKS:
-                self._write_batch(batch)
-                batch, chunks = [], 0
-        self._write_batch(batch)
-
-    def _write_batch(self, batch: list[tuple[_File, bytes]]) -> None:
-        ids = chain.from_iterable(_each_id(data_ids) for _, data_ids in batch)
-        with closing(self._repository.reader.read_in_order(ids)) as stream:
-            for file, data_ids in batch:
-                stored, done = islice(stream, len(data_ids) // ID_SIZE), self.report.file_bytes
-                try:
-                    self._destination.write_file(_names(file.path), file.mode, (file.atime, file.mtime), file.size,
-                                                 self._checked(file, stored))
-                except (OSError, OverflowError, _Unreadable) as error:
-                    self.report.file_bytes = done
-                    self._fail(file.path, error)
-                    for _ in stored:
-                        pass
-                else:
-                    self.report.files += 1
-                    self._note_written(file)
-
-    def _checked(self, file: _File, stored: Iterable[bytes | RaftmftError]) -> Iterator[Buffer]:
-        digest = blake3()
-        for chunk in self._chunks(file, stored):
-            digest.update(chunk)
-            yield chunk
-            self.report.file_bytes += len(chunk)
-            self._progress(self.report)
-        if file.digest and digest.hexdigest() != file.digest:
-            raise _Unreadable("its content does not match the digest that was recorded at its upload")
-
-    def _chunks(self, file: _File, stored: Iterable[bytes | RaftmftError]) -> Iterator[Buffer]:
-        """Decrypts a file's chunks. Each is valid until the next one is requested."""
-        left = file.size
-        for each in stored:
-            if isinstance(each, RaftmftError):
-                raise _Unreadable(str(each))
-            try:
-                chunk = self._keys.decrypt(each, min(left, CHUNK_SIZE), self._buffer if left >= CHUNK_SIZE else None)
-            except RaftmftError as error:
-                raise _Unreadable(str(error)) from None
-            left -= CHUNK_SIZE
-            yield chunk
-
-    def _data_ids(self, file: _File) -> bytes:
-        """Returns the concatenated ids of a file's data chunks."""
-        ids = file.ids
-        if file.depth:
-            manifest, parts = Manifest(file.size, file.depth, ids), []
-            for part in self._repository.reader.read_in_order(manifest.index_ids()):
-                if isinstance(part, RaftmftError):
-                    raise _Unreadable(str(part))
-                parts.append(part)
-            ids = b"".join(parts + manifest.data_ids())
-        if len(ids) != chunk_count(file.size) * ID_SIZE:
-            raise _Unreadable("its list of chunks does not match its size")
-        return ids
-
-    def _fail(self, path: bytes, error: Exception, consequence: str = "") -> None:
-        reason = str(error)
-        if isinstance(error, OSError):
-            if error.errno in _FATAL:
-                raise error
-            is_taken = error.errno in (errno.EEXIST, errno.ENOTDIR, errno.ELOOP)
-            reason = _EXISTS if is_taken else os.strerror(error.errno or 0)
-        self.report.failed += 1
-        self._on_failure(f"{path_text(_names(path))}: {reason}{consequence}")
+                    self._destination.digest(names_of(file.path)) != (file.digest or writer.digest_of(file)):
+                raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST))
+        except (OSError, Unreadable) as error:
+            self.add_failure(failure_line(file.path, error))
+            return False
+        self.report.unchanged += 1
+        self._progress(self.report)
+        return True
 
 
-def _kept_files(state: StateTrees, selection: Selection, versions: bool, trash: bool) -> Iterator[_File]:
+def _files_in(queue: sqlite3.Connection, ranges: list[range]) -> Iterator[File]:
+    for rows in ranges:
+        yield from map(File._make, queue.execute(
+            "SELECT path, mode, atime, mtime, digest, f.size, depth, ids FROM ordered o "
+            "CROSS JOIN files f ON f.rowid = o.file WHERE o.rowid >= ? AND o.rowid < ?", (rows.start, rows.stop)))
+
+
+def _kept_files(state: StateTrees, selection: Selection, versions: bool, trash: bool) -> Iterator[File]:
     """Yields the versions and trash at and below a selection. Their names end in .~VERSION~."""
     for kept in state.kept(selection.tree):
         if not (trash if kept.is_trash else versions):
@@ -362,13 +327,5 @@ def _kept_files(state: StateTrees, selection: Selection, versions: bool, trash: 
             names[-1] = names[-1][:MAX_NAME_BYTES - len(suffix)] + suffix
             path = b"/".join([TRASH if kept.is_trash else VERSIONS, selection.tree.label.encode(), *names])
             manifest = kept.manifest
-            yield _File(path, kept.mode, kept.mtime, kept.mtime, kept.digest, manifest.size, manifest.depth,
-                        manifest.ids, 0)
-
-
-def _names(path: bytes) -> Names:
-    return tuple(path.split(b"/"))
-
-
-def _each_id(ids: bytes) -> Iterable[bytes]:
-    return (ids,) if len(ids) == ID_SIZE else (ids[at:at + ID_SIZE] for at in range(0, len(ids), ID_SIZE))
+            yield File(path, kept.mode, kept.mtime, kept.mtime, kept.digest, manifest.size, manifest.depth,
+                       manifest.ids)

@@ -60,14 +60,17 @@ class BlobReader:
                     raise error
                 on_error(blob_id, error)
 
-    def read_in_order(self, ids: Iterable[bytes]) -> Generator[bytes | RaftmftError, None, None]:
+    def read_in_order(self, ids: Iterable[bytes],
+                      known: dict[bytes, Place] | None = None) -> Generator[bytes | RaftmftError, None, None]:
         """Yields the content of each blob in the given order, or the reason why it cannot be read.
 
-        Neighbors in a pack are read with one request. A failure of the whole location is raised.
+        Neighbors in a pack are read with one request. `known` is a result of `best_places`, which is then not
+        repeated. A failure of the whole location is raised.
         """
         gone: set[str] = set()
+        known = known or {}
         for batch in batches(ids, BATCH_IDS):
-            best = self.best_places(list(set(batch)))
+            best = known | self.best_places(list(set(batch) - known.keys()))
             places = (best[blob_id] for blob_id, _ in groupby(batch) if blob_id in best)
             with closing(self.read_places(places)) as results:
                 for blob_id, repeats in groupby(batch):

@@ -16,6 +16,7 @@ PAGE = 1000
 APPLICATION_ID, FORMAT_VERSION = 0x724D4654, 7
 """Those of core/machine/database.py, whose import would load the whole state machine."""
 _COLUMNS = "i.id, i.kind, mode, gid, atime, mtime, nlink, version, digest, target, size, depth, ids"
+_IS_PLAIN_FILE = f"i.kind = {FILE} AND nlink = 1"
 
 Names = tuple[bytes, ...]
 
@@ -116,22 +117,16 @@ class StateTrees:
         rows = self._rows(f"SELECT {_COLUMNS} FROM inodes i WHERE id = ?", inode)
         return _entry(tuple(path), rows[0]) if rows else None
 
-    def children(self, directory: Entry) -> Iterator[Entry]:
-        """Yields the entries of a directory, sorted by name. Raises ObjectDamaged for a name that is not valid."""
-        after = b""
-        while True:
-            rows = self._rows(f"SELECT {_COLUMNS}, d.name FROM dentries d CROSS JOIN inodes i ON i.id = d.inode "
-                              f"WHERE d.parent = ? AND d.name > ? ORDER BY d.name LIMIT {PAGE}", directory.inode, after)
-            for row in rows:
-                after = row[-1]
-                if not is_name(after):
-                    raise ObjectDamaged("the state in this snapshot contains an invalid file name; choose another "
-                                        "snapshot")
-                yield _entry((*directory.path, after), row)
-            if len(rows) < PAGE:
-                return
+    def children(self, directory: Entry, *, plain_files: bool = True) -> Iterator[Entry]:
+        """Yields the entries of a directory, sorted by name. `plain_files` are the files that have only one name."""
+        for row in self._listing(directory, _COLUMNS, "1" if plain_files else f"NOT ({_IS_PLAIN_FILE})"):
+            yield _entry((*directory.path, row[-1]), row)
 
-    def walk(self, top: Entry) -> Iterator[Entry]:
+    def plain_files(self, directory: Entry) -> Iterator[Any]:
+        """Yields (mode, atime, mtime, digest, size, depth, ids, version, name), which is quicker than `children`."""
+        return self._listing(directory, "mode, atime, mtime, digest, size, depth, ids, version", _IS_PLAIN_FILE)
+
+    def walk(self, top: Entry, *, plain_files: bool = True) -> Iterator[Entry]:
         """Yields `top` and everything below it, depth first, with each directory before its entries."""
         levels = [iter([top])]
         above: list[int | None] = [None]
@@ -146,7 +141,7 @@ class StateTrees:
                 if entry.inode in above:
                     raise ObjectDamaged("the state in this snapshot has a directory that contains itself; choose "
                                         "another snapshot")
-                levels.append(self.children(entry))
+                levels.append(self.children(entry, plain_files=plain_files))
                 above.append(entry.inode)
 
     def kept(self, tree: Tree) -> Iterator[KeptFile]:
@@ -157,6 +152,19 @@ class StateTrees:
                 f"WHERE tree = ? AND version > ? ORDER BY version LIMIT {PAGE}", tree.id, after)):
             for path, after, file, mode, mtime, digest, *content in rows:
                 yield KeptFile(path, after, file == 0, mode, mtime, digest, Manifest(*content))
+
+    def _listing(self, directory: Entry, columns: str, condition: str) -> Iterator[Any]:
+        after = b""
+        while True:
+            rows = self._rows(f"SELECT {columns}, d.name FROM dentries d CROSS JOIN inodes i ON i.id = d.inode "
+                              f"WHERE d.parent = ? AND d.name > ? AND {condition} ORDER BY d.name LIMIT {PAGE}",
+                              directory.inode, after)
+            if not all(is_name(row[-1]) for row in rows):
+                raise ObjectDamaged("the state in this snapshot contains an invalid file name; choose another snapshot")
+            yield from rows
+            if len(rows) < PAGE:
+                return
+            after = rows[-1][-1]
 
     def _rows(self, sql: str, *parameters: object) -> list[Any]:
         try:

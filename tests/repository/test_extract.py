@@ -96,9 +96,11 @@ class Backup:
         return blake3(stored).digest()
 
 
-@pytest.fixture
-def backup(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Backup:
+@pytest.fixture(params=[1, 2], ids=["one process", "two processes"])
+def backup(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Backup:
     made = Backup(tmp_path)
+    monkeypatch.setattr(os, "sched_getaffinity", lambda pid: set(range(request.param)))
+    monkeypatch.setattr("raftmft.repository.extract.MIN_BYTES_PER_PROCESS", 1)
     monkeypatch.setattr(keys, "unlock", lambda storage, passphrase: made.repository.keys)  # saves the time of scrypt
     return made
 
@@ -203,6 +205,7 @@ def test_a_full_destination_stops_with_one_line_and_no_partial_file(backup: Back
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     backup.add(b"large", content=LARGE)
+    backup.add(b"other", content=LARGE)
     backup.save()
     monkeypatch.setattr(os, "pwrite", full)
     assert "No space left on device; free space there" in str(backup.extract().exception) and backup.files() == {}
