@@ -22,6 +22,9 @@ A publish that was in progress during step 4 is covered too: an upload counts as
 it, and the second barrier reveals its outcome. A member without sessions has no uploads, and a member that was declared
 dead has lost them. A member that stores content of its own counts as having sessions (core/members/writers.py).
 
+A backup protects the chunks of its copy of the state in the same way (node/backup/run.py): its coordinator counts as
+having sessions, and reports what it still has to send.
+
 Only members that implement this protocol answer, and no pass runs below feature level 2.
 
 No pass runs while a restored cluster is paused (core/pause.py). The argument above assumes that the state knows every
@@ -79,8 +82,8 @@ ASK_LIMIT_S = 10.0
 SLICE = 256
 """The number of chunks that are condemned or dropped before yielding to other tasks."""
 _FREES_NOTHING = (c.NoOp, c.Login, c.LoginRefused, c.OpenRead, c.RecordOpens, c.Mkdir, c.TotpTry, RetentionTick,
-                  SyslogSent, c.SetStat)
-_ENDS_READS = (c.Logout, c.ReadEnd, c.ReadReport)
+                  SyslogSent, c.SetStat, c.BackupBegin, c.BackupAssign)
+_ENDS_READS = (c.Logout, c.ReadEnd, c.ReadReport, c.BackupEnd)
 _RARELY_FREES = (c.PutFile, *_ENDS_READS)
 """These are too frequent to start a pass each. `Namespace.releases` shows when one of them has removed a reference."""
 _CONTENT_FIELDS = {kind: [name for name, hint in kind.__annotations__.items() if hint.startswith("Manifest")]
