@@ -129,15 +129,18 @@ def read_trailer(storage: Storage, keys: RepositoryKeys, name: str, size: int) -
     return pack if is_consistent(pack) else None
 
 
-def open_blob(cipher: AESGCM, place: Place, encrypted: Buffer) -> bytes | None:
-    """Decrypts a blob and checks it against its id. Returns None if it is damaged."""
+def open_blob(cipher: AESGCM, place: Place, encrypted: Buffer, *, rehash: bool = True) -> bytes | None:
+    """Decrypts a blob. Returns None if it is damaged.
+
+    Decryption proves that the writer stored this content under this id. `rehash` also checks that the writer was right.
+    """
     try:
         content = cipher.decrypt(place.offset.to_bytes(NONCE_SIZE), encrypted, place.id)
         if place.encoding == ZLIB:
             content = zlib.decompressobj().decompress(content, MAX_BLOB_BYTES)
     except (InvalidTag, zlib.error):
         return None
-    return content if blake3(content).digest() == place.id else None
+    return content if not rehash or blake3(content).digest() == place.id else None
 
 
 def is_intact(keys: RepositoryKeys, pack: Pack, data: bytes) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import closing
+from functools import partial
 from itertools import groupby
 
 from raftmft.errors import RaftmftError
@@ -65,14 +66,15 @@ class BlobReader:
         """Yields the content of each blob in the given order, or the reason why it cannot be read.
 
         Neighbors in a pack are read with one request. `known` is a result of `best_places`, which is then not
-        repeated. A failure of the whole location is raised.
+        repeated. A failure of the whole location is raised. Blobs are authenticated but not hashed again, because the
+        caller compares whole files with their digests.
         """
         gone: set[str] = set()
         known = known or {}
         for batch in batches(ids, BATCH_IDS):
             best = known | self.best_places(list(set(batch) - known.keys()))
             places = (best[blob_id] for blob_id, _ in groupby(batch) if blob_id in best)
-            with closing(self.read_places(places)) as results:
+            with closing(self.read_places(places, rehash=False)) as results:
                 for blob_id, repeats in groupby(batch):
                     place, content = next(results) if blob_id in best else (None, self._unavailable(blob_id))
                     if not isinstance(content, bytes):
@@ -84,9 +86,9 @@ class BlobReader:
         """Returns the preferred copy of each blob that is in a listed pack."""
         return {place.id: place for place in reversed(self._catalog.use(lambda cache: cache.places(ids)))}
 
-    def read_places(self, places: Iterable[Place]) -> Generator[Result, None, None]:
+    def read_places(self, places: Iterable[Place], *, rehash: bool = True) -> Generator[Result, None, None]:
         """Yields the content of each place, or the reason why it cannot be read. `places` should be sorted."""
-        for results in in_parallel(self._read_range, _ranges(places), READ_AHEAD):
+        for results in in_parallel(partial(self._read_range, rehash), _ranges(places), READ_AHEAD):
             failure = results[0][1]
             if isinstance(failure, StorageError) and not isinstance(failure, ObjectMissing):
                 # Raises if the whole location is down, instead of waiting for every other range to fail.
@@ -121,7 +123,7 @@ class BlobReader:
                     unread[place.id] = content
                     tried.add(place)
 
-    def _read_range(self, places: list[Place]) -> list[Result]:
+    def _read_range(self, rehash: bool, places: list[Place]) -> list[Result]:
         path, start = path_of(places[0].pack), places[0].offset
         try:
             data = memoryview(self._storage.get(path, start, places[-1].offset + places[-1].length - start))
@@ -131,7 +133,7 @@ class BlobReader:
         results: list[Result] = []
         for place in places:
             at = place.offset - start
-            content = open_blob(cipher, place, data[at:at + place.length])
+            content = open_blob(cipher, place, data[at:at + place.length], rehash=rehash)
             results.append((place, self._damaged(path) if content is None else content))
         return results
 

@@ -153,6 +153,10 @@ class DirectoryStorage:
         end = info.st_size if length is None else min(info.st_size, offset + length)
         if end - offset > base.MAX_OBJECT_BYTES:
             raise base.too_large(self, name)
+        if self._pace is base.unpaced and offset < end:  # one read saves the copy that joining pieces needs
+            whole = os.pread(fd, end - offset, offset)
+            if len(whole) == end - offset:
+                return whole
         data = io.BytesIO()
         while offset < end:
             size = min(base.PIECE_BYTES, end - offset)
