@@ -41,6 +41,8 @@ def restore_user(client: Client, output: str, name: str, target: str, as_of: str
 
     To restore files of a user that still exists, use 'raftmft file restore --from'.
     """
+    if target == "" or snapshot == "":
+        raise click.UsageError("--from and --snapshot cannot be empty.")
     if as_of and snapshot:
         raise click.UsageError("give --as-of or --snapshot, not both.")
     subject = {"kind": USER, "name": name, "from": target, "enable": enable}

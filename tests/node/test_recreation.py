@@ -256,6 +256,12 @@ async def test_the_newest_snapshot_with_the_user_is_used_and_none_is_skipped_sil
     assert w.show("user acme") is None
 
 
+@pytest.mark.parametrize("selection", [{"snapshot": ""}, {"as_of": "9000-01-01T00:00:00Z"},
+                                       {"snapshot": "2026", "as_of": "2026-01-02T00:00:00Z"}])
+async def test_an_ambiguous_selection_is_refused(w: Backed, selection: dict[str, str]) -> None:
+    assert (await w.refused("user acme", **selection))[0] == 400
+
+
 @pytest.mark.parametrize("role", ["manager", "viewer", "operator"])
 async def test_only_an_admin_recreates(w: Backed, role: str) -> None:
     w.caller = Caller("someone", role)

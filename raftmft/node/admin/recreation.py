@@ -12,6 +12,7 @@ from raftmft.node.admin.fields import Field
 from raftmft.node.errors import BadRequest
 from raftmft.node.from_backup.recreation import Recreation, Report, Request
 from raftmft.node.from_backup.snapshot import Selection
+from raftmft.node.host.clock import now_ms
 
 REPORT = {"state": str, "snapshot": str, "time": str, "files": int, "file_bytes": int, "unavailable": int,
           "examples": [str], "restored": [str], "warnings": [str], "enabled": bool}
@@ -47,15 +48,17 @@ class RecreationApi:
         return _shown(await self._recreation.start(_request(call), dry_run=call.body.get("dry_run", False)))
 
     async def _finish(self, call: Call) -> Any:
-        if not call.body["snapshot"]:
-            raise BadRequest("snapshot is empty; give the one that the start returned")
         return _shown(await self._recreation.finish(_request(call), is_complete=call.body.get("complete", False)))
 
 
 def _request(call: Call) -> Request:
     body = call.body
-    if "as_of" in body and body.get("snapshot"):
+    if body.get("snapshot") == "":
+        raise BadRequest("snapshot is empty; give the id of a snapshot")
+    if "as_of" in body and "snapshot" in body:
         raise BadRequest("give as_of or snapshot, not both")
+    if body.get("as_of", 0) > now_ms():
+        raise BadRequest(f"the time is in the future: it is {iso(now_ms())}, and a time without an offset is in UTC")
     selection = Selection(body.get("as_of"), body.get("snapshot", ""))
     return Request(body["kind"], body["name"], body["from"], selection, body.get("enable", False), call.actor)
 

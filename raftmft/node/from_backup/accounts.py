@@ -29,11 +29,11 @@ from raftmft.core.identity.restored_trees import lineage_of
 from raftmft.core.retention.commands import RetentionSet
 from raftmft.core.retention.enforcement.policies import OFF, period_text
 from raftmft.core.state import Refuse
+from raftmft.node.backup.tasks.saved_account import SavedAccount, root_path
 from raftmft.node.documents.plan import Step
 from raftmft.node.documents.retention import LEAST_KEEPERS
 from raftmft.node.documents.stored import Stored
 from raftmft.node.documents.tenants import MISSING_SEED
-from raftmft.node.from_backup.saved_account import SavedAccount, root_path
 from raftmft.node.impact.report import some_of
 from raftmft.node.services.totp import sealed_as
 from raftmft.text.display import counted, one_line

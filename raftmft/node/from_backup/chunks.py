@@ -90,11 +90,11 @@ class ChunkImport:
         errors: dict[bytes, str] = {}
 
         async def take(chunks: Chunks) -> None:
-            errors.update(await self._unreadable(chunks, batch.lengths))
+            errors.update(await self._unreadable(chunks, lengths))
 
         async with aclosing(self._batches(backup, {(): content}, {})) as batches:
-            if (batch := await anext(batches, None)) is not None:
-                await backup.download([next(iter(batch.lengths))], take)
+            lengths = (await anext(batches, _Batch())).lengths
+        await backup.download(list(lengths)[:1], take)
         return FOREIGN_KEY not in errors.values()
 
     @asynccontextmanager

@@ -20,12 +20,12 @@ from raftmft.core.identity.commands import TreeRecreate, TreeRestored
 from raftmft.core.identity.restored_trees import COMPLETE, CONFIGURED, EMPTY, Lineage, lineage_of
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.outcome import Code
+from raftmft.node.backup.tasks.saved_account import SavedAccount, root_path
 from raftmft.node.documents.keyring import DryRunVault, Keyring
 from raftmft.node.documents.stored import Stored
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest, Rejected
 from raftmft.node.from_backup.accounts import AccountPlan, plan_account
-from raftmft.node.from_backup.saved_account import SavedAccount, root_path
 from raftmft.node.from_backup.snapshot import Selection
 from raftmft.node.from_backup.source import BackupSource, Survey
 from raftmft.node.host.clock import now_ms

@@ -14,9 +14,9 @@ from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
 from raftmft.node.backup.access import TargetAccess
 from raftmft.node.backup.agent import Agent
+from raftmft.node.backup.tasks.saved_account import SavedAccount, owner_of, root_path
 from raftmft.node.errors import Rejected
 from raftmft.node.from_backup.chunks import Chunks
-from raftmft.node.from_backup.saved_account import SavedAccount, owner_of, root_path
 
 _TASKS = "raftmft.node.backup.tasks.restore_source"
 

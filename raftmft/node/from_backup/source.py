@@ -17,10 +17,10 @@ from raftmft.core.names import path_text
 from raftmft.core.outcome import Code
 from raftmft.core.retention.restore.entries import RestoreRequest, Wanted
 from raftmft.node.backup.access import TargetAccess
+from raftmft.node.backup.tasks.saved_account import owner_of, root_path
 from raftmft.node.errors import Rejected
 from raftmft.node.file_restore.source import Supply
 from raftmft.node.from_backup.chunks import ChunkImport
-from raftmft.node.from_backup.saved_account import owner_of, root_path
 from raftmft.node.from_backup.snapshot import OpenSnapshot, SavedEntry, Selection, names_in_tree, open_snapshot
 
 PAGE = 1000
@@ -117,11 +117,11 @@ class BackupSources:
         """Opens the source of a file restore. Raises Rejected if its files would go to a different account."""
         names_in_tree(request.path)
         kind, name = owner_of(request.path)
-        present = lineage_of(self._machine.catalog, kind, name)
-        if present is None and not request.to:
+        if not request.to and not self._machine.catalog.has(kind, name):
             raise Rejected(Code.NOT_FOUND, _removed(kind, name, request.backup))
         selection = Selection(request.time_ms, request.snapshot)
         async with self._open_snapshot(request.backup, request.path, selection) as snapshot:
+            present = lineage_of(self._machine.catalog, kind, name)
             if present is not None and not request.to and present.origin != snapshot.origin:
                 raise Rejected(Code.CONFLICT, f"the {kind} {name} in snapshot {snapshot.id} is a different {kind} that "
                                               "had the same name; to restore its files anyway, give their destination "

@@ -13,12 +13,15 @@ from typing import Any
 
 from raftmft.core.audit.formats import iso
 from raftmft.core.features import CURRENT
+from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.fields import USER
 from raftmft.core.identity.restored_trees import EMPTY, Lineage, lineage_of
+from raftmft.core.retention.enforcement.policies import Policies
+from raftmft.core.settings import Settings
+from raftmft.core.state import State
 from raftmft.errors import RaftmftError
+from raftmft.node.backup.tasks.saved_account import owner_of, read_account, root_path
 from raftmft.node.backup.tasks.task import Task
-from raftmft.node.from_backup.saved_account import owner_of, read_account, root_path
-from raftmft.node.impact.view import StateView
 from raftmft.repository.errors import BlobUnavailable, NoSnapshot, ObjectDamaged
 from raftmft.repository.snapshots import Snapshot, load_state, select_snapshot, snapshot_ids
 from raftmft.repository.trees import DIRECTORY, Entry, StateTrees
@@ -36,7 +39,8 @@ class _Loaded:
 
     snapshot: Snapshot
     trees: StateTrees
-    view: StateView
+    catalog: Catalog
+    policies: Policies
     path: str
     lineage: Lineage
     top: Entry
@@ -68,7 +72,7 @@ def select(task: Task, target: str, path: str, names: list[bytes], time_ms: int 
 def account(task: Task) -> Any:
     """Returns the fields of the path's SavedAccount."""
     loaded: _Loaded = task.shared[__name__]
-    return read_account(loaded.view, *owner_of(loaded.path))
+    return read_account(loaded.catalog, loaded.policies, *owner_of(loaded.path))
 
 
 def next_entries(task: Task, limit: int) -> Any:
@@ -76,8 +80,8 @@ def next_entries(task: Task, limit: int) -> Any:
     loaded: _Loaded = task.shared[__name__]
     page, depth = list(islice(loaded.entries, limit)), len(loaded.top.path)
     makers = [(uid, name, lineage.origin) for uid in {entry.maker for entry in page}
-              for name, in loaded.view.rows("SELECT name FROM users WHERE uid = ?", uid)
-              if (lineage := lineage_of(loaded.view.catalog, USER, name)) is not None]
+              for name, in loaded.catalog.rows("SELECT name FROM users WHERE uid = ?", uid)
+              if (lineage := lineage_of(loaded.catalog, USER, name)) is not None]
     return [(entry.path[depth:], entry.kind, entry.mode, entry.mtime, entry.maker, entry.version, entry.digest,
              entry.target, entry.manifest.size, entry.manifest.depth, entry.manifest.ids) for entry in page], makers
 
@@ -147,9 +151,11 @@ def _load(task: Task, snapshot: Snapshot, ids: list[str], path: str, names: Sequ
     with ExitStack() as cleanup:
         trees = StateTrees(file)
         cleanup.callback(trees.close)
-        view, owner = StateView(trees.db), owner_of(path)
-        tree, lineage = trees.tree(root_path(*owner)[1:]), lineage_of(view.catalog, *owner)
+        state, owner = State(trees.db), owner_of(path)
+        settings = Settings(state)
+        catalog = Catalog(state, settings)
+        tree, lineage = trees.tree(root_path(*owner)[1:]), lineage_of(catalog, *owner)
         if tree is None or lineage is None or (top := trees.lookup(tree, names)) is None:
             return None
         cleanup.pop_all()
-        return _Loaded(snapshot, trees, view, path, lineage, top, trees.walk(top))
+        return _Loaded(snapshot, trees, catalog, Policies(state, settings), path, lineage, top, trees.walk(top))

@@ -1,13 +1,13 @@
-"""Reads a user or folder from a snapshot's state. This runs in the backup child process, and must not import trio."""
+"""Reads a user or folder from a snapshot's state, for node/from_backup/accounts.py."""
 
 from __future__ import annotations
 
 from typing import Any, NamedTuple
 
+from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.fields import FOLDER, USER, Fields
 from raftmft.core.identity.restored_trees import lineage_of
-from raftmft.core.retention.enforcement.policies import OFF
-from raftmft.node.impact.view import StateView
+from raftmft.core.retention.enforcement.policies import OFF, Policies
 
 
 class SavedAccount(NamedTuple):
@@ -40,20 +40,19 @@ def owner_of(path: str) -> tuple[str, str]:
     return (FOLDER, first[1:]) if first.startswith(":") else (USER, first)
 
 
-def read_account(view: StateView, kind: str, name: str) -> SavedAccount | None:
+def read_account(catalog: Catalog, policies: Policies, kind: str, name: str) -> SavedAccount | None:
     """Returns the user or folder, or None if it does not exist."""
-    catalog = view.catalog
     lineage, fields = lineage_of(catalog, kind, name), catalog.show(kind, name)
     if lineage is None or fields is None:
         return None
-    policy = view.policies.get(lineage.tree)
-    holds = [hold for hold, in view.rows("SELECT name FROM holds WHERE tree = ? ORDER BY name", lineage.tree)]
-    seeds = view.rows("SELECT sealed FROM totp WHERE uid = ?", lineage.tree)
+    policy = policies.get(lineage.tree)
+    holds = [hold for hold, in policies.rows("SELECT name FROM holds WHERE tree = ? ORDER BY name", lineage.tree)]
+    seeds = catalog.rows("SELECT sealed FROM totp WHERE uid = ?", lineage.tree)
     grants = catalog.grants_of(name) if kind == FOLDER else []
     others = ({(FOLDER, grant["folder"]) for grant in fields["grants"]} if kind == USER else
               {(USER, grant["name"]) for grant in grants if grant["kind"] == USER})
     origins = [[other[1], found.origin] for other in sorted(others) if (found := lineage_of(catalog, *other))]
-    shared_keys = view.rows("SELECT fingerprint, name FROM user_keys JOIN users USING (uid) WHERE uid <> ?1 AND "
-                            "fingerprint IN (SELECT fingerprint FROM user_keys WHERE uid = ?1)", lineage.tree)
+    shared_keys = catalog.rows("SELECT fingerprint, name FROM user_keys JOIN users USING (uid) WHERE uid <> ?1 AND "
+                               "fingerprint IN (SELECT fingerprint FROM user_keys WHERE uid = ?1)", lineage.tree)
     return SavedAccount(kind, name, lineage.origin, fields, dict(OFF) if policy is None else policy.terms, holds,
                         seeds[0][0] if seeds else b"", grants, origins, [list(row) for row in shared_keys])
