@@ -26,8 +26,9 @@ MAX_NUMBER = 1 << 62
 
 @dataclass(frozen=True, slots=True)
 class Restore:
-    """The latest restore of content. See RestoreBegin and RestoreEnd for the fields."""
+    """The latest restore of content. `began_at` is a Raft index. See RestoreBegin and RestoreEnd for the rest."""
 
+    began_at: int
     state: str
     location: str
     snapshot: str
@@ -43,7 +44,7 @@ class RestoreSource:
     """Applies the commands of a restore, and reads its state."""
 
     def __init__(self, context: Context) -> None:
-        self._settings, self._audit = context.settings, context.audit
+        self._state, self._settings, self._audit = context.state, context.settings, context.audit
         self.handlers: Handlers = {RestoreBegin: self._begin, RestoreEnd: self._end, RestoreAbandon: self._abandon}
 
     def latest(self) -> Restore | None:
@@ -51,9 +52,9 @@ class RestoreSource:
         get = self._settings.get
         if not (state := get("restore_state", "")):
             return None
-        return Restore(state, get("restore_location", ""), get("restore_snapshot", ""), get("restore_through", 0),
-                       get("restore_bytes", 0), get("restore_sealed", b""), get("restore_target", ""),
-                       get("restore_missing", 0), bool(get("restore_on_demand", 0)))
+        return Restore(get("restore_began_at", 0), state, get("restore_location", ""), get("restore_snapshot", ""),
+                       get("restore_through", 0), get("restore_bytes", 0), get("restore_sealed", b""),
+                       get("restore_target", ""), get("restore_missing", 0), bool(get("restore_on_demand", 0)))
 
     def current(self) -> Restore | None:
         """Returns the restore that is in progress, or None."""
@@ -71,7 +72,7 @@ class RestoreSource:
             RESTORING_SNAPSHOT: snapshot, "restore_state": COPYING, "restore_location": location,
             "restore_snapshot": snapshot, "restore_through": command.through, "restore_bytes": command.total_bytes,
             "restore_sealed": command.sealed, "restore_target": clipped(command.target), "restore_missing": 0,
-            "restore_on_demand": int(command.on_demand)})
+            "restore_on_demand": int(command.on_demand), "restore_began_at": self._state.index})
         self._audit.admin(f"restore of content begins: snapshot {snapshot} from {location}", actor=command.actor)
         return {}
 
