@@ -321,11 +321,15 @@ def test_recovery(members: Members) -> None:
     hosts = members("abc")
     with_a_file_of_acme(hosts)
     steps = labelled_blocks("docs/operations/recovery.md")
-    assert list(steps) == ["any host", "any member", "a member that serves", "the damaged host", "the empty host",
-                           "each survivor", "the best survivor", "a new host"], "each is run below"
-    a = hosts.terminal("a")
+    assert list(steps) == ["any host", "a member with the mount", "any member", "a member that serves",
+                           "the damaged host", "the empty host", "each survivor", "the best survivor",
+                           "the first new host", "any new host", "the restored cluster",
+                           "a new host"], "each is run below"
+    (hosts.folder / "mount").mkdir()
+    a = hosts.terminal("a", **{"/mnt/backups/files": str(hosts.folder / "mount")})
     a.run(steps["any host"])
     a.run(steps["any member"])
+    a.run(steps["a member with the mount"])
     for name, loss, way in (("c", "raft", "the damaged host"), ("b", ".", "the empty host")):
         hosts.kill(name)
         shutil.rmtree(hosts.data_dir(name) / loss)
@@ -335,6 +339,11 @@ def test_recovery(members: Members) -> None:
     a.run(steps["each survivor"])
     a.run(steps["the best survivor"])
     assert hosts.run("a", "raftmft member list").count("active") == 1
+    hosts.kill("a")
+    shutil.rmtree(hosts.data_dir("a"))
+    for step in ("the first new host", "any new host", "the restored cluster"):
+        a.run(steps[step])
+    assert "each chunk is on all members" in hosts.run("a", "raftmft check sync")
     hosts.kill("a")
     shutil.rmtree(hosts.data_dir("a"))
     a.run(steps["a new host"])
