@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -13,8 +14,12 @@ from blake3 import blake3
 
 from raftmft.core.commands import FeatureRaise
 from raftmft.core.features import FIFTH
+from raftmft.core.fs.namespace import FILE
 from raftmft.core.manifest import CHUNK_SIZE, MAX_STORED, Manifest, pack_ids
+from raftmft.core.retention.restore.entries import Wanted
+from raftmft.core.retention.restore.plan import CREATE, Places, Step
 from raftmft.node.chunks.locator import ChunkLocator
+from raftmft.node.file_restore.execution import Executor
 from raftmft.node.from_backup.chunks import FOREIGN_KEY, ChunkImport, Chunks
 from raftmft.store.contentkeys import ContentKeys
 from tests.node.chunk_cluster import Cluster
@@ -133,5 +138,34 @@ def test_a_chunk_whose_only_copy_is_damaged_is_downloaded(tmp_path):
         async with chunks.imported(backup, {(): content}) as (_, failed, _):
             assert not failed
             assert [piece async for piece in contents_of(cluster.members[1]).read(content)] == [b"file"]
+
+    run(tmp_path, test)
+
+
+def test_a_member_that_was_declared_dead_imports_the_chunks_again_before_it_publishes(tmp_path):
+    backup, published = Backup(), []
+    wanted = Wanted((b"a",), FILE, 0o644, 0, 0, 4, content=backup.add(b"file"))
+
+    async def test(cluster: Cluster, chunks: ChunkImport) -> None:
+        me, download = cluster.members[0], backup.download
+
+        async def download_and_lose(*arguments):
+            backup.download = download
+            errors = await download(*arguments)
+            me.number += 1
+            for member in cluster.members:
+                for place in member.disk.index.all(wanted.content.ids):
+                    member.disk.drop(wanted.content.ids, place)
+            return errors
+
+        async def execute(command, **_):
+            published.append(sum(member.disk.find(command.content.ids) is not None for member in cluster.members))
+            return SimpleNamespace(rejection=None, value={})
+
+        backup.download, me.execute = download_and_lose, execute
+        source = SimpleNamespace(supplied=lambda _: chunks.imported(backup, {wanted.path: wanted.content}))
+        executor = Executor(me.machine, me, None, source, Places("/ann", "/ann", 1, "a backup", "root"))
+        await executor.run([(Step(wanted.path, CREATE, FILE, 4), wanted)], [])
+        assert published == [cluster.quorum]
 
     run(tmp_path, test)
