@@ -7,10 +7,9 @@ from typing import Any
 
 from raftmft.core.machine.state_machine import Machine
 from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
-from raftmft.node.doctor.backups import backup_findings
+from raftmft.node.doctor.backups import backup_findings, pause_findings
 from raftmft.node.doctor.doctor import Doctor
 from raftmft.node.host.clock import now_ms
-from raftmft.node.members.paused import pause_findings
 
 
 def doctor_operation(doctor: Doctor, machine: Machine) -> Operation:

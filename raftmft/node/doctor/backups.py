@@ -1,11 +1,13 @@
-"""The checks of `raftmft doctor` that concern backups."""
+"""The checks of `raftmft doctor` that concern backups and restores."""
 
 from __future__ import annotations
 
 from raftmft.core.machine.state_machine import Machine
+from raftmft.core.pause import COMMAND, EFFECTS
 from raftmft.node.backup.health import has_good_backup, health_of
 from raftmft.node.doctor.finding import OK, WARNING, Finding
 from raftmft.node.doctor.key_export import key_export_finding
+from raftmft.node.members.paused import time_text
 from raftmft.text.ages import age_text
 
 
@@ -20,3 +22,11 @@ def backup_findings(machine: Machine, now_ms: int) -> list[Finding]:
     if not findings:
         findings.append(Finding("backup", OK, "no target is configured; see raftmft backup target add --help"))
     return [*findings, key_export_finding(machine.settings, has_good_backup(machine))]
+
+
+def pause_findings(machine: Machine) -> list[Finding]:
+    """Returns a warning if the cluster is paused."""
+    if (pause := machine.pause.current()) is None:
+        return []
+    return [Finding("paused", WARNING, f"since the restore at {time_text(pause.since_ms)}, {EFFECTS}",
+                    f"check what resuming will do with {COMMAND} --dry-run, and then run {COMMAND}")]

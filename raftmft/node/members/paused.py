@@ -7,8 +7,7 @@ from typing import Any
 
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.options import QUEUE_KEY
-from raftmft.core.pause import COMMAND, EFFECTS, NOTICE
-from raftmft.node.doctor.finding import WARNING, Finding
+from raftmft.core.pause import COMMAND, NOTICE
 from raftmft.text.display import counted
 
 SHAPE = {"since": str, "source": str, "snapshot": str, "backup_time": str, "command": str, "text": str,
@@ -32,14 +31,6 @@ def describe_pause(machine: Machine) -> dict[str, Any] | None:
     return {"since": time_text(pause.since_ms), "source": pause.source, "snapshot": pause.snapshot,
             "backup_time": time_text(pause.backup_ms), "command": COMMAND, "text": text,
             "waiting_events": sum(waiting for _, waiting, _ in queues), "filling_rules": filling}
-
-
-def pause_findings(machine: Machine) -> list[Finding]:
-    """Returns a warning if the cluster is paused."""
-    if (pause := machine.pause.current()) is None:
-        return []
-    return [Finding("paused", WARNING, f"since the restore at {time_text(pause.since_ms)}, {EFFECTS}",
-                    f"check what resuming will do with {COMMAND} --dry-run, and then run {COMMAND}")]
 
 
 def time_text(moment_ms: int) -> str:
