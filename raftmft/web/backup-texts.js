@@ -61,8 +61,10 @@ export const backups = {
   restoredFrom: ({ source, backup_time }) => `It was restored from ${source}, as of ${time(backup_time)}.`,
   resumed: "The cluster is resumed.",
   restoring: "Content is being copied from the backup", restoreIncomplete: "The restore is incomplete",
-  copied: ({ copied_bytes, bytes, source, seconds }) => `Copied ${size(copied_bytes)} of ${size(bytes)} from ${source}.`
-    + (seconds === null ? "" : ` About ${duration(seconds)} left.`),
+  onDemand: "Content is still in the backup",
+  copied: ({ copied_bytes, bytes, source, seconds, error }) => [
+    `Copied ${size(copied_bytes)} of ${size(bytes)} from ${source}.`,
+    seconds === null ? "" : `About ${duration(seconds)} left.`, error && sentence(`waiting for ${error}`)].join(" "),
   notCopied: ({ source }) => `Some content was not copied from ${source}. Storage health lists the affected files.`,
   restoreProgress: ({ state, done, total }) =>
     (state === "running" ? `Step ${number(done)} of ${number(total)}…` : `Planning (${number(done)} read)…`),

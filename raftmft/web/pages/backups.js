@@ -41,9 +41,9 @@ export function RestoreNotices({ status: { paused, restore } }) {
       </section>`}
     ${restore && html`
       <section class=${restore.error ? "notice bad" : "notice"} aria-label=${B.restoring}>
-        <strong>${B.restoring}</strong>
-        <progress max="100" value=${restore.percent} aria-label=${B.restoring} />
-        <p>${text(B.copied(restore))} ${restore.error && text(sentence(restore.error))}</p>
+        <strong>${restore.on_demand ? B.onDemand : B.restoring}</strong>
+        ${!restore.on_demand && html`<progress max="100" value=${restore.percent} aria-label=${B.restoring} />`}
+        <p>${text(restore.on_demand ? sentence(restore.text) : B.copied(restore))}</p>
         ${restore.error && buttons(["restoreRetry", "restoreAbandon"])}
       </section>`}`;
 }
