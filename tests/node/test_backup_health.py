@@ -17,7 +17,7 @@ from raftmft.core.features import EIGHTH, NINTH
 from raftmft.node.admin.api import V1
 from raftmft.node.admin.collectors import measure_targets
 from raftmft.node.admin.metrics import TARGET_COUNTERS, TARGET_GAUGES
-from raftmft.node.backup.health import describe_targets
+from raftmft.node.backup_health import describe_targets
 from raftmft.node.doctor.backups import backup_findings
 from raftmft.node.rules.scheduler import RuleScheduler
 

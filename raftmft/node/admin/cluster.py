@@ -16,7 +16,7 @@ from raftmft.core import features
 from raftmft.core.members.registry import MemberRow
 from raftmft.errors import RaftmftError
 from raftmft.node.admin.api import V1, Call, Operation
-from raftmft.node.backup.health import TARGET_HEALTH
+from raftmft.node.backup_health import TARGET_HEALTH
 from raftmft.node.doctor.key_export import KEY_EXPORT
 from raftmft.node.members.paused import SHAPE as PAUSED
 from raftmft.node.restore.service import LAST_RESTORE, RESTORE

@@ -12,7 +12,7 @@ from raftmft.core.members.certificates import LISTED
 from raftmft.core.members.key_exports import OUTDATED
 from raftmft.node.admin.context import NodeContext
 from raftmft.node.admin.status import status_of
-from raftmft.node.backup.health import OVERDUE, health_of
+from raftmft.node.backup_health import OVERDUE, health_of
 from raftmft.node.host.clock import now_ms
 
 

@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Any
 
 from raftmft.node.admin.context import NodeContext
-from raftmft.node.backup.health import describe_targets, has_good_backup
+from raftmft.node.backup_health import describe_targets, has_good_backup
 from raftmft.node.doctor.key_export import key_export_status
 from raftmft.node.host.clock import now_ms
 from raftmft.node.members.paused import describe_pause

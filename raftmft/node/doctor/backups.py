@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.pause import COMMAND, EFFECTS
-from raftmft.node.backup.health import has_good_backup, health_of
+from raftmft.node.backup_health import has_good_backup, health_of
 from raftmft.node.doctor.finding import OK, WARNING, Finding
 from raftmft.node.doctor.key_export import key_export_finding
 from raftmft.node.members.paused import time_text

@@ -21,7 +21,7 @@ from raftmft.core.rules.commands import EventsTake, Happened
 from raftmft.core.rules.registry import Rule
 from raftmft.core.rules.triggers import BACKUP_FAILED, EXPIRY, MEMBER_DOWN, SCHEDULE
 from raftmft.errors import RaftmftError
-from raftmft.node.backup.health import PROBLEMS, health_of
+from raftmft.node.backup_health import PROBLEMS, health_of
 from raftmft.node.epoch import Epoch
 from raftmft.node.host.clock import now_ms
 from raftmft.node.resources.rules import runs
