@@ -170,6 +170,7 @@ def _server(name: str) -> socket.socket:
 def _serve(name: str) -> None:
     from raftmft.cli.main import COMMANDS
 
+    os.closerange(3, os.sysconf("SC_OPEN_MAX"))  # an inherited pipe would never be closed, and its reader would hang
     warnings.filterwarnings("ignore", "DSA is deprecated")
     if name == "commands":
         modules = [COMMANDS[command][0] for command in COMMANDS.keys() - NOT_SHORT]
