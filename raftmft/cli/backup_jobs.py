@@ -88,7 +88,7 @@ def _followed(client: Client, job: dict[str, Any]) -> dict[str, Any]:
 @no_wait
 @node_options
 def run(client: Client, output: str, name: str, no_wait: bool) -> None:
-    """Back up the state and all content to a target.
+    """Back up the state and all content to the target NAME.
 
     The snapshot contains everything that was acknowledged before this command. Only chunks that the target lacks are
     sent. The run continues if a node fails or this command is interrupted.
@@ -107,7 +107,7 @@ def run(client: Client, output: str, name: str, no_wait: bool) -> None:
 @no_wait
 @node_options
 def prune(client: Client, output: str, name: str, dry_run: bool, forget: tuple[str, ...], no_wait: bool) -> None:
-    """Delete the snapshots that a target does not keep, and the data that only they need.
+    """Delete the snapshots that the target NAME does not keep, and the data that only they need.
 
     The target's --keep options decide; see 'raftmft backup target set'. The newest good snapshot is always kept. A
     target with a schedule is pruned automatically, at most once an hour.
@@ -127,7 +127,7 @@ def prune(client: Client, output: str, name: str, dry_run: bool, forget: tuple[s
 @click.argument("name")
 @node_options
 def jobs(client: Client, output: str, name: str) -> None:
-    """List a target's unfinished and recent runs, prunes and verifications."""
+    """List the unfinished and recent runs, prunes and verifications of the target NAME."""
     listed = client.get(f"{route_of(name)}/jobs")
     if output == "json":
         return print_json(listed)
@@ -143,6 +143,9 @@ def jobs(client: Client, output: str, name: str) -> None:
 @click.argument("name")
 @node_options
 def cancel(client: Client, output: str, name: str) -> None:
-    """Cancel a target's unfinished jobs. No snapshot is damaged, and the next run uses what has been sent."""
+    """Cancel the unfinished jobs of the target NAME.
+
+    No snapshot is damaged, and the next run uses what has been sent.
+    """
     cancelled = client.call("POST", f"{route_of(name)}/cancel")
     say(output, cancelled, f"Cancelled {counted(len(cancelled['jobs']), 'job')} of the backup target {name}.")

@@ -28,7 +28,7 @@ NO_NODE = ("give --data-dir or --admin for the name of a cluster's backup target
 
 passphrase_option = click.option(
     "--passphrase-file", envvar="RAFTMFT_PASSPHRASE_FILE", type=click.Path(),
-    help="File with the passphrase, to read a LOCATION without a cluster.  [env: RAFTMFT_PASSPHRASE_FILE]")
+    help="File with the passphrase, to read a location without a cluster.  [env: RAFTMFT_PASSPHRASE_FILE]")
 
 
 def _is_name(text: str, passphrase_file: str | None) -> bool:
@@ -44,7 +44,7 @@ def _required(passphrase_file: str | None) -> str:
 
 
 @click.command("list", epilog="Example: raftmft backup list offsite")
-@click.argument("target", metavar="NAME|LOCATION")
+@click.argument("target")
 @click.option("--limit", type=click.IntRange(1, 10_000), default=1000, show_default=True,
               help="List at most this many of the newest snapshots.")
 @passphrase_option
@@ -53,6 +53,8 @@ def _required(passphrase_file: str | None) -> str:
 def list_(client: Client | None, output: str, target: str, limit: int, passphrase_file: str | None,
           locate: Callable[[str], Location]) -> None:
     """List the snapshots on a backup target, oldest first.
+
+    TARGET is the name of a cluster's backup target, or a location with --passphrase-file, which needs no cluster.
 
     A snapshot is good, incomplete (the cluster could not supply all of its content), or damaged (according to the
     latest 'raftmft backup verify' in this cluster).
@@ -81,7 +83,7 @@ def list_(client: Client | None, output: str, target: str, limit: int, passphras
 
 
 @click.command(epilog="Example: raftmft backup verify offsite --read-data 10%")
-@click.argument("file", metavar="NAME|LOCATION|FILE", type=click.Path())
+@click.argument("file", metavar="BACKUP", type=click.Path())
 @click.option("--read-data", type=Percent(), metavar="PERCENT",
               help="Also read and check this share of the data, chosen at random, such as 10% or 100%.")
 @no_wait
@@ -92,12 +94,15 @@ def verify(client: Client | None, output: str, file: str, read_data: int | None,
            passphrase_file: str | None, locate: Callable[[str], Location]) -> None:
     """Verify a backup target, or a backup file.
 
-    For a target, given by NAME or as a LOCATION with --passphrase-file, this checks that every snapshot can be read and
-    that all of its data is in objects of the right size. Only --read-data finds damage within objects. If the target is
-    given by name, the next run sends damaged data again.
+    BACKUP is the name of a cluster's backup target, a location with --passphrase-file, or a file from 'raftmft backup
+    create'.
 
-    For a FILE from 'raftmft backup create', this checks every hash, the database, and the whole hash chain of the audit
-    log, without contacting a node. The state is unpacked into the temporary directory (TMPDIR) for this.
+    For a target or a location, this checks that every snapshot can be read and that all of its data is in objects of
+    the right size. Only --read-data finds damage within objects. If a target is given by name, its next run sends
+    damaged data again.
+
+    For a file, this checks every hash, the database, and the whole hash chain of the audit log, without contacting a
+    node. The state is unpacked into the temporary directory (TMPDIR) for this.
     """
     is_file = os.path.exists(file) and not os.path.isdir(file)
     if not is_file and client is not None and _is_name(file, passphrase_file):

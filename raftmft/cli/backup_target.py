@@ -82,8 +82,8 @@ def add(client: Client, output: str, name: str, location: str, passphrase_file: 
         locate: Callable[[str], Location], **settings: Any) -> None:
     """Add a backup target.
 
-    LOCATION is a directory that is mounted at the same path on every host, s3://BUCKET/PREFIX, or
-    sftp://USER@HOST/PATH. It must be empty, or contain a repository that the passphrase opens.
+    NAME identifies it in other commands. LOCATION is a directory that is mounted at the same path on every host,
+    s3://BUCKET/PREFIX, or sftp://USER@HOST/PATH. It must be empty, or contain a repository that the passphrase opens.
 
     The location and the passphrase are all that a restore needs. The cluster does not store the passphrase, and a
     backup cannot be read without it.
@@ -109,7 +109,7 @@ def add(client: Client, output: str, name: str, location: str, passphrase_file: 
 @node_options
 def set_(client: Client, output: str, name: str, location: str | None, locate: Callable[[str], Location],
          **settings: Any) -> None:
-    """Change a backup target. Settings that are not given stay as they are."""
+    """Change the backup target NAME. Settings that are not given stay as they are."""
     given = click.get_current_context().params
     if location is None and any(value for option, value in given.items() if option.startswith(("s3_", "sftp_"))):
         raise click.UsageError("the --s3-* and --sftp-* options need --location, even if that stays the same.")
@@ -145,7 +145,7 @@ def list_(client: Client, output: str) -> None:
 @click.argument("name")
 @node_options
 def remove(client: Client, output: str, name: str) -> None:
-    """Stop backing up to a target, and cancel its jobs.
+    """Stop backing up to the target NAME, and cancel its jobs.
 
     Nothing is deleted at its location. Its snapshots can still be restored, and the target can be added again with its
     passphrase.
