@@ -107,10 +107,11 @@ def run(client: Client, output: str, name: str, no_wait: bool) -> None:
 @no_wait
 @node_options
 def prune(client: Client, output: str, name: str, dry_run: bool, forget: tuple[str, ...], no_wait: bool) -> None:
-    """Delete the snapshots that the target NAME does not keep, and the data that only they need.
+    """Delete old snapshots from the target NAME.
 
-    The target's --keep options decide; see 'raftmft backup target set'. The newest good snapshot is always kept. A
-    target with a schedule is pruned automatically, at most once an hour.
+    Data that no other snapshot needs is deleted too. The target's --keep options decide which snapshots remain; see
+    'raftmft backup target set'. The newest good snapshot is always kept. A target with a schedule is pruned
+    automatically, at most once an hour.
     """
     body = {"dry_run": dry_run, "forget": list(forget)}
     if (pruned := perform(client, output, name, "prune", body, no_wait)) is not None:
@@ -127,7 +128,7 @@ def prune(client: Client, output: str, name: str, dry_run: bool, forget: tuple[s
 @click.argument("name")
 @node_options
 def jobs(client: Client, output: str, name: str) -> None:
-    """List the unfinished and recent runs, prunes and verifications of the target NAME."""
+    """List the current and recent jobs of the target NAME."""
     listed = client.get(f"{route_of(name)}/jobs")
     if output == "json":
         return print_json(listed)

@@ -66,7 +66,7 @@ def _body(settings: dict[str, Any], location: Location | None) -> dict[str, Any]
 
 @click.group(cls=CommandGroup, epilog="Example: raftmft backup target add nas /mnt/backup --passphrase-file pass")
 def target() -> None:
-    """Manage the places to which the cluster backs up its state and its files."""
+    """Manage the places to which the cluster backs up."""
 
 
 @target.command(epilog="Example: raftmft backup target add offsite s3://backups/files --s3-credentials-file s3.keys "
@@ -125,7 +125,7 @@ def set_(client: Client, output: str, name: str, location: str | None, locate: C
 @target.command("list", epilog="Example: raftmft backup target list")
 @node_options
 def list_(client: Client, output: str) -> None:
-    """List the backup targets, with the age of each one's last good backup."""
+    """List the targets and their last good backups."""
     listed = client.get(TARGETS)
     if output == "json":
         return print_json(listed)

@@ -197,7 +197,9 @@ def test_wrong_types_and_values_get_one_line_and_exit_code_2(called: Called) -> 
         assert "no node specified" not in one_line(done), words
 
 
-def test_a_command_for_a_node_says_which_it_needs(called: Called) -> None:
+def test_a_command_for_a_node_says_which_it_needs(called: Called, tmp_path: Path) -> None:
+    (passphrase := tmp_path / "pass").touch(0o600)
+    passphrase.write_text("correct horse battery\n")
     for words, command in LEAVES.items():
         names = {param.name for param in command.params}
         if "admin" not in names or "data_dir" not in names:
@@ -207,6 +209,8 @@ def test_a_command_for_a_node_says_which_it_needs(called: Called) -> None:
                     for word in (p.opts[0], _fitting(p))]
         if words in (("user", "key", "add"), ("user-ca", "add")):
             arguments = ["x", __file__][-len(arguments):]
+        if words == ("backup", "target", "add"):
+            required = ["--passphrase-file", str(passphrase)]
         done = called(*words, *required, *arguments)
         assert done.returncode == 2 and "--data-dir" in one_line(done), (words, done)
         done = called(*words, *required, *arguments, *(["--yes"] if "yes" in names else []), "--data-dir", "/nowhere")
