@@ -124,6 +124,8 @@ class Cache:
             with self.transaction():
                 for table, column in (("blobs", "pack"), ("trailers", "number"), ("packs", "number")):
                     self.db.execute(f"DELETE FROM {table} WHERE {column} IN earlier")
+                # An empty listing may be that of a mount point. If the packs return, their indexes are needed again.
+                self.db.execute("DELETE FROM indexes WHERE NOT EXISTS (SELECT 1 FROM listed)")
 
     def add(self, packs: Iterable[Pack], *, is_indexed: bool = False) -> None:
         """Caches trailers, and whether an index is known to contain them. Must be called in a transaction."""

@@ -131,8 +131,8 @@ class _Prune:
         for done, (name, found) in enumerate(read_snapshots(self._repository, self._ids), 1):
             if name not in forgotten:
                 times_ms[name] = time_of(name)
-                if not isinstance(found, Snapshot) or found.missing:
-                    not_good.add(name)
+            if not isinstance(found, Snapshot) or found.missing:
+                not_good.add(name)
             self._progress("reading snapshots", done, len(self._ids))
         marked: set[str] = set()
         # A kept snapshot may turn out to have lost data, and must then not displace an older one that is intact.
@@ -145,7 +145,7 @@ class _Prune:
             self._usage.find_lost()
             self._damaged.update(self._usage.affected())
             not_good |= self._damaged
-        if forgotten and kept <= not_good:
+        if forgotten - not_good and kept <= not_good:
             raise NoSnapshot(f"no good snapshot would remain in {self._repository}; run a backup first")
         self._damaged &= kept
         if self._damaged:
