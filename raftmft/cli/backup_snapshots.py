@@ -16,7 +16,7 @@ from raftmft.cli.client import Client, node_options
 from raftmft.cli.inputs import Percent
 from raftmft.cli.output import print_json, print_table, progress, size_text
 from raftmft.core.backup.targets import NAME
-from raftmft.errors import RaftmftError
+from raftmft.errors import ConfigError, RaftmftError
 from raftmft.text.display import counted
 
 if TYPE_CHECKING:
@@ -109,6 +109,8 @@ def verify(client: Client | None, output: str, file: str, read_data: int | None,
         report = perform(client, output, file, "verify", {"read_percent": read_data or 0}, no_wait)
     elif not is_file and (os.path.isdir(file) or re.match(r"[^/]+:", file)):
         report = _verify_location(locate(file), _required(passphrase_file), read_data or 0, output)
+    elif not is_file and NAME.fullmatch(file):
+        raise ConfigError(f"{file}: No such file or directory; for a backup target, give --data-dir or --admin")
     else:
         from raftmft.cli.backup_file import verify_file
 

@@ -212,7 +212,8 @@ def test_a_command_for_a_node_says_which_it_needs(called: Called, tmp_path: Path
         if words == ("backup", "target", "add"):
             required = ["--passphrase-file", str(passphrase)]
         done = called(*words, *required, *arguments)
-        assert done.returncode == 2 and "--data-dir" in one_line(done), (words, done)
+        code = 1 if words == ("backup", "verify") else 2  # its argument may also be a file that does not exist
+        assert done.returncode == code and "--data-dir" in one_line(done), (words, done)
         done = called(*words, *required, *arguments, *(["--yes"] if "yes" in names else []), "--data-dir", "/nowhere")
         assert done.returncode in (2, 5), (words, done)
         if done.returncode == 5:
