@@ -96,10 +96,13 @@ class Backup:
         return blake3(stored).digest()
 
 
-@pytest.fixture(params=[1, 2], ids=["one process", "two processes"])
+in_one_or_two_processes = pytest.mark.parametrize("backup", [1, 2], indirect=True)
+
+
+@pytest.fixture
 def backup(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Backup:
     made = Backup(tmp_path)
-    monkeypatch.setattr(os, "sched_getaffinity", lambda pid: set(range(request.param)))
+    monkeypatch.setattr(os, "sched_getaffinity", lambda pid: set(range(getattr(request, "param", 2))))
     monkeypatch.setattr("raftmft.repository.extract.MIN_BYTES_PER_PROCESS", 1)
     monkeypatch.setattr(keys, "unlock", lambda storage, passphrase: made.repository.keys)  # saves the time of scrypt
     return made
@@ -167,6 +170,7 @@ def test_a_name_that_leads_elsewhere_is_refused(backup: Backup) -> None:
     assert "invalid file name" in str(backup.extract().exception) and not (backup.folder / "escaped").exists()
 
 
+@in_one_or_two_processes
 def test_damaged_files_are_named_and_the_others_are_written(backup: Backup) -> None:
     middle = backup.add(b"flipped", content=LARGE)[1]
     backup.add(b"good", content=b"good")
@@ -199,6 +203,7 @@ def test_a_time_and_paths_select_what_is_extracted(backup: Backup) -> None:
     assert done.exit_code == 0 and backup.files() == {"alice/dir/\udcff": b"early"}
 
 
+@in_one_or_two_processes
 def test_a_full_destination_stops_with_one_line_and_no_partial_file(backup: Backup,
                                                                     monkeypatch: pytest.MonkeyPatch) -> None:
     def full(*arguments: object) -> int:

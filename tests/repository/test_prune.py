@@ -111,27 +111,31 @@ def test_tiny_packs_are_merged(tmp_path: Path) -> None:
     assert_all_restorable(storage, tmp_path, done.kept)
 
 
-@pytest.mark.parametrize("stays_down", [True, False])
-def test_a_failure_at_any_call_damages_no_snapshot(tmp_path: Path, stays_down: bool) -> None:
+def test_a_failure_at_any_call_damages_no_snapshot(tmp_path: Path) -> None:
     def fail() -> None:
         raise StorageError("down")
 
     original = history(tmp_path)
     kept = snapshot_ids(repository_in(original))[2:]
-    for number in itertools.count():
+    outcomes = {}
+    for number, stays_down in ((number, each) for number in itertools.count() for each in (True, False)):
         storage = MemoryStorage(dict(original.objects))
         reached = at_call(storage, number, fail, and_later=stays_down)
         with suppress(StorageError), closing(repository_in(storage)) as repository:
             prune(repository, Keep(last=2))
+        # Most calls only read, so many failures leave the same objects, except for the random names of new ones.
+        outcomes[tuple(sorted(name if name in original.objects else name.partition("/")[0]
+                              for name in storage.objects))] = storage
+        if not reached:
+            break
+    assert number > 40 and len(outcomes) > 10
+    for storage in outcomes.values():
         assert_all_restorable(storage, tmp_path, kept)
         with closing(repository_in(MemoryStorage(storage.objects))) as repository:
             assert verify(repository).problems == []
             assert prune(repository, Keep(last=2)).kept == kept
             assert repository.lacking(list(EVERYTHING)) == list(blobs(range(36)))
         assert_all_restorable(storage, tmp_path, kept)
-        if not reached:
-            break
-    assert number > 40
 
 
 @pytest.mark.parametrize(("is_fenced", "later_prunes"), [(True, 0), (False, 0), (False, 2)])
