@@ -11,6 +11,7 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from typing import Protocol
 
 import trio
@@ -46,7 +47,7 @@ class Backup(Protocol):
         """Whether a restore is in progress."""
 
     async def read(self, chunk_id: bytes) -> bytes:
-        """Returns the verified chunk. Raises RaftmftError."""
+        """Returns the verified chunk. Raises RaftmftError, which it has logged."""
 
 
 class Fetcher:
@@ -129,16 +130,15 @@ class Fetcher:
         try:
             return await self._ask_all(chunk_id)
         except ChunkUnavailable:
-            try:
+            with suppress(RaftmftError):  # It names the backup's location, which clients must not learn.
                 return await backup.read(chunk_id)
-            except RaftmftError as error:
-                reason = str(error)
         # The background copy may have stored the chunk, and ended the restore, since the members were asked.
         if self._local_chunks.find(chunk_id) is not None and (data := await self._local_chunks.read(chunk_id)):
             return data
         if not backup.is_active:
             return await self._ask_all(chunk_id)
-        raise ChunkUnavailable(f"chunk {chunk_id.hex()[:16]} has not been restored from the backup yet: {reason}")
+        raise ChunkUnavailable(f"chunk {chunk_id.hex()[:16]} has not been restored from the backup yet, and cannot be "
+                               "read from there; try again later")
 
     async def _ask_all(self, chunk_id: bytes) -> bytearray:
         members = [m for m in self._ranking(chunk_id) if m != self._me and self._alive(m)]

@@ -246,10 +246,10 @@ class Repairer:
             self.damaged(chunk_id)
 
     async def owed(self) -> list[int]:
-        """The positions of content that lacks chunks here which no member could provide. Waits for the end of a pass,
-        and until damaged copies have been traced to their references.
+        """The positions of content that lacks chunks here which no member could provide. Waits for the end of a pass
+        under the current placement, and until damaged copies have been traced to their references.
         """
-        while self._damaged or self._is_looking or not self.caught_up:
+        while self._damaged or self._is_looking or not self.caught_up or self._walked != self._placement():
             await trio.sleep(POLL_S)
         return sorted(self._owed)
 

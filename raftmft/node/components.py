@@ -111,7 +111,7 @@ from raftmft.node.members.roster import INTRODUCTION, Roster
 from raftmft.node.members.view import ClusterView
 from raftmft.node.offline.bootstrap import bootstrap_command
 from raftmft.node.panel.port import AdminPort
-from raftmft.node.restore.source import BackupSource
+from raftmft.node.restore.source import RESTORE_COMMANDS, BackupSource
 from raftmft.node.restore.wiring import Restoring
 from raftmft.node.rules.attempt import Services as ActionServices
 from raftmft.node.rules.delivery import Delivery
@@ -254,7 +254,7 @@ class Components:
         self.presence = Presence(self.logged.is_here,
                                  lambda: {m.id: m.name for m in self.view.members() if m.id != self.me},
                                  self.view.alive, self.locator.who_holds, self.fetcher.read, source.in_backup)
-        self.state.subscribe(self._applied, (*CONTENT_COMMANDS, ConfigSet, Arrange, PlanStep))
+        self.state.subscribe(self._applied, (*CONTENT_COMMANDS, ConfigSet, Arrange, PlanStep, *RESTORE_COMMANDS))
         self.deduplicator = Deduplicator(self.me, self.links, self.local_chunks, self.fetcher.read, self.state)
         self.forwarding = Forwarding(self.me, self.pool.chain, lambda member: self.view.member(member) is not None)
         self.bulk = BulkServer(self.local_chunks, on_damaged=self.repairer.damaged, other=self._part_of_snapshot,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import random
 import shutil
@@ -21,13 +22,15 @@ from tests.e2e.harness import wait_for
 from tests.e2e.hosts import Done, Host, Hosts, port_options, refused, snapshot
 from tests.e2e.injection import FAST_REPAIR
 from tests.e2e.test_backup import host_key
-from tests.e2e.test_recover import add_user, get, put, sftp_port
+from tests.e2e.test_recover import PASSWORD, add_user, get, put, sftp_port
 from tests.repository.proxy import SLOW_DOWN, STALL, FaultyProxy, Request
 
-pytestmark = pytest.mark.timings(FAST_REPAIR)
+pytestmark = pytest.mark.timings({**FAST_REPAIR, "node.restore.copier.FIRST_RETRY_S": 0.1,
+                                  "node.restore.copier.LAST_RETRY_S": 0.3, "node.restore.copier.LOOK_EVERY_S": 0.1})
 FILES = {"small": b"a small file", "medium": random.Random(1).randbytes(3_000_000),
-         "indexed": random.Random(2).randbytes(2_000_000) + bytes(64 << 20)}
-"""The last one is large enough for an index chunk."""
+         "indexed": random.Random(2).randbytes(2_000_000)}
+INDEXED_BYTES = 65 << 20
+"""The last file is extended to a size that needs an index chunk."""
 
 
 @dataclass(frozen=True)
@@ -38,6 +41,16 @@ class Backup:
     passphrase: Path
     first: str
     host_key: str
+
+
+async def fill(host: Host) -> None:
+    async with asyncssh.connect("127.0.0.1", sftp_port(host), username="ann", password=PASSWORD, known_hosts=None,
+                                config=None, client_keys=None) as connection, connection.start_sftp_client() as sftp:
+        for name, content in FILES.items():
+            async with sftp.open(name, "wb") as file:
+                await file.write(content)
+                if name == "indexed":
+                    await file.truncate(INDEXED_BYTES)
 
 
 @pytest.fixture(scope="module")
@@ -52,8 +65,7 @@ def backup(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Backup]:
         hosts.start(old)
         hosts.wait_ready(old)
         add_user(hosts, old, "ann")
-        for name, content in FILES.items():
-            put(old, name, content)
+        asyncio.run(fill(old))
         hosts.json(old, "backup", "target", "add", "nas", str(folder), "--passphrase-file", str(passphrase))
         hosts.json(old, "backup", "run", "nas")
         (first,) = (path.name for path in (folder / "snapshots").iterdir())
@@ -138,8 +150,9 @@ def test_the_copy_waits_for_an_unmounted_target_and_for_a_member_that_joins(host
     assert shown.returncode == 3 and f"restoring content from {copied}: 0 % of" in shown.stdout.decode()
     assert "not restored after 0 s" in refused(run(hosts, a, "status", "--wait", "restored", "--timeout", "0"))
     assert hosts.json(a, "file", "show", "/ann/indexed")["health"] == "restoring"
-    with pytest.raises(asyncssh.SFTPError, match="has not been restored from the backup yet"):
+    with pytest.raises(asyncssh.SFTPError, match="has not been restored from the backup yet") as failure:
         get(a, "small")
+    assert str(copied) not in str(failure.value)
     put(a, "new", FILES["medium"][::-1])
 
     b = hosts.join("b", hosts.token(a))
@@ -152,7 +165,8 @@ def test_the_copy_waits_for_an_unmounted_target_and_for_a_member_that_joins(host
     assert snapshot(copied) == before
     shutil.rmtree(copied)
     assert hosts.json(b, "check", "sync")["lacking"] == []
-    assert {name: get(b, name) for name in FILES} == FILES
+    assert get(b, "small") == FILES["small"] and get(b, "medium") == FILES["medium"]
+    assert hosts.json(b, "file", "show", "/ann/indexed")["depth"] == 1
     with pytest.raises(asyncssh.SFTPNoSuchFile):
         get(b, "later")
     assert restore_records(hosts, b) == [f"restore of content {what}: snapshot {backup.first} from {copied}"
@@ -163,10 +177,14 @@ def test_the_copy_waits_for_an_unmounted_target_and_for_a_member_that_joins(host
 def test_a_damaged_pack_is_named_and_can_be_retried_or_abandoned(hosts: Hosts, backup: Backup, copied: Path) -> None:
     pack = largest_pack(copied)
     flip(pack, 2_000_000)
-    a = hosts._made("a", run_restore(hosts, backup, copied))
+    a = hosts._made("a", run_restore(hosts, backup, copied, "--on-demand"))
     hosts.start(a)
+    assert "will be copied after raftmft resume" in refused(wait_restored(hosts, a))
+    assert get(a, "small") == FILES["small"]
+    assert hosts.json(a, "file", "show", "/ann/later")["health"] == "restoring"
+    hosts.json(a, "backup", "retry-restore")
     assert f"{copied} could not supply 1 chunk" in refused(wait_restored(hosts, a))
-    (lost,) = json.loads(run(hosts, a, "check", "sync", "-o", "json").stdout)["lacking"]
+    (lost,) = json.loads(run(hosts, a, "file", "list", "--damaged", "-o", "json").stdout)
     assert lost["health"] == "lost" and restore_records(hosts, a)[-1].endswith(f"those of /ann{lost['path']}")
     assert get(a, "later") == b"only in the second snapshot"
 

@@ -74,8 +74,8 @@ class Presence:
             if missing and self._in_backup is not None:
                 try:
                     missing -= await self._in_backup(list(missing))
-                except RaftmftError as error:
-                    raise ContentUnreachable(what, f"it has not been restored from the backup yet ({error})") from None
+                except RaftmftError:  # It names the backup's location, which clients must not learn.
+                    raise ContentUnreachable(what, "it has not been restored from the backup yet") from None
             if not missing:
                 return
             if silent:

@@ -102,7 +102,8 @@ class RestoreService:
 
     def _own_share(self) -> Share:
         share = self._copier.share
-        return replace(share, error=clipped(share.error, MAX_ERROR_CHARS))
+        error = self._source.read_error if self._source.is_deferred else share.error
+        return replace(share, error=clipped(error, MAX_ERROR_CHARS))
 
     def _copied_bytes(self) -> int:
         """Returns the average progress of the members that answer."""
@@ -132,8 +133,8 @@ class RestoreService:
         done = {member: share for member, share in shares.items()
                 if share is not None and share.is_done and share.placement == placement}
         pending = [member.id for member in storing if member.id not in done]
-        if not self._source.is_active or len(pending) > replicas - write_quorum(replicas) or any(
-                member not in dead and self._has_space(member) for member in pending):
+        unable = [member for member in pending if member in dead or not self._has_space(member)]
+        if not self._source.is_active or not may_end(replicas, len(pending), len(unable)):
             return
         ids = list(dict.fromkeys(chunk_id for share in done.values() for chunk_id in share.missing_ids))
         missing = max(len(ids), *(share.missing for share in done.values()))
@@ -148,6 +149,13 @@ class RestoreService:
 
     async def _examples(self, ids: Collection[bytes]) -> str:
         return ", ".join(sorted(set((await self._files_of(list(ids))).values()))) if ids else ""
+
+
+def may_end(replicas: int, pending: int, unable: int) -> bool:
+    """Returns whether the restore may end although `pending` members lack their shares, of which `unable` are dead or
+    have a full disk.
+    """
+    return pending == unable <= replicas - write_quorum(replicas)
 
 
 def _percent(share: Share, restore: Restore) -> int:

@@ -34,9 +34,10 @@ log = logging.getLogger(__name__)
 Advance = Callable[[int], Awaitable[None]]
 """Is called with the number of chunks that have been copied since the last call. The copy waits for it."""
 TASKS = "raftmft.node.backup.tasks.restore"
+RESTORE_COMMANDS = (RestoreBegin, RestoreEnd, RestoreAbandon)
 MAX_CALLS = 20
 READ_LIMIT_S = 25.0
-"""Below the time that a worker waits for a chunk, so that the client gets the cause."""
+"""Below the time that a worker waits for a chunk, so that the cause is logged."""
 LOOK_UP_LIMIT_S = 3.0
 RESOLVE_LIMIT_S = 30.0
 RESTART_S = 2.0
@@ -51,13 +52,15 @@ class BackupSource:
         self._state, self._storage = state, storage
         self.restore: Restore | None = state.machine.restore.current()
         """The restore that is in progress."""
+        self.read_error = ""
+        """Why the latest read of a single chunk failed, or "" if it succeeded."""
         self._changed = trio.Event()
         self._session: tuple[Agent, trio.Nursery] | None = None
         self._failure, self._is_connected = "", False
         self._calls, self._connecting = trio.Semaphore(MAX_CALLS), trio.Lock()
         self._writers: set[str] = set()
         """The segment writers of the process whose segments may not all have been adopted."""
-        state.subscribe(self._read_state, (RestoreBegin, RestoreEnd, RestoreAbandon))
+        state.subscribe(self._read_state, RESTORE_COMMANDS)
         state.on_installed(self._read_state)
 
     @property
@@ -89,6 +92,7 @@ class BackupSource:
                 async with self._open(restore, access, vault) as agent, trio.open_nursery() as nursery:
                     self._session, self._failure, self._is_connected = (agent, nursery), "", False
                     self._notify()
+                    nursery.start_soon(self._try_to_connect)
                     while self.restore is restore and not agent.failure:
                         with trio.move_on_after(RESTART_S):
                             await self._changed.wait()
@@ -105,7 +109,15 @@ class BackupSource:
 
     async def read(self, chunk_id: bytes) -> bytes:
         """Returns a verified chunk."""
-        return bytes(await self._call("read", {"chunk_id": chunk_id}, READ_LIMIT_S))
+        try:
+            chunk = bytes(await self._call("read", {"chunk_id": chunk_id}, READ_LIMIT_S))
+        except RaftmftError as error:
+            if self.restore is not None and not self.read_error:
+                log.error("content cannot be read from the backup: %s", error)
+            self.read_error = str(error)
+            raise
+        self.read_error = ""
+        return chunk
 
     async def in_backup(self, ids: list[bytes]) -> set[bytes]:
         """Returns those of the chunks that the backup lists, or none if no restore is in progress."""
@@ -146,6 +158,7 @@ class BackupSource:
         restore = self._state.machine.restore.current()
         if restore != self.restore:
             self.restore, self._session, self._is_connected = restore, None, False
+            self.read_error = ""
             self._notify()
 
     def _notify(self) -> None:
@@ -171,6 +184,10 @@ class BackupSource:
                                "settings")
 
         return access.open_location(location, keys, callbacks={RESOLVE: resolve})
+
+    async def _try_to_connect(self) -> None:
+        with suppress(RaftmftError):  # Whatever needs the backup tries again, and reports the error.
+            await self._connect()
 
     async def _connect(self) -> None:
         """Lists the packs, at first and after each error, because a listing during an outage may have been empty."""
