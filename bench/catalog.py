@@ -30,6 +30,7 @@ BENCHMARKS = {
         "reclaim": "Time to free the disk space of deleted chunks",
         "overwrites": "Disk usage while files are overwritten continuously",
         "scrub": "Speed and CPU time of verifying all chunks on a disk",
+        "backup": "Backup and restore compared with restic, client throughput meanwhile, and a second site",
     },
     "cluster": {
         "failover": "How long writes pause when the leader is killed",

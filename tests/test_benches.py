@@ -179,6 +179,22 @@ def test_reclaim(tmp_path: Path) -> None:
 
 
 @pytest.mark.soak
+@pytest.mark.parametrize(("target", "parts"), [("directory", ["large", "clients", "site"]), ("minio", ["small"])])
+def test_backup(target: str, parts: list[str], tmp_path: Path) -> None:
+    (line,) = run("backup", "--target", target, "--only", *parts, "--large-files", "5", "--large-mb", "3",
+                  "--small-files", "200", "--rounds", "1", "--seconds", "1", "--dir", str(tmp_path))
+    result = json.loads(line)
+    first, changed, *_ = rows = result["rows"]
+    assert [row["step"] for row in rows] == ["first backup", "1% changed", "unchanged", "serves", "all local",
+                                             "extract"]
+    assert result["restic"].startswith("restic ") and all(row["seconds"] > 0 < row["restic_seconds"] for row in rows)
+    assert changed["sent_bytes"] < first["sent_bytes"] / 2 and result["aims"]
+    if "site" in parts:
+        assert [row["alone_mb_s"] > 0 for row in result["clients"]] == [True] * 3
+        assert result["site"]["kept_files"] > 0 < result["site"]["serves_s"]
+
+
+@pytest.mark.soak
 def test_user_import() -> None:
     (line,) = run("user-import", "--users", "2", "--rounds", "1", "--nodes", "1")
     assert [row["kind"] for row in json.loads(line)["rows"]] == ["passwd", "sftpgo", "csv"]

@@ -83,6 +83,11 @@ class Sshd:
         self.process.wait()
 
 
+def workers_per_node(nodes: int) -> int:
+    """Divides this host's cores among the nodes."""
+    return max(1, len(os.sched_getaffinity(0)) // nodes)
+
+
 @contextmanager
 def dev_cluster(folder: Path, nodes: int, *, release: str = "", settings: Sequence[str] = (),
                 search_path: Sequence[Path] = ()) -> Iterator[Cluster]:
@@ -90,7 +95,7 @@ def dev_cluster(folder: Path, nodes: int, *, release: str = "", settings: Sequen
 
     `settings` are cluster options as KEY=VALUE. `search_path` is added to the PYTHONPATH of the cluster's processes.
     """
-    cluster = Cluster(folder, nodes, "--workers", str(max(1, len(os.sched_getaffinity(0)) // nodes)))
+    cluster = Cluster(folder, nodes, "--workers", str(workers_per_node(nodes)))
     program = CHECKOUT
     if release:
         if not released.is_in_history(release):
