@@ -108,6 +108,7 @@ def test_a_cluster_of_0_2_0_is_upgraded_with_its_rules_and_shows_each_members_ve
         upgrade(old, name, end, wanted, tmp_path)
     old.wait_upgraded()
     assert_inline_uploads_are_opt_in(old, tmp_path)
+    assert old.status()["key_export"]["state"] == "unknown", "0.2.0 recorded no key exports"
     old.run("config", "set", "rules.allowed_hosts", server)
     old.run("event", "retry", "--rule", "send")
     events(old, "send", "done")
