@@ -18,11 +18,12 @@ def status_of(node: NodeContext) -> dict[str, Any]:
     """Describes the members and their content, and adds what is wrong with the configuration."""
     machine = node.state.machine
     facts = replace(node.view.facts(), broken_rules=RuleChecker(machine, node.settings).broken_rules())
-    status = describe(facts) | {"outdated_workers": node.worker_settings.outdated(),
-                                "paused": describe_pause(machine),
-                                "partial_bytes": machine.catalog.total_partial_bytes(),
-                                "backups": describe_targets(machine, now_ms()),
-                                "key_export": key_export_status(machine.settings, has_good_backup(machine))}
+    status: dict[str, Any] = describe(facts) | {
+        "outdated_workers": node.worker_settings.outdated(),
+        "paused": describe_pause(machine),
+        "partial_bytes": machine.catalog.total_partial_bytes(),
+        "backups": describe_targets(machine, now_ms()),
+        "key_export": key_export_status(machine.settings, has_good_backup(machine))}
     status |= node.restoring.describe()
     if status["restore"]:
         status["reasons"].append(status["restore"]["text"])
