@@ -9,6 +9,7 @@ from raftmft.errors import RaftmftError
 from raftmft.node.backup.agent import Agent
 from raftmft.node.backup.progress import JobResult, Progress
 from raftmft.node.epoch import Epoch
+from raftmft.node.host.clock import now_ms
 from raftmft.text.amounts import size_text
 from raftmft.text.display import counted
 
@@ -26,7 +27,8 @@ async def prune(machine: Machine, epoch: Epoch, job: Job, target: Target, agent:
     protected = [name for name in (target.good_snapshot, machine.settings.get("restoring_snapshot", "")) if name]
     report = await agent.call(f"{SNAPSHOTS}:prune_target", {
         "keep": target.settings.keep, "protected": protected, "cluster_id": machine.settings.cluster_id,
-        "dry_run": job.arguments.get("dry_run", False), "forget": job.arguments.get("forget", [])},
+        "dry_run": job.arguments.get("dry_run", False), "forget": job.arguments.get("forget", []),
+        "now_ms": max(now_ms(), machine.now_ms)},  # Snapshots have the state's time, which may be ahead of the clock.
         {"fence": fence, "progress": progress.report})
     summary = (f"{'would remove' if report['dry_run'] else 'removed'} {counted(report['removed'], 'snapshot')} and "
                f"{size_text(max(0, report['freed_bytes']))}, keeping {counted(report['kept'], 'snapshot')} in "

@@ -22,10 +22,11 @@ def listing(task: Task, newest: int, damaged: list[str]) -> dict[str, Any]:
 
 
 def prune_target(task: Task, keep: dict[str, int], protected: list[str], cluster_id: str, dry_run: bool,
-                 forget: list[str]) -> dict[str, Any]:
+                 forget: list[str], now_ms: int) -> dict[str, Any]:
     """Prunes the repository. The callback "fence" raises unless this process still performs the job."""
     return reports.of_prune(prune(task.repository, Keep(**keep), protected=protected, dry_run=dry_run, forget=forget,
-                                  cluster_id=cluster_id, fence=lambda: task.ask("fence"), progress=task.progress))
+                                  cluster_id=cluster_id, now_ms=now_ms, fence=lambda: task.ask("fence"),
+                                  progress=task.progress))
 
 
 def verify_target(task: Task, read_percent: int, good: str, writer: str) -> dict[str, Any]:
