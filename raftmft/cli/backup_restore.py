@@ -13,7 +13,7 @@ from raftmft.errors import NodeUnreachable, RaftmftError
 from raftmft.text.display import counted
 
 ROUTE = "/api/v1/restore"
-FIRST_POLL_S, LAST_POLL_S = 0.05, 1.0
+FIRST_POLL_S, LAST_POLL_S = 0.1, 1.0
 RESTART_LIMIT_S = 120.0
 """How long a node may be unreachable during the wait."""
 RETRY_LIMIT_S = 180.0

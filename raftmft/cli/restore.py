@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -15,13 +15,14 @@ from raftmft.cli.inputs import LAST_SECOND, Moment, passphrase
 from raftmft.cli.output import how_to_run, output_option, print_json, progress, size_text
 from raftmft.cli.restore_target import restore_from
 from raftmft.cluster.keyexport import read_export
-from raftmft.core.pause import NOTICE
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.preflight import check_host
 from raftmft.node.host.settings import Settings
-from raftmft.node.offline import backups
 from raftmft.repository.storage.locations import Location
 from raftmft.text.display import counted
+
+if TYPE_CHECKING:  # Modules that import the state machine are loaded late (see restore_target.py).
+    from raftmft.node.offline.backups import Backup
 
 
 @click.command(epilog="Example: raftmft restore --from /mnt/backups/files --passphrase-file pass --data-dir "
@@ -109,7 +110,9 @@ def _refuse(why: str, options: dict[str, str | bool | None]) -> None:
 
 
 def _from_file(file: str, made: DataDir, settings: Settings, key_export: str | None, passphrase_file: str | None,
-               new_host_key: bool, incomplete_audit: bool) -> backups.Backup:
+               new_host_key: bool, incomplete_audit: bool) -> Backup:
+    from raftmft.node.offline import backups
+
     if "://" in file or Path(file, "snapshots").is_dir():
         raise click.UsageError("FILE is the location of a backup target; put --from before it.")
     if new_host_key == (key_export is not None):
@@ -124,7 +127,7 @@ def _from_file(file: str, made: DataDir, settings: Settings, key_export: str | N
         return backups.restore(backup, made, settings, keys, incomplete_audit=incomplete_audit)
 
 
-def _losses(restored: backups.Backup) -> list[str]:
+def _losses(restored: Backup) -> list[str]:
     """Describes what a restore without a key export has lost."""
     notes = []
     if restored.totp_users:
@@ -137,8 +140,10 @@ def _losses(restored: backups.Backup) -> list[str]:
     return notes
 
 
-def _report(restored: backups.Backup, data_dir: Path, settings: Settings, output: str, details: dict[str, Any],
+def _report(restored: Backup, data_dir: Path, settings: Settings, output: str, details: dict[str, Any],
             notes: list[str]) -> None:
+    from raftmft.core.pause import NOTICE
+
     if output == "json":
         print_json({"cluster": restored.cluster, "cluster_id": restored.cluster_id, "name": settings.name,
                     "data_dir": str(data_dir), "index": restored.index, "users": restored.users,

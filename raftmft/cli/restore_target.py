@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from datetime import datetime
+from typing import TYPE_CHECKING
 
 from raftmft.cli.output import progress
+from raftmft.node.backup.caches import cache_of
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
-from raftmft.node.offline import target_restore
-from raftmft.node.offline.backups import Backup
 from raftmft.repository.keys import unlock
 from raftmft.repository.repository import Repository
 from raftmft.repository.snapshots import Snapshot, select_snapshot
 from raftmft.repository.storage.locations import Location, open_storage
+
+if TYPE_CHECKING:
+    from raftmft.node.offline.backups import Backup
 
 
 def restore_from(location: Location, passphrase: str, made: DataDir, settings: Settings, *, as_of: str | None,
@@ -24,7 +28,14 @@ def restore_from(location: Location, passphrase: str, made: DataDir, settings: S
     """
     as_of_ms = None if as_of is None else round(datetime.fromisoformat(as_of).timestamp() * 1000)
     with closing(open_storage(location)) as storage, progress("restoring") as shown, made.made():
-        with closing(Repository(storage, unlock(storage, passphrase))) as repository:
+        with ThreadPoolExecutor(1) as thread:  # Deriving the key takes as long as importing the state machine.
+            unlocking = thread.submit(unlock, storage, passphrase)
+            from raftmft.node.offline import target_restore
+        keys = unlocking.result()
+        cache = cache_of(made.path, location, keys.for_cluster())  # the node continues with it
+        for folder in (cache.parent.parent, cache.parent):
+            folder.mkdir(0o700)
+        with closing(Repository(storage, keys, cache)) as repository:
             snapshot = select_snapshot(repository, as_of_ms=as_of_ms, snapshot_id=snapshot_id, incomplete=incomplete)
             return target_restore.restore(repository, location, snapshot, made, settings, incomplete=incomplete,
                                           on_demand=on_demand, progress=shown), snapshot

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import hashlib
 import os
 import secrets
 import shutil
-from collections.abc import AsyncIterator, Collection
+from collections.abc import AsyncIterator, Collection, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from pathlib import Path
 
@@ -22,6 +21,7 @@ from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.actions import allowed_addresses
 from raftmft.node.actions.base import Failed
 from raftmft.node.backup.agent import Agent, Callbacks, started
+from raftmft.node.backup.caches import cache_of, caches_in
 from raftmft.node.backup.tasks.messages import RESOLVE
 from raftmft.node.errors import Rejected
 from raftmft.node.host.datadir import DataDir
@@ -41,7 +41,7 @@ class TargetAccess:
 
     def __init__(self, machine: Machine, vault: Vault, settings: Settings, data_dir: DataDir) -> None:
         self._machine, self._vault, self._settings, self._data_dir = machine, vault, settings, data_dir
-        self._caches, self._scratch = data_dir.path / "backup" / "cache", data_dir.path / "backup" / "scratch"
+        self._caches, self._scratch = caches_in(data_dir.path), data_dir.path / "backup" / "scratch"
         self._processes = trio.CapacityLimiter(MAX_PROCESSES)
         self._in_use: list[Path] = []
 
@@ -79,8 +79,9 @@ class TargetAccess:
 
     @asynccontextmanager
     async def open_location(self, location: Location, keys: bytes, *, append_only: bool = True, bandwidth: int = 0,
-                            callbacks: Callbacks | None = None) -> AsyncIterator[Agent]:
-        """Like `open`, for any location. `callbacks` can replace the check of its addresses."""
+                            callbacks: Callbacks | None = None,
+                            variables: Mapping[str, str] | None = None) -> AsyncIterator[Agent]:
+        """Like `open`, for any location. `callbacks` can replace the check of its addresses. See also `started`."""
         scratch, cache = self._scratch / secrets.token_hex(8), self._cache_of(location, keys)
         setup = {"location": [location.url, dict(location.options), dict(location.secrets)], "keys": keys,
                  "append_only": append_only, "bandwidth": bandwidth, "stall_s": STALL_S, "cache": str(cache),
@@ -89,7 +90,7 @@ class TargetAccess:
         self._in_use += (scratch, cache)
         try:
             self._make(scratch, cache)
-            async with started(setup, {RESOLVE: self._resolve, **(callbacks or {})}) as agent:
+            async with started(setup, {RESOLVE: self._resolve, **(callbacks or {})}, variables) as agent:
                 yield agent
         finally:
             self._in_use.remove(scratch)
@@ -108,7 +109,8 @@ class TargetAccess:
         except RaftmftError:
             wanted = set(self._caches.glob("*"))
         await self._delete_all_but(self._scratch, ())
-        await self._delete_all_but(self._caches, wanted)
+        if self._machine.restore.current() is None:  # The source of a restore need not be a target.
+            await self._delete_all_but(self._caches, wanted)
 
     async def _delete_all_but(self, folder: Path, wanted: Collection[Path]) -> None:
         for path in list(folder.glob("*")):
@@ -118,8 +120,7 @@ class TargetAccess:
                                                   True)
 
     def _cache_of(self, location: Location, keys: bytes) -> Path:
-        """Copies of a repository have the same keys but can have different packs, so each has its own cache."""
-        return self._caches / hashlib.sha256(keys + repr((location.url, location.endpoint)).encode()).hexdigest()[:24]
+        return cache_of(self._data_dir.path, location, keys)
 
     def _make(self, *folders: Path) -> None:
         try:

@@ -139,14 +139,15 @@ class Agent:
 
 
 @asynccontextmanager
-async def started(setup: Mapping[str, Any], callbacks: Callbacks) -> AsyncIterator[Agent]:
+async def started(setup: Mapping[str, Any], callbacks: Callbacks,
+                  variables: Mapping[str, str] | None = None) -> AsyncIterator[Agent]:
     """Starts a backup process, and kills it when the block ends. Raises RaftmftError.
 
-    `callbacks` answer the questions that belong to no call.
+    `callbacks` answer the questions that belong to no call. `variables` are added to its environment.
     """
     # asyncssh needs the local user's name, and a container may have none.
     environment = {name: os.environ[name] for name in INHERITED if name in os.environ} | {
-        "PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path)), "USER": "raftmft"}
+        "PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path)), "USER": "raftmft", **(variables or {})}
     here, there = trio.socket.socketpair()
     with here:
         try:

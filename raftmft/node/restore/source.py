@@ -41,6 +41,8 @@ READ_LIMIT_S = 25.0
 LOOK_UP_LIMIT_S = 3.0
 RESOLVE_LIMIT_S = 30.0
 RESTART_S = 2.0
+ALLOCATOR = {"MALLOC_ARENA_MAX": "1", "MALLOC_MMAP_THRESHOLD_": str(8 << 20), "MALLOC_TRIM_THRESHOLD_": str(32 << 20)}
+"""Makes glibc reuse the buffers of the copy. Otherwise it returns them to the kernel, and page faults slow it down."""
 SEGMENT_BYTES = 64 << 20
 """The node can read the copied chunks only once their segment is finished, so these segments are small."""
 
@@ -167,7 +169,7 @@ class BackupSource:
 
     def _open(self, restore: Restore, access: TargetAccess, vault: Vault) -> AbstractAsyncContextManager[Agent]:
         if restore.target:
-            return access.open_location(*access.unseal(access.require(restore.target)))
+            return access.open_location(*access.unseal(access.require(restore.target)), variables=ALLOCATOR)
         try:
             location, keys = sealed_source.decode(vault.open(sealed_source.NAME, restore.sealed))
         except SealBroken:
@@ -183,7 +185,7 @@ class BackupSource:
             raise RaftmftError(f"{host} cannot be resolved within {RESOLVE_LIMIT_S:.0f} s; check this member's DNS "
                                "settings")
 
-        return access.open_location(location, keys, callbacks={RESOLVE: resolve})
+        return access.open_location(location, keys, callbacks={RESOLVE: resolve}, variables=ALLOCATOR)
 
     async def _try_to_connect(self) -> None:
         with suppress(RaftmftError):  # Whatever needs the backup tries again, and reports the error.
