@@ -16,6 +16,7 @@ from typing import Any
 from bench.common.servers import Server, workers_per_node
 from bench.common.sftp import Sftp
 from raftmft.cli.client import Client
+from raftmft.cli.exit_codes import DEGRADED, SUCCESS
 from raftmft.errors import RaftmftError
 from raftmft.node.host.settings import FILE_NAME
 from tests.e2e.harness import RAFTMFT, Cluster, wait_for
@@ -156,7 +157,7 @@ class RestoredSite:
 
     def _run(self, *words: str) -> None:
         done = self._hosts.run(*words, "--data-dir", str(self._first.data_dir), timeout_s=PATIENCE_S)
-        if done.returncode:
+        if done.returncode not in (SUCCESS, DEGRADED):
             raise SystemExit(f"raftmft {' '.join(words)} failed: {(done.stderr or done.stdout).decode().strip()}")
 
     def _is_ready(self) -> bool:

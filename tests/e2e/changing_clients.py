@@ -18,7 +18,7 @@ import paramiko
 from tests.e2e.harness import wait_for
 
 PAUSE_S = 0.1
-SIZES = (300, 70_000, 5000, 1, 1_100_000, 40_000, 100_000)
+SIZES = (300, 70_000, 1_100_000, *(5000, 1, 100_000, 40_000) * 5)
 """Some are uploaded inline, and some in one or two chunks."""
 Login = Callable[[], AbstractContextManager[paramiko.SFTPClient]]
 

@@ -121,18 +121,20 @@ def fill(cluster: Cluster, accounts: Accounts, first: Host, large: Path) -> None
 def back_up_while_the_coordinator_dies(cluster: Cluster, old: dict[str, Host], clients: ChangingClients,
                                        proxy: FaultyProxy) -> tuple[Run, Host]:
     at_least = clients.acknowledged()
-    proxy.inject(STALL, method="PUT", path="/packs/", after=2)
+    proxy.inject(STALL, method="PUT", path="/packs/", after=2,
+                 when=lambda request: int(request.headers["Content-Length"]) > 8 << 20)
     job = json.loads(cluster.run("backup", "run", "offsite", "--no-wait", "-o", "json").stdout)
     route = f"/api/v1/backup-jobs/{job['id']}"
     job = wait_for("a stalled run that has sent a pack", lambda: proxy.faults and (
-        (now := api(old["n1"]).get(route))["progress"] or {}).get("done") and now)
+        (now := api(old["n1"]).get(route))["progress"] or {}).get("done", 0) > 8 << 20 and now)
     victim, survivor = old[job["member"]], next(host for host in old.values() if host.name != job["member"])
     cluster.kill(victim.name)
     proxy.heal()
     cluster.settle(copies=False)
     ended = wait_for("the run's end", lambda: (now := api(survivor).get(route, wait_ms=1000))["ended"] and now, 120)
     assert (ended["state"], ended["error"]) == ("done", "") and ended["member"] != victim.name
-    assert ended["result"]["sent_bytes"] < job["progress"]["total"], "it uses the packs of the first attempt"
+    everything = LARGE_BYTES + sum(len(content or b"") for one in clients.histories for _, content in one.changes)
+    assert ended["result"]["sent_bytes"] < everything - (7 << 20), "it uses the packs of the first attempt"
     return Run(ended, at_least, clients.begun()), victim
 
 
@@ -142,6 +144,7 @@ def rotate_the_key(cluster: Cluster, hosts: Hosts, victim: Host, survivor: Host)
     token = private_file(hosts.folder / "token", hosts.token(survivor))
     output(hosts, victim, f"join --replace --token-file {token}")
     cluster.restart(victim.name)
+    cluster.settle(copies=False)
     wait_for("another key", lambda: not any(set(before) & set(keys(cluster, name)) for name in cluster.names))
 
 
@@ -221,8 +224,8 @@ def test_a_destroyed_cluster_is_restored_from_its_bucket(cluster: Cluster, hosts
     assert kept == saved and saved[-1]["hash"] == snapshot["audit_head"] and first_new not in records
 
     # It takes over the target, which lacks only what is new.
-    output(hosts, c, "status --wait restored")
-    assert api(b).get("/api/v1/status")["paused"]
+    status = hosts.json(c, "status", "--wait", "restored")
+    assert status["paused"] and status["restore"] is None
     output(hosts, b, "resume --yes")
     with accounts.login(c, "ann")() as sftp:
         upload(sftp, "/after", b"the disaster")
@@ -244,7 +247,7 @@ def test_a_destroyed_cluster_is_restored_from_its_bucket(cluster: Cluster, hosts
     # Without the target and the first host, everything is still there.
     hosts.settle(a, b, c)
     s3_proxy.inject(SLOW_DOWN)
-    output(hosts, b, "check sync")
+    wait_for("all copies", lambda: hosts.run("check", "sync", "--data-dir", str(b.data_dir)).returncode == 0)
     hosts.end(a)
     hosts.settle(b, c)
     output(hosts, c, "audit verify")
