@@ -115,7 +115,7 @@ def open_state(data_dir: DataDir, journal: Journal, snapshots: SnapshotFolder) -
                       "is too large", path, set_aside(data_dir.damaged, data_dir.state), extra=fields(file=path))
         elif data_dir.state.exists():
             log.warning("the last stop was not clean; rebuilding the state from the journal")
-        elif snapshots.held:
+        elif snapshots.held and data_dir.started_mark.exists():  # A restored member starts without the file.
             log.warning("%s is missing; rebuilding the state from the journal", path)
         discard(path)
         restore_newest(path, journal, snapshots)

@@ -136,6 +136,8 @@ class ClusterKeys:
             self._switch()
             log.info("the cluster key %s was fetched from %s", name, member, extra=fields(member=member))
             return
+        if self._state.machine.settings.cluster_id not in ("", self._seed.cluster_id):
+            return  # The state is from before a restore or recovery, whose entry in the log replaces the key.
         if trio.current_time() - self._warned_at > COMPLAIN_EVERY_S:
             self._warned_at = trio.current_time()
             log.warning("this node lacks the cluster key %s, and no connected member has provided it; retrying",
