@@ -427,3 +427,15 @@ async def test_after_a_loss_everything_is_looked_for_again(world, when):
         world.repairer = world.make()
     await world.repairer.look(world.applied)
     assert world.storage.find(ids[1]) and Marker(world.path).index == world.repairer.repaired_through == world.applied
+
+
+async def test_chunks_that_a_restore_will_copy_are_neither_fetched_nor_owed(world):
+    restored, uploaded = world.publish_small(2)
+
+    async def left_to_restore(ids):
+        return {restored}
+
+    world.times["left_to_restore"] = left_to_restore
+    repairer = world.make()
+    await repairer.look(world.applied)
+    assert world.asked == [uploaded] and repairer.missing == 0 and repairer.caught_up

@@ -153,12 +153,17 @@ def test_the_copy_waits_for_an_unmounted_target_and_for_a_member_that_joins(host
     with pytest.raises(asyncssh.SFTPError, match="has not been restored from the backup yet") as failure:
         get(a, "small")
     assert str(copied) not in str(failure.value)
+    assert "is missing" not in a.log.read_text() and "lacks the cluster key" not in a.log.read_text()
     put(a, "new", FILES["medium"][::-1])
 
     b = hosts.join("b", hosts.token(a))
     hosts.start(b)
+    wait_for("b to store content", lambda: status(a)["copies"]["kept"] == 2)
     hosts.wait_ready(b)
     wait_for("the new file's second copy", lambda: hosts.json(b, "file", "show", "/ann/new")["health"] == "ok")
+    Client(str(b.data_dir), None).call("PATCH", "/api/v1/members/a", {"mode": "leaving"})
+    leaving = Client(str(b.data_dir), None).get("/api/v1/members/a/leaving")
+    assert leaving["lacking"] == [{"name": "b", "state": "copying", "chunks": None, "bytes": None}]
     copied.rmdir()
     away.rename(copied)
     assert wait_restored(hosts, b).returncode == 0

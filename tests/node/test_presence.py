@@ -62,3 +62,21 @@ async def test_content_is_lost_when_its_last_index_chunk_turns_out_to_be_damaged
     members.is_index_damaged = True
     with pytest.raises(ContentLost):
         await members.require(LARGE, "x")
+
+
+async def test_content_in_the_backup_of_a_restore_counts_and_is_not_lost_while_that_is_unreachable():
+    listed = set(IDS[:3])
+
+    async def in_backup(ids):
+        if not listed:
+            raise RaftmftError("/mnt/backups is not mounted")
+        return listed.intersection(ids)
+
+    require = Presence(lambda chunk_id: False, dict, bool, None, None, in_backup).require
+    await require(SMALL, "x")
+    listed.remove(IDS[0])
+    with pytest.raises(ContentLost):
+        await require(SMALL, "x")
+    listed.clear()
+    with pytest.raises(ContentUnreachable, match="not been restored from the backup yet; see"):
+        await require(SMALL, "x")

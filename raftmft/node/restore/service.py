@@ -137,7 +137,7 @@ class RestoreService:
         if not self._source.is_active or not may_end(replicas, len(pending), len(unable)):
             return
         ids = list(dict.fromkeys(chunk_id for share in done.values() for chunk_id in share.missing_ids))
-        missing = max(len(ids), *(share.missing for share in done.values()))
+        missing = max([len(ids), *(share.missing for share in done.values())])
         examples = await self._examples(ids[:MAX_EXAMPLES])
         if not (await self._epoch.execute(RestoreEnd(placement, missing, examples))).ok:
             return  # another member has ended it, or the members have changed
