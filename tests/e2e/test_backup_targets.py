@@ -70,7 +70,7 @@ def pack_puts(proxy) -> int:
     return sum(request.method == "PUT" and "/packs/" in request.path for request in proxy.requests)
 
 
-@pytest.mark.timings({"node.backup.run.BATCHES_AT_ONCE": 1})
+@pytest.mark.timings({"node.backup.batches.BATCHES_AT_ONCE": 1})
 def test_a_run_keeps_deleted_content_from_the_sweep_and_survives_any_node(cluster, s3_proxy, tmp_path):
     backups = Backups(cluster, tmp_path)
     backups.add(s3_proxy.target(locked=True), "--append-only")

@@ -74,13 +74,21 @@ async def test_each_chunk_is_sent_once_by_an_owner_while_one_is_left(monkeypatch
             sent.update({chunk.id: member for chunk in batch})
             queue.sent()
 
-    queue = BatchQueue("abc", read_page, owners)
+    queue = BatchQueue("abc", read_page, owners, 1000)
     async with trio.open_nursery() as nursery:
         for member in "aabbcc":
             nursery.start_soon(send, member)
     assert len(sent) == len(chunks) and queue.finished.is_set()
     assert all(member in owners(chunk_id) or set(owners(chunk_id)) <= {"x", *failing}
                for chunk_id, member in sent.items())
+
+
+@pytest.mark.parametrize("size_mib, bandwidth_kib, expected", [
+    (1000, 0, (3, 2, 16, 0)), (40, 0, (1, 2, 16, 0)), (1000, 61_440, (3, 2, 16, 20_480)),
+    (1000, 2048, (2, 1, 10, 1024)), (1000, 64, (1, 1, 1, 64))])
+def test_a_limit_is_divided_into_streams_that_are_not_nearly_idle(size_mib, bandwidth_kib, expected):
+    members, at_once, batch_bytes, bytes_per_s = batches.divide(size_mib, size_mib << 20, 3, bandwidth_kib << 10)
+    assert (members, at_once, batch_bytes >> 20, bytes_per_s >> 10) == expected
 
 
 def test_the_pacer_spreads_traffic_over_time(monkeypatch):

@@ -10,7 +10,7 @@ from typing import Any
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,63}")
 """A name has no dot or slash, so that commands can tell it from a file or a location."""
-NAME_RULE = "a target's name has 1 to 64 letters, digits, hyphens and underscores, and starts with a letter or digit"
+NAME_RULE = "a target's name must be a letter or digit, followed by up to 63 letters, digits, hyphens and underscores"
 GENERATIONS = ("last", "hourly", "daily", "weekly", "monthly")
 
 

@@ -16,6 +16,35 @@ MAX_BATCH_CHUNKS = 4096
 PAGE_CHUNKS = 1024
 MAX_WAITING_CHUNKS = 16_384
 """How far the members that are ahead may look for chunks that they own."""
+SHARED_FROM_BATCHES = 3
+"""For less than this, starting processes on other members would take longer than sending everything from one."""
+BATCHES_AT_ONCE = 2
+"""On each member, so that one pack is read and encrypted while the other is sent."""
+MIN_STREAM_BYTES_S = 1 << 20
+"""A bandwidth limit is not divided into slower streams, because servers drop uploads that are nearly idle."""
+MIN_BATCH_BYTES, BATCH_S = 1 << 20, 10
+"""Under a limit, a batch takes about BATCH_S, so that progress is visible and an interruption loses little."""
+
+
+class Division(NamedTuple):
+    """How a run is divided: `members` send `at_once` batches of `batch_bytes` each, at `bytes_per_s` (0: any rate)."""
+
+    members: int
+    at_once: int
+    batch_bytes: int
+    bytes_per_s: int
+
+
+def divide(chunks: int, size: int, available: int, bandwidth: int) -> Division:
+    """Divides `size` bytes among the available members, within the cluster's limit in bytes per second, or 0."""
+    members = available if max(size / BATCH_BYTES, chunks / MAX_BATCH_CHUNKS) >= SHARED_FROM_BATCHES else 1
+    if not bandwidth:
+        return Division(members, BATCHES_AT_ONCE, BATCH_BYTES, 0)
+    streams = max(1, bandwidth // MIN_STREAM_BYTES_S)
+    members = min(members, streams)
+    at_once, bytes_per_s = min(BATCHES_AT_ONCE, streams // members), bandwidth // members
+    return Division(members, at_once, min(BATCH_BYTES, max(MIN_BATCH_BYTES, BATCH_S * bytes_per_s // at_once)),
+                    bytes_per_s)
 
 
 class Chunk(NamedTuple):
@@ -33,7 +62,8 @@ class BatchQueue:
     """
 
     def __init__(self, members: Iterable[str], read_page: Callable[[int, int], Awaitable[Sequence[tuple[bytes, int]]]],
-                 owners: Callable[[bytes], Collection[str]]) -> None:
+                 owners: Callable[[bytes], Collection[str]], batch_bytes: int) -> None:
+        self._batch_bytes = batch_bytes
         self.members, self._read_page, self._owners = set(members), read_page, owners
         self._waiting: list[Chunk] = []
         self._read, self._is_exhausted, self._taken = 0, False, 0
@@ -78,7 +108,7 @@ class BatchQueue:
         batch: list[Chunk] = []
         others: list[Chunk] = []
         size = at = 0
-        while size < BATCH_BYTES and len(batch) < MAX_BATCH_CHUNKS:
+        while size < self._batch_bytes and len(batch) < MAX_BATCH_CHUNKS:
             if at == len(self._waiting) and (len(others) >= MAX_WAITING_CHUNKS or not await self._read_more()):
                 break
             chunk, at = self._waiting[at], at + 1

@@ -23,7 +23,7 @@ from raftmft.core.members.commands import MemberWrites
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.backup.agent import Agent, first_error
-from raftmft.node.backup.batches import BATCH_BYTES, MAX_BATCH_CHUNKS, BatchQueue
+from raftmft.node.backup.batches import BatchQueue, divide
 from raftmft.node.backup.progress import JobResult, Progress
 from raftmft.node.backup.uploader import Uploader
 from raftmft.node.chunks.inuse import KEY_SIZE, InUse, key_of
@@ -40,10 +40,6 @@ PLANNING = "raftmft.node.backup.tasks.planning"
 MAX_ROUNDS = 3
 ROUND_PAUSE_S = 2.0
 MAX_MISSING_CHUNKS = 100_000
-BATCHES_AT_ONCE = 2
-"""On each member, so that one pack is read and encrypted while the other is sent."""
-SHARED_FROM_BATCHES = 3
-"""For less than this, starting processes on other members would take longer than sending everything from here."""
 BUSY_REST, LONGEST_REST_S = 4.0, 10.0
 """While clients are busy, each member sends one batch at a time, and then rests BUSY_REST times as long as it took."""
 PLAN_WAIT_S = 5.0
@@ -124,8 +120,9 @@ class BackupRun:
         node = self._node
         storing, replicas = node.view.storing(), node.view.replicas()
         everyone = frozenset(member.id for member in storing)
-        is_shared = max(size / BATCH_BYTES, chunks / MAX_BATCH_CHUNKS) >= SHARED_FROM_BATCHES
-        members = {node.me, *(member for member in everyone if is_shared and node.view.alive(member))}
+        available = [node.me, *sorted(member for member in everyone - {node.me} if node.view.alive(member))]
+        division = divide(chunks, size, len(available), self._target.settings.bandwidth)
+        members = available[:division.members]
 
         async def read_page(after: int, limit: int) -> Sequence[tuple[bytes, int]]:
             page: list[tuple[bytes, int]] = await self._agent.call(f"{PLANNING}:page", {"after": after, "limit": limit},
@@ -133,15 +130,13 @@ class BackupRun:
             return page
 
         queue = BatchQueue(members, read_page, lambda chunk_id: everyone if len(storing) <= replicas else
-                           placement.owners(chunk_id, storing, replicas))
-        bandwidth = self._target.settings.bandwidth
-        bytes_per_s = max(1, bandwidth // len(members)) if bandwidth else 0
+                           placement.owners(chunk_id, storing, replicas), division.batch_bytes)
         with first_error():
             async with trio.open_nursery() as nursery:
                 for member in members:
                     turn = trio.Lock()
-                    for _ in range(BATCHES_AT_ONCE):
-                        nursery.start_soon(self._send_from, member, queue, turn, bytes_per_s)
+                    for _ in range(division.at_once):
+                        nursery.start_soon(self._send_from, member, queue, turn, division.bytes_per_s)
 
     async def _send_from(self, member: str, queue: BatchQueue, turn: trio.Lock, bytes_per_s: int) -> None:
         """Has a member send batches until none is left. `turn` limits it to one at a time while clients are busy."""
