@@ -17,7 +17,7 @@ from tests.repository.servers import private_file
 
 MIB = 1 << 20
 pytestmark = pytest.mark.timings({**FAST_SWEEP, "node.backup.batches.BATCH_BYTES": MIB,
-                                  "node.backup.run.ROUND_PAUSE_S": 0.05})
+                                  "node.backup.run.ROUND_PAUSE_S": 0.05, "node.backup.run.LONGEST_REST_S": 0.1})
 
 
 class Backups:
