@@ -120,7 +120,7 @@ class BackupRun:
         node = self._node
         storing, replicas = node.view.storing(), node.view.replicas()
         everyone = frozenset(member.id for member in storing)
-        available = [node.me, *sorted(member for member in everyone - {node.me} if node.view.alive(member))]
+        available = [node.me, *sorted(member for member in everyone - {node.me} if node.view.is_here(member))]
         division = divide(chunks, size, len(available), self._target.settings.bandwidth)
         members = available[:division.members]
 
