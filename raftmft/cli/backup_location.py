@@ -33,7 +33,7 @@ _OPTIONS: dict[str, dict[str, Any]] = {
     "s3_credentials_file": {"metavar": "FILE",
                             "help": "File (mode 0600) with the access key and the secret key.  [default: "
                                     "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY]"},
-    "sftp_host_key": {"metavar": "KEY|FILE",
+    "sftp_host_key": {"metavar": "KEY",
                       "help": "The SFTP server's SHA256: fingerprint or public key, or a file that contains it."},
     "sftp_key_file": {"metavar": "FILE", "help": "File (mode 0600) with the private key to log in with."},
     "sftp_key_passphrase_file": {"metavar": "FILE", "help": "File (mode 0600) with the passphrase of that key."},
