@@ -234,3 +234,9 @@ def test_a_joined_host_that_started_late_believes_who_its_seed_vouches_for(tmp_p
     chained = succeed(first, new.certificate, "c0ffee", MEMBERS[1].id, NOW)
     assert world.roster.endorsed(MEMBERS[1].id, certs.der_of_pem(chained), chain_of(chained)) == ""
     assert world.roster.directory()[new.fingerprint] == MEMBERS[1].id
+
+
+def test_a_restored_member_does_not_contact_the_members_of_its_backup(tmp_path: Path) -> None:
+    world = World(tmp_path, (NEW,), NEW.id)
+    world.ok(replace(BOOTSTRAP, cluster_id="of the backup"))
+    assert list(world.roster.peer_addresses()) == list(world.roster.gossip_addresses()) == [NEW.id]

@@ -164,7 +164,13 @@ class Roster:
 
         return objection(self._seed.cluster_id, member, certificate, chain, standing, utc(self._clock_ms()))
 
+    def _is_of_this_cluster(self) -> bool:
+        """False for an empty state, and for one from before a restore or recovery, whose members may still exist."""
+        return self._state.machine.settings.cluster_id == self._seed.cluster_id
+
     def _listed(self) -> list[Contact]:
+        if not self._is_of_this_cluster():
+            return []
         certificates = self._state.machine.certificates.listed()
         rows = {row.id: row for row in self._state.machine.members.list()}
         return [Contact(fingerprint, member, rows[member].host, rows[member].peer_port, rows[member].gossip_port)
@@ -173,7 +179,7 @@ class Roster:
     def _known_contacts(self) -> dict[str, Contact]:
         """Returns the listed and the introduced contacts, by fingerprint."""
         known: dict[str, Contact] = {}
-        if self.mine() is None or not self._state.machine.is_bootstrapped:
+        if self.mine() is None or not self._is_of_this_cluster():
             known |= {m.fingerprint: Contact(m.fingerprint, m.id, m.host, m.peer_port, m.gossip_port)
                       for m in self._seed.members}
         if self._introduced[0] > self._state.applied:
