@@ -13,7 +13,7 @@ from collections.abc import Callable, Container, Sequence
 from contextlib import closing
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
-from typing import Any, BinaryIO, NamedTuple
+from typing import Any, BinaryIO
 
 from blake3 import blake3
 
@@ -98,7 +98,8 @@ class Backup:
         return {**table, "members": list(self.members)}
 
 
-class Origin(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class Origin:
     """Identifies the snapshot that a state comes from, and its last Raft entry."""
 
     root: str
