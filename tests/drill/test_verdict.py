@@ -52,7 +52,7 @@ def test_when_a_drill_has_passed(kind, record, lost, torn, reasons):
 def test_the_page_tells_of_a_failure_and_what_servers_said_stays_text(tmp_path):
     drill = judge("disk-full", replace(WELL, failures=Counter(["<script>"])), [], [], [], 5)
     told = dict.fromkeys(("cluster", "began", "ended", "by", "program", "user", "rounds", "fault_s", "max_gap_s"), "x")
-    told |= {"passed": False, "stopped": "", "asked": [], "members": [], "audit": None, "rate": 4,
+    told |= {"passed": False, "stopped": "", "asked": [], "members": [], "audit": None, "rate": 4, "restore": None,
              "drills": [drill | {"kind": "disk-full", "began": "x", "events": [], "read_back": True}]}
     page = report.write(told, tmp_path)
     assert "FAILED" in page.read_text() and "&lt;script&gt;" in page.read_text()

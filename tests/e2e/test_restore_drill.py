@@ -4,15 +4,26 @@ from __future__ import annotations
 
 import json
 import os
+from collections.abc import Iterator
 from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import pytest
 
 from tests import forked
 from tests.e2e.hosts import snapshot
 from tests.e2e.templates import ForkedCluster
 
 
-def test_the_drill_passes_only_while_the_target_is_intact(lone: ForkedCluster, tmp_path: Path) -> None:
-    target, scratch, phrase = tmp_path / "target", tmp_path / "scratch", tmp_path / "phrase"
+@pytest.fixture
+def scratch() -> Iterator[Path]:
+    """A directory whose path is short enough for the admin socket of the drill's node, unlike a test's own."""
+    with TemporaryDirectory() as name:
+        yield Path(name)
+
+
+def test_the_drill_passes_only_while_the_target_is_intact(lone: ForkedCluster, tmp_path: Path, scratch: Path) -> None:
+    target, phrase = tmp_path / "target", tmp_path / "phrase"
 
     def back_up(batch: str) -> Path:
         """Returns the pack with the new content, which is larger than those with the state."""
@@ -29,8 +40,7 @@ def test_the_drill_passes_only_while_the_target_is_intact(lone: ForkedCluster, t
         assert snapshot(target) == before and not list(scratch.iterdir()) and not done.stderr
         return done.returncode, done.stdout.decode()
 
-    for folder in (target, scratch):
-        folder.mkdir()
+    target.mkdir()
     phrase.touch(0o600)
     phrase.write_text("correct horse battery staple\n")
     for name, size in (("large", 3 << 20), ("shared", 1 << 20), ("small", 5)):

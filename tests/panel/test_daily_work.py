@@ -49,7 +49,7 @@ def test_a_first_sign_in_and_a_second_by_keyboard_alone(stranger, cluster):
     expect(page.get_by_role("heading", name="Cluster", exact=True)).to_be_focused()
     drain = page.get_by_role("button", name="Drain: n1")
     expect(drain).to_be_visible()
-    for key in ("Tab", "Tab", "Tab", "Enter"):  # the table, the member, its button
+    for key in ("Tab", "Tab", "Tab", "Tab", "Enter"):  # the link to the backups, the table, the member, its button
         page.keyboard.press(key)
     expect(page.get_by_role("dialog", name="Drain: n1")).to_be_visible()
     page.keyboard.press("Escape")
