@@ -12,6 +12,7 @@ import trio
 from raftmft.core.backup.targets import Target, TargetSettings
 from raftmft.errors import RaftmftError
 from raftmft.node.backup import batches, schedule
+from raftmft.node.backup.activity import ClientActivity
 from raftmft.node.backup.agent import started
 from raftmft.node.backup.batches import BatchQueue
 from raftmft.node.backup.tasks import task
@@ -89,6 +90,15 @@ async def test_each_chunk_is_sent_once_by_an_owner_while_one_is_left(monkeypatch
 def test_a_limit_is_divided_into_streams_that_are_not_nearly_idle(size_mib, bandwidth_kib, expected):
     members, at_once, batch_bytes, bytes_per_s = batches.divide(size_mib, size_mib << 20, 3, bandwidth_kib << 10)
     assert (members, at_once, batch_bytes >> 20, bytes_per_s >> 10) == expected
+
+
+async def test_clients_with_small_files_are_busy_although_they_move_little_data(autojump_clock):
+    applied = [0]
+    activity = ClientActivity(lambda: False, lambda: applied[0])
+    for entries, seconds, is_busy in ((3, 0.1, False), (30, 0.1, True), (30, 1, True), (0, 0.1, True), (5, 1, False)):
+        applied[0] += entries
+        await trio.sleep(seconds)
+        assert activity.is_busy() == is_busy
 
 
 def test_the_pacer_spreads_traffic_over_time(monkeypatch):

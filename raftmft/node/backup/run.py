@@ -22,6 +22,7 @@ from raftmft.core.members import placement
 from raftmft.core.members.commands import MemberWrites
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
+from raftmft.node.backup.activity import ClientActivity
 from raftmft.node.backup.agent import Agent, first_error
 from raftmft.node.backup.batches import BatchQueue, divide
 from raftmft.node.backup.progress import JobResult, Progress
@@ -64,6 +65,7 @@ class BackupRun:
 
     def __init__(self, services: RunServices, job: Job, target: Target, agent: Agent, progress: Progress) -> None:
         self._node, self._job, self._target, self._agent, self._progress = services, job, target, agent, progress
+        self._activity = ClientActivity(services.view.is_busy, lambda: services.machine.applied)
         self._planned = trio.Event()
         self._missing: list[bytes] = []
         self._sent_chunks = 0
@@ -142,7 +144,7 @@ class BackupRun:
         """Has a member send batches until none is left. `turn` limits it to one at a time while clients are busy."""
         has_more = True
         while has_more:
-            if not self._node.view.is_busy():
+            if not self._activity.is_busy():
                 has_more = await self._send_batch(member, queue, bytes_per_s)
                 continue
             async with turn:

@@ -1,0 +1,30 @@
+"""Detects whether clients are busy, so that a backup should slow down."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import trio
+
+BUSY_ENTRIES_S = 20.0
+WINDOW_S = 0.5
+"""A follower applies the entries of file operations in batches, so a shorter period could contain none."""
+
+
+class ClientActivity:
+    """Clients are busy if they transfer much data, or if they cause many log entries, as small files do.
+
+    `moves_data` returns the former, and `applied` returns the Raft index of the local state.
+    """
+
+    def __init__(self, moves_data: Callable[[], bool], applied: Callable[[], int]) -> None:
+        self._moves_data, self._applied = moves_data, applied
+        self._since_s, self._index, self._has_entries = trio.current_time(), applied(), False
+
+    def is_busy(self) -> bool:
+        """Returns whether clients have been busy recently."""
+        elapsed_s, index = trio.current_time() - self._since_s, self._applied()
+        has_entries = index - self._index > BUSY_ENTRIES_S * max(elapsed_s, WINDOW_S)
+        if elapsed_s >= WINDOW_S:
+            self._since_s, self._index, self._has_entries = trio.current_time(), index, has_entries
+        return has_entries or self._has_entries or self._moves_data()
