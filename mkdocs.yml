@@ -62,6 +62,7 @@ nav:
       - operations/backup-targets.md
       - operations/recovery.md
       - operations/restored-cluster.md
+      - operations/ransomware.md
       - operations/second-site.md
       - operations/runbook.md
   - Reference:
