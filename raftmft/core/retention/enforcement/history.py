@@ -37,7 +37,7 @@ def fingerprint_of(ids: bytes) -> bytes:
 
 
 class History:
-    """Writes and prunes the histories. Of several changes in one millisecond, only the first needs a row."""
+    """Writes and prunes the histories. Only an entry's or inode's first change in a millisecond needs a row."""
 
     def __init__(self, state: State, policies: Policies) -> None:
         self._state, self._policies, self._rows = state, policies, policies.rows
