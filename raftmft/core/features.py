@@ -31,6 +31,7 @@ from raftmft.core.command import NINTH as NINTH
 from raftmft.core.command import SECOND as SECOND
 from raftmft.core.command import SEVENTH as SEVENTH
 from raftmft.core.command import SIXTH as SIXTH
+from raftmft.core.command import TENTH as TENTH
 from raftmft.core.command import THIRD as THIRD
 from raftmft.core.command import Command
 from raftmft.core.fs import tables as fs
@@ -106,6 +107,7 @@ LEVELS: tuple[Level, ...] = (
     _collect(SEVENTH, "safer trash and expiry, large changes in steps, per-user subdirectories, directory limits"),
     _collect(EIGHTH, "small uploads in one log entry, read leases"),
     _collect(NINTH, "backups with content, restores to a point in time"),
+    _collect(TENTH, "audit records of failures and deliveries, expected files, last logins"),
 )
 CURRENT = Features(LEVELS)
 """The levels that this program supports."""

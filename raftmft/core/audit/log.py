@@ -18,6 +18,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Container, Iterator, Sequence
 from typing import Any, NamedTuple
 
+from raftmft.core.audit.kinds import LEVEL_10_KINDS
 from raftmft.core.audit.merkle import root_of
 from raftmft.core.audit.packs import Pack, PackUnreadable, ReadChunk, listed, may_hold, unpack
 from raftmft.core.audit.query import END, AuditQuery, Record
@@ -29,7 +30,7 @@ FIELDS = ("index", "time", "kind", "user", "path", "target", "member", "address"
           "outcome")
 KINDS = ("login", "login_refused", "logout", "open", "read_end", "publish", "partial", "rename", "remove", "mkdir",
          "rmdir", "setstat", "symlink", "link", "copy", "session_expired", "session_killed", "inspect", "retention",
-         "admin")
+         "admin", *LEVEL_10_KINDS)
 GENESIS = bytes(32)
 MAX_QUERY_RECORDS = 10_000
 SEARCH_ENTRIES = 200_000

@@ -1,0 +1,99 @@
+"""The kinds of audit records that feature level 10 adds, and the structured texts in their fields.
+
+A record has a fixed set of fields, which are hashed. These kinds therefore put their further details into `target` and
+`outcome`. Each format is defined here once, for the handler that writes it and for the readers that parse it. The texts
+are part of the hash chain, so they must not change.
+
+| Kind               | `user`      | `path`               | `target`             | `outcome`                 |
+|--------------------|-------------|----------------------|----------------------|---------------------------|
+| `upload_failed`    | the user    | as the user sees it  | /:FOLDER/path, if so | a `Failure`               |
+| `download_failed`  | the user    | as the user sees it  | /:FOLDER/path, if so | a `Failure`               |
+| `operation_failed` | the user    | as the user sees it  | /:FOLDER/path, if so | a `Failure`               |
+| `client`           | the user    |                      | the client software  | ok                        |
+| `action`           | rule:NAME   | the file's location  | an `ActionStep`      | an `ActionResult`         |
+| `expectation`      | its sender  | the file, if any     | the name             | "missed: ...", and others |
+
+A *location* is a path that does not depend on a user's view: /USER/path or /:FOLDER/path.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import NamedTuple
+
+UPLOAD_FAILED, DOWNLOAD_FAILED, OPERATION_FAILED = "upload_failed", "download_failed", "operation_failed"
+CLIENT, ACTION, EXPECTATION = "client", "action", "expectation"
+LEVEL_10_KINDS = (UPLOAD_FAILED, DOWNLOAD_FAILED, OPERATION_FAILED, CLIENT, ACTION, EXPECTATION)
+
+REASONS = ("name not allowed", "too large", "quota", "permission", "scan result", "retention", "not found", "exists",
+           "conflict", "limit", "no space", "unavailable", "connection lost", "invalid", "error")
+SUCCEEDED, RETRYING, GAVE_UP = "ok", "retrying", "failed"
+
+_FAILURE = re.compile(r"(?P<reason>[a-z ]+?)(?: \((?P<count>\d+) times\))?(?:: (?P<detail>.*))?", re.DOTALL)
+_STEP = re.compile(r"event (\d+) of index (\d+), step (\d+) of (\d+), attempt (\d+): (.*)", re.DOTALL)
+
+
+class Failure(NamedTuple):
+    """Why an operation failed. `reason` is one of REASONS, and `times` counts the failures that share the record."""
+
+    reason: str
+    detail: str = ""
+    times: int = 1
+
+    @property
+    def text(self) -> str:
+        """The record's outcome, such as "quota (3 times): the quota of 800 KiB is used up"."""
+        return self.reason + (f" ({self.times} times)" if self.times > 1 else "") + (self.detail and f": {self.detail}")
+
+    @classmethod
+    def parse(cls, outcome: str) -> Failure:
+        """Reverses `text`. An outcome in another format becomes the detail of the reason "error"."""
+        if (match := _FAILURE.fullmatch(outcome)) is None:
+            return cls("error", outcome)
+        return cls(match["reason"], match["detail"] or "", int(match["count"] or 1))
+
+
+class ActionStep(NamedTuple):
+    """One attempt at one action of an event. `cause` is the Raft index of the operation that caused the event.
+
+    `step` and `attempt` count from 1. `action` is the kind of the action and its destination, without secrets.
+    """
+
+    event: int
+    cause: int
+    step: int
+    steps: int
+    attempt: int
+    action: str
+
+    @property
+    def text(self) -> str:
+        """The record's target."""
+        return (f"event {self.event} of index {self.cause}, step {self.step} of {self.steps}, "
+                f"attempt {self.attempt}: {self.action}")
+
+    @classmethod
+    def parse(cls, target: str) -> ActionStep | None:
+        """Reverses `text`. Returns None for a target in another format."""
+        if (match := _STEP.fullmatch(target)) is None:
+            return None
+        event, cause, step, steps, attempt = map(int, match.groups()[:5])
+        return cls(event, cause, step, steps, attempt, match[6])
+
+
+class ActionResult(NamedTuple):
+    """How an attempt ended: SUCCEEDED, RETRYING or GAVE_UP. `answer` is what the receiver said, or the error."""
+
+    state: str
+    answer: str = ""
+
+    @property
+    def text(self) -> str:
+        """The record's outcome, such as "retrying: HTTP 503 Service Unavailable"."""
+        return self.state + (self.answer and f": {self.answer}")
+
+    @classmethod
+    def parse(cls, outcome: str) -> ActionResult:
+        """Reverses `text`."""
+        state, _, answer = outcome.partition(": ")
+        return cls(state, answer)
