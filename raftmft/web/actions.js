@@ -17,42 +17,23 @@
 //   impact     the preview below /impact/ that the dialog shows first. A parameter `key` sends the value of that name,
 //              `key={other}` sends another value, and `key=text` sends a constant
 
+import {
+  admin, bytes, field, flag, folded, lines, linesOf, list, manager, MANAGER, mayDo, needed, operator, period, ROLES,
+  secret, viewer, whole,
+} from "./actions/fields.js";
 import { ask } from "./api.js";
 import { followJob, followRecreation, followRestore } from "./backup-jobs.js";
 import { exactSize, localTime, quoted } from "./format.js";
 import { checkAudit, checkFiles, doctor, removeMember } from "./jobs.js";
 import { T } from "./texts.js";
 
-const ROLES = ["viewer", "operator", "admin"];
+export { MANAGER, mayDo };
+
 const MODES = ["active", "standby", "witness"];
 const RIGHTS = ["read-only", "drop-box", "pick-up", "all", "none"];
-export const MANAGER = "manager";
-
-/** The manager role is outside the order of ROLES: it has some operator permissions but sees less than a viewer. */
-export const mayDo = (role, needed) =>
-  role === needed || ROLES.indexOf(role) >= ROLES.indexOf(needed === MANAGER ? "operator" : needed);
-
-/**
- * `option` is added to the command if the field is filled, with {} replaced by the value. If an edit clears the field,
- * `otherwise` is added instead, or `option` with `emptied` as its value. `sentAs: "a.b"` puts the value into the object
- * `a`. A field that `repeats` another must match it, and is not sent.
- */
-const field = (name, option, more) => ({ name, option, ...more });
-const needed = (name, option, more) => field(name, option, { required: true, ...more });
-const [viewer, operator, admin, manager] = [...ROLES, MANAGER].map((role) => (route, command, more) =>
-  ({ role, route, command, fields: [], ...more }));
-
-const flag = { type: "checkbox" };
-const whole = { type: "number" };
-const lines = { type: "lines" };
-const secret = { type: "password" };
-const period = { amount: "duration" };
 const byKeepers = { result: ["outcome"], reword: ({ done }) => ({ outcome: done ? T.inForce : T.needsSecond }) };
 const ttl = field("ttl_s", "--ttl {}", { amount: "duration" });
 const role = (option) => needed("role", option, { choices: [...ROLES, MANAGER] });
-const bytes = { amount: "size" };
-const list = { ...lines, read: linesOf };
-const folded = (...fields) => fields.map((one) => ({ ...one, isFolded: true }));
 const limit = (name, option, more) => field(name, option, { emptied: "none", ...more });
 const password = field("password", "--password-stdin", secret);
 const note = field("note", "--note {}");
@@ -325,11 +306,6 @@ export const ACTIONS = {
   recover: admin(null, "recover --data-dir /var/lib/raftmft --i-accept-data-loss {cluster}", { confirm: "cluster" }),
 };
 
-function linesOf(text) {
-  return text.split("\n").map((line) => line.trim()).filter(Boolean);
-}
-
-/** The node parses keys in any format but limits the length of each text, so a long text is sent line by line. */
 function keyTexts(text) {
   return text.length > 4096 ? linesOf(text) : [text];
 }

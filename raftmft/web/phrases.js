@@ -13,3 +13,6 @@ export const sentence = (phrase) => `${phrase[0].toUpperCase()}${phrase.slice(1)
 export const action = (label, effect, more) =>
   ({ label, effect: typeof effect === "string" ? () => effect : effect, ...more });
 export const edit = (effect, more) => action("Edit", effect, { submit: "Save", ...more });
+/** Merges the text of several areas. Objects such as `labels` and `actions` are merged one level deep. */
+export const merged = (...areas) => areas.flatMap(Object.entries).reduce((all, [key, value]) =>
+  ({ ...all, [key]: value.constructor === Object ? { ...all[key], ...value } : value }), {});

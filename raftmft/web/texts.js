@@ -3,7 +3,7 @@
 
 import * as ofBackups from "./backup-texts.js";
 import { number, size } from "./format.js";
-import { action, counted, edit, listed, sentence } from "./phrases.js";
+import { action, counted, edit, listed, merged, sentence } from "./phrases.js";
 
 export { sentence };
 
@@ -26,7 +26,7 @@ const POLICY = { hints: {
 const WHICH_EVENTS = "Enter an event ID, or a rule to select all of its failed events.";
 const RATE = "Bytes per second. Example: 10MiB. Enter 0 for no limit.";
 
-export const T = {
+const COMMON = {
   language: "en",
   pages: {
     cluster: "Cluster", member: "Member", sessions: "Sessions", audit: "Audit log",
@@ -509,3 +509,8 @@ export const T = {
     oidcRemove: action("Remove provider", "Turns off single sign-on and signs out everyone who used it."),
   },
 };
+
+/** The text of each area is in a file below texts/, in the same shape as COMMON. */
+export const T = merged(
+  COMMON,
+);
