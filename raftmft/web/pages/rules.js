@@ -1,10 +1,10 @@
-// The Rules and Events pages.
+// The Rules and Rule pages.
 
 import { useAnswer } from "../api.js";
 import { quoted } from "../format.js";
 import { html } from "../preact.js";
 import { T } from "../texts.js";
-import { buttons, facts, Filter, Input, lines, link, Loaded, pager, Table, text, when } from "../widgets.js";
+import { buttons, facts, lines, link, Loaded, Table, text, when } from "../widgets.js";
 
 const counted = (state) => (count, { name }) => link(String(count), "events", { rule: name, state });
 const problemsOf = ({ name, problems, enabled }) => problems.map((line) => html`
@@ -38,21 +38,4 @@ export function Rule({ query: { name = "?" } }) {
   };
   return html`<${Loaded} state=${useAnswer(`/rules/${encodeURIComponent(name)}`)} show=${show}
     words="rule show ${quoted(name)}" />`;
-}
-
-export function Events({ query }) {
-  const show = ({ events, more }) => html`
-    <${Table} label=${T.pages.events} rows=${events} columns=${{
-      id: String, time: (_, one) => when(one.facts.time), rule: null, state: null,
-      what: (_, { facts }) => `${facts.event} ${facts.file || facts.user || facts.detail}`,
-      error: (error, one) => (one.waits_for ? T.waitsFor(one.waits_for) : error),
-    }} />
-    ${pager("before", more && events.at(-1).id)}`;
-  return html`
-    ${buttons(["eventRetry", "eventDrop"])}
-    <${Filter}>
-      <${Input} name="rule" value=${query.rule} />
-      <${Input} name="state" choices=${["", "waiting", "failed", "done"]} value=${query.state} />
-    <//>
-    <${Loaded} state=${useAnswer("/events", query)} show=${show} words="event list" />`;
 }
