@@ -1,6 +1,7 @@
 // The dialog that all actions share. It shows the effect, the fields, the equivalent command and the result.
 
 import { ACTIONS, asTrial, commandOf, perform, typedOf } from "./actions.js";
+import { Control } from "./forms/controls.js";
 import { Impact, useImpact } from "./impact.js";
 import { html, useLayoutEffect, useRef, useState } from "./preact.js";
 import { T } from "./texts.js";
@@ -53,9 +54,9 @@ export function Dialog({ name, subject, about, onDone, onClose }) {
     }
   }
 
-  const input = ({ name, type, choices, offers, required, amount }) => html`
-    <${Input} ...${{ name, type, choices, offers, required }} value=${typedOf({ type, amount }, subject[name])}
-      hint=${words.hints?.[name]} autocomplete=${type === "password" ? "new-password" : "off"} />`;
+  const input = ({ name, type, choices, offers, required, amount, of, multiple }) => html`
+    <${Control} ...${{ name, type, choices, offers, required, of, multiple }}
+      value=${typedOf({ type, amount }, subject[name])} hint=${words.hints?.[name]} />`;
   const folded = action.fields.filter(({ isFolded }) => isFolded);
   const unfold = (event) => (event.currentTarget.open = true); // so the browser can point to the invalid field
   const once = (event) => isTried && event.detail > 1 && event.preventDefault(); // a double click skips the preview

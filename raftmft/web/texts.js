@@ -4,6 +4,7 @@
 import * as ofBackups from "./backup-texts.js";
 import { number, size } from "./format.js";
 import { action, counted, edit, listed, merged, sentence } from "./phrases.js";
+import { FORMS } from "./texts/forms.js";
 
 export { sentence };
 
@@ -513,4 +514,5 @@ const COMMON = {
 /** The text of each area is in a file below texts/, in the same shape as COMMON. */
 export const T = merged(
   COMMON,
+  FORMS,
 );

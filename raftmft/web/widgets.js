@@ -3,8 +3,11 @@
 import { ACTIONS, mayDo } from "./actions.js";
 import { queryText, useAnswer } from "./api.js";
 import { number, plain, time } from "./format.js";
-import { html, Panel, useContext, useId, useLayoutEffect, useRef } from "./preact.js";
+import { Input, valuesOf } from "./forms/input.js";
+import { html, Panel, useContext, useLayoutEffect, useRef } from "./preact.js";
 import { T } from "./texts.js";
+
+export { Input, valuesOf };
 
 export const PAGE_ROWS = 50;
 
@@ -104,27 +107,6 @@ function Buttons({ names, subject, about }) {
           aria-label=${about ? `${T.actions[name].label}: ${about}` : null}>${T.actions[name].label}</button>`)}
     </div>`;
 }
-
-/** A labeled, uncontrolled input, which forms read with `valuesOf`. `offers` lists suggested values. */
-export function Input({
-  name, label = T.labels[name], hint = T.hints[name], type = "text", choices, offers, value, ...rest
-}) {
-  const id = useId();
-  const all = { id, name, "aria-describedby": hint && `${id}-hint`, autocomplete: "off", spellcheck: false, ...rest };
-  const option = (one) => html`<option value=${one} defaultSelected=${one === value}>${word(one)}</option>`;
-  const control = choices ? html`<select ...${all}>${choices.map(option)}</select>`
-    : type === "lines" ? html`<textarea rows="3" defaultValue=${value} ...${all} />`
-    : type === "checkbox" ? html`<input type="checkbox" defaultChecked=${value} ...${all} />`
-    : html`<input type=${type} defaultValue=${value} autocapitalize="off" list=${offers && `${id}-list`} ...${all} />`;
-  return html`
-    <div class="field ${type}">
-      <label for=${id}>${label}</label>${control}${hint && html`<small id="${id}-hint">${hint}</small>`}
-      ${offers && html`<datalist id="${id}-list">${offers.map(option)}</datalist>`}
-    </div>`;
-}
-
-export const valuesOf = (form) => Object.fromEntries(
-  [...form.elements].filter(({ name }) => name).map((at) => [at.name, at.type === "checkbox" ? at.checked : at.value]));
 
 /** A search form. Its fields become the page's query, so that a search can be bookmarked and shared. */
 export function Filter({ children }) {
