@@ -60,7 +60,8 @@ class Post:
 
     async def send(self, name: bytes = b"a.csv", **given: str) -> None:
         self.asked.clear()
-        await do("mail", replace(job(name), progress=self.progress, save_progress=self.save), **self.options | given)
+        work = replace(job(name), progress=self.progress, save_progress=self.save)
+        self.answer = str(await do("mail", work, **self.options | given))
 
     async def failure(self, **given: str) -> Failed:
         with pytest.raises(Failed) as failure:
@@ -75,6 +76,7 @@ async def test_a_name_stays_text_and_each_attempt_is_the_same_message(listen: An
         message = post.got[-1]
         assert message["Subject"] == text_of(name) and f"name: {text_of(name)}\n" in message.get_content()
         assert "Bcc" not in message and message["Message-ID"] == post.got[0]["Message-ID"]
+    assert post.answer.startswith("SMTP 250 ")
 
 
 @pytest.mark.parametrize("tls", ["starttls", "implicit"])

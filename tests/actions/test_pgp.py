@@ -72,14 +72,16 @@ def gpg():
 
 def convert(kind, data, name=b"a.csv", **options):
     """Returns the published content. Checks that nothing is published if the action fails."""
-    written = {}
+    written, answers = {}, []
 
     async def write(path, pieces):
         written[path] = b"".join([piece async for piece in pieces])
+        assert answers[0].startswith(f"{kind}ed"), "the answer is known when the file is published"
+        assert ("good signature by key" in answers[0]) == (kind == "decrypt" and bool(options.get("signer")))
 
     options = {"passphrase": "word", "to": "a", **options}
     try:
-        trio.run(lambda: do(kind, replace(job(name, data), write=write), **options))
+        trio.run(lambda: do(kind, replace(job(name, data), write=write, set_answer=answers.append), **options))
     except Failed:
         assert not written
         raise

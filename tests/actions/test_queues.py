@@ -142,7 +142,7 @@ async def test_kafka_reports_a_wrong_password(nursery: trio.Nursery, mechanism: 
     reaction = "closed the connection during" if is_old else "rejected"
     assert await error_of("kafka", **options, password="hunter2") == (
         f"{options['server']} {reaction} the {mechanism} authentication of 'files'; check user and password")
-    await do("kafka", job(), **options, password="sesame\n")
+    assert "acknowledged at partition 0, offset" in str(await do("kafka", job(), **options, password="sesame\n"))
     [request] = broker.produced
     assert b'"name": "a.csv"' in request
 

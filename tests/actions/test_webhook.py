@@ -48,7 +48,7 @@ async def receiver(nursery: trio.Nursery, head: str = "204 OK", endless: bytes =
 @pytest.mark.parametrize("secret", ["sesame\n", "whsec_c2VzYW1l"])
 async def test_the_facts_come_signed_and_with_their_key(nursery: trio.Nursery, secret: str) -> None:
     url, got = await receiver(nursery)
-    await do("webhook", job(), url=url, secret=secret)
+    assert await do("webhook", job(), url=url, secret=secret) == "HTTP 204 OK"
     [(_, headers, body)] = got
     assert json.loads(body) == job().facts and headers["idempotency-key"] == headers["webhook-id"] == "k-7"
     mac = hmac.digest(b"sesame", f"k-7.{headers['webhook-timestamp']}.".encode() + body, "sha256")

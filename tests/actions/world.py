@@ -54,11 +54,11 @@ def checked(kind: str, **given: str) -> dict[str, Any]:
     return options
 
 
-async def do(kind: str, work: Job, **given: str) -> None:
+async def do(kind: str, work: Job, **given: str) -> str | None:
     options, perform = checked(kind, **given), KINDS[kind].perform
     assert perform and KINDS[kind].describe(options, work.facts)
     with trio.fail_after(60):
-        await perform(options, work)
+        return await perform(options, work)
 
 
 async def serve(nursery: trio.Nursery, handle: Callable[[Any], Awaitable[object]]) -> int:

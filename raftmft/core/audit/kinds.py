@@ -28,6 +28,8 @@ LEVEL_10_KINDS = (UPLOAD_FAILED, DOWNLOAD_FAILED, OPERATION_FAILED, CLIENT, ACTI
 REASONS = ("name not allowed", "too large", "quota", "permission", "scan result", "retention", "not found", "exists",
            "conflict", "limit", "no space", "unavailable", "connection lost", "invalid", "error")
 SUCCEEDED, RETRYING, GAVE_UP = "ok", "retrying", "failed"
+DROPPED = "dropped"
+"""If an event is dropped, its last `action` record has the state GAVE_UP and an answer that begins with this word."""
 
 _FAILURE = re.compile(r"(?P<reason>[a-z ]+?)(?: \((?P<count>\d+) times\))?(?:: (?P<detail>.*))?", re.DOTALL)
 _STEP = re.compile(r"event (\d+) of index (\d+), step (\d+) of (\d+), attempt (\d+): (.*)", re.DOTALL)
@@ -56,7 +58,8 @@ class Failure(NamedTuple):
 class ActionStep(NamedTuple):
     """One attempt at one action of an event. `cause` is the Raft index of the operation that caused the event.
 
-    `step` and `attempt` count from 1. `action` is the kind of the action and its destination, without secrets.
+    `step` and `attempt` count from 1. `action` is the kind of the action and its destination, without secrets. If the
+    action changes a file, its record follows the `copy`, `rename` or `remove` record in the same Raft entry.
     """
 
     event: int

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import FIFTH, SIXTH, Command, command
+from raftmft.core.command import FIFTH, SIXTH, TENTH, Command, command
 
 
 @command(130, FIFTH)
@@ -43,6 +43,23 @@ class EventStep(Command):
     turn: int
     error: str = ""
     delay_ms: int = 0
+
+
+@command(245, TENTH)
+class EventAttempt(Command):
+    """Like EventStep, which it supersedes at level 10, but also writes the attempt to the audit log. Value: {}.
+
+    `action` and `answer` are those of ActionStep and ActionResult (audit/kinds.py), and must not contain secrets. The
+    action worked on the result of step `result` (counted from 1), or on the event's file if that is 0.
+    """
+
+    event: int
+    turn: int
+    error: str = ""
+    delay_ms: int = 0
+    action: str = ""
+    answer: str = ""
+    result: int = 0
 
 
 @command(174, SIXTH)

@@ -10,7 +10,7 @@ which later steps can work on instead of the event's own file.
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 from raftmft.core.audit.log import AuditWriter
@@ -71,7 +71,8 @@ class Event(NamedTuple):
 class Events:
     """Stores the events and applies their commands.
 
-    `stirred` collects the (member, rule) pairs that may have new work. The node reads and clears it.
+    `stirred` collects the (member, rule) pairs that may have new work. The node reads and clears it. `on_retry` is
+    called for each event of an EventRetry before it is changed, with the state that a retry gives it.
     """
 
     def __init__(self, state: State, settings: Settings, options: Options, members: Members, registry: RuleRegistry,
@@ -79,6 +80,7 @@ class Events:
         self._state, self._settings, self._options = state, settings, options
         self._members, self._registry, self._audit = members, registry, audit
         self.stirred: set[tuple[str, str]] = set()
+        self.on_retry: Callable[[Event, EventRetry, str], None] = lambda event, command, state: None
         self._order = SessionOrder(state, self.stirred)
         self.handlers: Handlers = {
             EventStep: self.step, EventsTake: self.take, EventRetry: self.retry, EventProgress: self.save_progress}
@@ -263,6 +265,7 @@ class Events:
         events = [event for event in map(self.get, sorted(set(command.events))) if event and event.state != DONE]
         for event in events:
             if command.drop:
+                self.on_retry(event, command, event.state)
                 self._drop(event)
                 continue
             rule, step = self._registry.all[event.rule], event.step
@@ -270,8 +273,9 @@ class Events:
                         for spec in (self._registry.spec_of(event.version), rule.spec))
             while old[:step] != new[:step]:
                 step -= 1
-            self._turn(event, WAITING if step < len(new) else DONE, version=rule.version, step=step, attempts=0,
-                       due_ms=0)
+            state = WAITING if step < len(new) else DONE
+            self.on_retry(event, command, state)
+            self._turn(event, state, version=rule.version, step=step, attempts=0, due_ms=0)
         if events:
             self._audit.admin(f"event {'drop' if command.drop else 'retry'}: {counted(len(events), 'event')}, "
                               f"{events[0].id} to {events[-1].id}", actor=command.actor)

@@ -6,6 +6,7 @@ from raftmft.core.command import Handlers
 from raftmft.core.fs.commands import BeginUpload, EndUpload, Publish
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.members.wiring import MembersDomain
+from raftmft.core.rules.attempts import Attempts
 from raftmft.core.rules.events import Events
 from raftmft.core.rules.move_budget import MoveBudget
 from raftmft.core.rules.registry import RuleRegistry
@@ -21,9 +22,10 @@ class RulesDomain:
         self._context, self._namespace = context, fs.namespace
         self.registry = RuleRegistry(state, settings, fs.namespace.profiles, audit)
         self.events = Events(state, settings, options, members.registry, self.registry, audit)
+        self.attempts = Attempts(settings, self.registry, self.events, audit)
         self.triggers = Triggers(state, fs.namespace, self.registry, self.events)
         audit.listener = self.triggers.recorded
-        self.handlers = combine(self.registry, self.events, self.triggers)
+        self.handlers = combine(self.registry, self.events, self.attempts, self.triggers)
 
     def with_triggers(self, inner: Handlers) -> Handlers:
         """Returns wrappers for the `inner` handlers of an upload, which decide when its event is created."""

@@ -24,16 +24,24 @@ class Failed(Exception):
     """An action has failed. The message is one line without secrets.
 
     The action is retried unless the failure is `final`. The next attempt waits for at least `retry_after_s` seconds,
-    but this request is capped at one day.
+    but this request is capped at one day. The audit log gets `answer` instead of the message, if there is one.
     """
 
-    def __init__(self, text: str, *, final: bool = False, retry_after_s: float = 0) -> None:
+    def __init__(self, text: str, *, final: bool = False, retry_after_s: float = 0, answer: str = "") -> None:
         super().__init__(text)
-        self.final, self.retry_after_s = final, retry_after_s
+        self.final, self.retry_after_s, self.answer = final, retry_after_s, answer
 
 
 async def _discard_progress(_text: str) -> None:
     pass
+
+
+def _discard_answer(_text: str) -> None:
+    pass
+
+
+def _no_destination(_options: Options, _facts: Facts) -> str:
+    return ""
 
 
 def _no_warnings(_options: Options) -> list[str]:
@@ -45,7 +53,8 @@ class Job:
     """The input of one attempt at one action.
 
     `key` is the same in all attempts. `content` reads the action's input file. `write(path, content)` publishes a file
-    at "/USER/path" or "/:FOLDER/path"; an action may call it once, as its last step.
+    at "/USER/path" or "/:FOLDER/path"; an action may call it once, as its last step. Publishing ends the attempt, so
+    such an action passes its answer to `set_answer` before its content ends.
 
     `save_progress(text)` commits up to 16,000 characters to the replicated state, or raises RaftmftError. Later
     attempts at this action get them as `progress`, on any member and also after `event retry`. Below feature level 6
@@ -60,6 +69,7 @@ class Job:
     write: Callable[[str, AsyncIterator[bytes]], Awaitable[None]]
     progress: str = ""
     save_progress: Callable[[str], Awaitable[None]] = _discard_progress
+    set_answer: Callable[[str], None] = _discard_answer
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +80,9 @@ class Kind:
       after which `perform` is cancelled.
     - `check` validates the options when a rule is set, and raises a one-line ValueError.
     - `describe` returns what the action would do, without doing it.
+    - `perform` does it, and returns the receiver's answer as one line, such as "HTTP 200 OK".
+    - `destination` returns the words that follow the action's name in the audit log, such as "to example.com". Viewers
+      read that log, so they must not include the path of a URL or the arguments of a program.
     - `secrets` names the options that are stored encrypted and never shown.
     - `warnings` returns lines for an administrator who sets an action that is valid but probably not what was meant.
     - `expands` means that the sender of the file controls the size of the result, so the sender's maximum upload size
@@ -79,12 +92,13 @@ class Kind:
     options: Mapping[str, str | None]
     check: Callable[[Options], object]
     describe: Callable[[Options, Facts], str]
-    perform: Callable[[Options, Job], Awaitable[None]] | None
+    perform: Callable[[Options, Job], Awaitable[str | None]] | None
     secrets: tuple[str, ...] = ()
     timeout_s: int = 30
     needs_file: bool = False
     warnings: Callable[[Options], list[str]] = _no_warnings
     expands: bool = False
+    destination: Callable[[Options, Facts], str] = _no_destination
 
 
 def fill(template: str, facts: Facts, quote: Callable[[str], str]) -> str:

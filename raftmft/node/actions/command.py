@@ -47,11 +47,15 @@ async def run(options: Options, job: Job) -> running.Ran:
         return await running.run_allowed(job.settings, argv, content, env=env | {"RAFTMFT_IDEMPOTENCY_KEY": job.key})
 
 
-async def _perform(options: Options, job: Job) -> None:
+async def _perform(options: Options, job: Job) -> str:
     ran, program = await run(options, job), words_of(options["run"])[0]
     if ran.status:
         how = f"exited with status {ran.status}" if ran.status > 0 else f"was killed by signal {-ran.status}"
-        raise Failed(f"{program} {how}: {ran.last_line or 'no error message'}", final=ran.status == os.EX_DATAERR)
+        # The program's output may repeat its arguments, so it is kept out of the attempt's audit record.
+        raise Failed(f"{program} {how}: {ran.last_line or 'no error message'}", final=ran.status == os.EX_DATAERR,
+                     answer=how)
+    return "exited with status 0"
 
 
-KIND = Kind({"run": None}, lambda options: words_of(options["run"]), _describe, _perform, timeout_s=60)
+KIND = Kind({"run": None}, lambda options: words_of(options["run"]), _describe, _perform, timeout_s=60,
+            destination=lambda options, _: words_of(options["run"])[0])

@@ -46,10 +46,16 @@ def check_target(options: Options) -> None:
                          ". or ..")
 
 
+def destination(options: Options, facts: Facts) -> str:
+    """Returns the destination of an action that writes a file in the cluster, for the audit log."""
+    return f"to {target_of(options['to'], facts)}"
+
+
 def _describe(verb: str, options: Options, facts: Facts) -> str:
     return f"{verb} {facts['file']}" + (f" to {target_of(options['to'], facts)}" if "to" in options else "")
 
 
-KINDS = {verb: Kind({"to": None, **TARGET_OPTIONS}, check_target, partial(_describe, verb), None, needs_file=True)
+KINDS = {verb: Kind({"to": None, **TARGET_OPTIONS}, check_target, partial(_describe, verb), None, needs_file=True,
+                    destination=destination)
          for verb in ("copy", "move", "rename")}
 KINDS["delete"] = Kind({}, lambda _: None, partial(_describe, "delete"), None, needs_file=True)

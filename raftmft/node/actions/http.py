@@ -12,6 +12,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC
 from email.utils import parsedate_to_datetime
+from http.client import responses
 from urllib.parse import SplitResult, quote, urlsplit
 
 import h11
@@ -28,6 +29,7 @@ MAX_BODY_BYTES = 4096
 MAX_RECEIVED_BYTES = 256 << 10
 MAX_RETRY_AFTER_S = 86_400
 _PORTS = {"http": 80, "https": 443}
+_PLAIN_REASON = re.compile(r"[A-Za-z'-]{1,16}(,? [A-Za-z'-]{1,16}){0,7}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +39,13 @@ class Answer:
     status: int
     headers: Mapping[str, str]
     body: bytes
+    reason: str = ""
+
+    @property
+    def status_text(self) -> str:
+        """Such as "HTTP 200 OK". A reason that is not just a few words is replaced by the standard one."""
+        reason = self.reason if _PLAIN_REASON.fullmatch(self.reason) else responses.get(self.status, "")
+        return f"HTTP {self.status} {reason}".strip()
 
     @property
     def retry_after_s(self) -> float:
@@ -157,6 +166,7 @@ async def _open_tunnel(stream: trio.SocketStream, proxy: proxies.Proxy, target: 
 
 async def _answer(stream: trio.abc.Stream, connection: h11.Connection, most_bytes: int) -> Answer:
     status, headers, body, received = 0, dict[str, str](), b"", 0
+    reason = ""
     while not status or len(body) < most_bytes:
         event = connection.next_event()
         if event is h11.NEED_DATA and received < MAX_RECEIVED_BYTES + most_bytes:
@@ -165,10 +175,11 @@ async def _answer(stream: trio.abc.Stream, connection: h11.Connection, most_byte
             connection.receive_data(data)
         elif isinstance(event, h11.Response):
             status, headers = event.status_code, {k.decode(): v.decode("latin-1") for k, v in event.headers}
+            reason = event.reason.decode("latin-1")
         elif isinstance(event, h11.Data):
             body += event.data
         elif isinstance(event, h11.EndOfMessage):
             break
         elif not isinstance(event, h11.InformationalResponse):
             raise h11.RemoteProtocolError("the response is incomplete")
-    return Answer(status, headers, body[:most_bytes])
+    return Answer(status, headers, body[:most_bytes], reason)

@@ -6,6 +6,7 @@ import hashlib
 import re
 from contextlib import suppress
 from email.header import Header
+from email.message import Message
 from email.mime.text import MIMEText
 from email.utils import formatdate
 from functools import partial
@@ -56,18 +57,21 @@ def _describe(options: Options, facts: Facts) -> str:
     return f"mail to {options['to']} via {options['server']}: {_subject(options, facts)}"
 
 
-def _message(options: Options, job: Job) -> bytes:
-    body = options["body"] or "".join(f"{name}: {{{{{name}}}}}\n" for name in PLACEHOLDERS if job.facts[name] != "")
-    message = MIMEText(fill(body, job.facts, one_line), "plain", "utf-8")
+def _destination(options: Options, _facts: Facts) -> str:
+    first, *others = _recipients(options)
+    return f"to {first}{f' and {len(others)} more' if others else ''} via {options['server']}"
+
+
+def _with_headers(options: Options, job: Job, subject: str, message: Message) -> bytes:
     # Always encoded, or readers would decode a name that looks like an encoded word (RFC 2047).
-    message["Subject"] = Header(_subject(options, job.facts), "utf-8", header_name="Subject").encode()
+    message["Subject"] = Header(subject, "utf-8", header_name="Subject").encode()
     message["From"], message["To"] = options["from"], ",\n ".join(_recipients(options))
     message["Date"], message["Auto-Submitted"] = formatdate(usegmt=True), "auto-generated"
     message["Message-ID"] = f"<{hashlib.sha256(job.key.encode()).hexdigest()[:32]}@{options['from'].split('@')[1]}>"
     return message.as_bytes()
 
 
-async def _send(options: Options, job: Job, host: str, port: int, recipients: Recipients) -> None:
+async def _send(options: Options, message: bytes, host: str, port: int, recipients: Recipients) -> None:
     """Runs one SMTP session and records the replies in `recipients`. Raises if it fails for all of them."""
     import aiosmtplib
 
@@ -107,8 +111,8 @@ async def _send(options: Options, job: Job, host: str, port: int, recipients: Re
             recipients.reject([address], error.code, error.message)
     if envelope:
         try:
-            await client.data(_message(options, job))
-            recipients.accept(envelope)
+            reply = await client.data(message)
+            recipients.accept(envelope, reply.code, reply.message)
         except aiosmtplib.SMTPDataError as error:
             recipients.reject(envelope, error.code, error.message)
     with suppress(aiosmtplib.SMTPException, OSError):
@@ -126,17 +130,25 @@ async def _save(job: Job, progress: str) -> bool:
     return False
 
 
-async def _perform(options: Options, job: Job) -> None:
+async def _perform(options: Options, job: Job) -> str:
+    body = options["body"] or "".join(f"{name}: {{{{{name}}}}}\n" for name in PLACEHOLDERS if job.facts[name] != "")
+    text = MIMEText(fill(body, job.facts, one_line), "plain", "utf-8")
+    return await deliver(options, job, _subject(options, job.facts), text)
+
+
+async def deliver(options: Options, job: Job, subject: str, content: Message) -> str:
+    """Mails the content to the recipients who do not have it yet, and returns the server's reply. Raises Failed."""
     host, port = allowed_addresses.server_of(options["server"], _PORTS[options["tls"]])
     recipients = Recipients(_recipients(options), job.progress)
     session_error, is_final = "", False
     if recipients.pending():
+        send = partial(_send, options, _with_headers(options, job, subject, content), host, port, recipients)
         try:
-            await asyncio_bridge.run(job, "aiosmtplib", host, partial(_send, options, job, host, port, recipients))
+            await asyncio_bridge.run(job, "aiosmtplib", host, send)
         except Failed as failure:
             session_error, is_final = str(failure), failure.final
     if not recipients.pending() and not recipients.refused:
-        return
+        return f"SMTP {recipients.confirmation}" if recipients.confirmation else "accepted in an earlier attempt"
     is_final = is_final or not recipients.pending()
     problems = [session_error] if session_error else []
     if summary := recipients.summary():
@@ -151,4 +163,4 @@ async def _perform(options: Options, job: Job) -> None:
 
 KIND = Kind({"server": None, "from": None, "to": None, "subject": "{{rule}}: {{event}} {{path}}", "body": "",
              "tls": "starttls", "user": "", "password": "", "ca": ""}, _check, _describe, _perform,
-            secrets=("password",), timeout_s=60)
+            secrets=("password",), timeout_s=60, destination=_destination)

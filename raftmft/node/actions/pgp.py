@@ -21,7 +21,7 @@ import trio
 from raftmft.core.names import bytes_of
 from raftmft.node.actions import gpg_status, pgp_packets
 from raftmft.node.actions.base import Facts, Failed, Job, Kind, Options, is_yes
-from raftmft.node.actions.files import TARGET_OPTIONS, check_target, target_of
+from raftmft.node.actions.files import TARGET_OPTIONS, check_target, destination, target_of
 from raftmft.node.actions.gpg import Gpg, temporary_gpg
 from raftmft.node.actions.gpg_status import HIDDEN_RECIPIENT, Key, Report, listed
 from raftmft.node.actions.pgp_packets import EncryptedMessage, MalformedMessage, Reader
@@ -48,7 +48,7 @@ def _describe(verb: str, options: Options, facts: Facts) -> str:
     return f"{verb} {facts['file']} to {target_of(options['to'], facts)}"
 
 
-async def _decrypt(options: Options, job: Job) -> None:
+async def _decrypt(options: Options, job: Job) -> str:
     async with temporary_gpg(options["passphrase"]) as gpg:
         fingerprints = await gpg.import_keys("key", options["key"])
         signers = await gpg.import_keys("signer", options["signer"]) if options["signer"] else []
@@ -60,9 +60,12 @@ async def _decrypt(options: Options, job: Job) -> None:
                 message = _start_stage(tasks, partial(_dearmor, gpg, message))
             packets = _start_stage(tasks, partial(_unwrap, gpg, message, fingerprints, is_yes(options, "mdc")))
             if signers:
-                await _read_signed(gpg, packets, result, signers)
+                answer = f"decrypted; good signature by key {await _read_signed(gpg, packets, result, signers)}"
             else:
-                await _read(packets, result, None)
+                is_signed = await _read(packets, result, None)
+                answer = f"decrypted; {'the signature was not checked' if is_signed else 'not signed'}"
+            job.set_answer(answer)
+    return answer
 
 
 def _is_binary(start: bytes) -> bool:
@@ -131,7 +134,8 @@ async def _read(packets: Reader, result: Sink, verifier: Sink | None) -> bool:
         raise
 
 
-async def _read_signed(gpg: Gpg, packets: Reader, result: Sink, signers: list[str]) -> None:
+async def _read_signed(gpg: Gpg, packets: Reader, result: Sink, signers: list[str]) -> str:
+    """Returns the IDs of the keys whose signatures are good."""
     send, receive = trio.open_memory_channel[bytes](0)
     is_signed = False
 
@@ -152,9 +156,10 @@ async def _read_signed(gpg: Gpg, packets: Reader, result: Sink, signers: list[st
         raise Failed("the file is not signed, but signer= requires a signature; ask the sender to sign it", final=True)
     keys = await gpg.list_keys(signers) if report.has("EXPKEYSIG", "EXPSIG") else []
     gpg_status.check_signatures(report, keys)
+    return listed(words[0] for words in report.all("GOODSIG"))
 
 
-async def _encrypt(options: Options, job: Job) -> None:
+async def _encrypt(options: Options, job: Job) -> str:
     async with temporary_gpg(options["passphrase"]) as gpg:
         name = bytes_of(job.facts["name"])[:MAX_EMBEDDED_NAME_BYTES].decode(errors="surrogateescape")
         arguments = ["--utf8-strings", "--set-filename", name, "--encrypt", *["--armor"] * is_yes(options, "armor")]
@@ -166,8 +171,12 @@ async def _encrypt(options: Options, job: Job) -> None:
         signer = await _import_signer(gpg, options["signer"]) if options["signer"] else None
         if signer:
             arguments += ["--sign", "--local-user", signer.fingerprint]
+        answer = f"encrypted to key {listed(key.key_id for key in recipients)}"
+        answer += f"; signed with key {signer.key_id}" if signer else ""
+        job.set_answer(answer)
         async with aclosing(job.content()) as content, _publishing(options, job) as result:
             gpg_status.check_encryption(await gpg.run(*arguments, stdin=content, sink=result), signer=signer)
+    return answer
 
 
 async def _import_signer(gpg: Gpg, text: str) -> Key:
@@ -222,7 +231,8 @@ async def _tasks() -> AsyncIterator[trio.Nursery]:
 
 
 _OPTIONS = {"key": None, "signer": "", "passphrase": "", **TARGET_OPTIONS, "limit": "10GiB"}
-_kind = partial(Kind, secrets=("key", "signer", "passphrase"), timeout_s=TIMEOUT_S, needs_file=True)
+_kind = partial(Kind, secrets=("key", "signer", "passphrase"), timeout_s=TIMEOUT_S, needs_file=True,
+                destination=destination)
 KINDS = {
     "decrypt": _kind({**_OPTIONS, "to": "{{stem}}", "mdc": "yes"}, partial(_check, "PRIVATE", "PUBLIC", "mdc"),
                      partial(_describe, "decrypt"), _decrypt, expands=True),

@@ -140,7 +140,7 @@ async def _order(options: Options, job: Job) -> bytes:
         **{name: options[name].rstrip("\r\n") for name in ("user", "password", "key", "passphrase")}}).encode()
 
 
-async def _perform(options: Options, job: Job) -> None:
+async def _perform(options: Options, job: Job) -> str:
     link = _Link(job)
     # asyncssh needs the local user's name, and a container may have none.
     env = {"PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path)), "USER": "raftmft"}
@@ -151,7 +151,7 @@ async def _perform(options: Options, job: Job) -> None:
         await link.save_for_next_attempt()
         raise
     if link.is_delivered:
-        return
+        return f"stored as {text_of(_target(options['to'], job.facts))}"
     is_final = ran.status == _FINAL_STATUS
     if is_final:
         await link.save("")  # so that `event retry` sends the file again
@@ -163,4 +163,5 @@ async def _perform(options: Options, job: Job) -> None:
 
 KIND = Kind({"server": None, "user": None, "host_key": None, "key": "", "passphrase": "", "password": "",
              "to": "{{name}}", "overwrite": "no", "temporary": "yes", "ssh_rsa": "no"}, _check, _describe, _perform,
-            secrets=("key", "passphrase", "password"), timeout_s=TIMEOUT_S, needs_file=True)
+            secrets=("key", "passphrase", "password"), timeout_s=TIMEOUT_S, needs_file=True,
+            destination=lambda options, _: f"to {options['user']}@{options['server']}")

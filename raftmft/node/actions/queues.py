@@ -83,7 +83,7 @@ async def _amqp_login(connection: Any, server: str, user: str) -> None:
                      "tls") from None
 
 
-async def _amqp(options: Options, job: Job) -> None:
+async def _amqp(options: Options, job: Job) -> str:
     server, has_tls, key = _amqp_server(options), is_yes(options, "tls"), _routing_key(options, job.facts)
     user, password, vhost = (quote(options[name].rstrip("\r\n"), safe="") for name in ("user", "password", "vhost"))
 
@@ -110,6 +110,12 @@ async def _amqp(options: Options, job: Job) -> None:
             await _leave(connection.close())
 
     await asyncio_bridge.run(job, "aiormq", server, publish)
+    return "the broker confirmed the message"
+
+
+def _amqp_destination(options: Options, facts: Facts) -> str:
+    where = f"exchange {options['exchange']}" if options["exchange"] else f"queue {_routing_key(options, facts)}"
+    return f"to {where} at {_amqp_server(options)}"
 
 
 def _brokers(options: Options) -> list[str]:
@@ -130,10 +136,11 @@ def _describe_kafka(options: Options, facts: Facts) -> str:
     return f"publish to topic {options['topic']} at {options['server']}: {bodies.body(options, facts).decode()}"
 
 
-async def _kafka(options: Options, job: Job) -> None:
-    has_tls = is_yes(options, "tls")
+async def _kafka(options: Options, job: Job) -> str:
+    has_tls, answer = is_yes(options, "tls"), ""
 
     async def publish() -> None:
+        nonlocal answer
         import aiokafka
 
         from raftmft.node.actions import kafka_login
@@ -152,19 +159,22 @@ async def _kafka(options: Options, job: Job) -> None:
                 if problem := await kafka_login.diagnose(_brokers(options), client_options):
                     raise Failed(problem) from None
                 raise
-            await producer.send_and_wait(
+            stored = await producer.send_and_wait(
                 options["topic"], bodies.body(options, job.facts),
                 key=fill(options["key"], job.facts, str).encode() or None,
                 headers=[("idempotency-key", job.key.encode()), ("content-type", options["type"].encode())])
+            answer = f"acknowledged at partition {stored.partition}, offset {stored.offset}"
         finally:
             await _leave(producer.stop())
 
     await asyncio_bridge.run(job, "aiokafka", options["server"], publish)
+    return answer
 
 
 KINDS = {
     "amqp": Kind({**_COMMON, "user": None, "password": None, "vhost": "/", "exchange": "", "routing_key": ""},
-                 _check_amqp, _describe_amqp, _amqp, secrets=("password",)),
+                 _check_amqp, _describe_amqp, _amqp, secrets=("password",), destination=_amqp_destination),
     "kafka": Kind({**_COMMON, "topic": None, "key": "{{path}}", "user": "", "password": "", "mechanism": "PLAIN"},
-                  _check_kafka, _describe_kafka, _kafka, secrets=("password",)),
+                  _check_kafka, _describe_kafka, _kafka, secrets=("password",),
+                  destination=lambda options, _: f"to topic {options['topic']} at {options['server']}"),
 }

@@ -30,13 +30,17 @@ def reply_text(code: int, message: str) -> str:
 
 
 class Recipients:
-    """The recipients' states, restored from `progress`. `refused` and `deferred` map addresses to replies."""
+    """The recipients' states, restored from `progress`. `refused` and `deferred` map addresses to replies.
+
+    `confirmation` is the reply with which the server took the message in this attempt.
+    """
 
     def __init__(self, addresses: Iterable[str], progress: str) -> None:
         self._addresses = list(dict.fromkeys(addresses))
         self._accepted: set[str] = set()
         self.refused: dict[str, str] = {}
         self.deferred: dict[str, str] = {}
+        self.confirmation = ""
         saved: dict[str, str] = {}
         with suppress(ValueError, TypeError):  # empty, or saved by another action before the rule was changed
             saved = dict(json.loads(progress))
@@ -51,9 +55,10 @@ class Recipients:
         """Returns the recipients that are neither accepted nor refused."""
         return [address for address in self._addresses if address not in self._accepted and address not in self.refused]
 
-    def accept(self, addresses: Iterable[str]) -> None:
+    def accept(self, addresses: Iterable[str], code: int, message: str) -> None:
         """Records that the server has taken the message for these recipients."""
         self._accepted.update(addresses)
+        self.confirmation = reply_text(code, message)
 
     def reject(self, addresses: Iterable[str], code: int, message: str) -> None:
         """Records a negative reply, permanent or temporary, for these recipients."""

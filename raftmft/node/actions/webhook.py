@@ -81,7 +81,12 @@ def _describe(options: Options, facts: Facts) -> str:
     return f"POST to {_url(options, facts)}: {bodies.body(options, facts).decode()}"
 
 
-async def _perform(options: Options, job: Job) -> None:
+def _destination(options: Options, _facts: Facts) -> str:
+    parts = urlsplit(options["url"])
+    return f"to {parts.scheme}://{parts.netloc}"
+
+
+async def _perform(options: Options, job: Job) -> str:
     url, body = _url(options, job.facts), bodies.body(options, job.facts)
     key, now = http.header_text(job.key), str(int(time.time()))
     headers = {name: fill(value, job.facts, http.header_text).strip()
@@ -96,7 +101,8 @@ async def _perform(options: Options, job: Job) -> None:
                                 proxy=proxy)
     if answer.status // 100 != 2:
         raise Failed(_error_message(url, answer.status, proxy), final=answer.status == 410,
-                     retry_after_s=answer.retry_after_s)
+                     retry_after_s=answer.retry_after_s, answer=answer.status_text)
+    return answer.status_text
 
 
 def _error_message(url: str, status: int, proxy: proxies.Proxy | None) -> str:
@@ -112,4 +118,5 @@ def _error_message(url: str, status: int, proxy: proxies.Proxy | None) -> str:
 
 
 KIND = Kind({"url": None, "secret": "", "headers": "", "ca": "", "proxy": "", **bodies.OPTIONS},
-            _check, _describe, _perform, secrets=("secret", "headers", "proxy"), warnings=_warnings)
+            _check, _describe, _perform, secrets=("secret", "headers", "proxy"), warnings=_warnings,
+            destination=_destination)

@@ -4,22 +4,23 @@ from __future__ import annotations
 
 import math
 from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 
 import trio
 
-from raftmft.core.features import SIXTH, not_yet
+from raftmft.core.features import SIXTH, TENTH, not_yet
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.manifest import EMPTY, Manifest
 from raftmft.core.outcome import Code
-from raftmft.core.rules.actions.commands import EventAction, EventFile
+from raftmft.core.rules.actions.commands import EventAction, EventFile, EventFileAttempt
 from raftmft.core.rules.actions.files import NO_FILE
 from raftmft.core.rules.actions.targets import OVERWRITE
 from raftmft.core.rules.commands import EventProgress
 from raftmft.core.rules.events import Event
 from raftmft.core.state import Refuse
+from raftmft.node.actions.answers import sanitized
 from raftmft.node.actions.base import Failed, Job
 from raftmft.node.actions.files import exists_of, target_of
 from raftmft.node.chunks.contents import Contents
@@ -67,13 +68,18 @@ def content_for_retry(machine: Machine, event: Event) -> Manifest:
 
 
 class Attempt:
-    """Performs the event's next action, or with `redo` an earlier conversion (counted from 1) again."""
+    """Performs the event's next action, or with `redo` an earlier conversion (counted from 1) again.
+
+    `label` and `answer` describe the attempt for the audit log, as far as it has got. `input_step` is the step whose
+    result it works on, or 0.
+    """
 
     def __init__(self, services: Services, event: Event, redo: int = 0) -> None:
         self._services, self._machine, self._event, self._redo = services, services.machine, event, redo
         spec, self._step = self._machine.rules.spec_of(event.version), redo or event.step + 1
         self._name, self._kind, self._options = specs.opened(spec["actions"][self._step - 1], services.vault)
-        self._input_step = specs.inputs_of(spec)[self._step - 1]
+        self.input_step = specs.inputs_of(spec)[self._step - 1]
+        self.label, self.answer = self._name, ""
         self._limit = trio.CancelScope()
         self._size_label = f"size of result {event.version}.{self._step}: "
         saved_size = event.progress.removeprefix(f"{self._name} {self._size_label}")
@@ -90,8 +96,17 @@ class Attempt:
             self._result_bytes, self._limit = measured.size, trio.CancelScope()
             await self._perform(file)
 
+    def sanitized(self, text: str) -> str:
+        """Returns a text about this attempt without the action's secrets, for the audit log."""
+        return sanitized(text, (self._options[name] for name in self._kind.secrets))
+
+    def _set_answer(self, text: str) -> None:
+        self.answer = self.sanitized(text)
+
     async def _perform(self, file: Event) -> None:
         facts = placeholder_values(self._machine, file.rule, file.facts)
+        with suppress(Failed):  # the action itself reports an invalid destination
+            self.label = sanitized(f"{self._name} {self._kind.destination(self._options, facts)}".strip())
 
         async def content() -> AsyncGenerator[bytes, None]:
             async with aclosing(self._services.contents.read(file.content)) as pieces:
@@ -102,9 +117,11 @@ class Attempt:
         with self._limit:
             if self._kind.perform is not None:
                 owner, _, progress = self._event.progress.partition(" ")  # a changed rule may have another action here
-                await self._kind.perform(self._options, Job(
+                answer = await self._kind.perform(self._options, Job(
                     f"{file.facts['key']}-{self._step}", facts, self._machine, self._services.settings, content,
-                    partial(self._write, file), progress if owner == self._name else "", self._save_progress))
+                    partial(self._write, file), progress if owner == self._name else "", self._save_progress,
+                    self._set_answer))
+                self._set_answer(answer or "")
             elif "to" in self._options:
                 await self._services.contents.require(file.content, file.facts["file"])
                 await self._commit(self._action(self._name, target_of(self._options["to"], facts)))
@@ -116,14 +133,14 @@ class Attempt:
 
     async def _input(self) -> Event:
         """The event with this step's file. It never falls back to the source, which may be the clear text."""
-        if not self._input_step:
+        if not self.input_step:
             return self._event
         if (level := self._machine.settings.level) < SIXTH:
-            raise Failed(f"{self._name} needs the result of step {self._input_step}; {not_yet(SIXTH, level)}")
-        if self._machine.events.with_result(self._event, self._input_step) is None:  # that step ran below level 6
-            await Attempt(self._services, self._event, self._input_step).run()
-        if (result := self._machine.events.with_result(self._event, self._input_step)) is None:
-            raise Failed(f"step {self._input_step} produced no result")
+            raise Failed(f"{self._name} needs the result of step {self.input_step}; {not_yet(SIXTH, level)}")
+        if self._machine.events.with_result(self._event, self.input_step) is None:  # that step ran below level 6
+            await Attempt(self._services, self._event, self.input_step).run()
+        if (result := self._machine.events.with_result(self._event, self.input_step)) is None:
+            raise Failed(f"step {self.input_step} produced no result")
         return result
 
     async def _save_progress(self, text: str) -> None:
@@ -150,7 +167,7 @@ class Attempt:
         await self._save_progress(f"{self._size_label}{size}")
 
     def _action(self, verb: str, target: str = "") -> EventAction:
-        action = EventAction(self._event.id, self._event.turn, verb, result=self._input_step)
+        action = EventAction(self._event.id, self._event.turn, verb, result=self.input_step)
         return replace(action, target=target, exists=exists_of(self._options)) if target else action
 
     async def _commit(self, action: EventAction) -> None:
@@ -162,8 +179,12 @@ class Attempt:
             await self._propose(await self._inspected(action))
 
     async def _propose(self, action: EventAction) -> None:
-        command: EventAction | EventFile = action
-        if self._machine.settings.level < SIXTH:
+        command: EventAction | EventFile | EventFileAttempt = action
+        if self._machine.settings.level >= TENTH:
+            command = EventFileAttempt(action.event, action.turn, action.verb, action.target, action.exists,
+                                       action.result, action.content, action.digest, action.placement, action.verdict,
+                                       self.label, self.answer)
+        elif self._machine.settings.level < SIXTH:
             command = EventFile(action.event, action.turn, action.verb, action.target, action.exists == OVERWRITE,
                                 action.content, action.digest, action.placement)
         while (await self._services.epoch.value(command)).get("again"):  # once for each directory that is missing

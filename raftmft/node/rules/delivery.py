@@ -13,11 +13,13 @@ from dataclasses import replace
 
 import trio
 
+from raftmft.core.features import TENTH
 from raftmft.core.outcome import Code
-from raftmft.core.rules.commands import EventStep
+from raftmft.core.rules.commands import EventAttempt, EventStep
 from raftmft.core.rules.events import MAX_REQUESTED_DELAY_MS, WAITING, Event
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
+from raftmft.node.actions.answers import sanitized
 from raftmft.node.actions.base import Failed
 from raftmft.node.errors import Rejected
 from raftmft.node.host.clock import now_ms
@@ -87,33 +89,43 @@ class Delivery:
             self._running[rule].discard(number)
             self._wake_for(rule)
 
-    async def _attempt(self, event: Event) -> EventStep:
+    async def _attempt(self, event: Event) -> EventAttempt:
         spec, least_ms = self._machine.rules.spec_of(event.version), 0
+        attempt, answer = None, ""
         try:
             if earlier := self._machine.events.failed_before(event):
                 raise Failed(f"this empty file may be the marker of event {earlier}, which has failed; retry both "
                              f"events, or drop event {earlier} first", final=True)
-            await Attempt(self._services, event).run()
-            return EventStep(event.id, event.turn)
+            attempt = Attempt(self._services, event)
+            await attempt.run()
+            return EventAttempt(event.id, event.turn, "", 0, attempt.label, attempt.answer, attempt.input_step)
         except (Failed, RaftmftError, OSError) as error:
             text = str(error) or type(error).__name__
+            answer = getattr(error, "answer", "")
             is_final = getattr(error, "final", isinstance(error, Rejected) and error.code == Code.INVALID)
             least_ms = int(min(1000 * getattr(error, "retry_after_s", 0), MAX_REQUESTED_DELAY_MS))
         except Exception:  # A crash would stop each member that takes over the event, one after another.
             log.exception("event %d of rule %s failed with an internal error", event.id, event.rule,
                           extra=fields(index=event.facts["index"]))
             text, is_final = "internal error; see the log of the member that ran the event", False
+        failure = EventAttempt(event.id, event.turn, text[:500], answer=sanitized(text))
+        if attempt is not None:
+            failure = replace(failure, action=attempt.label, answer=attempt.sanitized(answer or text),
+                              result=attempt.input_step)
         if is_final or event.attempts + 1 >= spec["attempts"]:
             log.warning("giving up on event %d of rule %s: %s", event.id, event.rule, text,
                         extra=fields(index=event.facts["index"]))
-            return EventStep(event.id, event.turn, text[:500])
-        return EventStep(event.id, event.turn, text[:500], max(delay_ms(event.attempts + 1), least_ms))
+            return failure
+        return replace(failure, delay_ms=max(delay_ms(event.attempts + 1), least_ms))
 
-    async def _report(self, event: Event, step: EventStep) -> None:
+    async def _report(self, event: Event, step: EventAttempt) -> None:
         """Commits the outcome, retrying while the event's turn lasts, so that an election causes no second delivery."""
         step = replace(step, error=step.error.encode(errors="replace").decode())
+        command: EventAttempt | EventStep = step
+        if self._machine.settings.level < TENTH:
+            command = EventStep(step.event, step.turn, step.error, step.delay_ms)
         while (now := self._machine.events.get(event.id)) is not None and now.turn == event.turn:
             with suppress(RaftmftError):
-                if (await self._epoch.execute(step)).ok:
+                if (await self._epoch.execute(command)).ok:
                     return
             await trio.sleep(LOOK_EVERY_S)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import field
 
-from raftmft.core.command import FIFTH, SIXTH, Command, Path, Verdict, command
+from raftmft.core.command import FIFTH, SIXTH, TENTH, Command, Path, Verdict, command
 from raftmft.core.manifest import Manifest
 
 
@@ -48,6 +48,26 @@ class EventAction(Command):
     digest: str = ""
     placement: int = 0
     verdict: Verdict = field(default_factory=Verdict)
+
+
+@command(246, TENTH)
+class EventFileAttempt(Command):
+    """Like EventAction, which it supersedes at level 10, but also writes the attempt to the audit log if it ends the
+    turn. `action` and `answer` are as in EventAttempt.
+    """
+
+    event: int
+    turn: int
+    verb: str
+    target: str = ""
+    exists: str = "wait"
+    result: int = 0
+    content: Manifest | None = None
+    digest: str = ""
+    placement: int = 0
+    verdict: Verdict = field(default_factory=Verdict)
+    action: str = ""
+    answer: str = ""
 
 
 @command(170, SIXTH)

@@ -10,8 +10,10 @@ Below feature level 6, targets are not inspected, steps have no results, and mov
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
+from raftmft.core.audit.kinds import GAVE_UP, SUCCEEDED, ActionResult
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers
 from raftmft.core.fs.namespace import FILE, FILE_MODE, Namespace
@@ -21,9 +23,10 @@ from raftmft.core.inspection.scope import Case
 from raftmft.core.inspection.verdicts import Inspection, uninspected
 from raftmft.core.names import path_text
 from raftmft.core.outcome import Code
-from raftmft.core.rules.actions.commands import EventAction, EventFile
+from raftmft.core.rules.actions.commands import EventAction, EventFile, EventFileAttempt
 from raftmft.core.rules.actions.targets import OVERWRITE, WAIT, Targets
 from raftmft.core.rules.actions.tombstones import Tombstones
+from raftmft.core.rules.attempts import Attempts
 from raftmft.core.rules.commands import EventStep
 from raftmft.core.rules.events import Event, Events
 from raftmft.core.rules.registry import Facts, RuleRegistry
@@ -36,15 +39,17 @@ MAX_CHAIN = 4
 
 
 class FileActions:
-    """Applies EventAction and EventFile. A rejection as INVALID is permanent; other rejections may be temporary."""
+    """Applies EventAction and its other versions. A rejection as INVALID is permanent; others may be temporary."""
 
     def __init__(self, state: State, namespace: Namespace, targets: Targets, uploads: Uploads, tombstones: Tombstones,
-                 registry: RuleRegistry, events: Events, triggers: Triggers, inspection: Inspection,
+                 registry: RuleRegistry, events: Events, attempts: Attempts, triggers: Triggers, inspection: Inspection,
                  audit: AuditWriter) -> None:
         self._state, self._namespace, self._fresh, self._targets = state, namespace, namespace.fresh, targets
         self._uploads, self._tombstones, self._inspection = uploads, tombstones, inspection
         self._registry, self._events, self._triggers, self._audit = registry, events, triggers, audit
-        self.handlers: Handlers = {EventFile: self.apply_level_5, EventAction: self.apply}
+        self._attempts = attempts
+        self.handlers: Handlers = {
+            EventFile: self.apply_level_5, EventAction: self.apply, EventFileAttempt: self.apply_recorded}
 
     def case_of(self, command: EventAction) -> Case:
         """Returns the inspection case for the action's target. Raises Refuse if the turn is over or has no file."""
@@ -56,8 +61,19 @@ class FileActions:
                                       OVERWRITE if command.overwrite else WAIT, 0, command.content, command.digest,
                                       command.placement))
 
-    def apply(self, command: EventAction) -> dict[str, Any]:
-        """Applies EventAction."""
+    def apply_recorded(self, command: EventFileAttempt) -> dict[str, Any]:
+        """Applies EventFileAttempt."""
+        def record(event: Event, error: str) -> None:
+            result = ActionResult(GAVE_UP, error) if error else ActionResult(SUCCEEDED, command.answer)
+            self._attempts.record(event, command.action, result)
+
+        return self.apply(EventAction(command.event, command.turn, command.verb, command.target, command.exists,
+                                      command.result, command.content, command.digest, command.placement,
+                                      command.verdict), record)
+
+    def apply(self, command: EventAction,
+              on_end: Callable[[Event, str], None] = lambda event, error: None) -> dict[str, Any]:
+        """Applies EventAction. If the turn ends, `on_end` is called with the step's input and its error, if any."""
         event = self._input(command)
         if len(event.facts.get("chain", ())) >= MAX_CHAIN:
             raise Refuse(Code.INVALID, f"{MAX_CHAIN} rules have passed this file on already")
@@ -67,7 +83,9 @@ class FileActions:
             return {}
         if command.verdict.rule:
             refusal = self._inspection.refuse(_actor(event), self._case(event, command), command.verdict)["refused"]
-            return self._events.step(EventStep(event.id, event.turn, f"{command.target}: {refusal}"))
+            error = f"{command.target}: {refusal}"
+            on_end(event, error)
+            return self._events.step(EventStep(event.id, event.turn, error))
         if command.verb == "delete":
             self._delete(event)
         elif (target := self._targets.reach(event.rule, command.target)) is None:
@@ -76,6 +94,7 @@ class FileActions:
             self._copy(event, command, *target)
         else:
             self._move(event, command, *target)
+        on_end(event, "")
         return self._events.step(EventStep(event.id, event.turn))
 
     def _input(self, command: EventAction) -> Event:

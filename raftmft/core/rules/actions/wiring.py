@@ -24,5 +24,5 @@ class ActionsDomain:
                                inspection.verdicts, audit, inner)
         targets = Targets(state, fs.namespace, fs.partials, fs.uploads, audit)
         self.file_actions = FileActions(state, fs.namespace, targets, fs.uploads, self.tombstones, rules.registry,
-                                        rules.events, rules.triggers, inspection.verdicts, audit)
+                                        rules.events, rules.attempts, rules.triggers, inspection.verdicts, audit)
         self.handlers = combine(self.tombstones, self.senders, self.file_actions)

@@ -1,0 +1,49 @@
+"""The `action` records of the audit log: one for each attempt at an action of an event. Requires feature level 10."""
+
+from __future__ import annotations
+
+from raftmft.core.audit.kinds import ACTION, DROPPED, GAVE_UP, RETRYING, SUCCEEDED, ActionResult, ActionStep
+from raftmft.core.audit.log import AuditWriter
+from raftmft.core.command import TENTH, Handlers
+from raftmft.core.rules.commands import EventAttempt, EventRetry, EventStep
+from raftmft.core.rules.events import DONE, Event, Events
+from raftmft.core.rules.registry import RuleRegistry
+from raftmft.core.settings import Settings
+from raftmft.text.display import clipped
+
+MAX_ACTION_CHARS, MAX_ANSWER_CHARS = 300, 500
+
+
+class Attempts:
+    """Applies EventAttempt, and records the other ways in which an event's step ends."""
+
+    def __init__(self, settings: Settings, registry: RuleRegistry, events: Events, audit: AuditWriter) -> None:
+        self._settings, self._registry, self._events, self._audit = settings, registry, events, audit
+        self.handlers: Handlers = {EventAttempt: self.apply}
+        events.on_retry = self._retried
+
+    def apply(self, command: EventAttempt) -> dict[str, object]:
+        """Applies EventAttempt."""
+        event = self._events.in_turn(command.event, command.turn)
+        state = SUCCEEDED if not command.error else RETRYING if command.delay_ms else GAVE_UP
+        file = self._events.with_result(event, command.result) if command.result else None
+        self.record(file or event, command.action, ActionResult(state, command.answer))
+        return self._events.step(EventStep(event.id, event.turn, command.error, command.delay_ms))
+
+    def record(self, event: Event, action: str, result: ActionResult) -> None:
+        """Records an attempt at the event's current step. The event's file is the one that the step works on."""
+        actions = self._registry.spec_of(event.version)["actions"]
+        kind = actions[event.step]["line"].partition(" ")[0]
+        step = ActionStep(event.id, event.facts["index"], event.step + 1, len(actions), event.attempts + 1,
+                          clipped(action or kind, MAX_ACTION_CHARS))
+        self._audit.record(ACTION, user=f"rule:{event.rule}", path=event.facts["file"] or None, target=step.text,
+                           member=event.member,
+                           outcome=ActionResult(result.state, clipped(result.answer, MAX_ANSWER_CHARS)).text)
+
+    def _retried(self, event: Event, command: EventRetry, state: str) -> None:
+        if self._settings.level < TENTH:
+            return
+        if command.drop:
+            self.record(event, "", ActionResult(GAVE_UP, f"{DROPPED} by {command.actor or 'the cluster'}"))
+        elif state == DONE:
+            self.record(event, "", ActionResult(SUCCEEDED, "skipped, because the rule no longer has this action"))
