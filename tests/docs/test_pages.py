@@ -227,6 +227,7 @@ def test_tutorial(hosts: Hosts) -> None:
         ["open", "northwind", "/order-1001.csv", "/:inbox/order-1001.csv"],
         ["publish", "northwind", "/order-1001.csv", "/:inbox/order-1001.csv"],
         ["rename", "rule:new-order", "/:inbox/order-1001.csv", "/:orders/northwind/order-1001.csv"],
+        ["action", "rule:new-order", "/:inbox/order-1001.csv", "event"],
     ]
 
 
