@@ -31,8 +31,8 @@ def member() -> None:
 def list_members(client: Client, output: str) -> None:
     """List the members.
 
-    Shows each member's mode, addresses, version and feature level. Without a quorum, the list is the last one that this
-    node knew.
+    Shows each member's mode, addresses, version, feature level and state (alive, suspect or dead). Without a quorum,
+    the list is the last one that this node knew.
     """
     members = client.get("/api/v1/members")["members"]
     if output == "json":
@@ -41,10 +41,10 @@ def list_members(client: Client, output: str) -> None:
     zoned = any(m.get("zone") for m in members)
     print_table(
         ("name", *(("zone",) if zoned else ()), "id", "mode", "weight", "host", "sftp", "peer", "gossip", "version",
-         "feature level"),
+         "feature level", "state"),
         [
             (m["name"], *((m["zone"],) if zoned else ()), m["id"], m["mode"], m["weight"], m["host"], m["sftp_port"],
-             m["peer_port"], m["gossip_port"], m["version"], m["feature_level"])
+             m["peer_port"], m["gossip_port"], m["version"], m["feature_level"], m.get("state", "unknown"))
             for m in members
         ],
     )

@@ -6,13 +6,15 @@ store its copies if there are enough of them, so the number of copies is still c
 `availability` covers the members and their disks. `verdict` also covers the configuration: too few storing members for
 the configured copies, or a broken inspection rule. Waiting does not fix those, so code that waits for a node or a
 restart must use `availability`.
+
+A member's last report is shown only while the member is alive. Otherwise, its disk is "unknown" and its figures are 0.
 """
 
 from __future__ import annotations
 
 import shlex
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from typing import Any
 
 from raftmft.coordination import routing
@@ -72,6 +74,10 @@ class Facts:
         """Returns the member's last reported load."""
         return Load(**self.loads.get(member.id, {}))
 
+    def is_reporting(self, member: MemberRow) -> bool:
+        """Returns whether the member's load is known and current."""
+        return self.states.get(member.id) == "alive" and member.id in self.loads
+
 
 def describe(facts: Facts) -> dict[str, Any]:
     """Returns the status document."""
@@ -111,6 +117,7 @@ def describe(facts: Facts) -> dict[str, Any]:
     majority = len(voting) // 2 + 1
     disks = replicas - 1 if not under_replicated else max(0, quorum - 1 - len(dead_storing))
     names = {m.id: m.name for m in facts.members}
+    to_copy = _to_copy(facts, here)
     return {
         "cluster": facts.cluster, "verdict": verdict, "availability": availability, "reasons": reasons,
         "configuration_warnings": warnings, "copies": copies._asdict(),
@@ -119,11 +126,13 @@ def describe(facts: Facts) -> dict[str, Any]:
         "can_lose": {"members": max(0, len([m for m in voting if m not in dead]) - majority) if facts.has_quorum else 0,
                      "disks": disks},
         "under_replicated": under_replicated, "feature_level": facts.level,
+        "under_replicated_note": (_dead_copies_note(facts, dead_storing, len(here), replicas)
+                                  or _full_disks_note(to_copy["chunks"] - missing)),
         "zones": zone_tolerance.zones(facts.members, facts.voters, facts.states, replicas, missing),
-        "live_bytes": sum(_load(facts, m, "live_mib") for m in storing) << 20,
-        "reclaimable_bytes": sum(_load(facts, m, "reclaimable_mib") for m in storing) << 20,
+        "live_bytes": sum(_load(facts, m, "live_mib") for m in here) << 20,
+        "reclaimable_bytes": sum(_load(facts, m, "reclaimable_mib") for m in here) << 20,
         "room_bytes": files_bytes([_room(facts, m) for m in here], min(replicas, len(here))),
-        "to_copy": _to_copy(facts, here),
+        "to_copy": to_copy,
         "members": [_member(facts, m) | serving[m.id] for m in sorted(facts.members, key=lambda m: m.name)],
     }
 
@@ -133,6 +142,28 @@ def hindrance(facts: Facts, member: MemberRow) -> str:
     if (state := facts.states.get(member.id, "dead")) != "alive":
         return state
     return routing.hindrance(member, facts.load_of(member)) if member.joined else "joining"
+
+
+def _dead_copies_note(facts: Facts, dead: Sequence[MemberRow], living: int, replicas: int) -> str:
+    """Explains why `under_replicated` exceeds `to_copy` while storing members are dead. Returns "" if it does not."""
+    if not dead or not facts.chunk_count:
+        return ""
+    names = " and ".join(sorted(m.name for m in dead))
+    is_one = len(dead) == 1
+    text = (f"up to {counted(facts.chunk_count, 'chunk has', 'chunks have')} a copy on {names}, which "
+            f"{'is' if is_one else 'are'} dead. These copies are not counted in \"to copy\"")
+    if living < replicas or not facts.has_quorum:
+        return f"{text}, because too few members are left to replace them all; start {names} again"
+    return (f"{text}; other members replace them after repair.after_s, but they count as missing until {names} "
+            f"{'is' if is_one else 'are'} back or removed")
+
+
+def _full_disks_note(chunks: int) -> str:
+    """Explains why `to_copy` exceeds `under_replicated` by this many chunks. Returns "" if it does not."""
+    if chunks <= 0:
+        return ""
+    return (f"\"to copy\" includes {counted(chunks, 'chunk')} for members without disk space; other members store "
+            "those copies in the meantime")
 
 
 def _rule_warnings(rules: Sequence[BrokenRule]) -> list[str]:
@@ -191,6 +222,10 @@ def _to_copy(facts: Facts, members: Sequence[MemberRow]) -> dict[str, Any]:
 
 
 def _member(facts: Facts, member: MemberRow) -> dict[str, Any]:
+    applied_index = _load(facts, member, "applied_index")  # the last known one, which remains a lower bound
+    version = facts.loads.get(member.id, {}).get("version") or member.version
+    if not (is_reporting := facts.is_reporting(member)):
+        facts = replace(facts, loads={})
     load = facts.loads.get(member.id, {})
     if member.id == facts.leader:
         role = "leader"
@@ -202,11 +237,12 @@ def _member(facts: Facts, member: MemberRow) -> dict[str, Any]:
     return {
         "name": member.name, "zone": member.zone, "mode": member.mode, "role": role,
         "state": facts.states.get(member.id, "dead"),
-        "applied_index": load.get("applied_index", 0),
+        "is_reporting": is_reporting, "applied_index": applied_index,
         "sessions": facts.recorded_sessions.get(member.id, 0) if sessions is None else sessions,
         "load": round(float(load.get("cpu", 0.0)), 3), "disk_free_bytes": load.get("disk_free", 0),
-        "version": load.get("version") or member.version, "feature_level": member.supports,
-        "disk": _disk(facts, member).name.lower(), "disk_size_bytes": _load(facts, member, "disk_mib") << 20,
+        "version": version, "feature_level": member.supports,
+        "disk": _disk(facts, member).name.lower() if is_reporting else "unknown",
+        "disk_size_bytes": _load(facts, member, "disk_mib") << 20,
         "room_bytes": _room(facts, member), "live_bytes": _load(facts, member, "live_mib") << 20,
         "reclaimable_bytes": _load(facts, member, "reclaimable_mib") << 20,
         "missing_chunks": _load(facts, member, "missing_chunks"),
