@@ -20,6 +20,7 @@ from raftmft.text.display import counted
 
 EXIT = {"ok": SUCCESS, "degraded": DEGRADED, "no-quorum": NO_QUORUM}
 POLL_S, WATCH_EVERY_S = 0.2, 1.0
+UNKNOWN = "?"
 READY_LIMIT_S = 120.0
 
 
@@ -36,7 +37,8 @@ def status(client: Client, output: str, wait: str | None, timeout: float | None,
     """Show the cluster's health and failure tolerance.
 
     Shows the members, their disk usage, how many members and disks the cluster can currently lose, and the age of the
-    last good backup on each target.
+    last good backup on each target. A last section lists what needs attention although the cluster may be healthy, such
+    as failed events and missed files. That section does not affect the exit code.
 
     The exit code is 0 if the cluster is healthy, 3 if it is degraded, 4 if it has no quorum, and 5 if the node is
     unreachable.
@@ -124,6 +126,14 @@ def _space(document: dict[str, Any]) -> str:
     return line
 
 
+def _missing(document: dict[str, Any]) -> str:
+    """With a dead member, the number is an upper bound, and each of those chunks may lack several copies."""
+    count = document["under_replicated"]
+    if count and any(member["state"] == "dead" for member in document["members"]):
+        return f"up to {counted(count, 'chunk')} under-replicated"
+    return f"{counted(count, 'copy', 'copies')} missing"
+
+
 def _duration(seconds: int) -> str:
     """Formats a duration: 40 -> "1 min", 9000 -> "2.5 h"."""
     return f"{-(-max(1, seconds) // 60)} min" if seconds < 5400 else f"{seconds / 3600:.1f} h"
@@ -140,14 +150,40 @@ def _lines(document: dict[str, Any]) -> list[str]:
         *([f"PAUSED: {document['paused']['text']}"] if document.get("paused") else []),
         f"leader {document['leader'] or '(none)'}, term {document['term']}, commit index {document['commit_index']}; "
         f"can lose {counted(lose['members'], 'member')}, {counted(lose['disks'], 'disk')}; "
-        f"{counted(document['under_replicated'], 'copy', 'copies')} missing; {_level(document)}",
+        f"{_missing(document)}; {_level(document)}", *filter(None, [document.get("under_replicated_note")]),
         *_serving(members), *zone_tolerance.describe_zones(document.get("zones", [])),
         *([_space(document)] if "live_bytes" in document else []),
         *restore_lines(document), *backup_lines(document)]
     roles = table_lines(("name", "mode", "role", "state", "applied", "sessions", "load", "disk free", "version"), [
-        (m["name"], m["mode"], m["role"], m["state"], m["applied_index"], m["sessions"], f"{m['load']:.2f}",
-         size_text(m["disk_free_bytes"]), m["version"]) for m in members], width)
+        (m["name"], m["mode"], *_if_current(m, m["role"]), m["state"],
+         *_if_current(m, m["applied_index"], m["sessions"], f"{m['load']:.2f}", size_text(m["disk_free_bytes"])),
+         m["version"]) for m in members], width)
     disks = table_lines(("name", "disk", "size", "room", "live", "reclaimable", "to copy"), [
-        (m["name"], m["disk"], *(size_text(m[f"{key}_bytes"]) for key in ("disk_size", "room", "live", "reclaimable")),
-         m["missing_chunks"]) for m in members if m.get("disk_size_bytes")], width)  # not reported by 0.1.0
-    return [*(line for text in prose for line in wrapped(text, width)), *roles, *(["", *disks] if disks[1:] else [])]
+        (m["name"], m["disk"] if _is_current(m) else "unknown", *_if_current(
+            m, *(size_text(m[f"{key}_bytes"]) for key in ("disk_size", "room", "live", "reclaimable")),
+            m["missing_chunks"]))
+        for m in members if m.get("disk_size_bytes") or "disk" in m and not _is_current(m)], width)  # 0.1.0 has none
+    return [*(line for text in prose for line in wrapped(text, width)), *roles, *(["", *disks] if disks[1:] else []),
+            *_attention(document, width)]
+
+
+def _is_current(member: dict[str, Any]) -> bool:
+    """Returns whether the member's figures are current. Earlier versions do not report `is_reporting`."""
+    return bool(member.get("is_reporting", member["state"] == "alive"))
+
+
+def _if_current(member: dict[str, Any], *cells: object) -> tuple[object, ...]:
+    return cells if _is_current(member) else (UNKNOWN,) * len(cells)
+
+
+def _attention(document: dict[str, Any], width: int | None) -> list[str]:
+    """Returns the section about what needs attention, or no lines. Commands are never wrapped, so they can be copied.
+    """
+    if not (entries := document.get("attention")):
+        return []
+    is_stale = document["verdict"] == "no-quorum"
+    lines = ["", f"Needs attention{' (as last known to this node)' if is_stale else ''}:"]
+    for entry in entries:
+        first, *rest = wrapped(entry["text"], width and max(1, width - 2))
+        lines += [f"- {first}", *(f"  {line}" for line in rest), f"  Next: {entry['command']}"]
+    return lines

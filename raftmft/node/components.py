@@ -43,7 +43,7 @@ from raftmft.cluster.repairer import Marker, Repairer
 from raftmft.cluster.replicator import Replicator
 from raftmft.coordination.swim import Load
 from raftmft.core.commands import ConfigSet, ExpireMember
-from raftmft.core.features import EIGHTH, SECOND
+from raftmft.core.features import EIGHTH, SECOND, TENTH
 from raftmft.core.identity.commands import Arrange, PlanStep
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.options import REPAIR_KEY, SCRUB_KEY
@@ -51,6 +51,8 @@ from raftmft.core.outcome import Outcome
 from raftmft.errors import PromisesLost, RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.admin.tls import AdminTls
+from raftmft.node.attention.directories import DirectoryMonitor
+from raftmft.node.attention.outages import Outages
 from raftmft.node.audit.service import AuditService
 from raftmft.node.backup.access import TargetAccess
 from raftmft.node.backup.run import RunServices
@@ -218,6 +220,7 @@ class Components:
         self.links.on_message(RAFT, self.driver.receive)
         self.links.on_message(GOSSIP, self.gossip.came_by_link)
         self.links.on_message(INTRODUCTION, self.roster.introduced)
+        self.outages = Outages(self.me, self.links, lambda: self.state.machine.settings.level >= TENTH)
         self.spare = SpareUpdater(self.data_dir, self.roster.others)
         self.divergence = Divergence(self.me, self.state, self.driver, self.links)
         self.locator = ChunkLocator(self.me, self.links, lambda chunk_id: self.local_chunks.find(chunk_id) is not None)
@@ -310,6 +313,10 @@ class Components:
         self.inspection_runner = InspectionRunner(self.me, self.state, self.epoch, self.vault, self.contents,
                                                   self.settings,
                                                   lambda: [m.id for m in self.view.storing() if self.view.alive(m.id)])
+        self.inspection_runner.on_result = self.outages.inspected
+        self.directory_monitor = DirectoryMonitor(self.logins.directories, self.outages,
+                                                  lambda: self.state.machine.settings.is_paused)
+        self.state.subscribe(self.directory_monitor.configuration_changed, (Arrange, PlanStep))
         self.files = Files(self.state, self.epoch, self.chunks, self.reads, self.inspection_runner)
         self.bandwidth = Bandwidth(self.me, self.links, self.driver,
                                    lambda user: self.state.machine.profiles.rates(user),
@@ -422,6 +429,7 @@ class Components:
         self.driver.peer_connected(member)
         self.links.send(member, INTRODUCTION, self.roster.introduction())
         self.divergence.link_up(member)
+        self.outages.link_up(member)
 
     def _members_changed(self, gone: set[str]) -> None:
         """Reacts to a change of the members or their addresses, and disconnects those that have lost access."""
@@ -436,6 +444,7 @@ class Components:
 
     def _link_down(self, member: str) -> None:
         self.driver.peer_disconnected(member)
+        self.outages.link_down(member)
         self.pool.cut_off(member)  # Otherwise, pending requests would wait for a stopped process.
 
     async def _part_of_snapshot(self, wanted: bytes) -> bytes | None:

@@ -103,6 +103,17 @@ class PendingFiles:
         """Returns the oldest `limit` pending files."""
         return [PendingFile(*row) for row in self._rows(f"{_SELECT} ORDER BY id LIMIT ?", limit)]
 
+    def stuck(self, before_ms: int) -> tuple[int, int, str]:
+        """Returns how many files have an error or have been pending since before this time, when the oldest of them
+        became pending, and the error of the newest that has one.
+        """
+        if self.is_empty():
+            return 0, 0, ""
+        ((count, since_ms, error),) = self._rows(
+            "SELECT count(*), min(since_ms), (SELECT error FROM held WHERE error != '' ORDER BY id DESC LIMIT 1) "
+            "FROM held WHERE error != '' OR since_ms < ?", before_ms)
+        return count, since_ms or 0, error or ""
+
     def get(self, number: int) -> PendingFile | None:
         """Returns the pending file with this ID, or None if there is none."""
         return self._one("id = ?", number)

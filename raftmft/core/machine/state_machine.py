@@ -166,6 +166,7 @@ class Machine:
         self.admission = members.admission
         self.rules = rules.registry
         self.events = rules.events
+        self.backlog = rules.backlog
         self.triggers = rules.triggers
         self.inspection = inspection.verdicts
         self.guards = inspection.guards

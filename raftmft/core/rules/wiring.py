@@ -7,6 +7,7 @@ from raftmft.core.fs.commands import BeginUpload, EndUpload, Publish
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.members.wiring import MembersDomain
 from raftmft.core.rules.attempts import Attempts
+from raftmft.core.rules.backlog import Backlog
 from raftmft.core.rules.events import Events
 from raftmft.core.rules.move_budget import MoveBudget
 from raftmft.core.rules.registry import RuleRegistry
@@ -23,6 +24,7 @@ class RulesDomain:
         self.registry = RuleRegistry(state, settings, fs.namespace.profiles, audit)
         self.events = Events(state, settings, options, members.registry, self.registry, audit)
         self.attempts = Attempts(settings, self.registry, self.events, audit)
+        self.backlog = Backlog(state, self.registry)
         self.triggers = Triggers(state, fs.namespace, self.registry, self.events)
         audit.listener = self.triggers.recorded
         self.handlers = combine(self.registry, self.events, self.attempts, self.triggers)

@@ -60,7 +60,8 @@ from raftmft.node.epoch import Epoch
 def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
     """Returns a node's operations, and the routes that need no authentication."""
     state, machine, epoch = node.state, node.state.machine, node.epoch
-    about = NodeApi(lambda: status_of(node), node.not_ready, node.view.members, node.not_wanted, epoch.barrier)
+    about = NodeApi(lambda: status_of(node), node.not_ready, node.view.members, node.not_wanted, epoch.barrier,
+                    node.view.states)
     members = MembersApi(state, epoch, node.handover, node.redundancy)
     reuse = ReuseChecks(machine, node.presence)
     operations = [

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -16,6 +16,7 @@ from raftmft.core import features
 from raftmft.core.members.registry import MemberRow
 from raftmft.errors import RaftmftError
 from raftmft.node.admin.api import V1, Call, Operation
+from raftmft.node.attention.entries import ENTRY
 from raftmft.node.backup_health import TARGET_HEALTH
 from raftmft.node.doctor.key_export import KEY_EXPORT
 from raftmft.node.members.paused import SHAPE as PAUSED
@@ -24,12 +25,13 @@ from raftmft.node.restore.service import LAST_RESTORE, RESTORE
 CATCH_UP_S = 1.0
 """How long the member list waits for the latest state. The list must also work without a quorum."""
 MEMBER = {"name": str, "id": str, "mode": str, "weight": int, "zone": str, "host": str, "sftp_port": int,
-          "peer_port": int, "gossip_port": int, "version": str, "feature_level": int}
+          "peer_port": int, "gossip_port": int, "version": str, "feature_level": int, "state": str}
 STATUS = {
     "cluster": str, "verdict": str, "reasons": [str], "leader": (str, None), "term": int, "commit_index": int,
     "availability": str, "configuration_warnings": [str], "copies": {"kept": int, "configured": int},
     "broken_rules": [{"name": str, "problems": [str], "affects_inspection": bool}],
     "can_lose": {"members": int, "disks": int}, "under_replicated": int, "feature_level": int,
+    "under_replicated_note": str, "attention": [ENTRY],
     "live_bytes": int, "reclaimable_bytes": int, "room_bytes": int, "partial_bytes": int, "outdated_workers": int,
     "to_copy": {"chunks": int, "bytes": int, "seconds": (int, None)},
     "backups": [TARGET_HEALTH], "key_export": KEY_EXPORT, "paused": (PAUSED, None),
@@ -38,7 +40,7 @@ STATUS = {
     "members": [{"name": str, "zone": str, "mode": str, "role": str, "state": str, "applied_index": int,
                  "sessions": int, "load": float, "disk_free_bytes": int, "version": str, "feature_level": int,
                  "disk": str, "disk_size_bytes": int, "room_bytes": int, "live_bytes": int, "reclaimable_bytes": int,
-                 "missing_chunks": int, "serves": bool, "why": str}]}
+                 "missing_chunks": int, "serves": bool, "why": str, "is_reporting": bool}]}
 
 
 class NodeApi:
@@ -46,14 +48,14 @@ class NodeApi:
 
     `status()` returns the status document. `ready()` returns why this node is not ready, and `wanted()` why load
     balancers should not send it clients; both return None if there is no such reason. `barrier()` waits until this node
-    has applied every acknowledged change.
+    has applied every acknowledged change. `states()` returns each member's liveness by ID.
     """
 
     def __init__(self, status: Callable[[], dict[str, Any]], ready: Callable[[], str | None],
                  members: Callable[[], Sequence[MemberRow]], wanted: Callable[[], str | None],
-                 barrier: Callable[[], Awaitable[None]]) -> None:
+                 barrier: Callable[[], Awaitable[None]], states: Callable[[], Mapping[str, str]] = dict) -> None:
         self._status, self._ready, self._members, self._wanted = status, ready, members, wanted
-        self._barrier = barrier
+        self._barrier, self._states = barrier, states
 
     def open_routes(self) -> list[Route]:
         """Returns the routes that need no authentication."""
@@ -90,8 +92,9 @@ class NodeApi:
     async def _get_members(self, _: Call) -> Any:
         with trio.move_on_after(CATCH_UP_S), suppress(RaftmftError):
             await self._barrier()
+        states = self._states()
         return {"members": [
             {"name": m.name, "id": m.id, "mode": m.mode, "weight": m.weight, "zone": m.zone, "host": m.host,
              "sftp_port": m.sftp_port, "peer_port": m.peer_port, "gossip_port": m.gossip_port, "version": m.version,
-             "feature_level": m.supports}
+             "feature_level": m.supports, "state": states.get(m.id, "dead")}
             for m in sorted(self._members(), key=lambda m: m.name)]}

@@ -15,6 +15,11 @@ from raftmft.node.admin.status import status_of
 from raftmft.node.backup_health import OVERDUE, health_of
 from raftmft.node.host.clock import now_ms
 
+ATTENTION = {"events_retrying": "retrying-events", "events_overdue": "overdue-events", "syslog_failing": "syslog",
+             "inspections_stuck": "stuck-inspections", "inspectors_failing": "failing-inspectors",
+             "directories_failing": "directory"}
+"""The metrics whose value is the count of an entry of the status document's `attention`, with that entry's kind."""
+
 
 def measure(node: NodeContext) -> dict[str, float]:
     """Returns the current value of every metric, by its name without the prefix."""
@@ -34,7 +39,10 @@ def measure_targets(machine: Machine) -> dict[str, dict[str, float]]:
 def _of_cluster(node: NodeContext) -> dict[str, float]:
     facts, machine = node.view.facts(), node.state.machine
     status, (files, size) = status_of(node), machine.namespace.all_chunk_totals()
+    counts = {entry["kind"]: entry["count"] for entry in status["attention"]}
     return {
+        **{metric: counts.get(kind, 0) for metric, kind in ATTENTION.items()},
+        "inspector_failures": node.outages.inspector_failures,
         "members": len(facts.members), "members_alive": list(facts.states.values()).count("alive"),
         "can_lose_members": status["can_lose"]["members"], "can_lose_disks": status["can_lose"]["disks"],
         "copies_to_make": status["to_copy"]["chunks"], "feature_level": facts.level,

@@ -10,6 +10,7 @@ from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.cluster.repairer import Repairer
 from raftmft.node.admin.tls import AdminTls
+from raftmft.node.attention.outages import Outages
 from raftmft.node.audit.service import AuditService
 from raftmft.node.backup.service import BackupService
 from raftmft.node.chunks.health import Placing
@@ -95,6 +96,7 @@ class NodeContext(Protocol):
     inviting: Inviting
     faults: Faults
     doctor: Doctor
+    outages: Outages
     had_crashed: bool
 
     def placing(self) -> Placing:

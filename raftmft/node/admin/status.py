@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import Any
 
 from raftmft.node.admin.context import NodeContext
+from raftmft.node.attention.entries import attention
 from raftmft.node.backup_health import describe_targets, has_good_backup
 from raftmft.node.doctor.key_export import key_export_status
 from raftmft.node.host.clock import now_ms
@@ -15,10 +16,13 @@ from raftmft.node.rules.problems import RuleChecker
 
 
 def status_of(node: NodeContext) -> dict[str, Any]:
-    """Describes the members and their content, and adds what is wrong with the configuration."""
+    """Describes the members and their content, and adds what is wrong with the configuration and what needs
+    attention.
+    """
     machine = node.state.machine
     facts = replace(node.view.facts(), broken_rules=RuleChecker(machine, node.settings).broken_rules())
     status: dict[str, Any] = describe(facts) | {
+        "attention": [entry._asdict() for entry in attention(machine, node.outages, facts.broken_rules, now_ms())],
         "outdated_workers": node.worker_settings.outdated(),
         "paused": describe_pause(machine),
         "partial_bytes": machine.catalog.total_partial_bytes(),

@@ -13,7 +13,7 @@ from __future__ import annotations
 import base64
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -28,7 +28,7 @@ from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.errors import NotApplied
 from raftmft.node.directory.entries import NOBODY, Entry, account_name
-from raftmft.node.directory.servers import Servers
+from raftmft.node.directory.servers import Health, Servers
 from raftmft.node.errors import Rejected
 from raftmft.node.keys.vault import Vault
 from raftmft.node.resources.directories import DEFAULTS, SEALED, Directory, sealed_as
@@ -59,13 +59,17 @@ class Vouched:
 
 
 class Directories:
-    """This node's clients for all LDAP directories. It reads the local state, so callers pass a barrier first."""
+    """This node's clients for all LDAP directories. It reads the local state, so callers pass a barrier first.
+
+    `on_result(name, health)` is called after each attempt to use a directory.
+    """
 
     def __init__(self, state: ReplicatedState, vault: Vault,
                  arrange: Callable[[list[Change], str], Awaitable[Any]]) -> None:
         self._state, self._vault, self._arrange = state, vault, arrange
         self._servers: dict[str, tuple[Fields, Servers]] = {}
         self._waiting: Counter[str] = Counter()  # by the client's host
+        self.on_result: Callable[[str, Health], None] = lambda name, health: None
 
     def account(self, user: str) -> str:
         """Returns the account for a login name: the exact match, or otherwise the lower-case name for a directory."""
@@ -130,8 +134,26 @@ class Directories:
             directory = Directory(**{key: value for key, value in fields.items() if key in DEFAULTS})
             secret = self._opened(name, fields.get(SEALED, "")) if directory.bind_dn else b""
             self._servers = {other: kept for other, kept in self._servers.items() if catalog.has(DIRECTORY, other)}
-            self._servers[name] = fields, Servers(name, directory, secret)
+            servers = Servers(name, directory, secret)
+            servers.on_result = lambda: self._report(servers)
+            self._servers[name] = fields, servers
         return self._servers[name][1]
+
+    def is_reconfigured(self, name: str) -> bool:
+        """Whether the directory was changed or removed since this node last used it."""
+        return name not in self._servers or self._servers[name][0] != self._state.machine.catalog.show(DIRECTORY, name)
+
+    async def check(self, name: str) -> None:
+        """Tests a directory that was failing, and passes the result to `on_result`. One that was removed is healthy."""
+        if not self._state.machine.catalog.has(DIRECTORY, name):
+            self.on_result(name, Health())
+            return
+        with suppress(NotApplied):
+            await self.servers(name).check()
+
+    def _report(self, servers: Servers) -> None:
+        if servers.name in self._servers and self._servers[servers.name][1] is servers:  # not an earlier configuration
+            self.on_result(servers.name, servers.health)
 
     async def sealed(self, name: str, password: str) -> str:
         """Encrypts a bind password for the field SEALED."""
@@ -141,6 +163,7 @@ class Directories:
         try:
             return self._vault.open(sealed_as(name), base64.b64decode(sealed))
         except (SealBroken, ValueError):
+            self.on_result(name, Health(is_failing=True, is_down=True))
             raise NotApplied(f"the bind password {'cannot be decrypted' if sealed else 'is missing'}; set it with "
                              f"raftmft directory set {name} --bind-password-stdin") from None
 

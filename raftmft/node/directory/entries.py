@@ -11,6 +11,7 @@ from raftmft.core.identity.credentials.key_restrictions import parse_key_line
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.identity.users import MAX_KEYS
 from raftmft.core.state import Refuse
+from raftmft.errors import NotApplied
 from raftmft.node.directory.lockouts import COMPUTED, LOCKED, Attributes, first, parse_time
 from raftmft.node.resources.directories import Directory, parts_of
 
@@ -20,6 +21,10 @@ STATUS_ATTRIBUTES = (CONTROL, COMPUTED, "accountexpires", "shadowexpire", "nsacc
 DISABLED, EXPIRED, NOT_YET_VALID = "account disabled", "account expired", "account not valid yet"
 ACCOUNT_DISABLE, LOCKOUT = 0x2, 0x10
 _FROM_1601_TO_1970_S = 11_644_473_600
+
+
+class BindRefused(NotApplied):
+    """A server refused `bind_dn` or its password. Repeating the attempt may get that account locked."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 
 from raftmft.errors import NotApplied
 from raftmft.node.directory import lockouts
-from raftmft.node.directory.entries import NOBODY, SEVERAL, STATUS_ATTRIBUTES, Entry, entry_of
+from raftmft.node.directory.entries import NOBODY, SEVERAL, STATUS_ATTRIBUTES, BindRefused, Entry, entry_of
 from raftmft.node.directory.lockouts import Attributes, Policy
 from raftmft.node.directory.refusals import POLICY_CONTROL, reason_for
 from raftmft.node.resources.directories import PORTS, Directory
@@ -101,8 +101,8 @@ class _Query:
     def about(self, secret: bytes, name: str, password: bytes | None) -> Entry:
         it = self._directory
         if it.bind_dn and not (bind := self._bind(it.bind_dn, secret)).is_accepted:
-            raise NotApplied(f"the server refused the bind as bind_dn: {bind.reason}" if bind.reason else
-                             "the server refused bind_dn or its password; see raftmft directory set --help")
+            raise BindRefused(f"the server refused the bind as bind_dn: {bind.reason}" if bind.reason else
+                              "the server refused bind_dn or its password; see raftmft directory set --help")
         if not name:
             for base in filter(None, (it.base, it.group_base) if it.can_look_up else ()):
                 self._search(base, "(objectClass=*)", [ldap3.NO_ATTRIBUTES], ldap3.BASE)

@@ -13,16 +13,17 @@ import logging
 import secrets
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
 from hmac import compare_digest
-from typing import Generic, TypeVar
+from typing import Generic, NamedTuple, TypeVar
 
 import trio
 from argon2.low_level import Type, hash_secret_raw
 
 from raftmft.errors import NotApplied
 from raftmft.logs.lines import fields
-from raftmft.node.directory.entries import NOBODY, Entry
+from raftmft.node.directory.entries import NOBODY, BindRefused, Entry
 from raftmft.node.resources.directories import Directory
 
 log = logging.getLogger(__name__)
@@ -44,6 +45,16 @@ THREAD_GRACE_S = 2.0
 Ask = Callable[[Directory, str, bytes, str, bytes | None], Entry]
 
 
+class Health(NamedTuple):
+    """Whether the last request to any server failed, whether that is so for all servers, and whether a server refused
+    the bind password.
+    """
+
+    is_failing: bool = False
+    is_down: bool = False
+    refuses_bind: bool = False
+
+
 def _by_ldap(directory: Directory, url: str, secret: bytes, name: str, password: bytes | None) -> Entry:
     from raftmft.node.directory import ldap  # slow to import, and most nodes never need it
 
@@ -53,7 +64,8 @@ def _by_ldap(directory: Directory, url: str, secret: bytes, name: str, password:
 class Servers:
     """The servers of one directory. A new instance is created whenever the directory's configuration changes.
 
-    If a call is cancelled, its thread continues until its own timeout.
+    If a call is cancelled, its thread continues until its own timeout. `on_result` is called after each request to a
+    server.
     """
 
     def __init__(self, name: str, directory: Directory, secret: bytes, ask: Ask = _by_ldap) -> None:
@@ -64,6 +76,20 @@ class Servers:
         self._digests: _Cache[bytes] = _Cache()
         self._failed_s: dict[str, float] = {}
         self._probe: trio.Event | None = None
+        self._errors: dict[str, type[NotApplied]] = {}  # of the servers whose last request failed
+        self.on_result: Callable[[], None] = lambda: None
+
+    @property
+    def health(self) -> Health:
+        """The results of the last request to each server."""
+        return Health(bool(self._errors), set(self._errors) == set(self.directory.servers),
+                      BindRefused in self._errors.values())
+
+    async def check(self) -> None:
+        """Tests the servers whose last request failed, or all servers if there are none. This updates `health`."""
+        for url in list(self._errors or self.directory.servers):
+            with suppress(NotApplied):
+                await self.of_one(url, "", None)
 
     async def entry(self, name: str, password: bytes | None, may_be_cached: Callable[[Entry], bool]) -> Entry:
         """Looks up an account name and verifies the password, if given. Raises NotApplied if no server answers."""
@@ -89,6 +115,17 @@ class Servers:
 
     async def of_one(self, url: str, name: str, password: bytes | None) -> Entry:
         """Queries one server, bypassing the cache. Raises NotApplied."""
+        try:
+            entry = await self._query(url, name, password)
+        except NotApplied as error:
+            self._errors[url] = type(error)
+            self.on_result()
+            raise
+        self._errors.pop(url, None)
+        self.on_result()
+        return entry
+
+    async def _query(self, url: str, name: str, password: bytes | None) -> Entry:
         with trio.move_on_after(self.directory.timeout_seconds + THREAD_GRACE_S):
             return await trio.to_thread.run_sync(self._ask, self.directory, url, self._secret, name, password,
                                                  limiter=self._threads, abandon_on_cancel=True)

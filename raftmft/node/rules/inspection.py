@@ -49,7 +49,11 @@ LOOK_EVERY_S, PAUSE_S, MAX_DELAY_S, SETTLE_LIMIT_S = 1.0, 0.05, 300.0, 10.0
 
 
 class InspectionRunner:
-    """Inspects uploads. `living` returns the live members that store chunks."""
+    """Inspects uploads. `living` returns the live members that store chunks.
+
+    `on_result(rule, version, error)` is called without an error when a rule's inspectors reach a verdict, and with one
+    when their failure makes a waiting client's upload fail.
+    """
 
     def __init__(self, me: str, state: ReplicatedState, epoch: Epoch, vault: Vault, contents: Contents,
                  settings: Settings, living: Callable[[], list[str]]) -> None:
@@ -60,6 +64,7 @@ class InspectionRunner:
         self._running: set[int] = set()
         self._backoff: dict[int, tuple[int, float]] = {}  # (failures, time of the next attempt)
         self._wake = trio.Event()
+        self.on_result: Callable[[str, int, str], None] = lambda rule, version, error: None
         state.subscribe(lambda *_: self._backoff.clear(), (RuleSet, PlanStep))
         state.subscribe(self._applied)
         state.on_installed(lambda: self._wake.set())
@@ -137,16 +142,27 @@ class InspectionRunner:
     async def judge(self, case: Case, *, is_awaited: bool = False) -> Verdict:
         """Runs the case's inspectors. Time spent in their queue counts toward the timeout only if `is_awaited`."""
         for rule in case.rules:
-            try:
-                for step in range(len(rule.spec["actions"])):
-                    await self._inspect(case, rule, step, is_awaited)
-            except (Objection, Failed, RaftmftError, OSError) as error:
-                reason = clipped(str(error).encode(errors="replace").decode())
-                return Verdict((), rule.name, reason, not isinstance(error, Objection))
-            except Exception:  # A crash would stop each member that takes over the file.
-                log.exception("an inspector of rule %s failed with an internal error", rule.name)
-                return Verdict((), rule.name, "internal error; see the member's log", True)
+            verdict = await self._refusal(case, rule, is_awaited)
+            if verdict is None or not verdict.is_doubt:
+                self.on_result(rule.name, rule.version, "")
+            elif is_awaited:
+                self.on_result(rule.name, rule.version, verdict.reason or "no verdict")
+            if verdict is not None:
+                return verdict
         return Verdict(tuple(rule.version for rule in case.rules))
+
+    async def _refusal(self, case: Case, rule: Rule, is_awaited: bool) -> Verdict | None:
+        """Returns None if the rule accepts the file, and otherwise a refusal or an inconclusive verdict."""
+        try:
+            for step in range(len(rule.spec["actions"])):
+                await self._inspect(case, rule, step, is_awaited)
+        except (Objection, Failed, RaftmftError, OSError) as error:
+            reason = clipped(str(error).encode(errors="replace").decode())
+            return Verdict((), rule.name, reason, not isinstance(error, Objection))
+        except Exception:  # A crash would stop each member that takes over the file.
+            log.exception("an inspector of rule %s failed with an internal error", rule.name)
+            return Verdict((), rule.name, "internal error; see the member's log", True)
+        return None
 
     async def _inspect(self, case: Case, rule: Rule, step: int, is_awaited: bool) -> None:
         machine = self._machine

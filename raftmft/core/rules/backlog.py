@@ -1,0 +1,61 @@
+"""Summarizes the events that have failed, were lost or are late. It only reads, and no query grows with the queue."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import dataclass, field
+
+from raftmft.core.rules.events import TOLD_EVERY_MS
+from raftmft.core.rules.registry import RuleRegistry
+from raftmft.core.state import State
+
+MAX_EVENTS_EXAMINED = 1000
+"""How many waiting events are examined. These are the oldest, which are the first to be late."""
+
+
+@dataclass(slots=True)
+class Delayed:
+    """Waiting events of one kind. `error` is the last error of the oldest. `may_be_more`: not all were examined."""
+
+    may_be_more: bool
+    by_rule: Counter[str] = field(default_factory=Counter)
+    error: str = ""
+
+
+class Backlog:
+    """The queries behind the status document's entries about events."""
+
+    def __init__(self, state: State, rules: RuleRegistry) -> None:
+        self._state, self._rules = state, rules
+
+    def failed(self) -> dict[str, int]:
+        """Returns the number of failed events of each rule that has any, highest first."""
+        return self._counts("SELECT name, failed FROM rules WHERE failed > 0 ORDER BY failed DESC, name")
+
+    def lost(self, since_ms: int) -> dict[str, int]:
+        """Returns, for each rule whose queue was full since this time, how many events it has ever lost that way."""
+        return self._counts("SELECT name, missed FROM rules JOIN rule_marks ON rule = name AND subject = 'full' "
+                            "WHERE missed > 0 AND mark >= ? ORDER BY missed DESC, name", since_ms // TOLD_EVERY_MS)
+
+    def delayed(self, attempts: int, before_ms: int) -> tuple[Delayed, Delayed]:
+        """Returns the waiting events that keep failing, and those that are overdue without having failed.
+
+        An event keeps failing after this many attempts, or after one if it was created before `before_ms`. An event
+        that an administrator has just retried is in neither group: it has an error, but no attempts.
+        """
+        rows = self._state.db.execute(
+            "SELECT rule, attempts, error, json_extract(facts, '$.time') < ? FROM events INDEXED BY events_by_state "
+            "WHERE state = 'waiting' ORDER BY id LIMIT ?",
+            (before_ms, MAX_EVENTS_EXAMINED + 1)).fetchall() if self._rules.all else []
+        may_be_more = len(rows) > MAX_EVENTS_EXAMINED
+        retrying, overdue = Delayed(may_be_more), Delayed(may_be_more)
+        for rule, its_attempts, error, is_old in rows[:MAX_EVENTS_EXAMINED]:
+            if its_attempts >= (1 if is_old else attempts):
+                retrying.by_rule[rule] += 1
+                retrying.error = retrying.error or error
+            elif is_old and not error:
+                overdue.by_rule[rule] += 1
+        return retrying, overdue
+
+    def _counts(self, query: str, *values: int) -> dict[str, int]:
+        return dict(self._state.db.execute(query, values)) if self._rules.all else {}
