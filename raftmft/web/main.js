@@ -22,22 +22,61 @@ import { Invitation, SignIn } from "./pages/signin.js";
 import { Authorities, User, Users } from "./pages/users.js";
 import { html, Panel, render, useEffect, useLayoutEffect, useRef, useState } from "./preact.js";
 import { T } from "./texts.js";
-import { badge, errorNotice, href, Input, place, text, word } from "./widgets.js";
+import { badge, errorNotice, href, icon, Input, link, place, text, word } from "./widgets.js";
+import { HeaderActions } from "./widgets/buttons.js";
+import { renewTimeRange } from "./widgets/filter.js";
 
-const MENU = [
-  { cluster: Cluster, sessions: Sessions, audit: Audit },
-  { users: Users, groups: Groups, directories: Directories, authorities: Authorities, bans: Bans },
-  { folders: Folders, files: Files, uploads: Uploads, health: Health, retention: Retention },
-  { rules: Rules, events: Events, held: Held },
-  { options: Options, documents: Documents, hostkeys: HostKeys, certificates: Certificates },
-  { admins: Admins, tokens: Tokens, backups: Backups },
-];
-const PAGES = Object.assign(
-  { rule: Rule, target: BackupTarget },
-  { member: Member, user: User, group: Group, folder: Folder, directory: Directory, file: File }, ...MENU);
-const ABOVE = {
-  rule: "rules", target: "backups",
-  member: "cluster", user: "users", group: "groups", folder: "folders", directory: "directories", file: "files" };
+/** The menu's sections, with the component and icon of each page. T.pages has the titles, T.about the descriptions. */
+const MENU = {
+  activity: {
+    sessions: [Sessions, "pulse"],
+    uploads: [Uploads, "upload"],
+    audit: [Audit, "log"],
+  },
+  accounts: {
+    users: [Users, "user"],
+    groups: [Groups, "group"],
+    directories: [Directories, "tree"],
+    authorities: [Authorities, "certificate"],
+    bans: [Bans, "ban"],
+  },
+  storage: {
+    files: [Files, "file"],
+    folders: [Folders, "dir"],
+    retention: [Retention, "archive"],
+    backups: [Backups, "history"],
+    health: [Health, "disk"],
+  },
+  automation: {
+    rules: [Rules, "bolt"],
+    events: [Events, "list"],
+    held: [Held, "busy"],
+  },
+  cluster: {
+    cluster: [Cluster, "servers"],
+    options: [Options, "sliders"],
+    documents: [Documents, "code"],
+    hostkeys: [HostKeys, "key"],
+    certificates: [Certificates, "certificate"],
+  },
+  administration: {
+    admins: [Admins, "shield"],
+    tokens: [Tokens, "lock"],
+  },
+};
+/** The pages that are not in the menu, with the page above each. The header adds `query.name` to their title. */
+const DETAILS = {
+  member: [Member, "cluster"],
+  user: [User, "users"],
+  group: [Group, "groups"],
+  directory: [Directory, "directories"],
+  folder: [Folder, "folders"],
+  file: [File, "files"],
+  target: [BackupTarget, "backups"],
+  rule: [Rule, "rules"],
+};
+const PAGES = Object.assign({}, DETAILS, ...Object.values(MENU));
+const FRONT_PAGE = "cluster";
 const NEEDS = { rules: "operator", admins: "admin", tokens: "admin", directories: "admin", documents: "operator" };
 const OF_MANAGERS = ["users", "user", "groups", "group", "sessions"];
 
@@ -57,7 +96,7 @@ function App() {
     return html`<${Invitation} key=${query.token} me=${me} token=${query.token} onIn=${look} />`;
   }
   if (!me.name) return html`<${SignIn} me=${me} refused=${query.refused} onIn=${look} />`;
-  const [known, home] = me.role === MANAGER ? [OF_MANAGERS, "users"] : [Object.keys(PAGES), "cluster"];
+  const [known, home] = me.role === MANAGER ? [OF_MANAGERS, "users"] : [Object.keys(PAGES), FRONT_PAGE];
   return html`<${Frame} key="${me.role} ${me.name}" me=${me} page=${known.includes(page) ? page : home} query=${query}
     onOut=${look} />`;
 }
@@ -71,7 +110,10 @@ function Frame({ me, page, query, onOut }) {
   const heading = useRef();
   const role = live.role ?? me.role;
   const verdict = live.blindSince ? "blind" : live.status?.verdict;
-  const reload = () => setVersion((last) => last + 1);
+  const reload = () => {
+    renewTimeRange();
+    setVersion((last) => last + 1);
+  };
   const isCutOff = verdict === "blind" || verdict === "no-quorum";
 
   useEffect(() => (isCutOff ? reload : undefined), [isCutOff]); // reload when service resumes
@@ -80,7 +122,7 @@ function Frame({ me, page, query, onOut }) {
     heading.current.focus();
     openMenu(false);
     say("");
-  }, [page, query.name, query.path, query.after, query.before]);
+  }, [page, query.name, query.path, query.id, query.after, query.before, query.offset]);
 
   const signOut = () => ask("POST", "/panel/sign-out").then(onOut, (error) => say(error.message));
   const ended = () => {
@@ -88,11 +130,18 @@ function Frame({ me, page, query, onOut }) {
     reload();
   };
   const maySee = (name) => (role === MANAGER ? OF_MANAGERS.includes(name) : mayDo(role, NEEDS[name]));
-  const menu = MENU.map((group) => Object.keys(group).filter(maySee)).filter((names) => names.length);
-  const item = (name) => html`
-    <li><a href=${href(name)} aria-current=${name === (ABOVE[page] ?? page) ? "page" : null}>${T.pages[name]}</a></li>`;
+  const above = DETAILS[page]?.[1];
+  const item = ([name, [, symbol]]) => html`
+    <li>
+      <a href=${href(name)} aria-current=${name === (above ?? page) ? "page" : null}>${icon(symbol)}${T.pages[name]}</a>
+    </li>`;
+  const section = ([name, pages]) => {
+    const visible = Object.entries(pages).filter(([page]) => maySee(page));
+    return visible.length > 0 && html`
+      <div><h2 id="menu-${name}">${T.sections[name]}</h2><ul aria-labelledby="menu-${name}">${visible.map(item)}</ul></div>`;
+  };
   return html`
-    <${Panel.Provider} value=${{ me, role, live, version, reload, begin }}>
+    <${Panel.Provider} value=${{ me, role, live, version, reload, begin, say }}>
       <header>
         <button class="skip" onClick=${() => heading.current.focus()}>${T.skip}</button>
         <img src="/static/icon.svg" alt="raftmft" />
@@ -102,17 +151,26 @@ function Frame({ me, page, query, onOut }) {
         <button onClick=${signOut}>${T.signOut}</button>
         <button class="menu" aria-expanded=${isMenuOpen} onClick=${() => openMenu(!isMenuOpen)}>${T.menu}</button>
       </header>
-      <nav class=${isMenuOpen ? "open" : ""}>
-        ${menu.map((names) => html`<ul>${names.map(item)}</ul>`)}
+      <nav class=${isMenuOpen ? "sidebar open" : "sidebar"} aria-label=${T.mainMenu}>
+        ${Object.entries(MENU).map(section)}
         <${Input} name="theme" choices=${["system", "light", "dark"]} value=${localStorage.theme}
           onChange=${(event) => (document.documentElement.dataset.theme = localStorage.theme = event.target.value)} />
       </nav>
       <main class=${live.blindSince ? "blind" : ""}>
         ${live.blindSince && html`<${Blind} live=${live} />`}
         ${live.status && html`<${RestoreNotices} status=${live.status} />`}
-        <h1 ref=${heading} tabindex="-1">${T.pages[page]}</h1>
+        <div class="page-head">
+          <div>
+            ${above && html`<p class="breadcrumbs">${link(T.pages[above], above)} /</p>`}
+            <h1 ref=${heading} tabindex="-1">
+              <span>${T.pages[page]}</span>${above && query.name && [" ", text(query.name)]}
+            </h1>
+            ${T.about[page] && html`<p>${T.about[page]}</p>`}
+          </div>
+          <${HeaderActions} />
+        </div>
         <p role="status" class=${said && "notice good"}>${said && text(said)}</p>
-        <${PAGES[page]} query=${query} />
+        <${PAGES[page][0]} query=${query} />
       </main>
       ${action && html`<${Dialog} ...${action} subject=${{ cluster: me.cluster, here: live.here, ...action.subject }}
         onDone=${say} onClose=${ended} />`}

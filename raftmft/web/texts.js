@@ -5,6 +5,7 @@ import * as ofBackups from "./backup-texts.js";
 import { number, size } from "./format.js";
 import { action, counted, edit, listed, merged, sentence } from "./phrases.js";
 import { FORMS } from "./texts/forms.js";
+import { SHELL } from "./texts/shell.js";
 
 export { sentence };
 
@@ -514,5 +515,6 @@ const COMMON = {
 /** The text of each area is in a file below texts/, in the same shape as COMMON. */
 export const T = merged(
   COMMON,
+  SHELL,
   FORMS,
 );

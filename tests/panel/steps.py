@@ -24,13 +24,14 @@ def visit(page: Page, place: str) -> None:
     """Opens a page, and waits until it has loaded its data."""
     page.goto(f"/#/{place}")
     title = page.evaluate("async (name) => (await import('/static/texts.js')).T.pages[name]", place.partition("?")[0])
-    expect(page.locator("h1")).to_have_text(title)
+    expect(page.locator("h1 > span")).to_have_text(title)
     expect(page.locator("[aria-busy]")).to_have_count(0)
 
 
 def begin(page: Page, button: str, fields: dict[str, str | bool] | None = None) -> Locator:
     """Opens an action's dialog, and fills it in."""
-    page.get_by_role("main").get_by_role("button", name=button, exact=True).click()
+    # The first, because an empty list repeats the button of the page's header.
+    page.get_by_role("main").get_by_role("button", name=button, exact=True).first.click()
     dialog = page.get_by_role("dialog")
     for label, value in (fields or {}).items():
         control = dialog.get_by_label(label, exact=True)
@@ -56,6 +57,16 @@ def do(page: Page, button: str, fields: dict[str, str | bool] | None = None) -> 
         page.get_by_role("button", name="Close").click()
     expect(page.locator("dialog")).to_have_count(0)
     return shown[0] if shown else ""
+
+
+def tab_to(page: Page, control: Locator) -> None:
+    """Presses Tab until the control has the focus. Fails if the focus goes around the page without reaching it."""
+    stops = page.locator("a, button, input, select, textarea, summary, [tabindex]").count()
+    for _ in range(stops):
+        page.keyboard.press("Tab")
+        if control.evaluate("(control) => control === document.activeElement"):
+            return
+    raise AssertionError(f"the keyboard does not reach {control}")
 
 
 def row(page: Page, text: str) -> Locator:

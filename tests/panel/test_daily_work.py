@@ -16,7 +16,7 @@ from tests.core.machine_world import key_line
 from tests.e2e.harness import wait_for
 from tests.panel.people import PASSWORD, Person, code, invite
 from tests.panel.pictures import picture_busy_cluster, picture_user
-from tests.panel.steps import FAST_STATUS, MAKES_PICTURES, ONE_NODE, begin, client, do, row, visit
+from tests.panel.steps import FAST_STATUS, MAKES_PICTURES, ONE_NODE, begin, client, do, row, tab_to, visit
 
 pytestmark = pytest.mark.timings(FAST_STATUS)
 
@@ -49,8 +49,8 @@ def test_a_first_sign_in_and_a_second_by_keyboard_alone(stranger, cluster):
     expect(page.get_by_role("heading", name="Cluster", exact=True)).to_be_focused()
     drain = page.get_by_role("button", name="Drain: n1")
     expect(drain).to_be_visible()
-    for key in ("Tab", "Tab", "Tab", "Tab", "Enter"):  # the link to the backups, the table, the member, its button
-        page.keyboard.press(key)
+    tab_to(page, drain)
+    page.keyboard.press("Enter")
     expect(page.get_by_role("dialog", name="Drain: n1")).to_be_visible()
     page.keyboard.press("Escape")
     expect(drain).to_be_focused()
@@ -80,7 +80,7 @@ def test_a_user_is_added_logs_in_and_is_thrown_out(page, cluster):
         page.keyboard.press("Enter")
         expect(row(page, "")).to_have_text([re.compile(r"acme.*\+05:30")])
         do(page, f"Disconnect: acme ({found['id']})")
-        expect(page.get_by_text("No entries.")).to_be_visible()
+        expect(page.get_by_text("No matches")).to_be_visible()
         expect(page.get_by_label("User, address or member")).to_have_value("ACM")
         page.go_back()
         expect(page.get_by_label("User, address or member")).to_have_value("")

@@ -75,7 +75,7 @@ def test_a_folder_is_shared_with_a_group_and_taken_back(page, cluster, ann):
     expect(row(page, team)).to_have_text([re.compile("drop-box")])
     cluster.sftp("n2", f"put {__file__} /in/may.csv\n")
     for name in ("Files", "may.csv", "Audit log"):
-        page.get_by_role("main").get_by_role("link", name=name).click()
+        page.get_by_role("main").get_by_role("link", name=name, exact=True).first.click()
     expect(row(page, "upload").first).to_contain_text("may.csv")
     check_that_partials_are_shown(page, cluster, ann)
 
@@ -176,7 +176,7 @@ def test_a_manager_has_its_users_and_nothing_else(stranger, cluster, ann):
     do(page, "Add user", {"Name": "supplier", "Quota": "1 GiB"})
     expect(row(page, "")).to_have_text([re.compile("supplier.*hers")])
     visit(page, "user?name=supplier")
-    expect(page.get_by_role("main").get_by_role("link")).to_have_text(["hers", "Sessions"])
+    expect(page.get_by_role("main").get_by_role("link")).to_have_text(["Users", "hers", "Sessions"])
     visit(page, "group?name=hers")
     expect(page.get_by_role("main").get_by_role("button")).to_have_text(["Refresh"])
     visit(page, "groups")

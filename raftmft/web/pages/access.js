@@ -3,7 +3,7 @@
 import { useAnswer } from "../api.js";
 import { html, Panel, useContext } from "../preact.js";
 import { T } from "../texts.js";
-import { badge, buttons, code, facts, List, Loaded, when, word } from "../widgets.js";
+import { badge, buttons, code, emptyState, facts, List, Loaded, pageActions, when, word } from "../widgets.js";
 
 export function Admins() {
   const { me } = useContext(Panel);
@@ -31,8 +31,10 @@ export function Admins() {
 }
 
 export const Tokens = () => html`
-  ${buttons(["tokenAdd"])}
-  <${List} path="/admin-tokens" of="tokens" label=${T.pages.tokens} words="admin-token list" columns=${{
+  ${pageActions(buttons(["tokenAdd"]))}
+  <${List} path="/admin-tokens" of="tokens" label=${T.pages.tokens} words="admin-token list"
+    select=${{ key: ({ name }) => name, actions: ["tokenRevoke"] }}
+    empty=${emptyState(...T.empty.tokens, buttons(["tokenAdd"]))} columns=${{
     name: null,
     role: word,
     since: (since) => when(since),

@@ -1,0 +1,122 @@
+// The dialog that runs one action for each selected row.
+//
+// It has the same safeguards as the dialog for a single row. It previews the impact on every row before it can be
+// submitted, and an action that must be confirmed by typing must be confirmed here too.
+
+import { ACTIONS, commandOf, impactInput, impactOf, perform } from "../actions.js";
+import { Input, valuesOf } from "../forms/input.js";
+import { html, Panel, useContext, useEffect, useLayoutEffect, useRef, useState } from "../preact.js";
+import { T } from "../texts.js";
+import { badge, lines, text } from "./values.js";
+
+const PREVIEW_LIMIT_MS = 60_000;
+
+/** Returns a preview, `{impact}`, `{error}` or `{}`, for each set of values. The list grows as they arrive. */
+function usePreviews(action, allValues) {
+  const inputs = allValues.map((values) => impactInput(action, values));
+  const key = JSON.stringify(inputs);
+  const [state, setState] = useState({});
+  useEffect(() => {
+    const end = new AbortController();
+    (async () => {
+      const previews = [];
+      for (const input of inputs) {
+        const signal = AbortSignal.any([end.signal, AbortSignal.timeout(PREVIEW_LIMIT_MS)]);
+        previews.push(input ? await impactOf(action, input, signal)
+          .then((impact) => ({ impact }), ({ message }) => ({ error: message })) : {});
+        if (end.signal.aborted) return;
+        setState({ key, previews: [...previews] });
+      }
+    })();
+    return () => end.abort();
+  }, [key]);
+  return state.key === key ? state.previews : [];
+}
+
+function sentencesOf({ impact, error } = {}) {
+  if (!impact) return error ? [T.impact.failed(error)] : [];
+  const refusal = impact.refusal ? [T.impact.refused(impact.refusal)] : [];
+  return [...refusal, ...impact.lines, ...impact.warnings.map(T.impact.warning)];
+}
+
+/** `items` has an `id`, `about` and `subject` for each row. `onClose` gets the ids that succeeded, if any were tried. */
+export function BulkDialog({ name, items, fields = [], onClose }) {
+  const { me, live, say } = useContext(Panel);
+  const [action, words] = [ACTIONS[name], T.actions[name]];
+  const dialog = useRef();
+  const [end] = useState(() => new AbortController());
+  const [typed, setTyped] = useState({});
+  const [results, setResults] = useState();
+  const blank = Object.fromEntries(action.fields.map(({ name, type }) => [name, type === "checkbox" ? false : ""]));
+  const allValues = items.map(({ subject }) => ({ cluster: me.cluster, here: live.here, ...blank, ...subject, ...typed }));
+  const previews = usePreviews(action, allValues);
+  const isPreviewed = previews.length === items.length;
+  const title = T.lists.bulk(words.label, items.length);
+  const wanted = action.confirm && T.lists.confirmation(words.label, items.length);
+  const mayGo = isPreviewed && (!wanted || typed.confirmed?.trim().toLowerCase() === wanted);
+  const isDangerous = wanted || previews.some(({ impact }) => impact?.needs_confirmation);
+  const isFinished = results?.length === items.length;
+  const failures = results?.filter(({ error }) => error).length;
+  const close = () => dialog.current?.close();
+
+  useLayoutEffect(() => {
+    dialog.current.showModal();
+    return () => end.abort();
+  }, []);
+  useLayoutEffect(() => results && dialog.current.querySelector(".bulk").focus(), [!results]);
+
+  async function submit(event) {
+    event.preventDefault();
+    if (results || !mayGo) return;
+    const all = [];
+    setResults([]);
+    for (const values of allValues) {
+      all.push(await perform(action, values, {}, () => {}, end.signal)
+        .then((answer) => ({ outcome: action.result && answer.outcome }), ({ message }) => ({ error: message })));
+      if (end.signal.aborted) return;
+      setResults([...all]);
+    }
+    if (all.some(({ error, outcome }) => error || outcome)) return;
+    say(T.done(title));
+    close();
+  }
+
+  const effects = allValues.map((values) => words.effect(values));
+  const isSameEffect = new Set(effects).size === 1;
+  const item = ({ about }, at) => {
+    const result = results?.[at];
+    const details = result ? [result.error ?? result.outcome] : [!isSameEffect && effects[at], ...sentencesOf(previews[at])];
+    return html`
+      <li>
+        <strong>${text(about)}</strong> ${results && badge(result ? (result.error ? "failed" : "done") : "waiting")}
+        ${details.filter(Boolean).map((line) => html`<p>${text(line)}</p>`)}
+      </li>`;
+  };
+  const status = results ? T.lists.progress(results.length, failures, items.length) : !isPreviewed && T.impact.pending;
+  const closed = () => onClose(results && items.filter((_, at) => results[at] && !results[at].error).map(({ id }) => id));
+  return html`
+    <dialog ref=${dialog} onClose=${closed} aria-labelledby="action">
+      <h2 id="action">${title}</h2>
+      <form onSubmit=${submit} onInput=${(event) => setTyped(valuesOf(event.currentTarget))}>
+        ${isSameEffect && html`<p>${text(effects[0])}</p>`}
+        <ul class=${isDangerous && !results ? "bulk notice bad" : "bulk"} tabindex="0" aria-label=${T.lists.selection}>
+          ${items.map(item)}
+        </ul>
+        ${!results && html`
+          ${action.fields.filter(({ name }) => fields.includes(name)).map(({ name, type, choices, required }) => html`
+            <${Input} ...${{ name, type, choices, required }} hint=${words.hints?.[name]} />`)}
+          ${wanted && html`<${Input} name="confirmed" label=${T.confirm(wanted)} />`}
+          <details class="command">
+            <summary>${T.lists.commands}</summary>
+            ${lines(T.lists.commands, allValues.map((values) => `raftmft ${commandOf(action, values)}`))}
+          </details>`}
+        ${results && !isFinished && html`<progress max=${items.length} value=${results.length} aria-label=${title} />`}
+        <p role="status">${status}</p>
+        <div class="buttons">
+          <button type="button" onClick=${close}>${isFinished ? T.close : results ? T.lists.stop : T.cancel}</button>
+          ${!results && html`
+            <button class=${isDangerous ? "primary danger" : "primary"} disabled=${!mayGo}>${words.label}</button>`}
+        </div>
+      </form>
+    </dialog>`;
+}

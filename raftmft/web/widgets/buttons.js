@@ -1,0 +1,36 @@
+// Buttons that start actions, and the place for them in the page's header.
+
+import { ACTIONS, mayDo } from "../actions.js";
+import { html, Panel, useContext, useLayoutEffect, useState } from "../preact.js";
+import { T } from "../texts.js";
+
+/** Buttons for the actions on `subject` that the role permits. `about` identifies the row for screen readers. */
+export const buttons = (names, subject = {}, about = "") => html`<${Buttons} ...${{ names, subject, about }} />`;
+
+function Buttons({ names, subject, about }) {
+  const { role, begin } = useContext(Panel);
+  return html`
+    <div class="buttons">
+      ${names.filter((name) => name && mayDo(role, ACTIONS[name].role)).map((name) => html`
+        <button class=${ACTIONS[name].confirm && "danger"} onClick=${() => begin({ name, subject, about })}
+          aria-label=${about ? `${T.actions[name].label}: ${about}` : null}>${T.actions[name].label}</button>`)}
+    </div>`;
+}
+
+let fillHeader = () => {};
+
+/** The part of the page's header that `pageActions` fills. */
+export function HeaderActions() {
+  const [content, setContent] = useState();
+  fillHeader = setContent;
+  return html`<div class="buttons page-actions">${content}</div>`;
+}
+
+function InHeader({ content }) {
+  useLayoutEffect(() => fillHeader(content), [content]);
+  useLayoutEffect(() => () => fillHeader(null), []);
+  return null;
+}
+
+/** Shows buttons or links in the page's header, the first one as the primary action. Use it once in a page. */
+export const pageActions = (...content) => html`<${InHeader} content=${content} />`;

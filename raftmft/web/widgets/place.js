@@ -1,0 +1,14 @@
+// The page and its query, which are kept in the URL's fragment.
+
+import { queryText } from "../api.js";
+
+export const href = (page, query) => `#/${page}${queryText(query)}`;
+
+/** The URL of the current page with another query. */
+export const here = (query) => href(place().page, query);
+
+/** Returns the page and the query from the URL's fragment. */
+export function place() {
+  const [, page, query] = location.hash.match(/^#?\/?([^?]*)(.*)$/);
+  return { page, query: Object.fromEntries(new URLSearchParams(query)) };
+}

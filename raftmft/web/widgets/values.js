@@ -1,0 +1,59 @@
+// How single values are shown: text, links, times, states, commands, and description lists.
+
+import { number, plain, time } from "../format.js";
+import { html } from "../preact.js";
+import { T } from "../texts.js";
+import { icon } from "./icons.js";
+import { href } from "./place.js";
+
+/** The states of each tone. A tone has its own colour and its own symbol. All other states are "idle". */
+const TONES = {
+  good: ["ok", "alive", "fine", "enabled", "current", "listed", "good", "done", "complete", "delivered", "resolved",
+    "met", "arrived", "passed"],
+  busy: ["pending", "waiting", "running", "next", "scanning", "uploading"],
+  warn: ["degraded", "suspect", "filling", "unknown", "incomplete", "retrying", "expired", "late", "draining",
+    "leaving", "partial", "paused", "at-risk"],
+  bad: ["no-quorum", "blind", "dead", "full", "stalled", "stuck", "lost", "revoked", "damaged", "failed", "refused",
+    "interrupted", "missed", "open", "error"],
+};
+const toneOf = (state) => Object.keys(TONES).find((tone) => TONES[tone].includes(state)) ?? "idle";
+
+export const text = (value) => html`<bdi>${plain(value)}</bdi>`;
+export const code = (value) => value && html`<code>${text(value)}</code>`;
+export const link = (label, page, query) => html`<a href=${href(page, query)}>${text(label)}</a>`;
+export const when = (value, otherwise = T.never) =>
+  (value ? html`<time datetime=${new Date(value).toISOString()}>${time(value)}</time>` : otherwise);
+export const word = (value) => T.words[value] ?? value;
+export const errorNotice = (line) => line && html`<p role="alert" class="notice bad">${text(line)}</p>`;
+export const command = (words) => html`<p class="command">${T.sameAs} ${code(`raftmft ${words}`)}</p>`;
+export const lines = (label, all) => (all.length
+  ? html`<pre class="scrolled" role="group" aria-label=${label} tabindex="0">${all.map(plain).join("\n")}</pre>`
+  : T.none);
+
+/** A badge with any label. `tone` is "good", "busy", "warn", "bad" or "idle". */
+export const tonedBadge = (tone, label, state) =>
+  html`<span class="badge ${tone}" data-is=${state}>${icon(tone)}${label}</span>`;
+export const badge = (state) => tonedBadge(toneOf(state), word(state), state);
+
+export function shown(value) {
+  if (typeof value === "boolean") return value ? T.yes : T.no;
+  if (typeof value === "number") return number(value);
+  return typeof value === "string" ? text(value) : value;
+}
+
+/** A description list. `values` maps keys of T.labels to values. */
+export const facts = (values) => html`
+  <dl>
+    ${Object.entries(values).map(([key, value]) => html`<div><dt>${T.labels[key]}</dt><dd>${shown(value)}</dd></div>`)}
+  </dl>`;
+
+/** The content of an empty list: what is missing, what to do first, and the buttons or links that do it. */
+export const emptyState = (title, advice, controls) => html`
+  <strong>${title}</strong>${advice && html`<p>${advice}</p>`}${controls}`;
+
+/** Saves `content` as a file in the browser's downloads. */
+export function download(filename, content, type = "text/plain") {
+  const url = URL.createObjectURL(new Blob([content], { type }));
+  Object.assign(document.createElement("a"), { href: url, download: filename }).click();
+  setTimeout(() => URL.revokeObjectURL(url), 60_000); // the browser reads it after the click has returned
+}
