@@ -58,7 +58,7 @@ def prove(client: Client, output: str, index: int) -> None:
 @click.option("--file", "source", type=click.File("rb"),
               help="Verify this export, without contacting a node. Use - for standard input.")
 @click.option("--proof", type=click.File("rb"),
-              help="Verify this output of 'raftmft audit prove', without contacting a node.")
+              help="Verify this output of 'raftmft audit prove', or this receipt, without contacting a node.")
 @click.option("--checkpoint", "earlier", type=click.File("rb"),
               help="Also verify that the log still begins with the records of this output of 'raftmft audit "
                    "checkpoint'.")
@@ -112,9 +112,14 @@ def _chain(client: Client | None, source: IO[bytes] | None, records: int) -> tup
 
 def _verified(source: IO[bytes], key_file: str) -> tuple[dict[str, Any], list[Record]]:
     from raftmft.node.audit.signing import verified
+    from raftmft.node.reports import receipts
 
+    data = source.read(MAX_PROOF_BYTES)
+    if receipts.is_receipt(data):
+        receipt = receipts.verified(data, public_key(key_file))
+        return receipt["checkpoint"], [proof["record"] for proof in receipt["proofs"]]
     try:
-        document = json.loads(source.read(MAX_PROOF_BYTES))
+        document = json.loads(data)
     except (ValueError, RecursionError):
         document = None
     return verified(document, public_key(key_file))

@@ -6,7 +6,7 @@ Call these functions in a thread, within one read transaction.
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Sequence
 from itertools import islice
 from typing import Any, NamedTuple
 
@@ -40,19 +40,31 @@ def prove(log: AuditLog, records: int, index: int = -1) -> tuple[bytes, list[dic
 
     Reads only the packs that contain that index or the end of the range. Raises ChainBroken or PackUnreadable.
     """
-    tree, begin = MerkleTree(), b"[%d," % index
+    begin = b"[%d," % index
+    return _prove(log, records, [index], lambda line, _: line.startswith(begin))
+
+
+def prove_records(log: AuditLog, wanted: Sequence[Record]) -> tuple[bytes, list[dict[str, Any]]]:
+    """Like `prove` for the whole log, but only for these records, and not for others that have the same index."""
+    hashes = {bytes.fromhex(record["hash"]) for record in wanted}
+    return _prove(log, log.count, [record["index"] for record in wanted], lambda _, chained: chained in hashes)
+
+
+def _prove(log: AuditLog, records: int, indexes: Sequence[int],
+           is_wanted: Callable[[bytes, bytes], bool]) -> tuple[bytes, list[dict[str, Any]]]:
+    tree = MerkleTree()
     found: list[tuple[bytes, bytes, Siblings]] = []
 
     def add(lines: Iterable[tuple[bytes, bytes]]) -> None:
         for line, chained in islice(lines, records - tree.leaves):
-            if line.startswith(begin):
+            if is_wanted(line, chained):
                 found.append((line, chained, []))
                 tree.add(*found[-1])
             else:
                 tree.add(line, chained)
 
     for pack in log.packs("start < ?", records):
-        if pack.first <= index <= pack.last or pack.start + pack.records > records:
+        if any(pack.first <= index <= pack.last for index in indexes) or pack.start + pack.records > records:
             add(log.lines_of(pack))
         else:
             tree.add_subtree(pack.records, pack.root)

@@ -70,12 +70,12 @@ class EvidenceApi:
         ]
 
     async def _public(self, call: Call) -> Any:
-        return {"key": public_line(await self._key(call.actor))}
+        return {"key": public_line(await self.signing_key(call.actor))}
 
     async def _renew(self, call: Call) -> Any:
-        return {"key": public_line(await self._key(call.actor, renew=True))}
+        return {"key": public_line(await self.signing_key(call.actor, renew=True))}
 
-    async def _key(self, actor: str, *, renew: bool = False) -> Ed25519PrivateKey:
+    async def signing_key(self, actor: str, *, renew: bool = False) -> Ed25519PrivateKey:
         """Waits for a barrier and returns the signing key. The first key is created on first use."""
         await self._epoch.barrier()
         if renew or not self._machine.audit_archive.sealed_key:
@@ -90,7 +90,7 @@ class EvidenceApi:
                                           "create a new one with raftmft audit key --renew") from None
 
     async def _proof(self, call: Call) -> Any:
-        key, index = await self._key(call.actor), call.query.get("index", -1)
+        key, index = await self.signing_key(call.actor), call.query.get("index", -1)
         count, settings = self._machine.audit.count, self._machine.settings
         if (records := call.query.get("records", count)) > count:
             raise Rejected(Code.NOT_FOUND, f"the audit log has only {count} records, not {records}; either this is "

@@ -2,7 +2,7 @@
 
 A checkpoint is the cluster's signed statement that the first N records of its audit log have a given Merkle root. The
 signature is Ed25519 over a JSON array of the values of SIGNED, encoded like the line of a record. The key is sealed in
-the vault, and is used for nothing else.
+the vault, and signs only checkpoints and receipts (reports/receipts.py).
 """
 
 from __future__ import annotations
@@ -28,6 +28,14 @@ def public_line(key: Ed25519PrivateKey) -> str:
     return key.public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH).decode()
 
 
+def public_key_of(public: str) -> Ed25519PublicKey:
+    """Reverses `public_line`. Raises RaftmftError for another kind of key."""
+    if not public.startswith("ssh-ed25519 ") or not isinstance(
+            key := load_ssh_public_key(public.encode()), Ed25519PublicKey):
+        raise RaftmftError("this is not an audit key; give the public key that raftmft audit key printed")
+    return key
+
+
 def sign(key: Ed25519PrivateKey, **values: Any) -> dict[str, Any]:
     """Returns a signed checkpoint. `values` are the fields of SIGNED other than `format`."""
     checkpoint = {"format": FORMAT, **values}
@@ -39,9 +47,7 @@ def verified(document: Any, public: str) -> tuple[dict[str, Any], list[Record]]:
 
     Raises RaftmftError unless the public key `public` verifies the checkpoint and every record.
     """
-    if not public.startswith("ssh-ed25519 ") or not isinstance(
-            key := load_ssh_public_key(public.encode()), Ed25519PublicKey):
-        raise RaftmftError("this is not an audit key; give the public key that raftmft audit key printed")
+    key = public_key_of(public)
     try:
         checkpoint = document["checkpoint"]
         if checkpoint["format"] != FORMAT or set(checkpoint) != {*SIGNED, "signature"}:

@@ -1,0 +1,1 @@
+"""Documents for partners: the signed receipt of a transfer, and daily and weekly reports."""
