@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.machine.state_machine import Machine
+from raftmft.node.actions.forms import Form
 from raftmft.node.host.settings import Settings
 from raftmft.node.resources.common.spelling import flag_of
 from raftmft.text.display import clipped
@@ -17,6 +18,8 @@ Facts = Mapping[str, Any]
 PLACEHOLDERS = ("event", "key", "rule", "time", "date", "index", "user", "address", "member", "folder", "path", "file",
                 "name", "stem", "before", "size", "digest", "detail")
 """The facts of an event. `index` and `size` are integers. The others are strings, empty if they do not apply."""
+TEST_EVENT = "test"
+"""The fact `event` of a job that tests an action."""
 _PLACEHOLDER = re.compile(r"\{\{\s*(\w+)\s*\}\}")
 
 
@@ -30,6 +33,22 @@ class Failed(Exception):
     def __init__(self, text: str, *, final: bool = False, retry_after_s: float = 0, answer: str = "") -> None:
         super().__init__(text)
         self.final, self.retry_after_s, self.answer = final, retry_after_s, answer
+
+
+class UnknownHostKey(Failed):
+    """A test has reached an SSH server whose host key, with this `fingerprint`, is not pinned."""
+
+    def __init__(self, text: str, fingerprint: str) -> None:
+        super().__init__(text)
+        self.fingerprint = fingerprint
+
+
+class Invalid(ValueError):
+    """A ValueError that names its cause: a `field` of the rule, or with a `step` (from 1) an option of that action."""
+
+    def __init__(self, text: str, field: str = "", step: int = 0) -> None:
+        super().__init__(text)
+        self.field, self.step = field, step
 
 
 async def _discard_progress(_text: str) -> None:
@@ -87,6 +106,9 @@ class Kind:
     - `warnings` returns lines for an administrator who sets an action that is valid but probably not what was meant.
     - `expands` means that the sender of the file controls the size of the result, so the sender's maximum upload size
       applies to it.
+    - `form` describes the action and each of its options for the rule editor.
+    - `test` tries the options with a sample job, as `form.test` announces. It returns the receiver's answer or what was
+      checked, and raises Failed. Without it, a test calls `perform`.
     """
 
     options: Mapping[str, str | None]
@@ -98,12 +120,19 @@ class Kind:
     needs_file: bool = False
     warnings: Callable[[Options], list[str]] = _no_warnings
     expands: bool = False
+    form: Form | None = None
+    test: Callable[[Options, Job], Awaitable[str]] | None = None
     destination: Callable[[Options, Facts], str] = _no_destination
 
 
 def fill(template: str, facts: Facts, quote: Callable[[str], str]) -> str:
     """Replaces each {{name}} with its fact, escaped by `quote`. Placeholders inside a fact are not expanded."""
     return _PLACEHOLDER.sub(lambda match: quote(str(facts[match[1]])), template)
+
+
+def before_placeholders(template: str) -> str:
+    """Returns the part of a template that is the same for all events."""
+    return _PLACEHOLDER.split(template, 1)[0]
 
 
 def check_template(template: str) -> None:

@@ -9,9 +9,16 @@ from collections.abc import Callable
 from urllib.parse import quote_plus
 
 from raftmft.node.actions.base import PLACEHOLDERS, Facts, Options, check_template, fill
+from raftmft.node.actions.forms import LINES, Input
 from raftmft.text.display import one_line
 
 OPTIONS = {"template": "", "type": "application/json"}
+INPUTS = {
+    "template": Input("Body", "If empty, the body is a JSON object that contains all placeholders.", LINES,
+                      example='{"text": "{{name}} has arrived"}', has_placeholders=True, is_advanced=True),
+    "type": Input("Content type", "application/json, application/xml, application/x-www-form-urlencoded, text/csv or "
+                  "text/plain. It determines how placeholders are escaped.", is_advanced=True),
+}
 _SAMPLE: Facts = {**dict.fromkeys(PLACEHOLDERS, "x"), "index": 1, "size": 1}
 
 

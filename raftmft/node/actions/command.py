@@ -8,6 +8,7 @@ from contextlib import aclosing
 
 from raftmft.node.actions import running
 from raftmft.node.actions.base import PLACEHOLDERS, Facts, Failed, Job, Kind, Options, check_template, fill
+from raftmft.node.actions.forms import Form, Input
 from raftmft.text.display import one_line
 
 _OPTION_PREFIXES = ("-", "+", "@")
@@ -57,5 +58,9 @@ async def _perform(options: Options, job: Job) -> str:
     return "exited with status 0"
 
 
-KIND = Kind({"run": None}, lambda options: words_of(options["run"]), _describe, _perform, timeout_s=60,
+FORM = Form("Run a program", "Runs a program on the node, with the file on standard input.", {
+    "run": Input("Program and arguments", "An absolute path that the setting commands allows on every host. No shell "
+                 "is involved.", example="/usr/local/bin/import --name={{name}}", has_placeholders=True),
+}, test="Runs the program once, with a short sample text on standard input and RAFTMFT_EVENT_EVENT=test.")
+KIND = Kind({"run": None}, lambda options: words_of(options["run"]), _describe, _perform, timeout_s=60, form=FORM,
             destination=lambda options, _: words_of(options["run"])[0])

@@ -13,6 +13,7 @@ from urllib.parse import urlsplit
 
 from raftmft.node.actions import allowed_addresses, command, http, icap, scan_results, webhook
 from raftmft.node.actions.base import Facts, Failed, Job, Kind, Options
+from raftmft.node.actions.forms import CA, Form, Input
 from raftmft.node.actions.scan_results import Outcome
 
 REFUSING_STATUS = (406, 422)
@@ -74,12 +75,28 @@ def _describe(options: Options, facts: Facts) -> str:
     return f"send {facts['file']} to {options['url']} for inspection"
 
 
+def _destination(options: Options, _facts: Facts) -> str:
+    return f"to {urlsplit(options['url']).netloc}"
+
+
 def _first_line(text: bytes) -> str:
     return text.strip().partition(b"\n")[0].strip().decode(errors="replace")
 
 
+_TEST = "Sends a short, harmless text file to the scanner, which must report it as clean."
+_HTTP_FORM = Form("Scan with an HTTP service", "Posts the file. Status 200 or 204 accepts it; 406 or 422 refuses it.", {
+    "url": Input("URL", "The headers Raftmft-Name and Raftmft-User identify the file.",
+                 example="https://scanner.example.com/scan"),
+    "headers": webhook.HEADERS,
+    "ca": CA,
+}, _TEST)
+_ICAP_FORM = Form("Scan with an ICAP server", "Sends the file to a virus scanner or a data loss prevention system.", {
+    "url": Input("URL", "icap://HOST[:PORT]/SERVICE, or icaps:// for TLS.", example="icap://av.example.com/avscan"),
+    "ca": CA,
+}, _TEST)
 INSPECTORS = {
     "command": replace(command.KIND, perform=_command),
-    "http": Kind({"url": None, "headers": "", "ca": ""}, _check_http, _describe, _http, secrets=("headers",)),
-    "icap": Kind({"url": None, "ca": ""}, _check_icap, _describe, _icap),
+    "http": Kind({"url": None, "headers": "", "ca": ""}, _check_http, _describe, _http, secrets=("headers",),
+                 destination=_destination, form=_HTTP_FORM),
+    "icap": Kind({"url": None, "ca": ""}, _check_icap, _describe, _icap, destination=_destination, form=_ICAP_FORM),
 }

@@ -17,6 +17,7 @@ import trio
 from raftmft.errors import RaftmftError
 from raftmft.node.actions import allowed_addresses, asyncio_bridge
 from raftmft.node.actions.base import PLACEHOLDERS, Facts, Failed, Job, Kind, Options, check_template, fill
+from raftmft.node.actions.forms import CA, CHOICE, LINES, Form, Input
 from raftmft.node.actions.recipients import Recipients, is_permanent, reply_text
 from raftmft.text.display import clipped, one_line
 
@@ -44,9 +45,11 @@ def _check(options: Options) -> None:
     allowed_addresses.server_of(options["server"], _PORTS[options["tls"]])
     allowed_addresses.check_ca(options["ca"], options["tls"] != "no")
     to = _recipients(options)
-    if not 1 <= len(to) <= MAX_RECIPIENTS or not all(map(_ADDRESS.fullmatch, [options["from"], *to])):
-        raise ValueError("from must be a bare address like files@example.org, and to must be 1 to "
-                         f"{MAX_RECIPIENTS} such addresses separated by commas, without placeholders")
+    if not _ADDRESS.fullmatch(options["from"]):
+        raise ValueError("from must be a bare address like files@example.org, without placeholders")
+    if not 1 <= len(to) <= MAX_RECIPIENTS or not all(map(_ADDRESS.fullmatch, to)):
+        raise ValueError(f"to must be 1 to {MAX_RECIPIENTS} bare addresses like ops@example.org, separated by commas "
+                         "and without placeholders")
     if bool(options["user"]) != bool(options["password"]) or (options["user"] and options["tls"] == "no"):
         raise ValueError("give user and password together, and only with TLS")
     check_template(options["subject"])
@@ -161,6 +164,23 @@ async def deliver(options: Options, job: Job, subject: str, content: Message) ->
     raise Failed("; ".join(problems), final=is_final)
 
 
+async def _test(options: Options, job: Job) -> str:
+    return await _perform({**options, "subject": "[Test] " + options["subject"]}, job)
+
+
+FORM = Form("Send an email", "Sends a text about the event through an SMTP server. The file is not attached.", {
+    "server": Input("SMTP server", "HOST or HOST:PORT.", example="smtp.example.com"),
+    "tls": Input("Encryption", "STARTTLS never falls back to an unencrypted connection.", CHOICE,
+                 {"starttls": "STARTTLS (port 587)", "implicit": "Implicit TLS (port 465)", "no": "None (port 25)"}),
+    "from": Input("From", "An address without a display name.", example="files@example.com"),
+    "to": Input("To", f"Up to {MAX_RECIPIENTS} addresses, separated by commas.", example="ops@example.com"),
+    "user": Input("User", "Only if the server requires a login, which needs encryption."),
+    "password": Input("Password", "The password of that user."),
+    "subject": Input("Subject", "One line of text.", has_placeholders=True),
+    "body": Input("Text", "If empty, the text lists the details of the event.", LINES, has_placeholders=True,
+                  is_advanced=True),
+    "ca": CA,
+}, test="Sends one email to all recipients. Its subject begins with [Test].")
 KIND = Kind({"server": None, "from": None, "to": None, "subject": "{{rule}}: {{event}} {{path}}", "body": "",
              "tls": "starttls", "user": "", "password": "", "ca": ""}, _check, _describe, _perform,
-            secrets=("password",), timeout_s=60, destination=_destination)
+            secrets=("password",), timeout_s=60, form=FORM, test=_test, destination=_destination)

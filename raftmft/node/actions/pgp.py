@@ -14,6 +14,7 @@ from __future__ import annotations
 import codecs
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing, asynccontextmanager, suppress
+from dataclasses import replace
 from functools import partial
 
 import trio
@@ -21,7 +22,8 @@ import trio
 from raftmft.core.names import bytes_of
 from raftmft.node.actions import gpg_status, pgp_packets
 from raftmft.node.actions.base import Facts, Failed, Job, Kind, Options, is_yes
-from raftmft.node.actions.files import TARGET_OPTIONS, check_target, destination, target_of
+from raftmft.node.actions.files import TARGET_INPUTS, TARGET_OPTIONS, check_target, destination, probe_target, target_of
+from raftmft.node.actions.forms import FILE, FLAG, Form, Input
 from raftmft.node.actions.gpg import Gpg, temporary_gpg
 from raftmft.node.actions.gpg_status import HIDDEN_RECIPIENT, Key, Report, listed
 from raftmft.node.actions.pgp_packets import EncryptedMessage, MalformedMessage, Reader
@@ -230,12 +232,56 @@ async def _tasks() -> AsyncIterator[trio.Nursery]:
         raise group.exceptions[0] from None
 
 
+async def _test_decrypt(options: Options, job: Job) -> str:
+    async with temporary_gpg(options["passphrase"]) as gpg:
+        keys = await gpg.list_keys(await gpg.import_keys("key", options["key"]), private=True)
+        usable = [key for key in keys if any(part.has_secret and "e" in part.capabilities for part in key.parts)]
+        if not usable:
+            raise Failed("key= has no private key that can decrypt; export it with gpg --armor --export-secret-keys")
+        if locked := [key for key in usable if not await gpg.can_unlock(key)]:
+            raise gpg_status.wrong_passphrase(locked)
+        text = f"can decrypt with {listed(key.name for key in usable)}"
+        if options["signer"]:
+            signers = await gpg.list_keys(await gpg.import_keys("signer", options["signer"]))
+            if not (valid := [key for key in signers if "S" in key.usable_for]):
+                raise Failed(f"the signer's key {signers[0].name} {signers[0].problem('s')}; replace it in signer=")
+            text += f", and accepts signatures by {listed(key.name for key in valid)}"
+    return f"{text}; {await probe_target(options, job)}"
+
+
+async def _test_encrypt(options: Options, job: Job) -> str:
+    async def discard(_path: str, pieces: AsyncIterator[bytes]) -> None:
+        async for _piece in pieces:
+            pass
+
+    answer = await _encrypt(options, replace(job, write=discard))
+    return f"the sample was {answer}; {await probe_target(options, job)}"
+
+
+_PASSPHRASE = Input("Passphrase", "Only if the private key has one.")
+_RESULT_INPUTS = {**TARGET_INPUTS, "limit": Input("Maximum size", "The action fails if its result is larger.",
+                                                  is_advanced=True)}
+_DECRYPT_FORM = Form("Decrypt with PGP", "Decrypts the file and stores the result as a new file.", {
+    "key": Input("Your private key", "As exported by gpg --armor --export-secret-keys.", FILE),
+    "passphrase": _PASSPHRASE,
+    "signer": Input("Sender's public key", "If given, the file must be signed with this key.", FILE),
+    **_RESULT_INPUTS,
+    "mdc": Input("Require integrity protection", "Without it, a manipulated message may go unnoticed.", FLAG,
+                 is_advanced=True),
+}, test="Checks the keys, the passphrase and the target. No file is changed.")
+_ENCRYPT_FORM = Form("Encrypt with PGP", "Encrypts the file and stores the result as a new file.", {
+    "key": Input("Recipients' public keys", "As exported by gpg --armor --export.", FILE),
+    "signer": Input("Your private key", "If given, the file is also signed with this key.", FILE),
+    "passphrase": _PASSPHRASE,
+    **_RESULT_INPUTS,
+    "armor": Input("ASCII armor", "Writes text instead of binary data.", FLAG, is_advanced=True),
+}, test="Encrypts a sample text, discards the result, and checks the target. No file is changed.")
 _OPTIONS = {"key": None, "signer": "", "passphrase": "", **TARGET_OPTIONS, "limit": "10GiB"}
 _kind = partial(Kind, secrets=("key", "signer", "passphrase"), timeout_s=TIMEOUT_S, needs_file=True,
                 destination=destination)
 KINDS = {
     "decrypt": _kind({**_OPTIONS, "to": "{{stem}}", "mdc": "yes"}, partial(_check, "PRIVATE", "PUBLIC", "mdc"),
-                     partial(_describe, "decrypt"), _decrypt, expands=True),
+                     partial(_describe, "decrypt"), _decrypt, expands=True, form=_DECRYPT_FORM, test=_test_decrypt),
     "encrypt": _kind({**_OPTIONS, "to": "{{name}}.pgp", "armor": "no"}, partial(_check, "PUBLIC", "PRIVATE", "armor"),
-                     partial(_describe, "encrypt"), _encrypt),
+                     partial(_describe, "encrypt"), _encrypt, form=_ENCRYPT_FORM, test=_test_encrypt),
 }

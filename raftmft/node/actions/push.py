@@ -16,7 +16,8 @@ from raftmft.core.names import bytes_of, text_of
 from raftmft.errors import RaftmftError
 from raftmft.interpreter import python_command
 from raftmft.node.actions import allowed_addresses, running
-from raftmft.node.actions.base import Facts, Failed, Job, Kind, Options, check_template, fill, is_yes
+from raftmft.node.actions.base import Facts, Failed, Job, Kind, Options, UnknownHostKey, check_template, fill, is_yes
+from raftmft.node.actions.forms import FILE, FLAG, Form, Input
 from raftmft.outbound.sftp.pins import pins_in
 from raftmft.text.amounts import duration_of
 
@@ -24,6 +25,9 @@ TIMEOUT_S = 600
 MAX_LAST_SAVE_S = 5
 _FINAL_STATUS = os.EX_DATAERR
 _PUSHER = python_command("-W", "ignore", "-m", "raftmft.outbound.sftp.main")
+_PROBE = python_command("-W", "ignore", "-m", "raftmft.outbound.sftp.probe")
+NO_PIN = "SHA256:" + "A" * 43
+"""A fingerprint that matches no key. A test uses it to learn the server's host key, and sends no credentials."""
 
 
 def _target(template: str, facts: Facts) -> bytes:
@@ -140,13 +144,16 @@ async def _order(options: Options, job: Job) -> bytes:
         **{name: options[name].rstrip("\r\n") for name in ("user", "password", "key", "passphrase")}}).encode()
 
 
+def _environment() -> dict[str, str]:
+    # asyncssh needs the local user's name, and a container may have none.
+    return {"PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path)), "USER": "raftmft"}
+
+
 async def _perform(options: Options, job: Job) -> str:
     link = _Link(job)
-    # asyncssh needs the local user's name, and a container may have none.
-    env = {"PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path)), "USER": "raftmft"}
     try:
         async with aclosing(link.replies(await _order(options, job))) as stdin:
-            ran = await running.run(_PUSHER, stdin, env=env, sink=link.receive)
+            ran = await running.run(_PUSHER, stdin, env=_environment(), sink=link.receive)
     except BaseException:
         await link.save_for_next_attempt()
         raise
@@ -161,7 +168,43 @@ async def _perform(options: Options, job: Job) -> str:
     raise Failed(f"{options['server']}: {reason}", final=is_final)
 
 
+async def _test(options: Options, job: Job) -> str:
+    order = await _order(options, job)
+
+    async def stdin() -> AsyncGenerator[bytes, None]:
+        yield order + b"\n"
+
+    async with aclosing(stdin()) as pieces:
+        ran = await running.run(_PROBE, pieces, env=_environment())
+    if ran.status:
+        raise Failed(f"the test process exited with status {ran.status}: {ran.last_line}")
+    result = json.loads(ran.output)
+    text, fingerprint = f"{options['server']}: {result['text']}", result["host_key"]
+    if fingerprint and options["host_key"] == NO_PIN:
+        text = f"{options['server']} has the host key {fingerprint}; confirm it with the server's operator"
+    if not result["ok"]:
+        raise UnknownHostKey(text, fingerprint) if fingerprint else Failed(text)
+    return text
+
+
+FORM = Form("Push to an SFTP server", "Uploads the file to another SFTP server.", {
+    "server": Input("Server", "HOST or HOST:PORT.", example="sftp.example.com"),
+    "user": Input("User", "Your account on that server."),
+    "host_key": Input("Host key", "The server's public keys or SHA256: fingerprints. If this is empty, Test shows the "
+                      "server's fingerprint.", FILE),
+    "key": Input("Private key", "In OpenSSH or PEM format. Give a key, a password, or both.", FILE),
+    "passphrase": Input("Passphrase", "Only if the private key has one."),
+    "password": Input("Password", "The password of your account."),
+    "to": Input("Remote path", "End it with a slash to keep the file's name. Missing directories are created.",
+                has_placeholders=True),
+    "overwrite": Input("Replace an existing file", "Otherwise a different file with the same name is never replaced.",
+                       FLAG),
+    "temporary": Input("Upload under a temporary name", "Turn this off if the server does not allow renaming.", FLAG,
+                       is_advanced=True),
+    "ssh_rsa": Input("Allow SHA-1 signatures", "For old servers that support only ssh-rsa.", FLAG, is_advanced=True),
+}, test="Checks the host key, logs in, and looks at the remote directory. Nothing is written, so the permission to "
+        "write is not tested.")
 KIND = Kind({"server": None, "user": None, "host_key": None, "key": "", "passphrase": "", "password": "",
              "to": "{{name}}", "overwrite": "no", "temporary": "yes", "ssh_rsa": "no"}, _check, _describe, _perform,
-            secrets=("key", "passphrase", "password"), timeout_s=TIMEOUT_S, needs_file=True,
+            secrets=("key", "passphrase", "password"), timeout_s=TIMEOUT_S, needs_file=True, form=FORM, test=_test,
             destination=lambda options, _: f"to {options['user']}@{options['server']}")

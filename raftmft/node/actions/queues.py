@@ -13,7 +13,8 @@ from typing import Any
 from urllib.parse import quote
 
 from raftmft.node.actions import allowed_addresses, asyncio_bridge, bodies
-from raftmft.node.actions.base import Facts, Failed, Job, Kind, Options, check_template, fill, is_yes
+from raftmft.node.actions.base import TEST_EVENT, Facts, Failed, Job, Kind, Options, check_template, fill, is_yes
+from raftmft.node.actions.forms import CA, CHOICE, FLAG, Form, Input
 from raftmft.text.addresses import address_text
 from raftmft.text.display import clipped
 
@@ -30,6 +31,10 @@ def _check(options: Options) -> None:
     bodies.check(options)
     if bool(options["user"]) != bool(options["password"]):
         raise ValueError("give user and password together")
+
+
+def _test_headers(job: Job) -> dict[str, str]:
+    return {"raftmft-test": "true"} if job.facts["event"] == TEST_EVENT else {}
 
 
 async def _leave(goodbye: Awaitable[object]) -> None:
@@ -98,7 +103,7 @@ async def _amqp(options: Options, job: Job) -> str:
             await channel.basic_publish(
                 bodies.body(options, job.facts), exchange=options["exchange"], routing_key=key, mandatory=True,
                 properties=aiormq.spec.Basic.Properties(content_type=options["type"], delivery_mode=2,
-                                                        message_id=job.key))
+                                                        message_id=job.key, headers={**_test_headers(job)} or None))
         except aiormq.InvalidFrameError:
             raise Failed(f"{server} did not open the vhost '{options['vhost']}'; check port, tls, vhost and the "
                          "user's permissions") from None
@@ -162,7 +167,8 @@ async def _kafka(options: Options, job: Job) -> str:
             stored = await producer.send_and_wait(
                 options["topic"], bodies.body(options, job.facts),
                 key=fill(options["key"], job.facts, str).encode() or None,
-                headers=[("idempotency-key", job.key.encode()), ("content-type", options["type"].encode())])
+                headers=[("idempotency-key", job.key.encode()), ("content-type", options["type"].encode()),
+                         *((name, value.encode()) for name, value in _test_headers(job).items())])
             answer = f"acknowledged at partition {stored.partition}, offset {stored.offset}"
         finally:
             await _leave(producer.stop())
@@ -171,10 +177,38 @@ async def _kafka(options: Options, job: Job) -> str:
     return answer
 
 
+_TLS = Input("Use TLS", "Encrypts the connection and verifies the broker's certificate.", FLAG)
+_PASSWORD = Input("Password", "The password of that user.")
+_TEST = "Publishes one message, with the event \"test\" and the header raftmft-test: true. Consumers will receive it."
+_AMQP_FORM = Form("Publish to AMQP", "Publishes a message to an AMQP 0-9-1 broker, such as RabbitMQ.", {
+    "server": Input("Broker", "HOST or HOST:PORT.", example="mq.example.com"),
+    "tls": _TLS,
+    "user": Input("User", "The account on the broker."),
+    "password": _PASSWORD,
+    "exchange": Input("Exchange", "If empty, the routing key is the name of a queue.", example="amq.topic"),
+    "routing_key": Input("Routing key", "The message must reach at least one queue.", example="orders",
+                         has_placeholders=True),
+    "vhost": Input("Virtual host", "The virtual host on the broker.", is_advanced=True),
+    **bodies.INPUTS,
+    "ca": CA,
+}, _TEST)
+_KAFKA_FORM = Form("Publish to Kafka", "Publishes a message to a Kafka topic.", {
+    "server": Input("Brokers", "One or more of HOST or HOST:PORT, separated by commas.", example="k1.example.com"),
+    "tls": _TLS,
+    "topic": Input("Topic", "The name of the topic.", example="orders"),
+    "key": Input("Message key", "Messages with the same key go to the same partition.", has_placeholders=True),
+    "user": Input("User", "Only if the brokers require a SASL login."),
+    "password": _PASSWORD,
+    "mechanism": Input("SASL mechanism", "Applies only with a user.", CHOICE, {name: name for name in _MECHANISMS},
+                       is_advanced=True),
+    **bodies.INPUTS,
+    "ca": CA,
+}, _TEST)
 KINDS = {
     "amqp": Kind({**_COMMON, "user": None, "password": None, "vhost": "/", "exchange": "", "routing_key": ""},
-                 _check_amqp, _describe_amqp, _amqp, secrets=("password",), destination=_amqp_destination),
+                 _check_amqp, _describe_amqp, _amqp, secrets=("password",), destination=_amqp_destination,
+                 form=_AMQP_FORM),
     "kafka": Kind({**_COMMON, "topic": None, "key": "{{path}}", "user": "", "password": "", "mechanism": "PLAIN"},
-                  _check_kafka, _describe_kafka, _kafka, secrets=("password",),
+                  _check_kafka, _describe_kafka, _kafka, secrets=("password",), form=_KAFKA_FORM,
                   destination=lambda options, _: f"to topic {options['topic']} at {options['server']}"),
 }

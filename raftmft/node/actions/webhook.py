@@ -7,11 +7,13 @@ import hmac
 import re
 import secrets
 import time
+from dataclasses import replace
 from functools import partial
 from urllib.parse import quote, urlsplit
 
 from raftmft.node.actions import allowed_addresses, bodies, http, proxies
 from raftmft.node.actions.base import Facts, Failed, Job, Kind, Options, check_template, fill
+from raftmft.node.actions.forms import CA, LINES, Form, Input
 
 SECRET_BYTES = 32
 """The specification asks for 24 to 64."""
@@ -117,6 +119,21 @@ def _error_message(url: str, status: int, proxy: proxies.Proxy | None) -> str:
     return f"{parts.netloc} answered {status}; see its log"
 
 
+async def _test(options: Options, job: Job) -> str:
+    return await _perform({**options, "headers": options["headers"] + "\nRaftmft-Test: true"}, job)
+
+
+HEADERS = Input("Additional headers", "One per line, such as Authorization: Bearer TOKEN.", LINES, is_advanced=True)
+FORM = Form("Call a webhook", "Sends a signed HTTP POST request that describes the event.", {
+    "url": Input("URL", "Anyone who can view the rule can see the URL, so put credentials in the headers.",
+                 example="https://erp.example.com/orders", has_placeholders=True),
+    "secret": Input("Signing secret", "A Standard Webhooks secret, which begins with whsec_. Without one, requests are "
+                    "not signed."),
+    "headers": replace(HEADERS, has_placeholders=True),
+    **bodies.INPUTS,
+    "proxy": Input("Proxy", "An HTTP proxy, as http://[USER:PASSWORD@]HOST:PORT.", is_advanced=True),
+    "ca": CA,
+}, test="Sends one request to the URL, with the event \"test\" and the header Raftmft-Test: true.")
 KIND = Kind({"url": None, "secret": "", "headers": "", "ca": "", "proxy": "", **bodies.OPTIONS},
             _check, _describe, _perform, secrets=("secret", "headers", "proxy"), warnings=_warnings,
-            destination=_destination)
+            destination=_destination, form=FORM, test=_test)

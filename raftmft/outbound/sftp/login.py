@@ -36,6 +36,14 @@ class OptionNames:
 _PUSH_NAMES = OptionNames("key=, passphrase= and host_key=", "host_key", "set ssh_rsa=yes")
 
 
+class UnknownHostKey(PushError):
+    """The server's host key, which has this `fingerprint`, is not pinned."""
+
+    def __init__(self, fingerprint: str, advice: str) -> None:
+        super().__init__(f"the server's host key is {fingerprint}, not the pinned one; {advice}")
+        self.fingerprint = fingerprint
+
+
 class _Client(asyncssh.SSHClient):
     """Checks fingerprints, and records the host keys that were not pinned as public keys."""
 
@@ -124,4 +132,4 @@ async def log_in(login: Login, names: OptionNames = _PUSH_NAMES, **options: Any)
         wanted = others
     advice = (f"if you pinned its RSA key, which signs only with SHA-1, {names.allow_sha1}" if needs_sha1
               else f"ask the server's operator before you change {names.host_key}")
-    raise PushError(f"the server's host key is {shown[0].get_fingerprint()}, not the pinned one; {advice}")
+    raise UnknownHostKey(shown[0].get_fingerprint(), advice)

@@ -1,0 +1,56 @@
+"""A process that tests the settings of a push: it logs in and looks at the target directory, and writes nothing.
+
+Standard input is an Order (link.py) as one line of JSON. Standard output is one JSON object with `ok`, `text` and
+`host_key`, which is the server's fingerprint if that is not among the pinned ones.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import posixpath
+import sys
+
+import asyncssh
+
+from raftmft.outbound.sftp.delivery import shown
+from raftmft.outbound.sftp.link import Order, PushError
+from raftmft.outbound.sftp.login import UnknownHostKey, log_in
+from raftmft.outbound.sftp.transfer import look_up
+from raftmft.text.display import clipped
+
+
+async def _probe(order: Order) -> str:
+    target = bytes.fromhex(order.target)
+    directory = posixpath.dirname(target)
+    async with await log_in(order) as connection:
+        try:
+            sftp = await connection.start_sftp_client()
+            entry = await look_up(sftp, directory or b".")
+            is_target_directory = (await look_up(sftp, target)).is_directory
+        except asyncssh.Error as error:
+            raise PushError(f"the login succeeded, but SFTP failed: {error.reason}") from None
+    if is_target_directory:
+        raise PushError(f"{shown(target)} is a directory; end to= with a slash to push into it")
+    name = f"the directory {shown(directory)}" if directory else "the home directory"
+    if entry.present and not entry.is_directory:
+        raise PushError(f"the login succeeded, but {shown(directory)} is not a directory; change to=")
+    state = (f"{name} exists" if entry.present else
+             f"{name} does not exist yet, so a push will try to create it" if entry.absent else
+             f"the server does not allow checking {name}")
+    return f"logged in as {order.user}; {state}"
+
+
+def main() -> None:
+    """Tests the order on standard input."""
+    try:
+        text = asyncio.run(_probe(Order(**json.loads(sys.stdin.buffer.readline()))))
+        result = {"ok": True, "text": text, "host_key": ""}
+    except (PushError, asyncssh.Error, OSError, ValueError) as error:
+        result = {"ok": False, "text": clipped(getattr(error, "strerror", "") or str(error) or type(error).__name__),
+                  "host_key": error.fingerprint if isinstance(error, UnknownHostKey) else ""}
+    print(json.dumps(result))
+
+
+if __name__ == "__main__":
+    main()
