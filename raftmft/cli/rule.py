@@ -16,10 +16,13 @@ from raftmft.cli.output import output_option, print_json, print_table, say
 from raftmft.cli.references import option_text
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.cli.terms import given, print_terms
-from raftmft.core.rules.triggers import TRIGGERS
+from raftmft.core.rules.triggers import INSPECT, TRIGGERS
+from raftmft.errors import RaftmftError
 from raftmft.node.resources.common.references import in_option
 from raftmft.text.display import one_line
 
+CONTACT_TIMEOUT_S = 90.0
+"""Longer than the node's limit for one test."""
 _OPTIONS = (
     click.option("--on", multiple=True, type=click.Choice(TRIGGERS), metavar="TRIGGER",
                  help=f"The trigger, one of: {', '.join(TRIGGERS)}. Can be repeated."),
@@ -113,7 +116,8 @@ def show(client: Client, output: str, name: str) -> None:
     if output == "json":
         print_json(value)
         return
-    print_terms({**value, "disabled": not value["enabled"]}, ("actions", "inputs", "warnings", "problems", "enabled"))
+    print_terms({**value, "disabled": not value["enabled"]},
+                ("actions", "steps", "version", "inputs", "warnings", "problems", "enabled"))
     _print_steps(value)
     _print_problems(value)
     _warn(value)
@@ -151,12 +155,25 @@ def remove(client: Client, output: str, preview: Preview, name: str) -> None:
               help="The index of an audit record, from 'raftmft audit query'.")
 @click.option("--event", type=click.IntRange(min=1), metavar="ID",
               help="The ID of an event of any rule, from 'raftmft event list'.")
+@click.option("--contact", is_flag=True,
+              help="Test the actions for real: send each receiver a message that is marked as a test, run programs and "
+                   "scanners on a sample, and check logins, keys and targets. No file is changed.")
+@click.option("--step", type=click.IntRange(min=1), metavar="N", help="With --contact: test only the Nth action.")
 @node_options
-def test(client: Client, output: str, name: str, index: int | None, event: int | None) -> None:
-    """Show what a rule would do, without running it.
+def test(client: Client, output: str, name: str, index: int | None, event: int | None, contact: bool,
+         step: int | None) -> None:
+    """Show what a rule would do, or test its receivers.
 
-    Evaluates the rule NAME against an audit record (--index) or an event (--event).
+    Evaluates the rule NAME against an audit record (--index) or an event (--event), without running it. With --contact,
+    the node contacts the receiver of each action instead, and the exit status is 1 if a test fails.
     """
+    if contact:
+        if index or event:
+            raise click.UsageError("--contact uses a sample file; omit --index and --event.")
+        _contact(client, output, name, step)
+        return
+    if step:
+        raise click.UsageError("--step needs --contact.")
     if (index is None) == (event is None):
         raise click.UsageError("give either --index or --event.")
     tests = client.get(f"{_route(name)}/test", index=index, event=event)["tests"]
@@ -185,6 +202,27 @@ def secret(output: str) -> None:
 def subject(facts: dict[str, Any]) -> str:
     """Returns a short description of what an event is about."""
     return f"{facts['event']} {facts['file'] or facts['user'] or facts['detail']}"
+
+
+def _contact(client: Client, output: str, name: str, only_step: int | None) -> None:
+    plans = {kind["name"]: kind["test"] for kind in client.get("/api/v1/rule-schema")["kinds"]}
+    value, results = client.get(_route(name)), []
+    if not (steps := [step for step in value["steps"] if only_step in (None, step["stored"])]):
+        raise click.UsageError(f"the rule has no action {only_step}; see raftmft rule show.")
+    for step in steps:
+        plan = plans[step["kind"]]
+        if output != "json":
+            click.echo(f"{step['stored']}. {step['kind']}: {plan or 'There is nothing to test.'}")
+        if plan:
+            body = {"step": step, "rule": value["name"], "inspect": INSPECT in value["on"]}
+            result = client.call("POST", "/api/v1/action-test", body, timeout_s=CONTACT_TIMEOUT_S)
+            results.append({"step": step["stored"], "kind": step["kind"], **result})
+            if output != "json":
+                click.echo(f"   {'ok' if result['ok'] else 'failed'}: {one_line(result['text'])}")
+    if output == "json":
+        print_json(results)
+    if failed := [str(result["step"]) for result in results if not result["ok"]]:
+        raise RaftmftError(f"the test of action {', '.join(failed)} failed")
 
 
 def _report(output: str, value: dict[str, Any], text: str) -> None:

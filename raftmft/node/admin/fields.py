@@ -4,7 +4,7 @@ The fields of a resource come from its model (node/resources), through `fields_o
 a number or boolean in quotes is refused, although a configuration file may have one.
 
 The kinds of field are text, whole (an integer), flag (a boolean), texts (a list of strings), time (ISO 8601, parsed
-into milliseconds) and object (whose content the handler validates).
+into milliseconds), object (whose content the handler validates) and objects (a list of those).
 """
 
 from __future__ import annotations
@@ -113,6 +113,7 @@ def _schema(shape: Shape) -> Fields:
 
 def _annotation(shape: Shape) -> Any:
     text: Any = Literal[shape.choices] if shape.choices else Annotated[str, pydantic.Field(max_length=shape.most)]
+    an_object: Any = Annotated[dict[str, Any], pydantic.AfterValidator(_encodable)]
     return {
         "text": text,
         "texts": Annotated[list[text], pydantic.Field(max_length=MAX_TEXTS)],
@@ -120,7 +121,8 @@ def _annotation(shape: Shape) -> Any:
         "flag": bool,
         "time": Annotated[str, pydantic.AfterValidator(_milliseconds),
                           pydantic.WithJsonSchema({"type": "string", "format": "date-time"})],
-        "object": Annotated[dict[str, Any], pydantic.AfterValidator(_encodable)],
+        "object": an_object,
+        "objects": Annotated[list[an_object], pydantic.Field(max_length=MAX_TEXTS)],
     }[shape.kind]
 
 

@@ -16,7 +16,7 @@ from pydantic import AfterValidator, Field
 
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.rules.triggers import BACKUP_FAILED, INSPECT, SCHEDULE, TRIGGERS, WITH_FILE
-from raftmft.node.actions.base import Kind, check_template
+from raftmft.node.actions.base import Invalid, Kind, check_template
 from raftmft.node.actions.inspectors import INSPECTORS
 from raftmft.node.actions.kinds import KINDS as ACTIONS
 from raftmft.node.resources.common import values
@@ -119,21 +119,23 @@ class Action(NamedTuple):
             raise ValueError(f"{self.name} has no option '{clipped(unknown[0], 32)}'; its options are "
                              f"{', '.join(known)}")
         if lacking := [option for option, default in known.items() if default is None and not self.given.get(option)]:
-            raise ValueError(f"{self.name} needs {lacking[0]}=")
+            raise Invalid(f"{self.name} needs {lacking[0]}=", lacking[0])
         return {option: self.given.get(option, default or "") for option, default in known.items()}
 
     def check(self, *, has_secrets: bool = True) -> None:
         """Raises ValueError if the action is invalid. Without secrets, the checks of its own kind are skipped."""
         options = self.options()
+        option = "timeout"
         try:
-            if not 0 < duration_of(options["timeout"]) <= MAX_TIMEOUT_S:
+            if not 0 < duration_of(options[option]) <= MAX_TIMEOUT_S:
                 raise ValueError("timeout must be between 1s and 1d")
             for option in self.given.keys() - self.secrets.keys():
                 check_template(self.given[option])
+            option = ""
             if has_secrets:
                 self.kind.check(options)
         except ValueError as error:
-            raise ValueError(f"{self.name}: {error}") from None
+            raise Invalid(f"{self.name}: {error}", option) from None
 
 
 def runs(schedule: str, moment_ms: int, *, back: bool = False) -> int:
@@ -151,24 +153,31 @@ def runs(schedule: str, moment_ms: int, *, back: bool = False) -> int:
     return int(found.timestamp()) * 1000 if found else 0
 
 
+def conditions_of(trigger: str) -> Sequence[str]:
+    """Returns the conditions that can apply to a trigger."""
+    return _KNOWN_TO.get(trigger, _CONDITIONS)
+
+
 def check_rule(spec: Fields, actions: Sequence[Action]) -> None:
     """Raises ValueError unless the complete, canonical fields of a rule are consistent with its actions."""
     if not spec["on"] or not set(spec["on"]) <= set(TRIGGERS):
-        raise ValueError(f"a rule needs one or more of the triggers {', '.join(TRIGGERS)}")
+        raise Invalid(f"a rule needs one or more of the triggers {', '.join(TRIGGERS)}", "on")
     if (SCHEDULE in spec["on"]) != bool(spec["schedule"]):
-        raise ValueError("--on schedule and --schedule must be used together")
+        raise Invalid("--on schedule and --schedule must be used together", "schedule")
     if spec["schedule"]:
         runs(spec["schedule"], 0)
     if 0 < spec["max_bytes"] < spec["min_bytes"]:
-        raise ValueError("the minimum size is larger than the maximum size")
+        raise Invalid("the minimum size is larger than the maximum size", "min_bytes")
     _check_inspection(spec, {action.name for action in actions})
     for trigger in spec["on"]:
         for condition in _CONDITIONS:
-            if spec[condition] and condition not in _KNOWN_TO.get(trigger, _CONDITIONS):
-                raise ValueError(f"the condition {condition} does not apply to the trigger {trigger}; use two rules")
-        for action in actions:
+            if spec[condition] and condition not in conditions_of(trigger):
+                raise Invalid(f"the condition {condition} does not apply to the trigger {trigger}; use two rules",
+                              condition)
+        for step, action in enumerate(actions, 1):
             if action.kind.needs_file and trigger not in WITH_FILE:
-                raise ValueError(f"{action.name} needs a file, and only the triggers {', '.join(WITH_FILE)} have one")
+                raise Invalid(f"{action.name} needs a file, and only the triggers {', '.join(WITH_FILE)} have one",
+                              step=step)
 
 
 def _check_inspection(spec: Fields, names: set[str]) -> None:
@@ -179,4 +188,5 @@ def _check_inspection(spec: Fields, names: set[str]) -> None:
         raise ValueError(f"a rule with --on inspect can have no other trigger, and only the actions "
                          f"{', '.join(INSPECTORS)}; use two rules")
     elif spec["quarantine"] in spec["folders"]:
-        raise ValueError("the quarantine is one of the folders that the rule inspects; use a separate folder")
+        raise Invalid("the quarantine is one of the folders that the rule inspects; use a separate folder",
+                      "quarantine")

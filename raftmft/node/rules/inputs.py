@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from raftmft.node.actions.base import Options
+from raftmft.node.actions.base import Invalid, Options
 
 SOURCE, RESULT = "source", "result"
 CONVERSIONS = ("encrypt", "decrypt")
-_TAKES_RESULT_OF = {"push": CONVERSIONS, "command": CONVERSIONS, "encrypt": ("decrypt",)}
+TAKES_RESULT_OF = {"push": CONVERSIONS, "command": CONVERSIONS, "encrypt": ("decrypt",)}
 Step = tuple[str, Options]
 
 
@@ -22,12 +22,12 @@ def input_steps(steps: Sequence[Step]) -> list[int]:
     for at, (name, options) in enumerate(steps):
         choice = options["file"]
         if choice not in ("", SOURCE, RESULT):
-            raise ValueError(f"{name}: file must be {SOURCE} or {RESULT}")
-        producers = {SOURCE: (), RESULT: CONVERSIONS}.get(choice, _TAKES_RESULT_OF.get(name, ()))
+            raise Invalid(f"{name}: file must be {SOURCE} or {RESULT}", "file", at + 1)
+        producers = {SOURCE: (), RESULT: CONVERSIONS}.get(choice, TAKES_RESULT_OF.get(name, ()))
         found.append(max((number for number, (earlier, _) in enumerate(steps[:at], 1) if earlier in producers),
                          default=0))
         if choice == RESULT and not found[-1]:
-            raise ValueError(f"{name}: file={RESULT} needs an earlier step that encrypts or decrypts")
+            raise Invalid(f"{name}: file={RESULT} needs an earlier step that encrypts or decrypts", "file", at + 1)
     return found
 
 

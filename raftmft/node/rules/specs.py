@@ -17,7 +17,7 @@ from raftmft.cluster.certificates import SealBroken
 from raftmft.core.features import NINTH, SIXTH, not_yet
 from raftmft.core.rules.triggers import BACKUP_FAILED, SCHEDULE
 from raftmft.errors import RaftmftError
-from raftmft.node.actions.base import Kind
+from raftmft.node.actions.base import Invalid, Kind
 from raftmft.node.resources.common import references
 from raftmft.node.resources.common.references import Reference, Values
 from raftmft.node.resources.rules import MAX_ACTIONS, MAX_RULE_BYTES, Action, Rule, check_rule
@@ -43,10 +43,14 @@ class Sealer(Protocol):
 
 
 class Wanted(NamedTuple):
-    """An action as a request gives it. Its `unresolved` secrets are HIDDEN in `action`; each may have a reference."""
+    """An action as a request gives it. Its `unresolved` secrets are HIDDEN in `action`; each may have a reference.
+
+    `stored` is the stored action that it is known to equal, if the request identifies one.
+    """
 
     action: Action
     unresolved: Mapping[str, Reference | None]
+    stored: Spec | None = None
 
 
 async def changed(before: Spec, given: Spec, vault: Sealer, level: int) -> Spec:
@@ -69,15 +73,15 @@ async def assembled(before: Spec, fields: Spec, wanted: Sequence[Wanted] | None,
     if fields.get("schedule") and not spec["on"]:
         spec["on"] = [SCHEDULE]
     if not 0 < len(spec["actions"]) <= MAX_ACTIONS:
-        raise ValueError(f"a rule must have 1 to {MAX_ACTIONS} actions, like --do 'webhook url=https://example.com/in'")
+        raise Invalid(f"a rule must have 1 to {MAX_ACTIONS} actions, like --do 'webhook url=https://example.com/in'",
+                      "steps")
     if wanted is not None:
         unused = list(before.get("actions", ()))
-        spec["actions"] = [await _stored(one, _take_same(one.action, unused, before.get("actions", ())), vault,
-                                         may_lack_secrets) for one in wanted]
+        spec["actions"] = [one.stored or await _stored(one, _take_same(one.action, unused, before.get("actions", ())),
+                                                       vault, may_lack_secrets) for one in wanted]
     actions = [Action.parse(action["line"]) for action in spec["actions"]]
-    for action in actions if level < SIXTH else ():
-        if newer := sorted(_LEVEL_6_OPTIONS & action.given.keys()):
-            raise ValueError(f"{action.name} {newer[0]}=: {not_yet(SIXTH, level)}")
+    for action in actions:
+        check_level(action, level)
     if level < NINTH and BACKUP_FAILED in spec["on"]:
         raise ValueError(f"the trigger {BACKUP_FAILED}: {not_yet(NINTH, level)}")
     check_rule(spec, actions)
@@ -85,6 +89,12 @@ async def assembled(before: Spec, fields: Spec, wanted: Sequence[Wanted] | None,
     if len(json.dumps(spec)) > MAX_RULE_BYTES:
         raise ValueError(f"a rule can have at most {MAX_RULE_BYTES} bytes; split it into two rules")
     return spec
+
+
+def check_level(action: Action, level: int) -> None:
+    """Raises ValueError if the action has an option that the feature level does not allow."""
+    if level < SIXTH and (newer := sorted(_LEVEL_6_OPTIONS & action.given.keys())):
+        raise ValueError(f"{action.name} {newer[0]}=: {not_yet(SIXTH, level)}")
 
 
 def opened(stored: Spec, vault: Sealer | None = None) -> tuple[str, Kind, dict[str, str]]:
@@ -144,7 +154,7 @@ def _take_same(action: Action, unused: list[Spec], every: Sequence[Spec]) -> Spe
 
 
 async def _stored(wanted: Wanted, same: Spec | None, vault: Sealer, may_lack_secrets: bool) -> Spec:
-    action, unresolved = wanted
+    action, unresolved = wanted.action, wanted.unresolved
     known = {option: value for option, value in action.secrets.items() if option not in unresolved}
     if same is not None:
         if not known or (unresolved and lacks_secrets(same)):

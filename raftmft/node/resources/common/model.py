@@ -17,7 +17,8 @@ MAX_TEXT, MAX_TEXTS = 4096, 1024
 MAX_WHOLE = (1 << 62) - 1
 MAX_SHOWN_CHARS = 64
 _KINDS: dict[Any, str] = {bool: "flag", int: "whole", str: "text", list: "texts", Literal: "text"}
-_ASKED = {"text": "text", "flag": "true or false", "texts": "a list of texts", "list": "a list", "object": "an object"}
+_ASKED = {"text": "text", "flag": "true or false", "texts": "a list of texts", "list": "a list", "object": "an object",
+          "objects": "a list of objects"}
 
 
 class Shape(NamedTuple):
