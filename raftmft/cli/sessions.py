@@ -26,8 +26,8 @@ def list_sessions(client: Client, output: str, user: str | None) -> None:
     if output == "json":
         print_json(found)
         return
-    print_table(("id", "user", "address", "member", "since", "method"),
-                [(s["id"], s["user"], s["address"], s["member"], s["since"], s["method"]) for s in found])
+    columns = ("id", "user", "address", "member", "since", "method", "client")
+    print_table(columns, [[session.get(column, "") for column in columns] for session in found])
 
 
 @sessions.command(epilog="Example: raftmft sessions kill 4711")

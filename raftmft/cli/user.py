@@ -85,20 +85,21 @@ def list_users(client: Client, output: str) -> None:
     print_table(COLUMNS, [_row(u) for u in users])
 
 
-COLUMNS = ("name", "uid", "login", "keys", "password", "files", "used", "sessions", "access")
+COLUMNS = ("name", "uid", "login", "keys", "password", "files", "used", "sessions", "access", "last login")
 
 
 def _row(u: dict[str, Any]) -> tuple[Any, ...]:
     return (
         u["name"],
         u["uid"],
-        "enabled" if u["enabled"] else "disabled",
+        u.get("state") or ("enabled" if u["enabled"] else "disabled"),  # an older node reports no state
         len(u["keys"]),
         "yes" if u["has_password"] else "no",
         u["files"],
         usage_text(u),
         f"{u['sessions']} of {u['max_sessions'] or 'unlimited'}",
         "read only" if u["read_only"] else "read and write",
+        f"{u['last_login']} from {u['last_address']}" if u.get("last_login") else "-",
     )
 
 

@@ -14,12 +14,14 @@ from raftmft.wire.worker.logins import Proof, Verdict
 class Client(NamedTuple):
     """A connection that the node has handed over.
 
-    `number` identifies it to the node, and `limit_s` is the time that it has left to log in.
+    `number` identifies it to the node, and `limit_s` is the time that it has left to log in. `software` is what the
+    client says it is, once the protocol server knows that.
     """
 
     address: str
     number: int
     limit_s: float
+    software: str = ""
 
 
 class ClientConnection(Protocol):

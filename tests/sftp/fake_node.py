@@ -362,10 +362,11 @@ class FakeNode:
         assert pid == self.process.pid
         return Greeting("n1", self.ssh_settings(), str(self.store), "w0", 64 << 20, self.window_chunks, "raftmft_test")
 
-    def _auth_password(self, user: str, address: str, connection: int, password: str, new_password: None) -> Any:
+    def _auth_password(self, user: str, address: str, connection: int, password: str, new_password: None,
+                       client: str) -> Any:
         if password != f"{user}-secret" or user not in self.files:
             raise Refuse("permission", "wrong user or password")
-        return self._auth_login(user, address, connection, Proof("password", 1))
+        return self._auth_login(user, address, connection, Proof("password", 1), client)
 
     def _auth_key(self, user: str, key: bytes, address: str) -> Any:
         assert address.startswith("127.0.0.1:")
@@ -376,7 +377,7 @@ class FakeNode:
         right = user in self.files and password == f"{user}-secret"
         return Verdict(int(right), user in self.codes if right else bool(self.codes))
 
-    def _auth_login(self, user: str, address: str, connection: int, proof: Proof) -> Any:
+    def _auth_login(self, user: str, address: str, connection: int, proof: Proof, client: str) -> Any:
         assert address.startswith("127.0.0.1:")
         if not proof.credential or proof.code != self.codes.get(user):
             raise Refuse("permission", "wrong user or password")

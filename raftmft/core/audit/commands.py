@@ -1,8 +1,10 @@
-"""Commands that pack, sign and forward the audit log."""
+"""Commands that pack, sign and forward the audit log, and that record failed client operations in it."""
 
 from __future__ import annotations
 
-from raftmft.core.command import FIFTH, Command, command
+from dataclasses import dataclass
+
+from raftmft.core.command import FIFTH, TENTH, Command, command
 from raftmft.core.manifest import Manifest
 
 
@@ -57,3 +59,37 @@ class SyslogSent(Command):
     version: int
     through: int
     error: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class FailedOperation:
+    """The content of one record of a failure (kinds.py). `label` is the path's name in a shared folder.
+
+    If the record counts several failures (`times`), the fields in which they differ are None. `upload` is the ID of the
+    failed upload, or 0 if it had none.
+    """
+
+    kind: str
+    reason: str
+    detail: str
+    times: int = 1
+    user: str | None = None
+    address: str | None = None
+    session: int | None = None
+    path: str | None = None
+    label: str | None = None
+    size: int | None = None
+    upload: int = 0
+
+
+@command(231, TENTH)
+class RecordFailures(Command):
+    """Audits client operations that have failed on `member`. Their sessions and users need not exist any more.
+
+    It does nothing if `batch` is that of the member's previous RecordFailures, so a member can repeat the command under
+    a new id after an unknown outcome. Value: {}.
+    """
+
+    member: str
+    batch: bytes
+    failures: tuple[FailedOperation, ...]

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
 from typing import Any
 
+from raftmft.core.audit.kinds import FAILURE_KINDS
 from raftmft.core.audit.query import Record
 
 BOM = "\ufeff"
@@ -67,4 +68,4 @@ def syslog_frame(record: Record, cluster: str, text: str) -> bytes:
 
 
 def _warns(record: Record) -> bool:
-    return bool(record["kind"] == "login_refused")
+    return record["kind"] in ("login_refused", *FAILURE_KINDS)

@@ -23,6 +23,7 @@ from typing import NamedTuple
 
 UPLOAD_FAILED, DOWNLOAD_FAILED, OPERATION_FAILED = "upload_failed", "download_failed", "operation_failed"
 CLIENT, ACTION, EXPECTATION = "client", "action", "expectation"
+FAILURE_KINDS = (UPLOAD_FAILED, DOWNLOAD_FAILED, OPERATION_FAILED)
 LEVEL_10_KINDS = (UPLOAD_FAILED, DOWNLOAD_FAILED, OPERATION_FAILED, CLIENT, ACTION, EXPECTATION)
 
 REASONS = ("name not allowed", "too large", "quota", "permission", "scan result", "retention", "not found", "exists",

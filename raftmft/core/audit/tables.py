@@ -6,7 +6,7 @@ hash chain and its number of records, which are both in `clock`, represent it.
 
 from __future__ import annotations
 
-from raftmft.core.command import FIFTH, FIRST
+from raftmft.core.command import FIFTH, FIRST, TENTH
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_1 = (
@@ -27,8 +27,15 @@ _LEVEL_5 = (
         format TEXT NOT NULL, sent INTEGER NOT NULL, error TEXT NOT NULL)""",
 )
 
+_LEVEL_10 = (
+    # Both prevent duplicate records; see fs/failures.py.
+    "CREATE TABLE failure_batches (member TEXT PRIMARY KEY, batch BLOB NOT NULL) WITHOUT ROWID",
+    "CREATE TABLE failed_uploads (number INTEGER PRIMARY KEY, upload INTEGER NOT NULL UNIQUE)",
+)
+
 LAYOUTS = {
     FIRST: Layout(_LEVEL_1),
     FIFTH: Layout(_LEVEL_5, [
         Table("audit_packs", "version", 8), Table("audit_blooms", "version", 9), Table("syslog", "version", 10)]),
+    TENTH: Layout(_LEVEL_10, [Table("failure_batches", "member"), Table("failed_uploads", "number")]),
 }

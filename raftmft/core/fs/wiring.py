@@ -5,6 +5,7 @@ from __future__ import annotations
 from raftmft.core.fs.browser import FileBrowser
 from raftmft.core.fs.copy_data import DataCopies
 from raftmft.core.fs.directory_limits import DirectoryLimits
+from raftmft.core.fs.failures import FailureRecords
 from raftmft.core.fs.fresh_uploads import FreshUploads
 from raftmft.core.fs.name_changes import NameChanges
 from raftmft.core.fs.namespace import Namespace
@@ -30,9 +31,10 @@ class FsDomain:
         self.browser = FileBrowser(state, namespace)
         self.partials = Partials(state, namespace, audit)
         self.uploads = Uploads(state, settings, namespace, self.partials, audit)
+        self.failures = FailureRecords(state, settings, namespace, self.uploads, audit)
         self.opens = Opens(state, options, namespace, audit)
         self.publisher = Publisher(state, namespace, self.partials, self.uploads, audit)
         self.tree_removal = TreeRemoval(state, namespace, self.partials)
         name_changes = NameChanges(state, namespace, self.partials, self.uploads, audit)
         data_copies = DataCopies(state, namespace, self.partials, self.uploads, audit)
-        self.handlers = combine(self.uploads, self.opens, self.publisher, name_changes, data_copies)
+        self.handlers = combine(self.uploads, self.opens, self.publisher, name_changes, data_copies, self.failures)

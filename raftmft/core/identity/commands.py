@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import FIRST, FOURTH, NINTH, SEVENTH, Command, command
+from raftmft.core.command import FIRST, FOURTH, NINTH, SEVENTH, TENTH, Command, command
 
 
 @command(10, FIRST)
@@ -89,6 +89,13 @@ class Login(Command):
     credential: int
     key: bytes | None = None
     step: int = 0
+
+
+@command(230, TENTH)
+class ClientLogin(Login):
+    """A Login that also names the client's software, such as its SSH version string."""
+
+    client: str = ""
 
 
 @command(21, FIRST)

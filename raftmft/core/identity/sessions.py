@@ -8,16 +8,18 @@ durable prefixes as partial uploads. Its open reads remain until their ends are 
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
+from raftmft.core.audit.kinds import CLIENT
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import Handlers
+from raftmft.core.command import TENTH, Handlers
+from raftmft.core.fs.failures import FailureRecords
 from raftmft.core.fs.opens import Opens
 from raftmft.core.fs.uploads import Uploads
 from raftmft.core.identity.access.permissions import Principal, session_of
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.brute_force import BruteForceProtection
-from raftmft.core.identity.commands import Login, LoginRefused, Logout, SessionKill
+from raftmft.core.identity.commands import ClientLogin, Login, LoginRefused, Logout, SessionKill
 from raftmft.core.identity.credentials.bans import Bans, covers, parse_host
 from raftmft.core.identity.credentials.commands import BanAdd, TotpTry
 from raftmft.core.identity.credentials.key_authorization import KeyAuthorization
@@ -28,7 +30,9 @@ from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
 MAX_REFUSALS = 1000
-_ROW = """SELECT s.id, s.member, s.epoch, u.name, s.address, s.method, s.started_ms
+MAX_CLIENT_CHARS = 128
+WORKER_DIED = "worker died"
+_ROW = """SELECT s.id, s.member, s.epoch, u.name, s.address, s.method, s.started_ms, {client}
     FROM sessions s JOIN users u ON u.uid = s.uid"""
 _OF_GROUP = "CROSS JOIN users USING (uid) CROSS JOIN memberships ON user = name WHERE of_group = ?"
 Ids = list[int]
@@ -36,7 +40,7 @@ Ids = list[int]
 
 @dataclass(frozen=True, slots=True)
 class SessionRow:
-    """A live session."""
+    """A live session. `client` is the client's software, or "" if it is not known."""
 
     id: int
     member: str
@@ -45,36 +49,61 @@ class SessionRow:
     address: str
     method: str
     started_ms: int
+    client: str = ""
+
+
+class LastLogin(NamedTuple):
+    """When a user last logged in, and from which host and port."""
+
+    time_ms: int
+    address: str
 
 
 class Sessions:
     """The live sessions on all members, and the handlers that start and end them."""
 
-    def __init__(self, state: State, uploads: Uploads, opens: Opens, bans: Bans, totp: Totp,
+    def __init__(self, state: State, uploads: Uploads, opens: Opens, failures: FailureRecords, bans: Bans, totp: Totp,
                  profiles: Profiles, options: Options, brute_force: BruteForceProtection, audit: AuditWriter) -> None:
+        self._failures = failures
         self._profiles, self._options, self._brute_force = profiles, options, brute_force
         self._state, self._uploads, self._opens, self._bans, self._audit = state, uploads, opens, bans, audit
         self._totp, self.proofs = totp, KeyAuthorization(state)
         self.handlers: Handlers = {
             TotpTry: self.attempt, Login: self.login, LoginRefused: self.login_refused, Logout: self.logout,
-            SessionKill: self.kill, BanAdd: self.ban}
+            ClientLogin: self.login, SessionKill: self.kill, BanAdd: self.ban}
+
+    @property
+    def _is_level_10(self) -> bool:
+        return self._profiles.catalog.level >= TENTH
+
+    @property
+    def _select(self) -> str:
+        return _ROW.format(client="s.client" if self._is_level_10 else "''")
+
+    def last_login(self, uid: int) -> LastLogin | None:
+        """Returns the user's last login, or None if there was none since the cluster reached feature level 10."""
+        if not self._is_level_10:
+            return None
+        row = self._state.db.execute("SELECT time_ms, address FROM last_logins WHERE uid = ?", (uid,)).fetchone()
+        return None if row is None else LastLogin(*row)
 
     def get(self, session: int) -> SessionRow | None:
         """Returns the live session with this id, or None."""
-        row = self._state.db.execute(f"{_ROW} WHERE s.id = ?", (session,)).fetchone()
+        row = self._state.db.execute(f"{self._select} WHERE s.id = ?", (session,)).fetchone()
         return None if row is None else SessionRow(*row)
 
     def page(self, *, user: str | None = None, contains: str = "", after: int = 0, limit: int = -1) -> list[SessionRow]:
         """Returns the live sessions after the id `after` whose user, address or member name includes `contains`."""
         return [SessionRow(*row) for row in self._state.db.execute(
-            f"{_ROW} LEFT JOIN members m ON m.id = s.member WHERE s.id > ? AND u.name = coalesce(?, u.name) AND "
+            f"{self._select} LEFT JOIN members m ON m.id = s.member "
+            "WHERE s.id > ? AND u.name = coalesce(?, u.name) AND "
             "instr(lower(u.name || ' ' || s.address || ' ' || coalesce(m.name, '')), lower(?)) ORDER BY s.id LIMIT ?",
             (after, user, contains, limit))]
 
     def list(self, member: str | None = None) -> list[SessionRow]:
         """Returns the live sessions, oldest first, optionally only those on one member."""
         where, values = ("", ()) if member is None else (" WHERE s.member = ?", (member,))
-        return [SessionRow(*row) for row in self._state.db.execute(f"{_ROW}{where} ORDER BY s.id", values)]
+        return [SessionRow(*row) for row in self._state.db.execute(f"{self._select}{where} ORDER BY s.id", values)]
 
     def count(self, member: str | None = None) -> int:
         """Returns the number of live sessions, optionally only those on one member."""
@@ -120,10 +149,18 @@ class Sessions:
             description = clipped(f"{method} {decision.description}")
         self._totp.use(uid, command.step)
         self._brute_force.forgive(command.address, command.user)
-        state.db.execute("INSERT INTO sessions VALUES (?,?,?,?,?,?,?)",
+        state.db.execute("INSERT INTO sessions (id, member, epoch, uid, address, method, started_ms) "
+                         "VALUES (?,?,?,?,?,?,?)",
                          (state.index, command.member, command.epoch, uid, address, method, state.now_ms))
         self._audit.record("login", user=command.user, member=command.member, address=address, session=state.index,
                            target=description)
+        if self._is_level_10:
+            state.db.execute("INSERT OR REPLACE INTO last_logins VALUES (?,?,?)", (uid, state.now_ms, address))
+        if isinstance(command, ClientLogin):
+            client = clipped(command.client, MAX_CLIENT_CHARS)
+            state.db.execute("UPDATE sessions SET client = ? WHERE id = ?", (client, state.index))
+            self._audit.record(CLIENT, user=command.user, member=command.member, address=address, session=state.index,
+                               target=client)
         return {"session": state.index, "read_only": read_only, "uid": uid}
 
     def attempt(self, command: TotpTry) -> dict[str, Any]:
@@ -167,6 +204,8 @@ class Sessions:
         """Ends a session at the request of the member that serves it."""
         who = session_of(self._state, command.session)
         kind = "session_killed" if command.reason == "killed" else "logout"
+        if command.reason == WORKER_DIED:
+            self._failures.uploads_lost(who, WORKER_DIED)
         self._leave(who, kind, clipped(command.reason) or "closed")
         return {}
 
@@ -192,7 +231,9 @@ class Sessions:
         rows = self._state.db.execute(
             "SELECT id FROM sessions WHERE member = ? AND epoch < ? ORDER BY id", (member, below_epoch)).fetchall()
         for (session,) in rows:
-            self._end(session_of(self._state, session), "session_expired", why)
+            who = session_of(self._state, session)
+            self._failures.uploads_lost(who, why)
+            self._end(who, "session_expired", why)
         self._opens.member_gone(member)
 
     def may_read(self, member: str) -> None:
@@ -205,6 +246,11 @@ class Sessions:
         for (session,) in rows:
             self._leave(session_of(self._state, session), "session_killed", why)
         return [row[0] for row in rows]
+
+    def forget_last_login(self, uid: int) -> None:
+        """Deletes the last login of a user who is being removed."""
+        if self._is_level_10:
+            self._state.db.execute("DELETE FROM last_logins WHERE uid = ?", (uid,))
 
     def _leave(self, who: Principal, kind: str, outcome: str) -> None:
         self._opens.leave(who.session)

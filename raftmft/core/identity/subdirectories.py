@@ -16,7 +16,7 @@ from raftmft.core.fs.commands import BeginUpload, Link, Mkdir, Rename, Symlink
 from raftmft.core.fs.namespace import VIRTUAL, Namespace
 from raftmft.core.identity.access.permissions import Principal, session_of
 from raftmft.core.identity.access.views import Mount, View
-from raftmft.core.identity.commands import Login
+from raftmft.core.identity.commands import ClientLogin, Login
 from raftmft.core.inspection.commands import ScreenedRename
 from raftmft.core.names import path_text
 from raftmft.core.retention.trash import TrashStore
@@ -35,7 +35,8 @@ class Subdirectories:
                  inner: Handlers) -> None:
         self._state, self._namespace, self._trash_store = state, namespace, trash_store
         self._audit, self._inner = audit, dict(inner)
-        self.handlers: Handlers = {**dict.fromkeys(_NEW_NAME, self._before_write), Login: self._login}
+        self.handlers: Handlers = {**dict.fromkeys(_NEW_NAME, self._before_write),
+                                   Login: self._login, ClientLogin: self._login}
 
     def _before_write(self, command: Any) -> dict[str, Any]:
         if self._namespace.profiles.has_subdirectories():
@@ -44,7 +45,7 @@ class Subdirectories:
         return self._inner[type(command)](command)
 
     def _login(self, command: Login) -> dict[str, Any]:
-        value = self._inner[Login](command)
+        value = self._inner[type(command)](command)
         if self._namespace.profiles.has_subdirectories():
             who = session_of(self._state, self._state.index)
             mounts = [mount for mount in self._namespace.view(who.user).mounts.values() if mount.below]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import FIRST, FOURTH, NINTH, SEVENTH, THIRD
+from raftmft.core.command import FIRST, FOURTH, NINTH, SEVENTH, TENTH, THIRD
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_1 = (
@@ -98,6 +98,11 @@ _LEVEL_9 = (
         tree INTEGER PRIMARY KEY, origin INTEGER NOT NULL, snapshot TEXT NOT NULL, stage INTEGER NOT NULL)""",
 )
 
+_LEVEL_10 = (
+    "ALTER TABLE sessions ADD COLUMN client TEXT NOT NULL DEFAULT ''",
+    "CREATE TABLE last_logins (uid INTEGER PRIMARY KEY, time_ms INTEGER NOT NULL, address TEXT NOT NULL)",
+)
+
 LAYOUTS = {
     FIRST: Layout(_LEVEL_1, [
         Table("host_keys", "line", 3), Table("bans", "network", 4), Table("admin_tokens", "name", 5),
@@ -111,4 +116,5 @@ LAYOUTS = {
         Table("guesses", "network, user", 6), Table("offenders", "network", 7)]),
     SEVENTH: Layout(_LEVEL_7, [Table("plans", "plan", 1), Table("plan_steps", "step", 2)]),
     NINTH: Layout(_LEVEL_9, [Table("restored_trees", "tree")]),
+    TENTH: Layout(_LEVEL_10, [Table("last_logins", "uid")]),
 }

@@ -155,6 +155,7 @@ class Users:
         user = self._known(command.name)
         db = self._state.db
         sessions = self._sessions.end_all_of(user.uid, "user removed")
+        self._sessions.forget_last_login(user.uid)
         self.on_remove(user.name, user.uid)
         self._partials.drop_all(uid=user.uid)
         self._namespace.remove_tree(user.home)

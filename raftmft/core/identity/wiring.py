@@ -51,7 +51,7 @@ class IdentityDomain:
         self.bans = Bans(state, audit)
         self.brute_force = BruteForceProtection(state, profiles.catalog, options, self.bans)
 
-        self.sessions = Sessions(state, fs.uploads, fs.opens, self.bans, self.totp, profiles, options,
+        self.sessions = Sessions(state, fs.uploads, fs.opens, fs.failures, self.bans, self.totp, profiles, options,
                                  self.brute_force, audit)
         self.users = Users(state, fs.namespace, fs.partials, self.sessions, audit)
         self.staging = Staging(state)

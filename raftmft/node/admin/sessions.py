@@ -13,7 +13,7 @@ from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
 from raftmft.node.state import ReplicatedState
 
-SESSION = {"id": int, "user": str, "address": str, "member": str, "since": str, "method": str}
+SESSION = {"id": int, "user": str, "address": str, "member": str, "since": str, "method": str, "client": str}
 
 
 class SessionsApi:
@@ -43,7 +43,7 @@ class SessionsApi:
         rows = machine.sessions.page(**call.query)
         return {"sessions": [
             {"id": s.id, "user": s.user, "address": s.address, "member": names.get(s.member, s.member),
-             "since": iso(s.started_ms), "method": s.method}
+             "since": iso(s.started_ms), "method": s.method, "client": s.client}
             for s in rows if machine.managers.has(part, s.user)][:most]}
 
     async def _kill(self, call: Call) -> Any:

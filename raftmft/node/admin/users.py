@@ -23,8 +23,10 @@ from raftmft.node.admin.audit import iso
 from raftmft.node.admin.effective import EFFECTIVE, effective
 from raftmft.node.admin.fields import Field, limit_field
 from raftmft.node.admin.terms import body_of, shape_of, tidied
+from raftmft.node.audit.access import account_of
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest, Rejected
+from raftmft.node.host.clock import now_ms
 from raftmft.node.impact.access import rule_warnings
 from raftmft.node.keys.publickeys import read_public_key, read_public_keys
 from raftmft.node.services.logins import MAX_PASSWORD_BYTES, hash_password, password_problem
@@ -38,7 +40,7 @@ KEY = {"fingerprint": str, "key": str, "from": [str], "expires": (str, None), "t
        "comment": str}
 USER = {"name": str, "uid": int, **shape_of(terms.USER),
         "has_password": bool, "has_totp": bool, "files": int, "used_bytes": int, "partial_bytes": int,
-        "sessions": int, "keys": [KEY]}
+        "sessions": int, "keys": [KEY], "state": str, "last_login": (str, None), "last_address": (str, None)}
 _NAME = Field("name", "text", "the user's name")
 _FIELDS = {field.name: field for field in body_of(terms.USER)}
 _NEWER = body_of(terms.USER, (*COLUMNS, "keys", "directory"))
@@ -182,11 +184,14 @@ class UsersApi:
         machine = self._state.machine
         fields = machine.catalog.show(terms.USER, row.name) or {}
         del fields["password_hash"]
+        last = machine.sessions.last_login(row.uid)
         return {
             "name": row.name, "uid": row.uid, **fields, "has_password": bool(row.password_hash),
             "has_totp": machine.totp.get(row.name) is not None, "files": row.files, "used_bytes": row.used_bytes,
             "partial_bytes": row.partial_bytes, "sessions": machine.sessions.count_of(row.uid),
             "keys": [_key(key) for key in machine.users.keys(row.name)],
+            "state": account_of(machine, row.name, now_ms()),
+            "last_login": last and iso(last.time_ms), "last_address": last and last.address,
         }
 
     async def _hash(self, name: str, body: dict[str, Any]) -> str | None:

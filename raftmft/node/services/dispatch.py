@@ -113,7 +113,8 @@ class Dispatch:
     @handles
     async def _password(self, worker: Worker, request: LogInByPassword) -> LoggedIn:
         user = self._logins.known_as(request.user)
-        value = await self._logins.password(user, request.password, request.address, request.new_password)
+        value = await self._logins.password(user, request.password, request.address, request.new_password,
+                                            request.client)
         return self._entered(worker, user, value, request)
 
     @handles
@@ -128,7 +129,8 @@ class Dispatch:
     async def _login(self, worker: Worker, request: LogIn) -> LoggedIn:
         user, proof = self._logins.known_as(request.user), request.proof
         value = await self._logins.login(
-            user, request.address, proof.method, proof.credential, proof.key, proof.code, proof.new_password)
+            user, request.address, proof.method, proof.credential, proof.key, proof.code, proof.new_password,
+            request.client)
         return self._entered(worker, user, value, request)
 
     @handles

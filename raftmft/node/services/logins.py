@@ -22,13 +22,15 @@ from typing import Any
 import trio
 from argon2 import PasswordHasher, Type
 
-from raftmft.core.commands import Login, LoginRefused
+from raftmft.core.commands import ClientLogin, Login, LoginRefused
+from raftmft.core.features import TENTH
 from raftmft.core.identity.access.fields import USER
 from raftmft.core.identity.commands import PasswordChange
 from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.identity.credentials.password_policy import MUST_CHANGE, problem_of
 from raftmft.core.identity.credentials.saslprep import decomposed, password_forms, password_of
 from raftmft.core.identity.credentials.user_certificates import is_certificate
+from raftmft.core.identity.sessions import MAX_CLIENT_CHARS
 from raftmft.core.options import KINDS_KEY, LENGTH_KEY, Options
 from raftmft.core.outcome import Code
 from raftmft.errors import OutcomeUnknown
@@ -46,6 +48,7 @@ from raftmft.node.services.totp import DIGITS, Codes
 from raftmft.node.state import ReplicatedState
 from raftmft.node.tenants.proposing import arrange
 from raftmft.node.tenants.session_policy import denial_reason
+from raftmft.text.display import clipped
 from raftmft.wire.worker.logins import Verdict
 
 log = logging.getLogger(__name__)
@@ -103,7 +106,8 @@ class Logins:
         apart = decomposed(user)
         return apart if apart != user and self._state.machine.users.get(apart) is not None else user
 
-    async def password(self, user: str, password: str, address: str, new: str | None = None) -> dict[str, Any]:
+    async def password(self, user: str, password: str, address: str, new: str | None = None,
+                       client: str = "") -> dict[str, Any]:
         """Checks a password and commits the login. Otherwise records the refusal and raises Rejected.
 
         A user who needs a one-time code appends it to the password, for clients that cannot prompt for it.
@@ -116,7 +120,7 @@ class Logins:
             if not credential and self.codes.is_used:
                 code = password[-DIGITS:]  # behave as if this user needed a code
             try:
-                return await self.login(user, address, "password", credential, code=code, new=new)
+                return await self.login(user, address, "password", credential, code=code, new=new, client=client)
             except Rejected as refusal:
                 if refusal.code != Code.STALE_CREDENTIAL:
                     raise
@@ -209,12 +213,12 @@ class Logins:
         return await self.directories.follow(user, vouched, may_add=True)  # Login checks the key again
 
     async def login(self, user: str, address: str, method: str, credential: int, key: bytes | None = None,
-                    code: str | None = None, new: str | None = None) -> dict[str, Any]:
+                    code: str | None = None, new: str | None = None, client: str = "") -> dict[str, Any]:
         """Commits a login that was verified against `credential`.
 
         `key` is the verified key, if any, and `code` is the one-time code, if one is needed. `new` is the password that
         the user has chosen after a MUST_CHANGE refusal. Credential 0 stands for wrong credentials whose refusal is
-        already recorded. It raises Rejected after the same time as a wrong code.
+        already recorded. It raises Rejected after the same time as a wrong code. `client` is the client's software.
         """
         step, user = 0, self.directories.account(user)
         try:
@@ -229,8 +233,12 @@ class Logins:
                     raise Rejected(Code.PERMISSION, why)
                 if key is None:
                     credential = await self._renewed(user, address, credential, new)
-                return {"user": user} | await self._epoch.value(
-                    Login(self._member, self._epoch.number, user, address, method, credential, key, step))
+                login = (self._member, self._epoch.number, user, address, method, credential, key, step)
+                if client and self._epoch.level >= TENTH:
+                    command: Login = ClientLogin(*login, clipped(client, MAX_CLIENT_CHARS))
+                else:
+                    command = Login(*login)
+                return {"user": user} | await self._epoch.value(command)
         except Rejected as refusal:
             if credential:
                 if refusal.code != Code.STALE_CREDENTIAL:

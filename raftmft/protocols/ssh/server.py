@@ -226,9 +226,9 @@ class Server(asyncssh.SSHServer):
 
     @property
     def client(self) -> Client:
-        """The client, as the listener handed it over."""
+        """The client, as the listener handed it over, and with its version string once that has arrived."""
         assert self._connection is not None
-        return self._connection.client
+        return self._connection.client._replace(software=self._connection.get_extra_info("client_version", ""))
 
     # --- for the connection and its channels -----------------------------------------------------
     def is_out_of_attempts(self) -> bool:

@@ -1,6 +1,7 @@
 """Messages about logins and the end of connections and sessions.
 
-An `address` is the client's host and port. A `connection` is the number under which the node handed it over.
+An `address` is the client's host and port. A `connection` is the number under which the node handed it over. A
+`client` is the software that the client says it is, such as its SSH version string.
 """
 
 from __future__ import annotations
@@ -69,6 +70,7 @@ class LogIn(Request[LoggedIn]):
     address: str
     connection: int
     proof: Proof
+    client: str = ""
 
 
 @message("auth.password")
@@ -80,6 +82,7 @@ class LogInByPassword(Request[LoggedIn]):
     connection: int
     password: str = field(repr=False)
     new_password: str | None = field(default=None, repr=False)
+    client: str = ""
 
 
 @message("auth.refused")
