@@ -34,6 +34,7 @@ from raftmft.core.command import SIXTH as SIXTH
 from raftmft.core.command import TENTH as TENTH
 from raftmft.core.command import THIRD as THIRD
 from raftmft.core.command import Command
+from raftmft.core.expectations import tables as expectations
 from raftmft.core.fs import tables as fs
 from raftmft.core.identity import tables as identity
 from raftmft.core.inspection import tables as inspection
@@ -86,7 +87,7 @@ class Features:
 
 def _collect(number: int, brings: str) -> Level:
     """Returns a level with the layouts that the domains declare for it."""
-    domains = (machine, members, identity, fs, audit, retention, rules, inspection, backup)
+    domains = (machine, members, identity, fs, audit, retention, rules, inspection, backup, expectations)
     layouts = [domain.LAYOUTS[number] for domain in domains if number in domain.LAYOUTS]
     changes = tuple(statement for layout in layouts for statement in layout.statements)
     tables = sorted((table for layout in layouts for table in layout.tables),

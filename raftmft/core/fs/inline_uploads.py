@@ -45,14 +45,17 @@ class InlineUploads:
     """Checks opens, and applies PutFile and RegisterUpload.
 
     `publish` is the outermost handler of Publish. `has_rules` returns whether any rule exists, and `is_inspected`
-    whether an upload to a name may have to be inspected.
+    whether an upload to a name may have to be inspected. `is_observed` returns whether something other than a rule must
+    learn of the CLOSE that follows an fsync.
     """
 
     def __init__(self, context: Context, fs: FsDomain, publish: Handler, has_rules: Callable[[], bool],
-                 is_inspected: Callable[[Principal, Resolved], bool]) -> None:
+                 is_inspected: Callable[[Principal, Resolved], bool],
+                 is_observed: Callable[[], bool] = lambda: False) -> None:
         self._state, self._settings, self._options, self._audit = context
         self._namespace, self._uploads, self._partials = fs.namespace, fs.uploads, fs.partials
         self._publish, self._has_rules, self._is_inspected = publish, has_rules, is_inspected
+        self._is_observed = is_observed
         self.handlers: Handlers = {PutFile: self._put, RegisterUpload: self._register}
 
     def prepare(self, session: int, path: Path, *, truncate: bool, mode: int | None) -> Prepared | None:
@@ -98,8 +101,9 @@ class InlineUploads:
         if size > MAX_INLINE_BYTES or len(command.stored) not in (size, size + ENCRYPTION_BYTES):
             raise Refuse(Code.INVALID, "the content of an inline upload has the wrong length")
         upload = self._opened(command.session, command.target)
+        stays_live = command.goes_on and (self._is_watched(upload.file or upload.parent) or self._is_observed())
         publish = Publish(command.session, upload.id, command.manifest, self._settings.placement, command.digest,
-                          command.attrs, goes_on=command.goes_on and self._is_watched(upload.file or upload.parent))
+                          command.attrs, goes_on=stays_live)
         try:
             value = self._uploads.while_live(upload, lambda: self._publish(publish))
         except Refuse as refusal:

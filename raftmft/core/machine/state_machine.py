@@ -23,6 +23,7 @@ from raftmft.core.audit.commands import AuditPack
 from raftmft.core.audit.log import AuditLog, AuditWriter
 from raftmft.core.backup.registry import Backups
 from raftmft.core.command import Command, Envelope, Handlers
+from raftmft.core.expectations.registry import Expectations
 from raftmft.core.features import Features
 from raftmft.core.fs.commands import Publish
 from raftmft.core.fs.home_content import HomeContent
@@ -126,7 +127,8 @@ class Machine:
         self.restore = RestoreSource(context)
         handlers |= combine(self.backups, self.pause, self.restore)
         self.file_restore = RestoreHandlers(state, fs, self.retention.trash_store, rules.registry, audit)
-        handlers |= self.file_restore.handlers
+        self.expectations = Expectations(context, fs.namespace, rules)
+        handlers |= combine(self.file_restore, self.expectations)
 
         # Each layer wraps the handlers before it, so a command passes through the last layer first. The order decides
         # which refusal a command gets, and must therefore be the same in all versions.
@@ -138,7 +140,7 @@ class Machine:
         handlers |= rules.with_move_budget(handlers)
         handlers |= identity.with_subdirectories(handlers, self.retention.trash_store)
         self.inline_uploads = InlineUploads(context, fs, handlers[Publish], lambda: bool(rules.registry.all),
-                                            inspection.verdicts.scope.may_apply)
+                                            inspection.verdicts.scope.may_apply, lambda: bool(rules.triggers.observer))
         handlers |= self.inline_uploads.handlers
 
         self.namespace = fs.namespace
@@ -237,6 +239,7 @@ class Machine:
         self.references = HomeContent(self._db)
         self.profiles.forget()
         self.rules.forget()
+        self.expectations.forget()
         self._forget()
 
     def close(self) -> None:
@@ -397,6 +400,8 @@ class Machine:
                 more += [self.plans.sweep(), self.namespace.directories.scan()]
             if self.settings.level >= features.NINTH:
                 more.append(self.namespace.gate.history.sweep())
+            if self.triggers.observer:
+                more.append(self.expectations.sweep())
             return any(more)
 
         if not self._contain("the sweep", sweep):

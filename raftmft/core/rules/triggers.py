@@ -10,7 +10,9 @@ level 6, uploads.py decides which closes and renames complete an upload.
 from __future__ import annotations
 
 import json
-from typing import Any
+from collections.abc import Callable
+from functools import cached_property
+from typing import Any, Protocol
 
 from raftmft.core.audit.log import FIELDS, Subject
 from raftmft.core.command import Handler, Handlers
@@ -28,14 +30,36 @@ from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
 DOWNLOAD, QUOTA, EXPIRY, MEMBER_DOWN, SCHEDULE = "download", "quota", "expiry", "member-down", "schedule"
-BACKUP_FAILED = "backup-failed"
+BACKUP_FAILED, FILE_MISSED, FILE_LATE = "backup-failed", "file-missed", "file-late"
 _OF_RECORD = {"publish": UPLOAD, "read_end": DOWNLOAD, "remove": "delete", "rename": RENAME, "mkdir": "mkdir",
               "login": "login", "login_refused": "login-refused"}
 INSPECT = "inspect"
 """This trigger creates no events; see core/inspection."""
-TRIGGERS = (*_OF_RECORD.values(), INSPECT, QUOTA, EXPIRY, MEMBER_DOWN, BACKUP_FAILED, SCHEDULE)
+TRIGGERS = (*_OF_RECORD.values(), INSPECT, QUOTA, EXPIRY, MEMBER_DOWN, BACKUP_FAILED, FILE_MISSED, FILE_LATE, SCHEDULE)
 WITH_FILE = (UPLOAD, DOWNLOAD, RENAME)
 NEARLY_FULL_PERCENT = 90
+
+
+class UploadObserver(Protocol):
+    """Follows the same operations as rules do, whether or not a rule exists. See expectations/arrivals.py."""
+
+    def closed(self, facts: Facts, file: int) -> None:
+        """A client has closed a file, or inspection has released it."""
+
+    def reopened(self, file: int) -> Facts | None:
+        """A file was opened for writing. Returns its facts if `closed` must be called again at the CLOSE."""
+
+    def renamed(self, facts: Facts) -> None:
+        """A client has renamed something."""
+
+    def delivered(self, facts: Facts, file: int) -> None:
+        """A rule has copied, written, moved or renamed a file."""
+
+    def downloaded(self, facts: Facts, file: int) -> None:
+        """A client has completed a download."""
+
+    def deleted(self, facts: Facts) -> None:
+        """A client has deleted a file."""
 
 
 class Triggers:
@@ -43,9 +67,19 @@ class Triggers:
 
     def __init__(self, state: State, namespace: Namespace, registry: RuleRegistry, events: Events) -> None:
         self._state, self._namespace, self._registry, self._events = state, namespace, registry, events
-        self._fresh, self._arrivals = namespace.fresh, UploadEvents(state, namespace, registry, events)
+        self._fresh, self.uploads = namespace.fresh, UploadEvents(state, namespace, registry, events)
+        self.find_observer: Callable[[], UploadObserver | None] = lambda: None
         self._synced = 0  # the ID of the upload that is being published without a CLOSE, or 0
         self.handlers: Handlers = {Happened: self.happened}
+
+    @cached_property
+    def observer(self) -> UploadObserver | None:
+        """The result of `find_observer`, which is None while nothing but rules needs to follow uploads."""
+        return self.find_observer()
+
+    def forget(self) -> None:
+        """Clears the cached `observer`."""
+        vars(self).pop("observer", None)
 
     def read(self, record: dict[str, Any]) -> tuple[str, Facts]:
         """Returns the trigger and the facts of an audit record, or ("", {}) if it triggers nothing. Records without a
@@ -69,7 +103,7 @@ class Triggers:
 
     def recorded(self, fields: tuple[Any, ...], subject: Subject | None) -> None:
         """Creates the events for a new audit record. The change that it describes has already been applied."""
-        if fields[2] not in _OF_RECORD or not self._registry.all:
+        if fields[2] not in _OF_RECORD or not (self._registry.all or self.observer):
             return
         record = dict(zip(FIELDS, fields, strict=True))
         trigger, facts = self.read(record)
@@ -78,7 +112,9 @@ class Triggers:
         if trigger == UPLOAD and self._synced:
             self._await_close(self._synced, facts)
         elif self._fresh.is_on and trigger == RENAME:
-            self._arrivals.renamed(facts)
+            self.uploads.renamed(facts)
+            if self.observer:
+                self.observer.renamed(facts)
             self._check_quota(facts)
         elif self._fresh.is_on and trigger == UPLOAD and subject is not None:
             self._closed(facts, subject.file)
@@ -86,7 +122,11 @@ class Triggers:
             if (content := self._namespace.content(subject.file)) is not None:
                 facts["size"] = content[1].size  # a resumed download has read only part of the file
             self.fire(trigger, facts, subject.file)
+            if self.observer:
+                self.observer.downloaded(facts, subject.file)
         elif trigger:
+            if self.observer and trigger == _OF_RECORD["remove"]:
+                self.observer.deleted(facts)
             file = self._file(facts, fields[2]) if trigger in WITH_FILE and self._registry.on(trigger) else 0
             self.fire(trigger if file or not facts["before"] else RENAME, facts, file)
 
@@ -96,17 +136,19 @@ class Triggers:
         """
         if INSPECT in rule.spec["on"]:
             return trigger, self._registry.unmet(rule, facts) if trigger == UPLOAD else "on"
-        if self._fresh.is_on and trigger == RENAME and self._arrivals.is_arrival(rule, facts):
+        if self._fresh.is_on and trigger == RENAME and self.uploads.is_arrival(rule, facts):
             trigger = UPLOAD
         if trigger not in rule.spec["on"]:
             return trigger, "on"
-        unmet = self._arrivals.unmet if self._fresh.is_on and trigger == UPLOAD else self._registry.unmet
+        unmet = self.uploads.unmet if self._fresh.is_on and trigger == UPLOAD else self._registry.unmet
         return trigger, unmet(rule, facts)
 
     def fire(self, trigger: str, facts: Facts, file: int = 0) -> None:
         """Creates an event for each matching rule, and checks the quota trigger."""
         for rule in self._registry.matching(trigger, facts):
             self._events.add(rule, trigger, facts, file)
+        if self.observer and "chain" in facts and trigger in (UPLOAD, RENAME):  # only an action has a chain
+            self.observer.delivered(facts, file)
         self._check_quota(facts)
 
     def happened(self, command: Happened) -> dict[str, Any]:
@@ -129,12 +171,15 @@ class Triggers:
         """
         def begin(command: BeginUpload) -> dict[str, Any]:
             value = handler(command)
-            fresh = self._fresh.get(value["file"]) if value["file"] and self._registry.all else None
-            if fresh is None or fresh.size or fresh.uid != session_of(self._state, command.session).uid:
+            if not (file := value["file"]):
                 return value
-            if not (withdrawn := self._events.withdraw(value["file"])):
+            fresh = self._fresh.get(file) if self._registry.all else None
+            is_own = fresh is not None and not fresh.size and fresh.uid == session_of(self._state, command.session).uid
+            withdrawn = self._events.withdraw(file) if is_own else []
+            observed = self.observer.reopened(file) if self.observer else None
+            if not (facts := withdrawn[0].facts if withdrawn else observed):
                 return value
-            self._await_close(value["upload"], {**withdrawn[0].facts, "rules": [event.rule for event in withdrawn]})
+            self._await_close(value["upload"], {**facts, "rules": [event.rule for event in withdrawn]})
             return value | {"told_at_close": True}
         return begin
 
@@ -143,7 +188,7 @@ class Triggers:
         "told_at_close", which means that the later CLOSE must be committed even if nothing more is written.
         """
         def publish(command: Publish) -> dict[str, Any]:
-            self._synced = command.upload if command.goes_on and self._registry.on(UPLOAD) else 0
+            self._synced = command.upload if command.goes_on and (self._registry.on(UPLOAD) or self.observer) else 0
             try:
                 return handler(command) | ({"told_at_close": True} if self._synced else {})
             finally:
@@ -153,7 +198,7 @@ class Triggers:
     def ending(self, handler: Handler) -> Handler:
         """Wraps the EndUpload handler. Without `keep`, the command is a CLOSE, and creates any deferred events."""
         def end(command: EndUpload) -> dict[str, Any]:
-            if self._registry.all and not command.keep and (row := self._state.db.execute(
+            if (self._registry.all or self.observer) and not command.keep and (row := self._state.db.execute(
                     "SELECT facts, (SELECT id FROM inodes WHERE id = u.file AND version = u.base) FROM unclosed "
                     "JOIN uploads u ON u.id = upload WHERE upload = ?", (command.upload,)).fetchone()):
                 if self._fresh.is_on:
@@ -168,7 +213,9 @@ class Triggers:
                                (upload, json.dumps(facts, sort_keys=True)))
 
     def _closed(self, facts: Facts, file: int) -> None:
-        self._arrivals.closed(facts, file)
+        self.uploads.closed(facts, file)
+        if self.observer:
+            self.observer.closed(facts, file)
         self._check_quota(facts)
 
     def _file(self, facts: Facts, kind: str) -> int:

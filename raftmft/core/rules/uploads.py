@@ -97,7 +97,7 @@ class UploadEvents:
 
     def _file_renamed(self, facts: Facts, before: Facts, file: int) -> set[str]:
         """Creates the upload events for a renamed file. Returns the rules for which the rename is part of an upload."""
-        if self._follow_unclosed(facts, file):
+        if self.follow_unclosed(facts, file):
             return {rule.name for rule in self._registry.on(UPLOAD)}
         fresh = self._fresh.get(file)
         is_fresh = fresh is not None and fresh.uid == self._namespace.view(facts["user"]).uid
@@ -111,7 +111,7 @@ class UploadEvents:
             self._events.add(rule, UPLOAD, facts, file)
         return {rule.name for rule in rules}
 
-    def _follow_unclosed(self, facts: Facts, file: int) -> bool:
+    def follow_unclosed(self, facts: Facts, file: int) -> bool:
         """Updates the deferred event of a file that was synced and is still open, so that its event at CLOSE has the
         new name. Returns whether the file has such an event.
         """
@@ -131,7 +131,7 @@ class UploadEvents:
         if not rules:
             return set()
         notified, source, files = set[str](), self._before(facts), []
-        for _, file, below, size, digest in sorted(self._files_below(directory)):
+        for _, file, below, size, digest in sorted(self.files_below(directory)):
             own = {"name": below.rpartition("/")[2], "size": size, "digest": digest}
             paths = {key: facts[key] + below for key in ("path", "file", "before")}
             files.append((facts | own | paths, source | own, file))
@@ -142,7 +142,7 @@ class UploadEvents:
                 notified.add(rule.name)
         return notified
 
-    def _files_below(self, directory: int) -> list[tuple[int, int, str, int, str]]:
+    def files_below(self, directory: int) -> list[tuple[int, int, str, int, str]]:
         """Returns (version, inode, "/path/below", size, digest) for the files in and below a directory. It stops after
         about MAX_MOVED files, which is the most that a rename can move to another tree.
         """

@@ -20,7 +20,7 @@ from raftmft.node.resources.rules import Action
 from raftmft.text.display import counted, one_line
 
 EXPORTED = ("settings", "users", "user_keys", "totp", "terms", "folders", "memberships", "grants", "rules",
-            "rule_specs", "policies", "user_cas", "revoked_proofs", "bans", "provider", "syslog")
+            "rule_specs", "policies", "user_cas", "revoked_proofs", "bans", "provider", "syslog", "expectations")
 
 
 class Omission(NamedTuple):

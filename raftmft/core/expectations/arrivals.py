@@ -1,0 +1,135 @@
+"""Turns finished uploads, renames and deliveries into arrivals. It is the UploadObserver of rules/triggers.py.
+
+A file arrives when an expectation begins to select it: at its CLOSE, or when a rename or a rule gives it a name or a
+folder that the expectation selects. A temporary name is never selected. A file that moves within what an expectation
+selects does not arrive again, and neither does a copy that a rule makes of it.
+"""
+
+from __future__ import annotations
+
+from itertools import islice, product
+
+from raftmft.core.expectations.collection import Collection
+from raftmft.core.expectations.deadlines import Deadlines
+from raftmft.core.expectations.records import Arrival, name_of
+from raftmft.core.expectations.store import ExpectationStore, Watch
+from raftmft.core.fs.namespace import DIRECTORY, FILE, Namespace
+from raftmft.core.identity.access.views import View
+from raftmft.core.names import bytes_of
+from raftmft.core.rules.registry import Facts
+from raftmft.core.rules.wiring import RulesDomain
+from raftmft.core.state import Refuse, State
+
+MAX_MOVED_MATCHES = 10_000
+"""The most pairs of a file and an expectation that are examined when a directory is moved."""
+MAX_EXISTING_FILES, MAX_EXISTING_TREES = 1000, 8
+"""A new expectation looks for files that have already arrived among this many of the newest files of each tree."""
+
+
+class Arrivals:
+    """Passes the operations on files to Deadlines and Collection."""
+
+    def __init__(self, state: State, namespace: Namespace, rules: RulesDomain, store: ExpectationStore,
+                 deadlines: Deadlines, collection: Collection) -> None:
+        self._state, self._namespace, self._fresh = state, namespace, namespace.fresh
+        self._registry, self._uploads = rules.registry, rules.triggers.uploads
+        self._store, self._deadlines, self._collection = store, deadlines, collection
+
+    def closed(self, facts: Facts, file: int) -> None:
+        """Handles a file that a client has closed, or that inspection has released."""
+        self._arrive(self._arrival(facts, file), from_client=True)
+
+    def reopened(self, file: int) -> Facts | None:
+        """Withdraws the provisional upload of a file, and returns its facts."""
+        if (arrival := self._deadlines.withdraw(file)) is None:
+            return None
+        return {**self._registry.facts(user=arrival.user, path="/" + arrival.file.split("/", 2)[2], file=arrival.file,
+                                       size=arrival.size), "digest": arrival.digest}
+
+    def renamed(self, facts: Facts) -> None:
+        """Handles a file, directory or link that a client has renamed."""
+        try:
+            resolved = self._namespace.find(facts["user"], tuple(bytes_of(facts["path"]).split(b"/")[1:]), follow=False)
+        except Refuse:
+            return
+        before = self._registry.facts(user=facts["user"], path=facts["before"])["file"]
+        if resolved.kind == DIRECTORY:
+            self._directory_moved(facts["user"], before, facts["file"], resolved.inode)
+        elif resolved.kind == FILE and (content := self._namespace.content(resolved.inode)) is not None:
+            self._collection.file_moved(resolved.inode, facts["file"])
+            if not self._uploads.follow_unclosed(facts, resolved.inode):
+                arrival = self._arrival({**facts, "size": content[1].size, "digest": content[2]}, resolved.inode)
+                was_provisional = self._deadlines.withdraw(resolved.inode) is not None
+                self._arrive(arrival, "" if was_provisional else before, from_client=True)
+
+    def delivered(self, facts: Facts, file: int) -> None:
+        """Handles a file that a rule has copied, written, moved or renamed."""
+        self._collection.file_moved(file, facts["file"])
+        self._arrive(self._arrival(facts, file), facts["before"], from_client=False)
+
+    def downloaded(self, facts: Facts, file: int) -> None:
+        """Handles a complete download."""
+        self._collection.downloaded(self._arrival(facts, file))
+
+    def deleted(self, facts: Facts) -> None:
+        """Handles a file that a client has deleted."""
+        self._collection.deleted(facts["file"], facts["user"])
+
+    def count_existing(self, watch: Watch, since_ms: int) -> None:
+        """Counts the files that arrived after `since_ms`, before the expectation selected them, and still exist."""
+        for tree, root, prefix in self._trees(watch)[:MAX_EXISTING_TREES]:
+            for parent, name, user, size, digest, inode, time_ms in self._store.rows(
+                    "SELECT parent, d.name, coalesce(u.name, ''), size, i.digest, i.id, 1000 * ctime FROM (SELECT * "
+                    "FROM inodes WHERE uid = ? AND version > 0 ORDER BY version DESC LIMIT ?) i JOIN dentries d ON "
+                    "inode = i.id LEFT JOIN users u ON u.uid = i.gid WHERE 1000 * ctime > ? AND NOT EXISTS (SELECT 1 "
+                    "FROM uploads WHERE file = i.id AND file > 0) ORDER BY i.version, parent, d.name LIMIT ?",
+                    tree, MAX_EXISTING_FILES, since_ms, MAX_EXISTING_FILES):
+                if watch.patterns.fits(name) and not self._fresh.is_temporary(name):
+                    location = prefix + self._namespace.place(View(tree, root), parent, name).text
+                    if watch.selects(location, user):
+                        self._deadlines.arrive(watch, Arrival(location, user, size, digest, inode, time_ms))
+
+    def _trees(self, watch: Watch) -> list[tuple[int, int, str]]:
+        """Returns (tree, root, location) of each home or folder in which the expectation can select files."""
+        terms = watch.terms
+        if not terms.folder:
+            profile = self._namespace.profiles.get(terms.user)
+            return sorted({(mount.tree, mount.root, f"/:{mount.folder}" if mount.folder else f"/{terms.user}")
+                           for mount in (profile.view.mounts.values() if profile else ())}, reverse=True)
+        name = terms.folder.split("/")[1]
+        query = "id, id FROM folders" if name.startswith(":") else "uid, home FROM users"
+        return [(tree, root, f"/{name}")
+                for tree, root in self._store.rows(f"SELECT {query} WHERE name = ?", name.removeprefix(":"))]
+
+    def _arrival(self, facts: Facts, file: int) -> Arrival:
+        return Arrival(facts["file"], facts["user"], facts["size"], facts["digest"], file, self._state.stamp_ms)
+
+    def _arrive(self, arrival: Arrival, before: str = "", *, from_client: bool) -> None:
+        """Passes a file to the expectations that select it, and did not select it at the location `before`."""
+        watches, name = list(self._store.selecting(arrival.file, arrival.user)), name_of(arrival.file)
+        if not watches or self._fresh.is_temporary(name):
+            return
+        was_finished = bool(before) and not self._fresh.is_temporary(name_of(before))
+        is_provisional = from_client and (not arrival.size or self._fresh.names.is_provisional(name))
+        for watch in watches:
+            if not was_finished or not watch.selects(before, arrival.user):
+                self._pass(watch, arrival, is_delivered=not from_client, is_provisional=is_provisional)
+            elif from_client:
+                self._deadlines.follow(watch.name, before, arrival.file)
+
+    def _pass(self, watch: Watch, arrival: Arrival, *, is_delivered: bool = False,
+              is_provisional: bool = False) -> None:
+        if watch.terms.collect_s:
+            self._collection.arrive(watch, arrival, is_delivered=is_delivered)
+        else:
+            self._deadlines.arrive(watch, arrival, is_provisional=is_provisional)
+
+    def _directory_moved(self, user: str, before: str, after: str, directory: int) -> None:
+        self._collection.directory_moved(before, after)
+        watches = [watch for (sender, folder), some in self._store.watches.items() if sender in ("", user)
+                   for watch in some if not watch.terms.covers(before)
+                   and (watch.terms.covers(after) or folder.startswith(f"{after}/"))]
+        files = sorted(self._uploads.files_below(directory)) if watches else []
+        for (_, inode, below, size, digest), watch in islice(product(files, watches), MAX_MOVED_MATCHES):
+            if watch.selects(after + below, user) and not self._fresh.is_temporary(name_of(below)):
+                self._pass(watch, Arrival(after + below, user, size, digest, inode, self._state.stamp_ms))

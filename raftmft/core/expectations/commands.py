@@ -1,0 +1,58 @@
+"""Commands for expected files. The fields `opens_ms`, `deadline_ms`, `names` and `label` are a Period (records.py)."""
+
+from __future__ import annotations
+
+from raftmft.core.command import TENTH, Command, command
+
+
+@command(235, TENTH)
+class ExpectationSet(Command):
+    """Sets an expectation to `spec`, which is JSON, or removes it and its misses if `spec` is "". `version` must be its
+    current version, or 0 for a new one. The period is that of its next deadline. Value: {}.
+    """
+
+    name: str
+    spec: str
+    version: int = 0
+    opens_ms: int = 0
+    deadline_ms: int = 0
+    names: str = ""
+    label: str = ""
+    actor: str = ""
+
+
+@command(236, TENTH)
+class ExpectationDue(Command):
+    """Decides the deadline `passed_ms`, and begins the given period. `skipped` describes the deadlines between the two
+    that will not be checked, if there are any.
+
+    Nothing happens unless `passed_ms` is the current deadline of this version and has passed, so repeating the command
+    is safe. Value: {"decided": bool}.
+    """
+
+    name: str
+    version: int
+    passed_ms: int
+    opens_ms: int
+    deadline_ms: int
+    names: str
+    label: str
+    skipped: str = ""
+
+
+@command(237, TENTH)
+class ExpectationsTick(Command):
+    """Counts the provisional uploads that were not continued, and reports files that were not collected in time. It
+    handles a bounded number of each, and repeating it is safe. Value: {"handled": int}.
+    """
+
+
+@command(238, TENTH)
+class MissDismiss(Command):
+    """Closes the open misses with these ids, or else all open misses of the expectation `name`.
+    Value: {"dismissed": int}.
+    """
+
+    misses: tuple[int, ...]
+    name: str = ""
+    actor: str = ""

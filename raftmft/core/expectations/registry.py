@@ -1,0 +1,136 @@
+"""Adds, changes and removes expectations, and is the interface through which the node reads them."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from raftmft.core.command import Handlers
+from raftmft.core.expectations.arrivals import Arrivals
+from raftmft.core.expectations.collection import Collection
+from raftmft.core.expectations.commands import ExpectationSet, ExpectationsTick
+from raftmft.core.expectations.deadlines import Deadlines
+from raftmft.core.expectations.misses import END, Misses
+from raftmft.core.expectations.records import MAX_COUNT, OPEN, Expectation, Miss, Period, Terms
+from raftmft.core.expectations.store import ExpectationStore, Watch
+from raftmft.core.fs.namespace import Namespace
+from raftmft.core.identity.access.fields import MAX_TEXT
+from raftmft.core.names import NAME_RULE, user_name_problem
+from raftmft.core.outcome import Code
+from raftmft.core.rules.wiring import RulesDomain
+from raftmft.core.state import Refuse
+from raftmft.core.wiring import Context, combine
+from raftmft.text.display import clipped
+
+MAX_EXPECTATIONS = 5000
+MAX_PERIOD_S = 366 * 86_400
+MAX_STEP_BACK_MS = 86_400_000
+"""If the clock is set back by more than this, deadlines continue from the new time instead of waiting for the old."""
+
+
+class Expectations:
+    """The domain of expected files. It observes uploads only while an expectation is enabled."""
+
+    def __init__(self, context: Context, namespace: Namespace, rules: RulesDomain) -> None:
+        self._state, self._settings, self._audit = context.state, context.settings, context.audit
+        self._triggers = rules.triggers
+        self.store = store = ExpectationStore(context.state, context.settings)
+        self.history = Misses(context, store, rules)
+        self.deadlines = Deadlines(context.state, store, self.history)
+        self.collection = Collection(context.state, store, self.history)
+        self._arrivals = Arrivals(context.state, namespace, rules, store, self.deadlines, self.collection)
+        self._triggers.find_observer = lambda: self._arrivals if store.watches else None
+        self.handlers: Handlers = {**combine(self.history, self.deadlines),
+                                   ExpectationSet: self._set, ExpectationsTick: self._tick}
+
+    def open_misses(self, limit: int = 100) -> list[Miss]:
+        """Returns up to `limit` open misses, newest first."""
+        return self.history.page(state=OPEN, limit=limit)
+
+    def open_count(self) -> int:
+        """Returns the number of open misses."""
+        return self.history.open_count()
+
+    def misses(self, *, user: str | None = None, since_ms: int = 0, until_ms: int = END) -> list[Miss]:
+        """Returns the stored misses whose deadlines are from `since_ms` to before `until_ms`, newest first."""
+        return self.history.page(user=user, since_ms=since_ms, until_ms=until_ms)
+
+    def forget(self) -> None:
+        """Clears what is cached about the expectations."""
+        self.store.forget()
+        self._triggers.forget()
+
+    # --- apply ---------------------------------------------------------------------------------------------------
+    def sweep(self) -> bool:
+        """Deletes the deferred arrivals of uploads that have ended without a CLOSE."""
+        self._state.db.execute("DELETE FROM unclosed WHERE upload NOT IN (SELECT id FROM uploads)")
+        return False
+
+    def _tick(self, _: ExpectationsTick) -> dict[str, Any]:
+        return {"handled": self.deadlines.settle() + self.collection.report_overdue()}
+
+    def _set(self, command: ExpectationSet) -> dict[str, Any]:
+        name, before = command.name, self.store.get(command.name)
+        if before is None and (command.version or not command.spec):
+            raise Refuse(Code.NOT_FOUND, missing(name))
+        if before is not None and before.version != command.version:
+            raise (Refuse(Code.CONFLICT, f"the expectation {name} was changed concurrently; try again")
+                   if command.version else Refuse(Code.EXISTS, f"the expectation {name} already exists"))
+        if not command.spec:
+            for table in ("expectations", "expectation_progress", "arrivals", "uncollected", "misses"):
+                self._state.db.execute(f"DELETE FROM {table} WHERE name = ?", (name,))
+            self._audit.admin(f"expect remove {name}", actor=command.actor)
+        elif user_name_problem(name) is not None:
+            raise Refuse(Code.BAD_NAME, f"an expectation's name has {NAME_RULE}")
+        elif before is None and self.store.rows("SELECT count(*) FROM expectations")[0][0] >= MAX_EXPECTATIONS:
+            raise Refuse(Code.LIMIT, f"there are already {MAX_EXPECTATIONS} expectations; remove some")
+        else:
+            self._write(command, before)
+        self.forget()
+        return {}
+
+    def _write(self, command: ExpectationSet, before: Expectation | None) -> None:
+        state, name, (spec, terms) = self._state, command.name, _parsed(command.spec)
+        has_deadlines = terms.enabled and not terms.collect_s
+        period = Period(command.opens_ms, command.deadline_ms, command.names, command.label) if (
+            has_deadlines) else Period()
+        self._audit.admin(_audit_text(name, before.spec if before else None, spec), actor=command.actor)
+        state.db.execute("INSERT OR IGNORE INTO expectation_progress (name) VALUES (?)", (name,))
+        progress = self.store.progress(name)
+        if before is not None and 0 < progress.deadline_ms < state.stamp_ms and not self._settings.is_paused:
+            self.deadlines.decide(before, period)  # a change just after a deadline must not hide a miss
+        if max(progress.checked_ms, before.since_ms if before else 0) > state.stamp_ms + MAX_STEP_BACK_MS:
+            self.store.update(name, checked_ms=0, late_until_ms=0, missing_since_ms=0)
+        state.db.execute("INSERT OR REPLACE INTO expectations VALUES (?,?,?,?)",
+                         (name, state.index, state.stamp_ms, command.spec))
+        watch = Watch.of(name, terms)
+        self.deadlines.restart(watch, period)
+        self.collection.restart(watch, before.terms.collect_s if before else 0)
+        if period.deadline_ms and (before is None or before.terms != terms or period.opens_ms < progress.opens_ms):
+            self._arrivals.count_existing(watch, max(period.opens_ms, self.store.progress(name).checked_ms))
+
+
+def missing(name: str) -> str:
+    """Returns the error message for an expectation that does not exist."""
+    return f"there is no expectation {clipped(name, 64)}; see raftmft expect list"
+
+
+def _parsed(text: str) -> tuple[dict[str, Any], Terms]:
+    """Raises Refuse(INVALID) if the JSON is malformed, because storing it would make every upload fail."""
+    try:
+        spec = json.loads(text)
+        terms = Terms.of(spec)
+        json.dumps(spec, ensure_ascii=False).encode()
+    except (ValueError, TypeError, KeyError):
+        raise Refuse(Code.INVALID, "the definition of the expectation is malformed") from None
+    if not (terms.names and terms.folder[:1] in ("", "/") and 1 <= terms.min_count <= MAX_COUNT
+            and 0 <= terms.collect_s <= MAX_PERIOD_S):
+        raise Refuse(Code.INVALID, "the definition of the expectation has a value that is out of range")
+    return spec, terms
+
+
+def _audit_text(name: str, before: dict[str, Any] | None, after: dict[str, Any]) -> str:
+    changed = [field for field in after if (after[field] != before.get(field) if before else after[field])]
+    changed.sort(key=lambda field: (isinstance(after[field], list), field))  # long lists last, where they are clipped
+    details = "; ".join(f"{field}={json.dumps(after[field], ensure_ascii=False)}" for field in changed)
+    return clipped(f"expect {'set' if before else 'add'} {name}: {details or 'deadlines restarted'}", MAX_TEXT)

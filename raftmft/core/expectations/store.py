@@ -1,0 +1,92 @@
+"""Reads expectations and their progress, and finds the expectations that select a file."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from functools import cached_property
+from typing import Any, NamedTuple
+
+from raftmft.core.command import TENTH
+from raftmft.core.expectations.records import Expectation, Progress, Terms, name_of
+from raftmft.core.identity.access.patterns import Patterns, compiled
+from raftmft.core.settings import Settings
+from raftmft.core.state import State
+
+
+class Watch(NamedTuple):
+    """An enabled expectation, as it is kept in memory. `patterns` match the names of any date."""
+
+    name: str
+    terms: Terms
+    patterns: Patterns
+
+    @classmethod
+    def of(cls, name: str, terms: Terms) -> Watch:
+        """Compiles the patterns of an expectation."""
+        return cls(name, terms, compiled(terms.names_of_any_date))
+
+    def selects(self, location: str, user: str) -> bool:
+        """Returns whether a file has the expectation's folder, sender and name. The size is not checked."""
+        return self.terms.user in ("", user) and self.terms.covers(location) and self.patterns.fits(name_of(location))
+
+
+class ExpectationStore:
+    """The stored expectations. Below feature level 10, there are none."""
+
+    def __init__(self, state: State, settings: Settings) -> None:
+        self._state, self._settings = state, settings
+
+    def rows(self, query: str, *values: Any) -> list[Any]:
+        """Runs a query on the tables of this package. Returns no rows if they do not exist yet."""
+        return self._state.db.execute(query, values).fetchall() if self._settings.level >= TENTH else []
+
+    def all(self) -> list[Expectation]:
+        """Returns all expectations, sorted by name."""
+        return [expectation_of(row) for row in self.rows("SELECT * FROM expectations ORDER BY name")]
+
+    def get(self, name: str) -> Expectation | None:
+        """Returns an expectation, or None if it does not exist."""
+        return next(map(expectation_of, self.rows("SELECT * FROM expectations WHERE name = ?", name)), None)
+
+    def progress(self, name: str) -> Progress:
+        """Returns the progress of an expectation that exists."""
+        return Progress(*self.rows("SELECT * FROM expectation_progress WHERE name = ?", name)[0])
+
+    @cached_property
+    def watches(self) -> dict[tuple[str, str], list[Watch]]:
+        """The enabled expectations by (sender, folder), so that an upload is matched only against its own."""
+        found: dict[tuple[str, str], list[Watch]] = {}
+        for name, _, _, _, terms in self.all():
+            if terms.enabled:
+                found.setdefault((terms.user, terms.folder), []).append(Watch.of(name, terms))
+        return found
+
+    def selecting(self, location: str, user: str) -> Iterator[Watch]:
+        """Yields the enabled expectations that select a file of this sender, whatever its size."""
+        folder, name = location, name_of(location)
+        while folder:
+            folder = folder.rpartition("/")[0]
+            for sender in dict.fromkeys((user, "")):
+                yield from (watch for watch in self.watches.get((sender, folder), ()) if watch.patterns.fits(name))
+
+    def forget(self) -> None:
+        """Clears the cache of `watches`."""
+        vars(self).pop("watches", None)
+
+    # --- apply ---------------------------------------------------------------------------------------------------
+    def update(self, name: str, **columns: int | str) -> None:
+        """Sets fields of an expectation's progress."""
+        self._state.db.execute(f"UPDATE expectation_progress SET {'=?, '.join(columns)}=? WHERE name = ?",
+                               (*columns.values(), name))
+
+    def add_to(self, name: str, column: str, amount: int) -> None:
+        """Adds to a counter of an expectation's progress."""
+        self._state.db.execute(f"UPDATE expectation_progress SET {column} = {column} + ? WHERE name = ?",
+                               (amount, name))
+
+
+def expectation_of(row: tuple[str, int, int, str]) -> Expectation:
+    """Converts a row of the table `expectations`."""
+    spec = json.loads(row[3])
+    return Expectation(*row[:3], spec, Terms.of(spec))
