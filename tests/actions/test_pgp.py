@@ -15,6 +15,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESOCB3
 from raftmft.node.actions import gpg as gpg_module
 from raftmft.node.actions import pgp_packets, running
 from raftmft.node.actions.base import Failed
+from tests.actions.tester import ActionTestWorld
 from tests.actions.world import NAMES, checked, do, job
 
 pytestmark = pytest.mark.slow
@@ -330,3 +331,15 @@ def test_a_full_disk_is_retried(gpg, monkeypatch):
     write = gpg_module._write
     monkeypatch.setattr(gpg_module, "_write", lambda _path, text: write(Path("/dev/full"), text))
     assert_fails("No space left", gpg.decrypt, b"", final=False)
+
+
+async def test_the_test_of_an_action_checks_its_keys(gpg, tmp_path):
+    world, decrypt = ActionTestWorld(tmp_path), {"key": gpg.private["ours"], "passphrase": "word"}
+    for kind, options, ok, text in (
+            ("decrypt", decrypt | {"signer": gpg.public["partner"]}, True, "accepts signatures by"),
+            ("decrypt", decrypt | {"passphrase": "wrong"}, False, "passphrase"),
+            ("decrypt", decrypt | {"signer": gpg.public["expired"]}, False, "expired on"),
+            ("encrypt", {"key": gpg.public["partner"]}, True, f"encrypted to key {gpg.key_ids['partner'][0]}"),
+            ("encrypt", {"key": gpg.public["revoked"]}, False, "is revoked")):
+        result = await world.test(kind, options)
+        assert result["ok"] == ok and text in result["text"], result
