@@ -48,8 +48,8 @@ REPLACE = WriteMode(create=True, truncate=True)
 class ReadFile:
     """A published version that is open for reading."""
 
-    def __init__(self, link: NodeLink, reader: ChunkReader, session: int, opened: Opened) -> None:
-        self.size = opened.content.size
+    def __init__(self, link: NodeLink, reader: ChunkReader, session: int, opened: Opened, path: Path = ()) -> None:
+        self.size, self.path = opened.content.size, path
         self.attrs: FileAttrs = attrs_of(opened.entry)
         self.file, self.open, self.digest = opened.file, opened.open, opened.digest
         self.version = opened.version

@@ -10,6 +10,8 @@ paths: they never wait, and say so when the caller has to await `read`, `write` 
 
 An upload ends in one of three ways: `commit` publishes it, `suspend` keeps what was received as a partial upload that
 can be resumed, and `abort` discards it. `close` suspends whatever is still open.
+
+The session reports its failed operations for the audit log (failures.py), so a protocol does not have to.
 """
 
 from __future__ import annotations
@@ -27,7 +29,8 @@ from raftmft.files import closing, copying, operation_ids, sharing
 from raftmft.files.attrs import MODE_BITS, DiskSpace, FileAttrs
 from raftmft.files.changing_attrs import AttrSetter
 from raftmft.files.digests import DigestRequest, DigestService
-from raftmft.files.errors import FileError, Reason, Refused
+from raftmft.files.errors import FILE_ERRORS, FileError, Reason, Refused
+from raftmft.files.failures import FailureReporter, has_failed, note_refused_write
 from raftmft.files.handles import (
     DOTS,
     REPLACE,
@@ -55,6 +58,7 @@ from raftmft.files.write.chunk_writer import ChunkWriter
 from raftmft.files.write.saves import SessionOver
 from raftmft.files.write.upload import Upload
 from raftmft.wire.link import FAILED, INTERRUPTED, OK, REFUSED
+from raftmft.wire.worker.failures import DOWNLOAD, MKDIR, UPLOAD
 from raftmft.wire.worker.names import HardLink, MakeDirectory, Remove, RemoveDirectory, Rename, Symlink
 from raftmft.wire.worker.reads import OpenFile
 from raftmft.wire.worker.uploads import BeginUpload, Begun
@@ -112,6 +116,7 @@ class FileSession:
         self._inline = InlineUploads(services.inline, self._lookup, user, self._handles, self._new_upload)
         self._attrs = AttrSetter(self._lookup, user, self._new_upload)
         self._ids = operation_ids.OperationIds()
+        self.failures = FailureReporter(services.link, user)
 
     # --- names ---------------------------------------------------------------------------------------------------
     async def stat(self, path: bytes, *, follow: bool = True) -> FileAttrs:
@@ -148,56 +153,64 @@ class FileSession:
     async def mkdir(self, path: bytes, mode: int | None = None) -> None:
         """Creates a directory."""
         self._begin()
-        await self._ask(MakeDirectory(self.user.id, await self._resolve(path, Slash.IGNORED), _permissions(mode)))
+        async with self.failures.of(MKDIR, path):
+            await self._ask(MakeDirectory(self.user.id, await self._resolve(path, Slash.IGNORED), _permissions(mode)))
 
     async def rmdir(self, path: bytes) -> None:
         """Removes an empty directory."""
         self._begin()
-        await self._ask(RemoveDirectory(self.user.id, await self._resolve(path, Slash.IGNORED)))
+        async with self.failures.of("rmdir", path):
+            await self._ask(RemoveDirectory(self.user.id, await self._resolve(path, Slash.IGNORED)))
 
     async def remove(self, path: bytes) -> None:
         """Removes a file or link. The login's uploads to that name continue without a name."""
         self._begin()
-        self.user.removed(await self._ask(Remove(self.user.id, await self._resolve(path, Slash.ITSELF))))
+        async with self.failures.of("remove", path):
+            self.user.removed(await self._ask(Remove(self.user.id, await self._resolve(path, Slash.ITSELF))))
 
     async def rename(self, source: bytes, target: bytes, *, replace: bool) -> None:
         """Renames or moves. Fails if the target exists, unless `replace`."""
         self._begin()
         if target.endswith(b"/"):  # this requires the source to be a directory
             source += b"/"
-        await self._ask(Rename(self.user.id, await self._resolve(source, Slash.ITSELF),
-                               await self._resolve(target, Slash.IGNORED), replace))
+        async with self.failures.of("rename", source, target):
+            await self._ask(Rename(self.user.id, await self._resolve(source, Slash.ITSELF),
+                                   await self._resolve(target, Slash.IGNORED), replace))
 
     async def symlink(self, path: bytes, target: bytes) -> None:
         """Creates a symbolic link at `path`."""
         self._begin()
-        await self._ask(Symlink(self.user.id, await self._resolve(path, Slash.ITSELF), target))
+        async with self.failures.of("symlink", path):
+            await self._ask(Symlink(self.user.id, await self._resolve(path, Slash.ITSELF), target))
 
     async def hard_link(self, source: bytes, target: bytes) -> None:
         """Gives the file at `source` the additional name `target`."""
         self._begin()
-        await self._ask(HardLink(self.user.id, await self._resolve(source, Slash.ITSELF),
-                                 await self._resolve(target, Slash.ITSELF)))
+        async with self.failures.of("link", source, target):
+            await self._ask(HardLink(self.user.id, await self._resolve(source, Slash.ITSELF),
+                                     await self._resolve(target, Slash.ITSELF)))
 
     async def set_attrs(self, path: bytes, attrs: FileAttrs, *, follow: bool = True) -> None:
         """Sets the attributes that are not None. A new size publishes a new version of the file."""
         self._begin()
-        resolved = await self._lookup.resolve(path)
-        if self._inline.of_login():
-            with suppress(Refused):  # the request below is refused for the same reason, and reports it
-                own = (await self._inline.look(resolved, follow=follow))[1]
-                if own is not None and (follow or attrs.size is None) and self._inline.try_set_attrs(own, attrs):
-                    return
-            await self._inline.register_all()
-        await (self._attrs.at_path(resolved, attrs) if follow else self._attrs.at_link(resolved, attrs))
+        async with self.failures.of("setstat", path):
+            resolved = await self._lookup.resolve(path)
+            if self._inline.of_login():
+                with suppress(Refused):  # the request below is refused for the same reason, and reports it
+                    own = (await self._inline.look(resolved, follow=follow))[1]
+                    if own is not None and (follow or attrs.size is None) and self._inline.try_set_attrs(own, attrs):
+                        return
+                await self._inline.register_all()
+            await (self._attrs.at_path(resolved, attrs) if follow else self._attrs.at_link(resolved, attrs))
 
     # --- directories ---------------------------------------------------------------------------------------------
     async def open_directory(self, path: bytes) -> Directory:
         """Opens a directory for `read_directory`. End it with `commit` or `abort`."""
         self._begin()
-        resolved = await self._resolve(path, Slash.IGNORED)
-        self._handles.check_limit()
-        return self._handles.add(await self._lookup.open_directory(resolved))
+        async with self.failures.of("list", path):
+            resolved = await self._resolve(path, Slash.IGNORED)
+            self._handles.check_limit()
+            return self._handles.add(await self._lookup.open_directory(resolved))
 
     async def read_directory(self, directory: Handle, accept: Callable[[bytes, FileAttrs], bool]) -> None:
         """Offers the next names, starting with "." and "..", until `accept` returns False or a page ends.
@@ -207,13 +220,15 @@ class FileSession:
         self._begin()
         if not isinstance(directory, Directory):
             raise FileError(Reason.FAILED)
-        await self._lookup.read_directory(directory, accept)
+        async with self.failures.of("list", directory):
+            await self._lookup.read_directory(directory, accept)
 
     async def entries(self, where: bytes | Directory) -> AsyncIterator[tuple[bytes, FileAttrs]]:
         """Yields the names and attributes in a directory, without "." and "..". It needs no open handle."""
         self._begin()
         if isinstance(where, bytes):
-            where = await self._lookup.open_directory(await self._resolve(where))
+            async with self.failures.of("list", where, may_be_missing=True):  # a pattern also matches files
+                where = await self._lookup.open_directory(await self._resolve(where))
         batch: list[tuple[bytes, FileAttrs]] = []
 
         def accept(name: bytes, attrs: FileAttrs) -> bool:
@@ -223,7 +238,8 @@ class FileSession:
             return True
 
         while True:
-            await self._lookup.read_directory(where, accept)
+            async with self.failures.of("list", where):
+                await self._lookup.read_directory(where, accept)
             if not batch:
                 return
             for name, attrs in batch:
@@ -234,19 +250,21 @@ class FileSession:
     # --- opening -------------------------------------------------------------------------------------------------
     async def open_read(self, path: bytes) -> Handle:
         """Opens one version of a file, the login's own upload to that name, or a directory."""
-        return await self._open(self._open_read(path), is_upload=False)
+        return await self._open(self._open_read(path), path, is_upload=False)
 
     async def open_write(self, path: bytes, how: WriteMode = REPLACE, mode: int | None = None) -> Handle:
         """Begins an upload, or joins the one that this session has open at the path. `mode` is that of a new file."""
-        return await self._open(self._open_write(path, how, mode), is_upload=True)
+        return await self._open(self._open_write(path, how, mode), path, is_upload=True)
 
-    async def _open(self, opening: Coroutine[object, None, Handle], *, is_upload: bool) -> Handle:
+    async def _open(self, opening: Coroutine[object, None, Handle], path: bytes, *, is_upload: bool) -> Handle:
         self._begin()
         began_s = time.monotonic()
         try:
             return self._handles.add(await opening)
-        except RaftmftError as error:
-            self._traffic.ended(is_upload, REFUSED if isinstance(error, Refused) else FAILED, began_s)
+        except FILE_ERRORS as error:
+            if isinstance(error, RaftmftError):
+                self._traffic.ended(is_upload, REFUSED if isinstance(error, Refused) else FAILED, began_s)
+            await self.failures.report(UPLOAD if is_upload else DOWNLOAD, path, error)
             raise
 
     async def _open_read(self, raw: bytes) -> Handle:
@@ -261,7 +279,7 @@ class FileSession:
             if refusal.code != Code.IS_A_DIRECTORY:
                 raise
             return await self._lookup.open_directory(path)
-        return ReadFile(self._services.link, self._services.reader, self.user.id, opened)
+        return ReadFile(self._services.link, self._services.reader, self.user.id, opened, path)
 
     async def _open_write(self, raw: bytes, how: WriteMode, mode: int | None) -> WriteHandle | InlineHandle:
         path = await self._lookup.resolve(raw)
@@ -328,6 +346,9 @@ class FileSession:
             if not writable(handle).try_write(offset, data):
                 return False
         except (RaftmftError, FileError):
+            if not has_failed(handle):
+                return False  # `write` fails in the same way, and can wait to report that
+            note_refused_write(handle, offset + len(data))
             self._traffic.bytes_in += len(data)
             raise
         self._traffic.bytes_in += len(data)
@@ -338,7 +359,12 @@ class FileSession:
         self._ids.begin()
         await self.discard(len(data))
         if not isinstance(handle, InlineHandle) or not self._inline.try_write(handle, offset, data):
-            await writable(await self._ordinary(handle)).write(offset, data)
+            try:
+                await writable(await self._ordinary(handle)).write(offset, data)
+            except FILE_ERRORS as error:
+                note_refused_write(handle, offset + len(data))
+                await self.failures.report("write", handle, error)
+                raise
 
     async def discard(self, size: int) -> None:
         """Paces and counts received bytes without storing them, such as the rest of a file after a failed write."""
@@ -349,18 +375,20 @@ class FileSession:
     async def sync(self, handle: Handle) -> None:
         """Publishes what was written to an upload, and leaves it open. Does nothing for other handles."""
         self._begin()
-        if isinstance(handle, InlineHandle) and await self._inline.publish(handle, goes_on=True):
-            return
-        if isinstance(handle := await self._ordinary(handle), WriteHandle):
-            await sharing.sync(self._lookup, handle.upload, self._handles.writers_of(handle.upload))
+        async with self.failures.of("fsync", handle):
+            if isinstance(handle, InlineHandle) and await self._inline.publish(handle, goes_on=True):
+                return
+            if isinstance(handle := await self._ordinary(handle), WriteHandle):
+                await sharing.sync(self._lookup, handle.upload, self._handles.writers_of(handle.upload))
 
     async def copy(self, source: Handle, offset: int, length: int, target: Handle, target_offset: int) -> None:
         """Copies a range into an upload on the server, sharing chunks where it can. `length` 0 is to the end."""
         self._begin()
-        source, upload = readable(await self._ordinary(source)), writable(await self._ordinary(target))
-        if isinstance(source, ReadFile) and source.is_checksum_only:
-            raise FileError(Reason.NOT_FOUND)
-        await copying.copy(self._lookup, source, upload, copying.CopyRange(offset, length, target_offset))
+        async with self.failures.of("copy", target):
+            source, upload = readable(await self._ordinary(source)), writable(await self._ordinary(target))
+            if isinstance(source, ReadFile) and source.is_checksum_only:
+                raise FileError(Reason.NOT_FOUND)
+            await copying.copy(self._lookup, source, upload, copying.CopyRange(offset, length, target_offset))
 
     def attrs_of(self, handle: Handle) -> FileAttrs:
         """Returns the attributes of an open file or directory."""
@@ -372,7 +400,8 @@ class FileSession:
         """Sets attributes of an open file or directory. Those of an upload are published with it."""
         self._begin()
         if not isinstance(handle, InlineHandle) or not self._inline.try_set_attrs(handle, attrs):
-            await self._attrs.of_handle(await self._ordinary(handle), attrs)
+            async with self.failures.of("setstat", handle):
+                await self._attrs.of_handle(await self._ordinary(handle), attrs)
 
     async def digest_path(self, path: bytes, request: DigestRequest) -> Digests:
         """Computes digests of a file. This is audited like a download."""
@@ -381,7 +410,8 @@ class FileSession:
         if (own := await self._lookup.own_at(resolved)) is not None:
             handle = WriteHandle(own, readable=True, writable=False, is_owner=False)
             return await self._services.digests.compute(self.user.id, handle, request)
-        opened = await self._ask(OpenFile(self.user.id, resolved, checksum=True))
+        async with self.failures.of("checksum", path, may_be_missing=True):
+            opened = await self._ask(OpenFile(self.user.id, resolved, checksum=True))
         file = ReadFile(self._services.link, self._services.reader, self.user.id, opened)
         try:
             return await self._services.digests.compute(self.user.id, file, request)
@@ -429,9 +459,14 @@ class FileSession:
             if not isinstance(handle, WriteHandle) or not handle.is_owner:
                 _stop_reading(handle, downloads.CLOSED)
             elif others := self._handles.writers_of(handle.upload):
-                await sharing.publish(handle, others)
+                async with self.failures.of("close", handle):  # the upload ends with its last handle
+                    await sharing.publish(handle, others)
             else:
-                await closing.publish(self._lookup, self.user, handle.upload)
+                try:
+                    await closing.publish(self._lookup, self.user, handle.upload)
+                except RaftmftError as error:
+                    await self.failures.send(self.failures.of_upload(handle.upload, error))
+                    raise
             result = OK
         finally:
             self._count(handle, result)
@@ -444,6 +479,9 @@ class FileSession:
                 return await self._inline.registered(handle)
             result = OK
             return None
+        except RaftmftError as error:
+            await self.failures.send(self.failures.of_upload(handle, error))
+            raise
         finally:
             if handle.ordinary is None:
                 self._handles.remove(handle)
@@ -452,12 +490,12 @@ class FileSession:
     async def suspend(self, handle: Handle) -> None:
         """Ends an interrupted transfer. An upload to a new name can be resumed. Raises nothing."""
         if upload := await self._interrupt(handle, downloads.LOST):
-            await closing.let_go(self.user, upload)
+            await self._end_unpublished(upload)
 
     async def abort(self, handle: Handle) -> None:
         """Ends a transfer that the client reports as failed. Nothing of an upload remains. Raises nothing."""
         if upload := await self._interrupt(handle, downloads.FAILED):
-            await closing.drop(self.user, upload)
+            await self._end_unpublished(upload, is_aborted=True)
 
     def connection_lost(self) -> None:
         """Wakes the operations that wait for memory or bandwidth, which then fail. `close` must follow."""
@@ -472,12 +510,12 @@ class FileSession:
         for inline in self._handles.inline():
             with suppress(RaftmftError):
                 await self._inline.registered(inline)
-        uploads = self._handles.uploads()
+        uploads: list[Upload | InlineHandle] = [*self._handles.uploads(), *self._handles.inline()]
         for handle in self._handles.remove_all():
             self._count(handle, INTERRUPTED)
             if isinstance(handle, ReadFile):
                 handle.close(downloads.LOST)
-        await asyncio.gather(*(closing.let_go(self.user, upload) for upload in uploads))
+        await asyncio.gather(*map(self._end_unpublished, uploads))
 
     def count_request(self) -> None:
         """Counts a request that is answered without the node, and therefore gets no operation id."""
@@ -497,7 +535,7 @@ class FileSession:
         """Returns the handle, or for an inline upload the one that replaces it. Raises that upload's failure."""
         return await self._inline.registered(handle) if isinstance(handle, InlineHandle) else handle
 
-    async def _interrupt(self, handle: Handle, ending: str) -> Upload | None:
+    async def _interrupt(self, handle: Handle, ending: str) -> Upload | InlineHandle | None:
         """Closes a handle without publishing. Returns its upload if no other handle writes to it."""
         self._ids.begin()
         with suppress(RaftmftError):
@@ -507,7 +545,14 @@ class FileSession:
         if isinstance(handle, WriteHandle) and handle.is_owner:
             return None if self._handles.writers_of(handle.upload) else handle.upload
         _stop_reading(handle, ending)
-        return None
+        return handle if isinstance(handle, InlineHandle) else None
+
+    async def _end_unpublished(self, upload: Upload | InlineHandle, *, is_aborted: bool = False) -> None:
+        """Suspends or discards an upload, and reports it. An inline upload gets here only if it has already failed."""
+        report = self.failures.of_upload(upload, is_aborted=is_aborted)  # before the last checkpoint can fail too
+        if isinstance(upload, Upload):
+            await (closing.drop if is_aborted else closing.let_go)(self.user, upload)
+        await self.failures.send(report)
 
     def _count(self, handle: Handle, result: str) -> None:
         if isinstance(handle, ReadFile):

@@ -35,6 +35,10 @@ class UserSession:
         self.budget = budget
         self._uploads: dict[int, Upload] = {}
         self.ended = asyncio.Event()
+        self.end_reason = ""
+        """Why this server is ending the session, or "" if it is not."""
+        self.failures = 0
+        """The number of failed operations that were reported to the node."""
 
     @property
     def about(self) -> SessionFields:

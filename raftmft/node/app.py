@@ -91,6 +91,7 @@ class Node(Components):
                 nursery.start_soon(part)
             nursery.start_soon(self.file_restores.run)
             nursery.start_soon(self.backups.run)
+            nursery.start_soon(self.failures.run)
             nursery.start_soon(self.outages.run)
             nursery.start_soon(self.directory_monitor.run)
             nursery.start_soon(self.restoring.run)
@@ -117,6 +118,7 @@ class Node(Components):
             with trio.move_on_after(2):
                 await self.files.finish()
                 await self.logins.finish()
+                await self.failures.finish()
             await self._hand_over()
             meanwhile.cancel_scope.cancel()
 

@@ -121,6 +121,7 @@ from raftmft.node.rules.inspection import InspectionRunner
 from raftmft.node.rules.scheduler import RuleScheduler
 from raftmft.node.services.bandwidth import Bandwidth
 from raftmft.node.services.dispatch import Dispatch
+from raftmft.node.services.failures import Failures
 from raftmft.node.services.files import Files
 from raftmft.node.services.inline_uploads import InlineUploads
 from raftmft.node.services.local_opens import LocalOpens
@@ -325,8 +326,10 @@ class Components:
         self.local_opens = LocalOpens(self.state, self.reads, in_use, self.storage.index)
         inline_uploads = InlineUploads(self.state, self.epoch, self.chunks,
                                        lambda: self.view.can_store(self.space.takes), self.view.has_witness)
+        self.failures = Failures(self.state.machine, self.epoch, self.me)
         self.dispatch = Dispatch(self.epoch, self.logins, self.files, self.chunks, self.bandwidth, self._greet,
-                                 lambda: self.worker_settings.settled(), self.local_opens, inline_uploads)
+                                 lambda: self.worker_settings.settled(), self.local_opens, inline_uploads,
+                                 self.failures)
         self.board = self.replica.lease.host = Board(self.state, self._wants_lease)
         self.workers = Workers(self.settings.worker_count, self.dispatch.handle, self._worker_gone,
                                lambda start: f"worker{self.run_name}x{start}",

@@ -7,6 +7,7 @@ from typing import Any
 
 from prometheus_client import CollectorRegistry, Counter, Histogram, disable_created_metrics
 
+from raftmft.core.audit.kinds import FAILURE_KINDS, REASONS
 from raftmft.wire.link import RESULTS
 
 _TRANSFER_S = (0.01, 0.05, 0.25, 1, 5, 30, 120, 600, 3600)
@@ -28,8 +29,11 @@ _DOWNLOADS = Histogram("raftmft_download_duration_seconds", f"Duration of downlo
                        ["result"], buckets=_TRANSFER_S, registry=REGISTRY)
 _LOGINS = Counter("raftmft_logins", "SFTP logins on this node, by result. The audit log has the reason for a refusal",
                   ["result"], registry=REGISTRY)
+_FAILURES = Counter("raftmft_client_failures", "Client operations that were refused or have failed on this node, by "
+                    "the kind and reason of their audit records", ["kind", "reason"], registry=REGISTRY)
 # All series are created at the start, because Prometheus sees no increase in the first sample of a series.
 LOGINS_OK, LOGINS_REFUSED = _LOGINS.labels("ok"), _LOGINS.labels("refused")
+FAILURES = {(kind, reason): _FAILURES.labels(kind, reason) for kind in FAILURE_KINDS for reason in REASONS}
 _TRANSFERS = {(histogram is _UPLOADS, result): histogram.labels(result)
               for histogram in (_UPLOADS, _DOWNLOADS) for result in RESULTS}
 

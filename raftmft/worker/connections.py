@@ -47,7 +47,6 @@ class Connections:
         self.link = link
         self._connections: set[ClientConnection] = set()
         self._sessions: dict[int, ClientConnection] = {}
-        self._reasons: dict[int, str] = {}
         self._tasks: set[asyncio.Task[object]] = set()
         self.traffic = Traffic()
         self.pacer = Pacer(link.notify)
@@ -103,7 +102,7 @@ class Connections:
         connection = self._sessions.get(number)
         if connection is None or connection.session is None:
             return
-        self._reasons[number] = reason or "killed"
+        connection.session.end_reason = reason or "killed"
         connection.disconnect(reason or "the session was ended by an administrator")
         await self._ends([connection.session], KILL_LIMIT_S)
 
@@ -138,7 +137,7 @@ class Connections:
     def _dismiss(self, connections: list[ClientConnection]) -> None:
         for connection in connections:
             if connection.session is not None:
-                self._reasons[connection.session.id] = "drained"
+                connection.session.end_reason = "drained"
             connection.disconnect("this server is shutting down; please reconnect")
 
     async def _ends(self, sessions: list[UserSession], timeout_s: float) -> None:
@@ -171,7 +170,7 @@ class Connections:
             if isinstance(result, Exception):
                 log.error("could not close the open files of session %d", session.id, exc_info=result,
                           extra=fields(**session.about))
-        await self._report_end(session.id, session.about, self._reasons.pop(session.id, "closed"))
+        await self._report_end(session.id, session.about, session.end_reason or "closed")
         self._sessions.pop(session.id, None)
         session.ended.set()
 

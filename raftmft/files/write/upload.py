@@ -47,7 +47,7 @@ class Upload:
 
     def __init__(self, link: NodeLink, writer: ChunkWriter, reader: ChunkReader, budget: Budget, session: int,
                  begun: Begun, *, window: int, is_append: bool, is_truncated: bool, path: Path = ()) -> None:
-        """`begun` is the node's reply to BeginUpload. `path` is only for the log, because the file may be renamed."""
+        """`begun` is the node's reply to BeginUpload. `path` is only for reports, since the file may be renamed."""
         self.path, self.begun_by = path, operation_ids.present()
         self.id, self.file = begun.upload, begun.file
         self.mode, self.session = begun.mode, session
@@ -62,6 +62,8 @@ class Upload:
         """
         self.is_too_large = False
         """Whether it is a new file that exceeds the user's size limit, so that resuming it could never succeed."""
+        self.refused_size = 0
+        """The end of the furthest write that was refused because the upload had failed."""
         self._taken_size = begun.taken_size
         """The size that `stat` reported for a file that a rule has taken from this name. It is 0 after the first write.
         """

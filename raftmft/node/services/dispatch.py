@@ -12,6 +12,7 @@ import trio
 
 from raftmft import traces
 from raftmft.core.commands import Logout
+from raftmft.core.identity.sessions import WORKER_DIED
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
@@ -20,6 +21,7 @@ from raftmft.node.chunks.chunks import Chunks
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
 from raftmft.node.services.bandwidth import Bandwidth
+from raftmft.node.services.failures import Failures
 from raftmft.node.services.files import Files
 from raftmft.node.services.inline_uploads import InlineUploads
 from raftmft.node.services.local_opens import LocalOpens
@@ -53,13 +55,14 @@ class Dispatch:
 
     def __init__(self, epoch: Epoch, logins: Logins, files: Files, chunks: Chunks, bandwidth: Bandwidth,
                  greeting: Callable[[Worker], Greeting], settled: Callable[[], Awaitable[None]],
-                 local_opens: LocalOpens | None = None, inline_uploads: InlineUploads | None = None) -> None:
+                 local_opens: LocalOpens | None = None, inline_uploads: InlineUploads | None = None,
+                 failures: Failures | None = None) -> None:
         self._epoch, self._logins, self._files, self._chunks = epoch, logins, files, chunks
         self._greeting, self._settled, self._bandwidth = greeting, settled, bandwidth
         self.operations = 0
         """The number of client requests, as reported by the workers."""
-        self._local_opens = local_opens
-        self._routes = Routes(self, files, chunks, bandwidth, local_opens, inline_uploads)
+        self._local_opens, self._failures = local_opens, failures
+        self._routes = Routes(self, files, chunks, bandwidth, local_opens, inline_uploads, failures)
 
     def handle(self, worker: Worker, reply: Responder[Any]) -> None:
         """Begins to serve a message. The link reports Rejected and any other RaftmftError to the worker."""
@@ -81,7 +84,7 @@ class Dispatch:
         for session in list(worker.sessions):
             about = worker.about(session)
             try:
-                await self._end(worker, session, "worker died")
+                await self._end(worker, session, WORKER_DIED)
             except RaftmftError as error:
                 log.warning("could not commit the end of session %d (%s); it will expire with this node's epoch",
                             session, error, extra=fields(worker=worker.number, **about))
@@ -160,6 +163,8 @@ class Dispatch:
         self._chunks.in_use.over(session)
         worker.sessions.pop(session, None)
         worker.addresses.pop(session, None)
+        if self._failures is not None:
+            await self._failures.end_session(session)
         outcome = await self._epoch.execute(Logout(session, reason))
         if outcome.rejection is not None and outcome.rejection.code not in (Code.NO_SESSION, Code.STALE_EPOCH):
             log.warning("session %d: %s", session, outcome.rejection.text, extra=fields(index=outcome.index, **about))
