@@ -13,16 +13,20 @@ from typing import Any
 from raftmft.core.command import Path
 from raftmft.core.fs import content_registry
 from raftmft.core.fs.content_registry import ContentIndex, Reference
-from raftmft.core.fs.namespace import DIRECTORY, Entries, Namespace
+from raftmft.core.fs.namespace import DIRECTORY, Entries, Namespace, entry_of
 from raftmft.core.fs.partials import EXPIRE_AFTER_MS
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import FOLDER
 from raftmft.core.identity.access.views import View
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import bytes_of, path_text
+from raftmft.core.ordering import order_by
 from raftmft.core.outcome import Code, Rejection
 from raftmft.core.state import Refuse, State
 
+MAX_SORTED = 100_000
+"""The most entries of a directory that are sorted for one request. The node does nothing else in the meantime."""
+ORDERS = {"name": "lower(CAST(name AS TEXT))", "kind": "i.kind", "size": "size", "mtime": "mtime"}
 _NO_TREE = ".removed"
 """Replaces the tree's name in the path of something that does not belong to any tree."""
 _STRAY_BACKSLASH = Rejection(Code.INVALID, r"a backslash in a path is written \\, a byte that is no text \xNN")
@@ -107,9 +111,10 @@ class FileBrowser:
         return FileRow(user, path_text(path), entry["id"], entry["version"], entry["mtime"], entry["mode"], digest,
                        Manifest(size, depth, ids), bool(entry.get("partial")))
 
-    def folder(self, where: str, after: str, limit: int) -> Entries | Rejection:
+    def folder(self, where: str, after: str, limit: int, *, contains: str = "", sort: str = "",
+               offset: int = 0) -> Entries | Rejection:
         """Lists the published entries of the directory "/USER/path" that sort after the name `after`. Both arguments
-        are escaped as for `file`.
+        are escaped as for `file`. `contains` selects entries by their name, and `sort` is a key of ORDERS.
         """
         user, _, text = where.removeprefix("/").partition("/")
         if not user:
@@ -118,8 +123,22 @@ class FileBrowser:
             names, last = tuple(bytes_of(name) for name in text.split("/") if name), bytes_of(after)
         except ValueError:
             return _STRAY_BACKSLASH
-        view = self._view(user)
-        return view if isinstance(view, Rejection) else self._namespace.list(view, names, last, limit)
+        if isinstance(view := self._view(user), Rejection):
+            return view
+        by_name = self._namespace.list(view, names, last, limit)
+        if isinstance(by_name, Rejection) or not (contains or sort or offset):
+            return by_name
+        db, directory = self._state.db, self._namespace.find(view, names).inode
+        selected = "parent = ? AND name > ? AND instr(lower(CAST(name AS TEXT)), lower(?))"
+        values = (directory, last, contains)
+        beyond_limit = f"SELECT 1 FROM dentries WHERE {selected} LIMIT 1 OFFSET {MAX_SORTED}"
+        if sort and db.execute(beyond_limit, values).fetchone():
+            return Rejection(Code.INVALID, f"more than {MAX_SORTED:,} entries cannot be sorted; search by name first")
+        rows = db.execute(
+            "SELECT name, i.id, i.kind, mode, uid, gid, atime, mtime, size, nlink, version, target FROM dentries d "
+            f"JOIN inodes i ON i.id = d.inode WHERE {selected} {order_by(sort, ORDERS, 'name')} LIMIT ? OFFSET ?",
+            (*values, limit, offset))
+        return [{**entry_of(row[1:], view.uid), "name": row[0]} for row in rows]
 
     def partials(self, where: str, after: int, limit: int) -> list[PartialRow] | Rejection:
         """Returns all users' partial uploads in and below the directory `where`, in ID order after the ID `after`."""

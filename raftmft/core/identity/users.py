@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import Handlers
+from raftmft.core.command import TENTH, Handlers
 from raftmft.core.fs.namespace import DIRECTORY, DIRECTORY_MODE, Namespace
 from raftmft.core.fs.partials import Partials
 from raftmft.core.identity.access.catalog import COLUMNS
@@ -20,6 +20,7 @@ from raftmft.core.identity.commands import UserAdd, UserKeyAdd, UserKeyRemove, U
 from raftmft.core.identity.credentials.key_restrictions import KeyRestrictions, parse_key_line
 from raftmft.core.identity.sessions import Ids, Sessions
 from raftmft.core.names import user_name_problem
+from raftmft.core.ordering import order_by
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
@@ -31,6 +32,9 @@ MAX_QUOTA_BYTES = 1 << 62
 MAX_SESSIONS = 1 << 31
 _COLUMNS = ("uid, name, home, password_hash, quota_bytes, max_sessions, read_only, enabled, credential, files, "
             "file_bytes, partial_bytes")
+ORDERS = {"name": "name COLLATE NOCASE", "files": "files", "used_bytes": "file_bytes + partial_bytes",
+          "quota_bytes": "quota_bytes", "sessions": "(SELECT count(*) FROM sessions WHERE uid = users.uid)",
+          "last_login": "(SELECT time_ms FROM last_logins WHERE uid = users.uid)"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,11 +92,15 @@ class Users:
         row = self._state.db.execute(f"SELECT {_COLUMNS} FROM users WHERE name = ?", (name,)).fetchone()
         return None if row is None else _user(row)
 
-    def list(self, *, contains: str = "", after: str = "", limit: int = -1) -> list[UserRow]:
-        """Returns users ordered by name, optionally only a page of those whose name includes `contains`."""
+    def list(self, *, contains: str = "", after: str = "", limit: int = -1, sort: str = "",
+             offset: int = 0) -> list[UserRow]:
+        """Returns the users whose name includes `contains`, or a page of them, ordered by name or by a key of ORDERS.
+        """
+        has_logins = self._namespace.profiles.catalog.level >= TENTH
+        order = order_by(sort, ORDERS if has_logins else {**ORDERS, "last_login": "NULL"}, "name")
         return [_user(row) for row in self._state.db.execute(
-            f"SELECT {_COLUMNS} FROM users WHERE name > ? AND instr(lower(name), lower(?)) ORDER BY name LIMIT ?",
-            (after, contains, limit))]
+            f"SELECT {_COLUMNS} FROM users WHERE name > ? AND instr(lower(name), lower(?)) {order} LIMIT ? OFFSET ?",
+            (after, contains, limit, offset))]
 
     def keys(self, name: str) -> KeyRows:
         """Returns the user's public keys, or an empty list for an unknown user."""

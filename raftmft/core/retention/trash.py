@@ -13,6 +13,7 @@ from raftmft.core.fs.uploads import Uploads
 from raftmft.core.identity.access.permissions import Principal, charge
 from raftmft.core.identity.access.views import View
 from raftmft.core.names import MAX_NAME_BYTES, check_path, path_text
+from raftmft.core.ordering import order_by
 from raftmft.core.outcome import Code, Rejection
 from raftmft.core.retention.commands import FileRestore
 from raftmft.core.retention.enforcement.policies import Policy
@@ -22,6 +23,7 @@ from raftmft.text.display import clipped
 MAX_ARCHIVED_NAMES = 16
 FIRST_DIRECTORY = 1 << 52
 """One log entry can create many directories here, so their IDs come from a counter that starts above any Raft index."""
+ORDERS = {"path": "path COLLATE NOCASE", "version": "version", "since": "time_ms", "size": "size"}
 _SHOWN = ("version", "path", "file", "at", "time_ms", "size", "digest")
 
 
@@ -34,10 +36,12 @@ class TrashStore:
         self._uploads, self._audit, self._policies = uploads, audit, namespace.gate.policies
         self._rows = self._policies.rows
 
-    def kept(self, where: str, *, trash: bool, after: int, limit: int) -> list[dict[str, Any]] | Rejection:
+    def kept(self, where: str, *, trash: bool, after: int, limit: int, contains: str = "", sort: str = "",
+             offset: int = 0) -> list[dict[str, Any]] | Rejection:
         """Lists the kept content of one file or, with `trash`, the trash at and below a path, ordered by version.
 
-        In each item, "replaced" is True if something currently exists at its path.
+        `contains` selects items by their path, and `sort` is a key of ORDERS. In each item, "replaced" is True if
+        something currently exists at its path.
         """
         try:
             tree, view, names = self._locate(where)
@@ -47,8 +51,8 @@ class TrashStore:
         which, values = (("tree = ? AND +file = 0 AND instr(path || '/', ?) = 1", (view.uid, below)) if trash
                          else self._of_file(view, names))
         rows = [dict(zip(_SHOWN, row, strict=True)) for row in self._rows(
-            f"SELECT {', '.join(_SHOWN)} FROM kept WHERE {which} AND version > ? ORDER BY version LIMIT ?",
-            *values, after, limit)]
+            f"SELECT {', '.join(_SHOWN)} FROM kept WHERE {which} AND version > ? AND instr(lower(path), lower(?)) "
+            f"{order_by(sort, ORDERS, 'version')} LIMIT ? OFFSET ?", *values, after, contains, limit, offset)]
         return [{**row, "path": tree + row["path"],
                  "replaced": bool(self.inode_at(*self._locate(tree + row["path"])[1:]))} for row in rows]
 

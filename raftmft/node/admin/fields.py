@@ -58,6 +58,13 @@ def limit_field(things: str, default: int | None = None, high: int = 10_000) -> 
     return Field("limit", "whole", f"the maximum number of {things}; default: {default or 'all'}", low=1, high=high)
 
 
+def sort_fields(keys: Iterable[str]) -> tuple[Field, Field]:
+    """Returns the query fields `sort` and `offset` of a list that can be sorted by these keys."""
+    choices = tuple(sign + key for key in keys for sign in ("", "-"))
+    return (Field("sort", "text", "the key to sort by, preceded by - for descending order", choices=choices),
+            Field("offset", "whole", "the number of entries to skip, to get further pages of a sorted list"))
+
+
 def fields_of(model: type[Resource], without: Container[str] = ()) -> tuple[Field, ...]:
     """Returns the fields of a resource, for a request."""
     shapes = {name: Shape.of(field) for name, field in model.fields().items()}

@@ -6,14 +6,14 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from raftmft.core.fs.browser import FileRow
+from raftmft.core.fs.browser import ORDERS, FileRow
 from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE, IDS_PER_INDEX, Manifest, split_ids
 from raftmft.core.names import text_of
 from raftmft.core.outcome import Rejection
 from raftmft.errors import RaftmftError
 from raftmft.node.admin.api import V1, Call, Operation
 from raftmft.node.admin.audit import iso
-from raftmft.node.admin.fields import Field, limit_field
+from raftmft.node.admin.fields import Field, limit_field, sort_fields
 from raftmft.node.chunks.health import Placing, ReadIndex, WhoHolds, examine
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
@@ -59,7 +59,9 @@ class FilesApi:
                           Field("limit", "whole", f"the maximum number of chunks to show; default: {DEFAULT_CHUNKS}",
                                 high=MAX_CHUNKS))),
             Operation("GET", f"{V1}/files", "List a directory, sorted by name", self._list, {"files": [NAME]},
-                      query=(path, Field("after", "text", "only entries after this name"), limit)),
+                      query=(path, Field("after", "text", "only entries after this name"), limit,
+                             Field("contains", "text", "only entries with this text in their name"),
+                             *sort_fields(ORDERS))),
             Operation("GET", f"{V1}/partials", "List all users' partial uploads in and below a directory",
                       self._partials, {"partials": [PARTIAL]}, query=(path, after, limit)),
             Operation("GET", f"{V1}/uploads", "List the uploads in progress", self._uploads, {"uploads": [UPLOAD]},
@@ -67,8 +69,9 @@ class FilesApi:
 
     async def _list(self, call: Call) -> Any:
         await self._epoch.barrier()
+        query = dict(call.query)
         found = self._state.machine.browser.folder(
-            call.query["path"], call.query.get("after", ""), call.query.get("limit", MAX_NAMES))
+            query.pop("path"), query.pop("after", ""), query.pop("limit", MAX_NAMES), **query)
         if isinstance(found, Rejection):
             raise Rejected(found.code, found.text)
         return {"files": [{"name": text_of(entry["name"]), "kind": entry["kind"], "size": entry["size"],

@@ -8,9 +8,10 @@ from typing import Any
 from raftmft.core.outcome import Rejection
 from raftmft.core.retention import commands as c
 from raftmft.core.retention.enforcement.policies import OFF
+from raftmft.core.retention.trash import ORDERS
 from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
 from raftmft.node.admin.audit import iso
-from raftmft.node.admin.fields import Field, fields_of, limit_field
+from raftmft.node.admin.fields import Field, fields_of, limit_field, sort_fields
 from raftmft.node.admin.reuse import ReuseChecks
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest, Rejected
@@ -29,7 +30,8 @@ TREE = Field("path", "text", "/:FOLDER for a shared folder, or /USER for a home"
 _PATH = Field("path", "text", "/:FOLDER/path or /USER/path, escaped as in the audit log", required=True)
 POLICY_TERMS = fields_of(RetentionPolicy)
 _PAGE = (_PATH, Field("after", "whole", "only entries after this version"),
-         limit_field("entries", MAX_LISTED, high=MAX_LISTED))
+         limit_field("entries", MAX_LISTED, high=MAX_LISTED),
+         Field("contains", "text", "only entries with this text in their path"), *sort_fields(ORDERS))
 
 
 class RetentionApi:
@@ -111,9 +113,8 @@ class RetentionApi:
 
     async def _kept(self, what: str, call: Call) -> Any:
         await self._epoch.barrier()
-        found = self._retention.trash_store.kept(call.query["path"], trash=what == "trash",
-                                                 after=call.query.get("after", 0),
-                                                 limit=call.query.get("limit", MAX_LISTED))
+        query: dict[str, Any] = {"after": 0, "limit": MAX_LISTED, **call.query}
+        found = self._retention.trash_store.kept(query.pop("path"), trash=what == "trash", **query)
         if isinstance(found, Rejection):
             raise Rejected(found.code, found.text)
         return {what: [{**{key: row[key] for key in KEPT if key in row}, "index": row["at"],

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from operator import itemgetter
 from typing import Any
 
 from raftmft.core.commands import SessionKill
 from raftmft.core.outcome import Code
 from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
 from raftmft.node.admin.audit import iso
-from raftmft.node.admin.fields import Field, limit_field
+from raftmft.node.admin.fields import Field, limit_field, sort_fields
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
 from raftmft.node.state import ReplicatedState
@@ -30,7 +31,8 @@ class SessionsApi:
             Operation("GET", f"{V1}/sessions", "List the open sessions on all members, oldest first", self._list,
                       {"sessions": [SESSION]}, managers=True, query=(
                           user, Field("contains", "text", "only sessions with this text in user, address or member"),
-                          Field("after", "whole", "only sessions after this id"), limit_field("sessions"))),
+                          Field("after", "whole", "only sessions after this id"), limit_field("sessions"),
+                          *sort_fields(SESSION))),
             Operation("DELETE", f"{V1}/sessions/{{id}}", "End a session and disconnect its client", self._kill,
                       {"user": str, "member": str}, OPERATOR, (number,), managers=True),
         ]
@@ -39,12 +41,15 @@ class SessionsApi:
         await self._epoch.barrier()
         names, machine = self._names(), self._state.machine
         part = machine.managers.part_of(call.actor)
-        most = None if part is None else call.query.pop("limit", None)
-        rows = machine.sessions.page(**call.query)
-        return {"sessions": [
+        sort, first = call.query.pop("sort", ""), call.query.pop("offset", 0)
+        most = call.query.pop("limit", None) if part is not None or sort or first else None
+        found: list[dict[str, Any]] = [
             {"id": s.id, "user": s.user, "address": s.address, "member": names.get(s.member, s.member),
              "since": iso(s.started_ms), "method": s.method, "client": s.client}
-            for s in rows if machine.managers.has(part, s.user)][:most]}
+            for s in machine.sessions.page(**call.query) if machine.managers.has(part, s.user)]
+        if sort:
+            found.sort(key=itemgetter(sort.removeprefix("-")), reverse=sort.startswith("-"))
+        return {"sessions": found[first:][:most]}
 
     async def _kill(self, call: Call) -> Any:
         session = call.path["id"]

@@ -15,13 +15,13 @@ from raftmft.core.identity.access.catalog import COLUMNS
 from raftmft.core.identity.credentials.key_restrictions import with_limits
 from raftmft.core.identity.credentials.public_keys import described
 from raftmft.core.identity.credentials.saslprep import composed, login_name
-from raftmft.core.identity.users import MAX_SESSIONS, KeyRow, UserRow
+from raftmft.core.identity.users import MAX_SESSIONS, ORDERS, KeyRow, UserRow
 from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
 from raftmft.node.admin.audit import iso
 from raftmft.node.admin.effective import EFFECTIVE, effective
-from raftmft.node.admin.fields import Field, limit_field
+from raftmft.node.admin.fields import Field, limit_field, sort_fields
 from raftmft.node.admin.terms import body_of, shape_of, tidied
 from raftmft.node.audit.access import account_of
 from raftmft.node.epoch import Epoch
@@ -73,7 +73,8 @@ class UsersApi:
         return [
             Operation("GET", users, "List the users, sorted by name", self._list, {"users": [USER]}, managers=True,
                       query=(Field("contains", "text", "only users with this text in their name"),
-                             Field("after", "text", "only users after this name"), limit_field("users"))),
+                             Field("after", "text", "only users after this name"), limit_field("users"),
+                             *sort_fields(ORDERS))),
             Operation("POST", users, "Add a user", self._add, {"uid": int}, OPERATOR, body=(name, keys, *_LIMITS),
                       managers=True),
             Operation("GET", one, "Show a user", self._show, USER, where=(_NAME,), managers=True),
@@ -97,13 +98,13 @@ class UsersApi:
         machine, found = self._state.machine, []
         part = machine.managers.part_of(call.actor)
         theirs = {name for group in part or () for name in machine.catalog.members(group)}
-        most = None if part is None else call.query.pop("limit", None)
+        first, most = (0, None) if part is None else (call.query.pop("offset", 0), call.query.pop("limit", None))
         for row in machine.users.list(**call.query):
             if (part is None or row.name in theirs) and self._is_seen(part, row.name):
                 found.append(self._user(row))
                 if len(found) % USERS_PER_TURN == 0:
                     await trio.lowlevel.checkpoint()
-        return {"users": found[:most]}
+        return {"users": found[first:][:most]}
 
     def _is_seen(self, part: set[str] | None, name: str) -> bool:
         return self._state.machine.catalog.has(terms.USER, name) and self._state.machine.managers.has(part, name)
