@@ -1,7 +1,7 @@
 // The dialog that all actions share. It shows the effect, the fields, the equivalent command and the result.
 
-import { ACTIONS, asTrial, commandOf, perform, typedOf } from "./actions.js";
-import { Control } from "./forms/controls.js";
+import { ACTIONS, asTrial, commandOf, perform } from "./actions.js";
+import { Fields } from "./forms/controls.js";
 import { Impact, useImpact } from "./impact.js";
 import { html, useLayoutEffect, useRef, useState } from "./preact.js";
 import { T } from "./texts.js";
@@ -54,26 +54,19 @@ export function Dialog({ name, subject, about, onDone, onClose }) {
     }
   }
 
-  const input = ({ name, type, choices, offers, required, amount, of, multiple }) => html`
-    <${Control} ...${{ name, type, choices, offers, required, of, multiple }}
-      value=${typedOf({ type, amount }, subject[name])} hint=${words.hints?.[name]} />`;
-  const folded = action.fields.filter(({ isFolded }) => isFolded);
-  const unfold = (event) => (event.currentTarget.open = true); // so the browser can point to the invalid field
   const once = (event) => isTried && event.detail > 1 && event.preventDefault(); // a double click skips the preview
   const hasCommand = action.route && !action.fields.some(({ name, hasNoCommand }) => hasNoCommand && typed[name]);
   const told = (answer) => facts(Object.fromEntries(action.result.map((key) => [key, shown(key, answer[key])])));
   const form = () => html`
     <form onSubmit=${submit} onInput=${(event) => setTyped(valuesOf(event.currentTarget))}>
       <p id="effect" class=${wanted && !action.impact && "notice bad"}>${text(words.effect(subject))}</p>
-      ${action.fields.filter(({ isFolded }) => !isFolded).map(input)}
-      ${folded.length > 0 && html`
-        <details onInvalidCapture=${unfold}><summary>${T.more}</summary>${folded.map(input)}</details>`}
+      <${Fields} fields=${action.fields} subject=${subject} hints=${words.hints} />
       ${isTried && html`
         <div class="trial" tabindex="-1"><p>${words.tried ?? T.tried}</p>${told(trial.answer)}</div>`}
       ${action.impact && html`<${Impact} ...${preview} />`}
       ${wanted && html`<${Input} name="confirmed" label=${T.confirm(wanted)} />`}
       ${hasCommand && command(commandOf(action, values, before) + (mustTry ? " --dry-run" : ""))}
-      ${errorNotice(error)}
+      ${error?.split("\n").map(errorNotice)}
       <p role="status">${busy}</p>
       <div class="buttons">
         <button type="button" onClick=${close}>${busy ? T.close : T.cancel}</button>

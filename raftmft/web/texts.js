@@ -277,15 +277,13 @@ const COMMON = {
     member: "Leave empty for all members.",
     network: "Examples: 192.0.2.7, 192.0.2.0/24.",
     secret: "Leave empty to generate a new secret.",
-    users: "One user per line.",
     // groups, shared folders and limits
     at: "Where the folder appears, such as /inbox. Enter / to replace the home directory. "
       + "Default: the current mount path, or the folder's name.",
     download_rate: RATE,
-    groups: "One group per line.",
     hours: "Example: Mon-Fri 08:00-18:00 Europe/Berlin. Leave empty to allow any time.",
     inside: "The rights apply to this path and everything below it. Default: the whole folder.",
-    managers: "One per line: an administrator with the manager role, or token:NAME.",
+    managers: "Administrators with the manager role, or token:NAME.",
     max_directories: "The maximum number of directories and links. Enter 0 to use the option quota.max_directories.",
     max_files: "Enter 0 for no limit.",
     max_sessions: "Enter 0 for no limit.",
@@ -293,8 +291,6 @@ const COMMON = {
     names: "Example: *.csv,!tmp*. Leave empty for any name.",
     networks: "Example: 192.0.2.0/24,!192.0.2.7. Leave empty for any address.",
     quota_bytes: "Example: 50GiB. Enter 0 for no limit.",
-    rights: "A preset: read-only, drop-box (write, mkdir), pick-up (list, read, delete), all or none. "
-      + "Or a comma-separated list of list, read, write, overwrite, rename, delete, mkdir and attributes.",
     subdirectory: "Mounts only this directory of the folder, and creates it when needed. {user} is replaced by the "
       + "user name. Default: the current mount's subdirectory, or the whole folder.",
     upload_rate: RATE,
@@ -307,16 +303,14 @@ const COMMON = {
     filter: "An LDAP filter that a user's entry must match in addition to the user name.",
     group_base: "Where to search for groups. Leave empty to use the memberOf attribute.",
     group_filter: "Example: (member={dn}).",
-    group_map: "One GROUP=DN per line. Example: staff=cn=staff,dc=example,dc=com.",
+    group_map: "Members of the LDAP group belong to the group. Example of a DN: cn=staff,dc=example,dc=com.",
     key_attribute: "Default: sshPublicKey.",
     name_attribute: "Default: uid, or sAMAccountName for Active Directory.",
     servers: "One per line: ldaps://HOST, or ldap://HOST for StartTLS.",
-    template: "Settings for new accounts, one per line. Example: quota_bytes=10GiB.",
+    template: "The settings that an account gets when it is created.",
     timeout_seconds: "Default: 5.",
     // rules and events
     actions: "One per line, run in order. Example: webhook url=https://example.com/in",
-    on: "One per line: upload, download, delete, rename, mkdir, login, login-refused, quota, expiry, member-down, "
-      + "backup-failed, schedule or inspect.",
     schedule: "A cron expression. Example: 30 6 * * mon-fri Europe/Berlin.",
     waiting: "Also selects the rule's events that have not failed yet.",
     // options, documents and host keys
@@ -386,7 +380,7 @@ const COMMON = {
     // users
     userAdd: action("Add user", "Creates a user with an empty home directory. "
       + "The user can log in to any node with a public key or a password."),
-    userSet: edit(EDIT, { hints: { password: "Leave empty to keep the current password." } }),
+    userSet: edit(EDIT),
     userDisable: action("Disable", "Ends the user's sessions and blocks new logins. The user's files are kept."),
     userEnable: action("Enable", "The user can log in again."),
     userRemove: action("Remove user", ({ name }) => `Removes ${name} and deletes the user's home directory. `
@@ -420,7 +414,7 @@ const COMMON = {
     // LDAP directories
     directoryAdd: action("Add directory", "Users in this LDAP directory can log in. "
       + "Each account is created at its first login."),
-    directorySet: edit(EDIT, { hints: { bind_password: "Leave empty to keep the current password." } }),
+    directorySet: edit(EDIT),
     directoryTest: action("Test", "This node queries each server, bypassing the cache. No account is created.", {
       hints: { user: "Optional: a user to look up.", password: "Optional: that user's password, to test a login." } }),
     directoryRemove: action("Remove directory", "Users from this LDAP directory can no longer log in. "
@@ -443,7 +437,7 @@ const COMMON = {
       + "Removing a write-once policy requires approval by two keepers."),
     keepersSet: action("Set keepers", "Keepers are the only administrators who can release a legal hold or shorten a "
       + "write-once period. Two of them must approve each such change.", {
-      hints: { keepers: "One administrator or token:NAME per line. Three or more are recommended." } }),
+      hints: { keepers: "Administrators, or token:NAME. Three or more are recommended." } }),
     requestCancel: action("Cancel request", "Discards the request. The requested change is not made."),
     holdAdd: action("Add legal hold", "Files at or below the path cannot be modified or deleted "
       + "until two keepers release the hold.", { hints: { path: "Examples: /:inbox/acme, /USER." } }),

@@ -34,17 +34,35 @@ def begin(page: Page, button: str, fields: dict[str, str | bool] | None = None) 
     page.get_by_role("main").get_by_role("button", name=button, exact=True).first.click()
     dialog = page.get_by_role("dialog")
     for label, value in (fields or {}).items():
-        control = dialog.get_by_label(label, exact=True)
-        control.wait_for(state="attached")
-        if not control.is_visible():
-            dialog.get_by_text("Advanced settings").click()
-        if isinstance(value, bool):
-            control.set_checked(value)
-        elif label in ("Role", "Mode", "Type"):
-            control.select_option(value)
-        else:
-            control.fill(value)
+        enter(dialog, label, value)
     return dialog
+
+
+def enter(form: Locator, label: str, value: str | bool) -> None:
+    """Fills in a field. A picker or a group of checkboxes takes one name per line, and rights take a preset."""
+    control = form.get_by_label(label, exact=True).or_(form.locator(f'fieldset:has(> legend:text-is("{label}"))'))
+    control.wait_for(state="attached")
+    if not control.is_visible():
+        form.get_by_text("Advanced settings").click()
+    if isinstance(value, bool):
+        control.set_checked(value)
+        return
+    kind = control.evaluate("(it) => it.role === 'combobox' ? (it.name ? 'picker' : 'pickers') : it.localName")
+    if kind == "select":
+        control.select_option(value)
+    elif label == "Rights":
+        control.get_by_role("button", name=value, exact=True).click()
+    elif kind == "fieldset":
+        for choice in value.splitlines():
+            control.get_by_label(choice, exact=True).check()
+    elif kind == "pickers":
+        for name in value.splitlines():
+            control.fill(name)
+            control.press("Enter")
+    else:
+        control.fill(value)
+        if kind == "picker":
+            control.blur()  # closes the suggestions
 
 
 def do(page: Page, button: str, fields: dict[str, str | bool] | None = None) -> str:

@@ -13,7 +13,7 @@ from playwright.sync_api import expect
 from raftmft.core.options import ALWAYS_KEY
 from tests.e2e.harness import wait_for
 from tests.panel.people import Person
-from tests.panel.steps import FAST_STATUS, ONE_NODE, begin, do, row, visit
+from tests.panel.steps import FAST_STATUS, ONE_NODE, begin, do, enter, row, visit
 from tests.panel.test_for_everybody import faults
 
 
@@ -143,11 +143,26 @@ def test_a_directory_is_added_changed_and_tested(page, ann):
         closed.bind(("127.0.0.1", 0))
         url = f"ldaps://127.0.0.1:{closed.getsockname()[1]}"
         visit(page, "directories")
+        assert ann.ask("POST", "/api/v1/groups", {"name": "staff"}).status == 200
         do(page, "Add directory", {"Name": "corp", "Servers": url, "Search base": "dc=example",
                                      "Bind DN": "cn=reader,dc=example", "Bind password": "sesame"})
         page.get_by_role("link", name="corp").click()
-        do(page, "Edit: corp", {"Account template": "max_files=5"})
-        expect(page.get_by_label("Account template")).to_have_text("max_files=5")
+        dialog = begin(page, "Edit: corp", {"Note": "unfolds the advanced settings"})
+        expect(dialog.get_by_label("Bind password")).to_have_accessible_description(re.compile("A value is stored"))
+        dialog.get_by_role("button", name="Add mapping").click()
+        enter(dialog, "Group", "staff")
+        enter(dialog, "LDAP group (DN)", "cn=staff,dc=example")
+        for number, (setting, label, value) in enumerate([("max_files", "File limit", "5"),
+                                                          ("groups", "Groups", "staff")], 1):
+            dialog.get_by_role("button", name="Add setting").click()
+            setting_row = dialog.get_by_role("group", name=f"Account template, row {number}")
+            enter(setting_row, "Setting", setting)
+            enter(setting_row, label, value)
+        assert not faults(page)
+        dialog.locator(".primary").click()
+        expect(dialog).to_have_count(0)
+        expect(page.get_by_label("Account template", exact=True)).to_have_text('groups=["staff"] max_files=5')
+        assert ann.ask("GET", "/api/v1/directories/corp").json["group_map"] == ["staff=cn=staff,dc=example"]
         assert ann.ask("GET", "/api/v1/directories/corp").json["has_bind_password"] and not faults(page)
         begin(page, "Test: corp").locator(".primary").click()
         expect(page.get_by_label("Result")).to_contain_text(re.compile(f"{url}: (?!ok)"))

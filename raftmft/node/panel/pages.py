@@ -1,10 +1,11 @@
-"""Serves the static files in raftmft/web.
+"""Serves the static files in raftmft/web, and definitions.js, which is generated from the models of the resources.
 
 They are read at startup, so that after a package upgrade the panel still matches the version that is running.
 """
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 from blake3 import blake3
@@ -14,6 +15,7 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from raftmft.node.admin.guard import STATIC
+from raftmft.node.resources.forms import definitions
 
 FOLDER = Path(__file__).parents[2] / "web"
 KINDS = {".html": "text/html", ".js": "text/javascript", ".css": "text/css", ".svg": "image/svg+xml",
@@ -24,6 +26,7 @@ def open_routes() -> list[Route]:
     """Returns the routes for the page and its static files, which need no authentication."""
     files = {path.relative_to(FOLDER).as_posix(): (path.read_bytes(), KINDS[path.suffix])
              for path in FOLDER.rglob("*") if path.suffix in KINDS}
+    files["definitions.js"] = f"export const DEFINITIONS = {json.dumps(definitions())};\n".encode(), KINDS[".js"]
 
     async def give(request: Request) -> Response:
         found = files.get(request.path_params.get("name", "index.html"))

@@ -14,6 +14,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from pydantic import AfterValidator, Field, create_model
 
 from raftmft.node.resources.common import values
+from raftmft.node.resources.common.form import ADVANCED, REQUIRED, Form
 from raftmft.node.resources.common.model import Fields, Resource, model_of
 from raftmft.node.resources.common.values import Flag, Read, Text
 from raftmft.node.resources.tenants import User
@@ -167,7 +168,11 @@ def _field(default: Any, description: str) -> Any:
 
 _Line = Annotated[Text, Read(_line)]
 _DnText = Annotated[_Line, _unless_empty(_dn)]
-_Attribute = Annotated[_Line, _unless_empty(_attribute)]
+_Attribute = Annotated[_Line, _unless_empty(_attribute), ADVANCED]
+_Certificates = Annotated[str, Field(max_length=MAX_PEM_CHARS), _unless_empty(_certificates),
+                          Form("file", option="--ca-file FILE", otherwise="--ca-file ''")]
+_GroupMap = Annotated[list[Text], values.from_texts(lambda texts: sorted(set(map(_pair, _lines(texts))))),
+                      Form("group_map")]
 _TEMPLATE = {"propertyNames": {"enum": [name for name in User.fields() if name not in NOT_IN_TEMPLATE]}}
 
 
@@ -175,34 +180,39 @@ _TEMPLATE = {"propertyNames": {"enum": [name for name in User.fields() if name n
 class Directory:
     """The canonical fields of a directory. Constructing one checks nothing: `DirectoryModel` does that."""
 
-    kind: Annotated[Literal["ldap", "ad"], Read(_line)] = _field(
+    kind: Annotated[Literal["ldap", "ad"], Read(_line), REQUIRED] = _field(
         "ldap", "the type of directory: ldap (the default), or ad for Active Directory")
-    servers: Annotated[list[Text], values.from_texts(_servers)] = _field(
+    servers: Annotated[list[Text], values.from_texts(_servers), Form(option="--server {}"), REQUIRED] = _field(
         list, "the servers' URLs: ldaps://HOST[:PORT], or ldap://HOST[:PORT] for StartTLS")
-    plain: Flag = _field(False, "connect to ldap:// servers without TLS, which sends passwords unencrypted")
-    ca_certificate: Annotated[str, Field(max_length=MAX_PEM_CHARS), _unless_empty(_certificates)] = _field(
+    plain: Annotated[Flag, ADVANCED] = _field(
+        False, "connect to ldap:// servers without TLS, which sends passwords unencrypted")
+    ca_certificate: Annotated[_Certificates, ADVANCED] = _field(
         "", "the servers' CA certificate in PEM format; default: the CAs that the host trusts")
     bind_dn: _Line = _field("", "the service account that searches the directory")
-    bind_pattern: Annotated[_Line, _unless_empty(_bind_pattern)] = _field(
+    bind_pattern: Annotated[_Line, _unless_empty(_bind_pattern), ADVANCED] = _field(
         "", "the name with which a user binds, like uid={user},dc=example,dc=com")
     base: _DnText = _field("", "the base DN of user searches")
-    filter: Annotated[_Line, _unless_empty(lambda text: _filter(text, ("{user}",)))] = _field(
+    filter: Annotated[_Line, _unless_empty(lambda text: _filter(text, ("{user}",))), ADVANCED] = _field(
         "", "an additional LDAP filter that a user's entry must match")
     name_attribute: _Attribute = _field("", "the attribute with the user name; default: uid, or sAMAccountName for ad")
     key_attribute: _Attribute = _field("sshPublicKey", "the attribute with the public keys; default: sshPublicKey")
-    group_base: _DnText = _field("", "the base DN of group searches; if it is empty, the user's memberOf is read")
-    group_filter: Annotated[_Line, _unless_empty(lambda text: _filter(text, ("{user}", "{dn}")))] = _field(
+    group_base: Annotated[_DnText, ADVANCED] = _field(
+        "", "the base DN of group searches; if it is empty, the user's memberOf is read")
+    group_filter: Annotated[_Line, _unless_empty(lambda text: _filter(text, ("{user}", "{dn}"))), ADVANCED] = _field(
         "", "the LDAP filter that finds a user's groups, like (member={dn})")
-    group_map: Annotated[list[Text], values.from_texts(lambda texts: sorted(set(map(_pair, _lines(texts)))))] = _field(
+    group_map: _GroupMap = _field(
         list, "entries of the form GROUP=DN; members of the LDAP group DN belong to the cluster's group GROUP")
     require_group: Flag = _field(False, "whether only members of a mapped group may log in")
-    template: Annotated[Fields, Field(json_schema_extra=_TEMPLATE), Read(_template, (values.STRINGS,))] = _field(
+    template: Annotated[Fields, Field(json_schema_extra=_TEMPLATE), Read(_template, (values.STRINGS,)),
+                        Form("template"), ADVANCED] = _field(
         dict, "the fields of new accounts, like quota_bytes=10GiB")
-    cache_seconds: Annotated[int, Field(ge=0, le=86_400), values.READ_SECONDS] = _field(
+    cache_seconds: Annotated[int, Field(ge=0, le=86_400), values.READ_SECONDS,
+                             Form(option="--cache {}s"), ADVANCED] = _field(
         60, "how long a node caches a response of the directory, in seconds; default: 60")
-    timeout_seconds: Annotated[int, Field(ge=1, le=20), values.READ_SECONDS] = _field(
+    timeout_seconds: Annotated[int, Field(ge=1, le=20), values.READ_SECONDS,
+                               Form(option="--timeout {}s"), ADVANCED] = _field(
         5, "how long each server may take to respond, in seconds; default: 5")
-    note: _Line = _field("", "a one-line comment")
+    note: Annotated[_Line, ADVANCED] = _field("", "a one-line comment")
 
     @property
     def named_by(self) -> str:

@@ -20,6 +20,7 @@ from raftmft.node.actions.base import Invalid, Kind, check_template
 from raftmft.node.actions.inspectors import INSPECTORS
 from raftmft.node.actions.kinds import KINDS as ACTIONS
 from raftmft.node.resources.common import values
+from raftmft.node.resources.common.form import ADVANCED, REQUIRED, Form, picker
 from raftmft.node.resources.common.model import MAX_TEXTS, Fields, Resource
 from raftmft.node.resources.common.values import Flag, Size, Text
 from raftmft.text.amounts import duration_of
@@ -48,27 +49,37 @@ class Rule(Resource):
 
     unknown: ClassVar[str] = "a rule has no field"
 
-    on: _Names = Field([], description=f"the triggers: one or more of {', '.join(TRIGGERS)}")
-    enabled: Flag = Field(True, description="whether the rule is active; default: true")
-    users: _Names = Field([], description="apply the rule only to these users")
-    groups: _Names = Field([], description="apply the rule only to members of these groups")
-    folders: _Names = Field([], description="apply the rule only to files in these shared folders")
+    on: Annotated[_Names, Form("choices", choices=tuple(TRIGGERS)), REQUIRED] = Field(
+        [], description=f"the triggers: one or more of {', '.join(TRIGGERS)}")
+    enabled: Annotated[Flag, Form(otherwise="--disabled")] = Field(
+        True, description="whether the rule is active; default: true")
+    users: Annotated[_Names, picker("users", "--user {}"), ADVANCED] = Field(
+        [], description="apply the rule only to these users")
+    groups: Annotated[_Names, picker("groups", "--group {}"), ADVANCED] = Field(
+        [], description="apply the rule only to members of these groups")
+    folders: Annotated[_Names, picker("folders", "--folder {}")] = Field(
+        [], description="apply the rule only to files in these shared folders")
     names: values.Patterns = Field("", description="apply the rule only to matching file names, like *.csv,!tmp*")
-    min_bytes: Size = Field(0, description="apply the rule only to files of at least this size")
-    max_bytes: Size = Field(0, description="apply the rule only to files of at most this size; 0 means no limit")
-    networks: values.Networks = Field("", description="apply the rule only to clients from these networks")
-    actions: Annotated[list[Annotated[str, Field(max_length=MAX_RULE_BYTES)]], values.from_texts(list)] = Field(
+    min_bytes: Annotated[Size, Form(option="--min-size {}"), ADVANCED] = Field(
+        0, description="apply the rule only to files of at least this size")
+    max_bytes: Annotated[Size, Form(option="--max-size {}"), ADVANCED] = Field(
+        0, description="apply the rule only to files of at most this size; 0 means no limit")
+    networks: Annotated[values.Networks, ADVANCED] = Field(
+        "", description="apply the rule only to clients from these networks")
+    actions: Annotated[list[Annotated[str, Field(max_length=MAX_RULE_BYTES)]], values.from_texts(list),
+                       Form(option="--do {}"), REQUIRED] = Field(
         [], description="the actions in the order in which they run, each like: webhook url=https://example.com/in")
-    schedule: Annotated[str, Field(max_length=256), AfterValidator(_schedule)] = Field(
+    schedule: Annotated[str, Field(max_length=256), AfterValidator(_schedule), Form(emptied="none"), ADVANCED] = Field(
         "", description="for the trigger schedule: a cron expression, like 30 6 * * mon-fri Europe/Berlin")
     attempts: Annotated[int, Field(ge=1, le=10_000), values.READ_WHOLE] = Field(
         100, description="the maximum number of attempts for an action; default: 100")
-    parallel: Annotated[int, Field(ge=1, le=64), values.READ_WHOLE] = Field(
+    parallel: Annotated[int, Field(ge=1, le=64), values.READ_WHOLE, ADVANCED] = Field(
         8, description="the number of this rule's events that each member processes concurrently; default: 8")
-    note: Text = Field("", description="a one-line comment")
-    hold: Flag = Field(
+    note: Annotated[Text, ADVANCED] = Field("", description="a one-line comment")
+    hold: Annotated[Flag, Form(otherwise="--wait"), ADVANCED] = Field(
         False, description="for the trigger inspect: the client does not wait, and the file is pending until inspected")
-    quarantine: Annotated[Text, AfterValidator(lambda name: "" if name == "none" else composed(name))] = Field(
+    quarantine: Annotated[Text, AfterValidator(lambda name: "" if name == "none" else composed(name)),
+                          picker("folders"), ADVANCED] = Field(
         "", description="for the trigger inspect: the shared folder that receives refused files")
 
 

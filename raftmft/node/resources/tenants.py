@@ -14,6 +14,7 @@ from raftmft.core.state import Refuse
 from raftmft.node.keys import hashes
 from raftmft.node.keys.publickeys import read_public_keys
 from raftmft.node.resources.common import spelling, values
+from raftmft.node.resources.common.form import ADVANCED, HIDDEN, Form, picker
 from raftmft.node.resources.common.model import Fields, Resource
 from raftmft.node.resources.common.references import Reference, in_field
 from raftmft.node.resources.common.values import Count, Flag, Line, Names, Size, Text
@@ -26,10 +27,10 @@ class Grant(Resource):
 
     unknown: ClassVar[str] = "a grant has no"
 
-    folder: Annotated[Text, AfterValidator(composed)] = Field(description="the folder's name")
+    folder: Annotated[Text, AfterValidator(composed), picker("folders")] = Field(description="the folder's name")
     at: _Path = Field("", description="the mount point, which is the path at which the user or group sees the folder")
     path: _Path = Field("", description="the path inside the folder to which the rights apply")
-    rights: Annotated[Text, values.from_text(spelling.rights_of, values.STRINGS)] = Field(
+    rights: Annotated[Text, values.from_text(spelling.rights_of, values.STRINGS), Form("rights")] = Field(
         description=f"a comma-separated list of rights: {', '.join(rights.WORDS | rights.SETS)}")
     subdirectory: _Path = Field("", description="mount only this directory of the folder, like /{user}")
 
@@ -89,12 +90,27 @@ def _second_factor(value: Any) -> Any:
 
 
 _TYPES: dict[str, Any] = {
-    "note": Line, "enabled": Flag, "read_only": Flag, "expires": values.Expiry, "directory": Line,
-    "password_hash": Annotated[Text, values.limit_text(_hash)], "must_change_password": Flag,
-    "keys": Annotated[list[str], values.from_texts(_keys)], "groups": Names, "managers": Names,
-    "quota_bytes": Size, "max_files": Count, "max_directories": Count, "max_sessions": Count, "max_upload_bytes": Size,
-    "upload_rate": Size, "download_rate": Size,
-    "names": values.Patterns, "networks": values.Networks, "hours": values.Hours, "grants": list[Grant],
+    "note": Annotated[Line, ADVANCED],
+    "enabled": Annotated[Flag, HIDDEN],  # disabling has a preview, so it is an action of its own
+    "read_only": Annotated[Flag, Form(otherwise="--read-write")],
+    "expires": Annotated[values.Expiry, ADVANCED],
+    "directory": Annotated[Line, HIDDEN],  # set at the first login
+    "password_hash": Annotated[Text, values.limit_text(_hash), HIDDEN],
+    "must_change_password": Annotated[Flag, Form(otherwise="--may-keep-password")],
+    "keys": Annotated[list[str], values.from_texts(_keys), Form("keys", option="--key FILE")],
+    "groups": Annotated[Names, picker("groups", "--group {}")],
+    "managers": Annotated[Names, picker("managers", "--manager {}")],
+    "quota_bytes": Annotated[Size, Form(option="--quota {}")],
+    "max_files": Annotated[Count, ADVANCED],
+    "max_directories": Annotated[Count, ADVANCED],
+    "max_sessions": Annotated[Count, ADVANCED],
+    "max_upload_bytes": Annotated[Size, Form(option="--max-upload {}"), ADVANCED],
+    "upload_rate": Annotated[Size, ADVANCED],
+    "download_rate": Annotated[Size, ADVANCED],
+    "names": Annotated[values.Patterns, ADVANCED],
+    "networks": Annotated[values.Networks, ADVANCED],
+    "hours": Annotated[values.Hours, ADVANCED],
+    "grants": Annotated[list[Grant], HIDDEN],  # each grant has a form of its own
 }
 
 

@@ -1,15 +1,11 @@
 // Groups of checkboxes: any set of values, and the rights of a grant.
 
+import { DEFINITIONS } from "../definitions.js";
 import { html, useId, useLayoutEffect, useRef, useState } from "../preact.js";
 import { T } from "../texts.js";
 import { hintOf, itemsOf, Value } from "./input.js";
 
-/** As in core/identity/access/rights.py. */
-export const RIGHTS = ["list", "read", "write", "overwrite", "rename", "delete", "mkdir", "attributes"];
-export const PRESETS = {
-  "read-only": ["list", "read"], "drop-box": ["write", "mkdir"], "pick-up": ["list", "read", "delete"], all: RIGHTS,
-  none: [],
-};
+const { rights: RIGHTS, presets: PRESETS } = DEFINITIONS;
 
 /** Checkboxes that keep the order of `choices`. `words` and `about` give each choice a label and a description. */
 function Boxes({ choices, chosen, onChange, words = T.words, about = {}, required }) {

@@ -3,6 +3,10 @@
 import { listed } from "../phrases.js";
 
 export const FORMS = {
+  hints: {
+    key: "In OpenSSH, RFC 4716 (PuTTYgen) or PEM format.",
+    keys: "One or more keys in OpenSSH, RFC 4716 (PuTTYgen) or PEM format.",
+  },
   forms: {
     isStored: "A value is stored. Leave empty to keep it.",
     typeToSearch: "Type to search", suggestions: "Suggestions", noNames: "No matches.",
@@ -14,6 +18,8 @@ export const FORMS = {
     loaded: (names) => `Loaded ${listed(names)}.`,
     notText: "This is not a text file. Choose another file.",
     tooLarge: (name, most) => `${name} is larger than ${most}. Choose another file.`,
+    addMapping: "Add mapping", addSetting: "Add setting", setting: "Setting", ldapGroup: "LDAP group (DN)",
+    row: (list, number) => `${list}, row ${number}`, removeRow: "Remove",
     presets: {
       "read-only": "Can list and download files.",
       "drop-box": "Can upload new files, but cannot list, download or replace them.",

@@ -12,6 +12,7 @@ from pydantic_core import core_schema
 from raftmft.core.identity.access.fields import MAX_WHOLE
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.node.resources.common import spelling
+from raftmft.node.resources.common.form import Form
 from raftmft.node.resources.common.model import MAX_TEXT
 from raftmft.node.resources.common.references import ENV, FILE, Reference, in_field
 
@@ -81,15 +82,16 @@ FLAG_WORDS: dict[str, Any] = {"enum": [*_FLAG_WORDS, 0, 1]}
 READ_WHOLE = from_text(spelling.whole_of)
 READ_SECONDS = from_text(spelling.seconds_in)
 READ_COUNT = from_text(spelling.or_no_limit(spelling.whole_of, 0))
+_LIMIT = Form(emptied="none")
 
 Text = Annotated[str, Field(max_length=MAX_TEXT)]
 Line = Annotated[Text, from_text(str, SCALAR)]
 Flag = Annotated[bool, from_text(spelling.flag_of, FLAG_WORDS)]
 Count = Annotated[int, Field(ge=0, le=MAX_WHOLE), READ_COUNT]
-Size = Annotated[int, Field(ge=0, le=MAX_WHOLE), from_text(spelling.or_no_limit(spelling.bytes_in, 0))]
+Size = Annotated[int, Field(ge=0, le=MAX_WHOLE), from_text(spelling.or_no_limit(spelling.bytes_in, 0)), Form("size")]
 Names = Annotated[list[str], from_texts(lambda texts: sorted({composed(text) for text in texts if text}))]
-Patterns = Annotated[Text, limit_text(spelling.patterns_of)]
-Networks = Annotated[Text, limit_text(spelling.networks_of)]
-Hours = Annotated[Text, limit_text(spelling.hours_of)]
-Expiry = Annotated[Text, limit_text(spelling.expiry_of)]
+Patterns = Annotated[Text, limit_text(spelling.patterns_of), _LIMIT]
+Networks = Annotated[Text, limit_text(spelling.networks_of), _LIMIT]
+Hours = Annotated[Text, limit_text(spelling.hours_of), _LIMIT]
+Expiry = Annotated[Text, limit_text(spelling.expiry_of), _LIMIT, Form("time")]
 Secret = Annotated[Any, PlainValidator(reference_of), WithJsonSchema(REFERENCE)]

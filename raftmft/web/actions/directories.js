@@ -1,0 +1,17 @@
+// Actions on LDAP directories.
+
+import { T } from "../texts.js";
+import { admin, field, fieldsOf, needed, password, secret } from "./fields.js";
+
+const ofDirectory = fieldsOf("directory", {
+  first: ["kind", "servers", "base", "bind_dn", field("bind_password", "--bind-password-stdin", secret)] });
+
+export const DIRECTORIES = {
+  directoryAdd: admin("POST /directories", "directory add {name}", { fields: [needed("name"), ...ofDirectory] }),
+  directorySet: admin("PATCH /directories/{name}", "directory set {name}", { fields: ofDirectory, edits: true }),
+  directoryTest: admin("POST /directories/{name}/test", "directory test {name}", {
+    fields: [field("user", "--user {}"), password], result: ["outcome"],
+    reword: (answer) => ({ outcome: T.tested(answer) }) }),
+  directoryRemove: admin("DELETE /directories/{name}", "directory remove {name}", {
+    confirm: "name", leadsTo: "directories", impact: "directory-remove?name" }),
+};

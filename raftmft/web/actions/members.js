@@ -1,0 +1,31 @@
+// Actions on members and on the cluster as a whole.
+
+import { checkFiles, doctor, removeMember } from "../jobs.js";
+import { admin, field, flag, needed, operator, picker, ttl, viewer, whole } from "./fields.js";
+
+const MODES = ["active", "standby", "witness"];
+
+export const MEMBERS = {
+  join: admin("POST /join-tokens", "token create", {
+    fields: [needed("mode", "--mode {}", { choices: MODES }), ttl], result: ["token", "expires"] }),
+  drain: operator("PATCH /members/{name}", "member drain {name}", { body: { mode: "draining" } }),
+  undrain: operator("PATCH /members/{name}", "member undrain {name}", { body: { mode: "undrain" } }),
+  mode: operator("PATCH /members/{name}", "member set-mode {name} {mode}", {
+    fields: [needed("mode", "", { choices: MODES })], impact: "member-set-mode?name&mode" }),
+  weight: operator("PATCH /members/{name}", "member set-weight {name} {weight}", {
+    fields: [needed("weight", "", whole)] }),
+  zone: operator("PATCH /members/{name}", "member set-zone {name} {zone}", {
+    fields: [field("zone")], body: { zone: "" } }),
+  lead: operator("POST /members/{name}/lead", "member transfer-leader {name}"),
+  memberRemove: admin("DELETE /members/{name}", "member remove {name}", {
+    fields: [field("at_once", "--force", flag)], confirm: "name", run: removeMember, leadsTo: "cluster",
+    impact: "member-remove?name&force={at_once}" }),
+
+  scrub: operator("POST /scrub", "scrub --now", { fields: [field("member", "--member {}", picker("members"))] }),
+  checkFiles: viewer("GET /check", "check sync", { run: checkFiles, result: ["outcome"] }),
+  doctor: operator("GET /doctor", "doctor", { run: doctor, result: ["outcome"] }),
+  optionSet: admin("PUT /config/{key}", "config set {key} {value}", { fields: [field("value")], body: { value: "" },
+    impact: "config-set?key&value" }),
+  drill: admin(null, "drill all --yes"),
+  recover: admin(null, "recover --data-dir /var/lib/raftmft --i-accept-data-loss {cluster}", { confirm: "cluster" }),
+};

@@ -1,0 +1,99 @@
+// Turns an action and the values of its form into a request, a preview and the equivalent command.
+
+import { ask } from "../api.js";
+import { exactSize, localTime, quoted } from "../format.js";
+import { T } from "../texts.js";
+
+/** Formats an API value as it would be typed into the field. */
+export function typedOf({ type, amount }, value) {
+  if (Array.isArray(value)) return value.join("\n");
+  if (value && amount === "size") return exactSize(value);
+  return value && type === "datetime-local" ? localTime(value).slice(0, 16) : value;
+}
+
+function valueOf({ type, read }, typed) {
+  if (type === "datetime-local") return typed && new Date(typed).toISOString();
+  return read ? read(typed) : typed;
+}
+
+const isFilled = (value) => (value ?? "") !== "" && value !== false;
+const isNumber = ({ type, amount }) => type === "number" || !!amount;
+
+/** The fields to send. Sending others would undo concurrent changes, and an older cluster rejects newer fields. */
+const given = (action, values, before) =>
+  action.fields.filter(({ name }) => (action.edits ? values[name] !== before[name] : isFilled(values[name])));
+
+/** Returns the command's arguments, which never include secrets. `before` has the fields' initial values. */
+export function commandOf(action, values, before = {}) {
+  const options = given(action, values, before).flatMap((one) => {
+    if (!isFilled(values[one.name])) {
+      return one.otherwise ?? one.option.replace("{}", isNumber(one) ? "0" : one.emptied ?? "''");
+    }
+    if (!one.option?.includes("{}")) return one.option;
+    return [valueOf(one, values[one.name])].flat().map((value) => one.option.replace("{}", () => quoted(value)));
+  });
+  const word = (_, key) => quoted(isFilled(values[key]) ? values[key] : action.body?.[key] ?? key.toUpperCase());
+  return [action.command.replace(/{(\w+)}/g, word), ...options].filter(Boolean).join(" ");
+}
+
+/** Performs the action and returns the response. `tell` receives progress messages. */
+export async function perform(action, values, before, tell, signal) {
+  const [method, path] = action.route.replace(/{(\w+)}/g, (_, key) => encodeURIComponent(values[key])).split(" ");
+  if (action.run) return action.run({ path, values, tell, signal });
+  const body = await bodyOf(action, values, before);
+  const answer = await ask(method, path, { body: Object.keys(body).length ? body : undefined }).then(action.reword);
+  return action.follow ? action.follow(answer, { body, isTrial: !!action.isTrial, tell, signal }) : answer;
+}
+
+/** Returns the body of the action's request. Throws an Error that names the field if a value cannot be read. */
+export async function bodyOf(action, values, before = {}) {
+  const body = { ...action.body };
+  const fields = given(action, values, before).filter(({ inRoute }) => !inRoute);
+  if (action.edits && !fields.length) throw new Error(T.unchanged);
+  for (const one of fields) {
+    if (one.repeats) {
+      if (values[one.name] !== values[one.repeats]) throw new Error(T.entriesDiffer(T.labels[one.repeats]));
+      continue;
+    }
+    const [key, inner] = (one.sentAs ?? one.name).split(".");
+    const value = await sent(one, values[one.name]);
+    body[key] = inner ? { ...body[key], [inner]: value } : value;
+  }
+  return body;
+}
+
+/** Returns the dry run of an action that has a `trial`. */
+export const asTrial = (action) => ({ ...action, body: action.trial, isTrial: true });
+
+/** Returns the values that the action's preview depends on, or null if it has none or a required field is empty. */
+export function impactInput(action, values) {
+  if (!action.impact || action.fields.some(({ name, required }) => required && !isFilled(values[name]))) return null;
+  const parameters = action.impact.split("?")[1].split("&").map((parameter) => {
+    const [key, text = `{${key}}`] = parameter.split("=");
+    const name = text.match(/^{(\w+)}$/)?.[1];
+    return { key, name, value: name ? values[name] : text };
+  });
+  const input = parameters.filter(({ name, value }) => !name || isFilled(value));
+  return input.length ? input : null;
+}
+
+/** Asks the node what the action would destroy. `input` comes from `impactInput`. */
+export async function impactOf(action, input, signal) {
+  const query = new URLSearchParams();
+  for (const { key, name, value } of input) {
+    query.set(key, await sent(action.fields.find((one) => one.name === name && one.amount) ?? {}, value));
+  }
+  return ask("GET", `/impact/${action.impact.split("?")[0]}?${query}`, { signal });
+}
+
+function sent(one, typed) {
+  if (typed === "" && isNumber(one)) return 0;
+  if (one.amount) {
+    return ask("GET", "/panel/amount", { query: { kind: one.amount, text: typed } }).catch(({ message }) => {
+      throw new Error(`${T.labels[one.name] ?? one.label}: ${message}`);
+    });
+  }
+  if (one.type !== "number") return valueOf(one, typed);
+  // Serial numbers have 64 bits. Rounding one would select another certificate, whereas a string is safely rejected.
+  return Number.isSafeInteger(Number(typed)) ? Number(typed) : JSON.rawJSON?.(typed) ?? typed;
+}

@@ -1,0 +1,55 @@
+// Actions on the audit log, host keys, certificates, administrators and API tokens.
+
+import { checkAudit } from "../jobs.js";
+import { admin, field, file, list, MANAGER, needed, operator, ROLES, secret, ttl, viewer, whole } from "./fields.js";
+
+const role = (option) => needed("role", option, { choices: [...ROLES, MANAGER] });
+
+export const SECURITY = {
+  checkAudit: viewer("GET /audit/verify", "audit verify", { run: checkAudit, result: ["outcome"] }),
+  auditKey: viewer("GET /audit/key", "audit key", { result: ["key"] }),
+  auditKeyRenew: admin("POST /audit/key", "audit key --renew", { confirm: "cluster", result: ["key"] }),
+  syslogSet: admin("PUT /audit/syslog", "audit syslog set {address}", {
+    fields: [needed("address"), needed("receiver_ca", "--ca FILE", { ...file, sentAs: "ca" }),
+      field("identity", "--identity FILE", file), needed("format", "--format {}", { choices: ["json", "cef"] }),
+      field("after_index", "--after {}", { ...whole, sentAs: "after" })] }),
+  syslogShow: viewer("GET /audit/syslog", "audit syslog show", {
+    result: ["outcome"], reword: (answer) => ({ outcome: T.syslogState(answer) }) }),
+  syslogRemove: admin("DELETE /audit/syslog", "audit syslog remove", { confirm: "cluster" }),
+
+  hostKeyAdd: admin("POST /hostkeys", "hostkey add {type}", {
+    fields: [needed("type", "", { choices: ["ed25519", "ecdsa", "rsa"] })] }),
+  hostKeyImport: admin("POST /hostkeys", "hostkey import FILE", {
+    fields: [needed("private_key", "", file)], confirm: "cluster" }),
+  hostKeyRotate: admin("POST /hostkeys/rotation", "hostkey rotate", {
+    fields: [field("overlap_s", "--overlap {}", { amount: "duration" })], confirm: "cluster",
+    impact: "hostkey-rotate?overlap_s" }),
+  hostKeyNow: admin("DELETE /hostkeys/rotation", "hostkey rotate --now", { confirm: "cluster",
+    impact: "hostkey-rotate?now=true" }),
+  hostKeyRemove: admin("DELETE /hostkeys?fingerprint={fingerprint}", "hostkey remove {fingerprint}", {
+    confirm: "type", impact: "hostkey-remove?fingerprint" }),
+  certRenew: operator("POST /certs", "cert renew"),
+  certRevoke: admin("DELETE /certs/{fingerprint}", "cert revoke {fingerprint}", { confirm: "name",
+    impact: "cert-revoke?which={fingerprint}" }),
+
+  tokenAdd: admin("POST /admin-tokens", "admin-token create {name}", {
+    fields: [needed("name"), role("--role {}")], result: ["token"] }),
+  tokenRevoke: admin("DELETE /admin-tokens/{name}", "admin-token revoke {name}", { confirm: "name",
+    impact: "admin-token-revoke?name" }),
+  adminAdd: admin("POST /admins", "admin add {name}", { fields: [needed("name"), role("--role {}")] }),
+  adminInvite: admin("POST /admins/{name}/invitation", "admin invite {name}", {
+    fields: [ttl], result: ["link", "expires"] }),
+  adminReset: admin("POST /admins/{name}/invitation", "admin reset {name}", {
+    fields: [ttl], body: { reset: true }, result: ["link", "expires"], confirm: "name", impact: "admin-remove?name" }),
+  adminRole: admin("PATCH /admins/{name}", "admin set-role {name} {role}", { fields: [role()] }),
+  adminDisable: admin("PATCH /admins/{name}", "admin disable {name}", { body: { enabled: false } }),
+  adminEnable: admin("PATCH /admins/{name}", "admin enable {name}", { body: { enabled: true } }),
+  adminRemove: admin("DELETE /admins/{name}", "admin remove {name}", { confirm: "name",
+    impact: "admin-remove?name" }),
+  oidcSet: admin("PUT /oidc", "admin oidc set {issuer}", {
+    fields: [needed("issuer"), needed("client_id", "--client-id {}"),
+      field("client_secret", "--secret-file FILE", secret),
+      needed("grants", "--grant {}", list), field("claim", "--claim {}"),
+      field("scope", "--scope {}")] }),
+  oidcRemove: admin("DELETE /oidc", "admin oidc remove", { confirm: "cluster" }),
+};

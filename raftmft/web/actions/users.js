@@ -1,0 +1,36 @@
+// Actions on users, their credentials and sessions, on user CAs and on bans.
+
+import { field, fieldsOf, file, flag, manager, needed, operator, password, secret, ttl, whole } from "./fields.js";
+
+const ofUser = (more) => fieldsOf("user", { first: ["keys", password, "must_change_password", "groups"], ...more });
+
+export const USERS = {
+  sessionEnd: manager("DELETE /sessions/{id}", "sessions kill {id}"),
+  banAdd: operator("POST /bans", "ban add {network}", {
+    fields: [needed("network"), ttl, field("reason", "--reason {}"), field("force", "--force", flag)],
+    impact: "ban-add?network&force" }),
+  banRemove: operator("DELETE /bans?network={network}", "ban remove {network}"),
+
+  userAdd: manager("POST /users", "user add {name}", { fields: [needed("name"), ...ofUser()] }),
+  userSet: manager("PATCH /users/{name}", "user set {name}", { fields: ofUser({ without: ["keys"] }), edits: true }),
+  userDisable: manager("PATCH /users/{name}", "user disable {name}", { body: { enabled: false },
+    impact: "user-disable?name" }),
+  userEnable: manager("PATCH /users/{name}", "user enable {name}", { body: { enabled: true } }),
+  userRemove: manager("DELETE /users/{name}", "user remove {name}", { confirm: "name", leadsTo: "users",
+    impact: "user-remove?name" }),
+  keyAdd: manager("POST /users/{name}/keys", "user key add {name} FILE", {
+    fields: [needed("key", "", file), field("from", "--from {}"),
+      field("expires", "--expires {}", { type: "datetime-local" })] }),
+  keyRemove: manager("DELETE /users/{name}/keys?fingerprint={fingerprint}", "user key remove {name} {fingerprint}", {
+    impact: "user-key-remove?name&fingerprint" }),
+  totpEnable: manager("POST /users/{name}/totp", "user totp enable {name}", {
+    fields: [field("secret", "--seed-file FILE", secret)], result: ["secret", "uri"] }),
+  totpDisable: manager("DELETE /users/{name}/totp", "user totp disable {name}"),
+  caAdd: operator("POST /user-cas", "user-ca add FILE", {
+    fields: [needed("name", "--name {}"), needed("key", "", file)] }),
+  caRevoke: operator("POST /user-cas/{name}/revoked", "user-ca revoke {name}", {
+    fields: [field("serial", "--serial {}", whole), field("key_id", "--key-id {}"),
+      field("fingerprint", "--key {}", { sentAs: "key" }), field("lift", "--lift", flag)], confirm: "name" }),
+  caRemove: operator("DELETE /user-cas/{name}", "user-ca remove {name}", { confirm: "name",
+    impact: "user-ca-remove?name" }),
+};
