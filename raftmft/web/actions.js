@@ -20,9 +20,10 @@
 import { BACKUPS } from "./actions/backups.js";
 import { DIRECTORIES } from "./actions/directories.js";
 import { DOCUMENTS } from "./actions/documents.js";
-import { admin, field, fieldsOf, flag, needed, operator, picker, whole } from "./actions/fields.js";
+import { admin, field, flag, needed, operator, picker, whole } from "./actions/fields.js";
 import { MEMBERS } from "./actions/members.js";
 import { RETENTION } from "./actions/retention.js";
+import { RULE_ACTIONS } from "./actions/rules.js";
 import { SECURITY } from "./actions/security.js";
 import { SHARING } from "./actions/sharing.js";
 import { USERS } from "./actions/users.js";
@@ -30,7 +31,6 @@ import { USERS } from "./actions/users.js";
 export { MANAGER, mayDo } from "./actions/fields.js";
 export { asTrial, commandOf, impactInput, impactOf, perform, typedOf } from "./actions/perform.js";
 
-const ofRule = (more) => fieldsOf("rule", { first: ["enabled", "on", "actions"], ...more });
 const whichEvents = [
   field("id", "{}", whole), field("rule", "--rule {}", picker("rules")), field("waiting", "--waiting", flag)];
 
@@ -44,9 +44,7 @@ export const ACTIONS = {
   ...SHARING,
   ...USERS,
 
-  ruleAdd: admin("POST /rules", "rule add {name}", {
-    fields: [needed("name"), ...ofRule({ without: ["enabled"] })], body: { enabled: true } }),
-  ruleSet: admin("PATCH /rules/{name}", "rule set {name}", { fields: ofRule(), edits: true }),
+  ...RULE_ACTIONS,
   ruleRemove: admin("DELETE /rules/{name}", "rule remove {name}", { confirm: "name", leadsTo: "rules",
     impact: "rule-remove?name" }),
   inspectionRelease: admin("POST /inspections/release", "inspection release", { fields: [needed("id", "{}", whole)] }),

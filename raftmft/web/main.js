@@ -21,6 +21,7 @@ import { Folder, Folders, Group, Groups } from "./pages/sharing.js";
 import { Invitation, SignIn } from "./pages/signin.js";
 import { Authorities, User, Users } from "./pages/users.js";
 import { html, Panel, render, useEffect, useLayoutEffect, useRef, useState } from "./preact.js";
+import { RuleEditor } from "./rule-editor/editor.js";
 import { T } from "./texts.js";
 import { badge, errorNotice, href, icon, Input, link, place, text, word } from "./widgets.js";
 import { HeaderActions } from "./widgets/buttons.js";
@@ -74,6 +75,7 @@ const DETAILS = {
   file: [File, "files"],
   target: [BackupTarget, "backups"],
   rule: [Rule, "rules"],
+  "rule-editor": [RuleEditor, "rules"],
 };
 const PAGES = Object.assign({}, DETAILS, ...Object.values(MENU));
 const FRONT_PAGE = "cluster";

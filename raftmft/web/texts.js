@@ -5,6 +5,7 @@ import * as ofBackups from "./backup-texts.js";
 import { number, size } from "./format.js";
 import { action, counted, edit, listed, merged, sentence } from "./phrases.js";
 import { FORMS } from "./texts/forms.js";
+import { RULES } from "./texts/rules.js";
 import { SHELL } from "./texts/shell.js";
 
 export { sentence };
@@ -310,8 +311,6 @@ const COMMON = {
     template: "The settings that an account gets when it is created.",
     timeout_seconds: "Default: 5.",
     // rules and events
-    actions: "One per line, run in order. Example: webhook url=https://example.com/in",
-    schedule: "A cron expression. Example: 30 6 * * mon-fri Europe/Berlin.",
     waiting: "Also selects the rule's events that have not failed yet.",
     // options, documents and host keys
     document: "JSON, in the same format as an export.",
@@ -447,8 +446,6 @@ const COMMON = {
       hints: { to: "Leave empty to restore it to its original path." } }),
 
     // rules and inspection
-    ruleAdd: action("Add rule", "The rule applies only to activity that occurs after it is added."),
-    ruleSet: edit("Events that are already waiting keep their old actions until you retry them."),
     ruleRemove: action("Remove rule", "A rule can be removed only after all of its events are done or dropped."),
     eventRetry: action("Retry events", `${WHICH_EVENTS} Retried events use the rule's current actions.`),
     eventDrop: action("Drop events", `${WHICH_EVENTS} Dropped events are never delivered.`),
@@ -511,4 +508,5 @@ export const T = merged(
   COMMON,
   SHELL,
   FORMS,
+  RULES,
 );

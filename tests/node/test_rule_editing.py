@@ -137,7 +137,7 @@ async def test_each_error_of_a_draft_names_its_cause(w, draft, causes):
 
 
 async def test_a_check_commits_nothing_and_gives_the_next_run_and_a_command_without_secrets(w):
-    step = {"kind": "webhook", "options": {"url": "https://example.com/?a='", "secret": "sesame"}}
+    step = {"kind": "webhook", "options": {"url": "https://example.com/?a='\" b", "secret": "sesame"}}
     checked = await w.api.do("POST", CHECK, {"name": "it's", "new": True, "on": ["schedule"], "enabled": False,
                                              "schedule": "30 6 * * * Asia/Tokyo", "attempts": 3, "steps": [step]})
     assert not checked["errors"] and not w.commands and "sesame" not in str(checked)
@@ -145,4 +145,4 @@ async def test_a_check_commits_nothing_and_gives_the_next_run_and_a_command_with
     _, verb, *words = shlex.split(checked["command"])
     given = rule_commands.commands[verb].make_context(verb, words).params
     assert (verb, given["name"], given["enabled"], given["attempts"]) == ("add", "it's", False, 3)
-    assert shlex.split(given["actions"][0]) == ["webhook", "url=https://example.com/?a='", "secret=@FILE"]
+    assert shlex.split(given["actions"][0]) == ["webhook", "url=https://example.com/?a='\" b", "secret=@FILE"]

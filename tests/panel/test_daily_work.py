@@ -11,6 +11,7 @@ import pytest
 from playwright.sync_api import expect
 
 from raftmft.core.audit.log import KINDS
+from raftmft.node.resources.rules import Rule
 from tests.cli.test_commands import LEAVES
 from tests.core.machine_world import key_line
 from tests.e2e.harness import wait_for
@@ -210,8 +211,10 @@ def test_every_change_of_the_api_is_an_action_with_its_role_its_fields_and_a_rea
         "paths"].items() for method, about in methods.items()}
     sent = {"post /backups": set()}  # a download
     sent["post /members//fault"] = {"kind", "seconds"}  # a step of raftmft drill, which needs SFTP clients
-    for route in ("post /rules", "patch /rules/"):  # only commands resolve references to files and variables
-        sent[route] = {"secrets"}
+    rule = {*Rule.fields(), "steps", "secrets"}  # sent by the rule editor, except what only commands need
+    sent |= {"post /rules": {*rule, "name"}, "patch /rules/": {*rule, "version"},
+             "post /rule-check": {*rule, "name", "new"} - {"actions", "secrets"},
+             "post /action-test": {"step", "rule", "inspect"}}
     sent |= {"post /file/restores//start": set(), "delete /file/restores/": set(),  # later steps, in backup-jobs.js
              "post /recreate/finish": {"kind", "name", "from", "enable", "snapshot", "complete"}}
     for action in actions:

@@ -1,5 +1,7 @@
 """Rules and events in the panel."""
 
+import re
+
 from playwright.sync_api import expect
 
 from tests.e2e.harness import wait_for
@@ -9,12 +11,12 @@ from tests.panel.test_for_everybody import faults
 
 @ONE_NODE
 def test_a_failed_event_is_seen_and_dropped(page, cluster):
-    visit(page, "rules")
-    do(page, "Add rule", {"Name": "r", "Triggers": "upload", "Actions": "copy to=/:nowhere/", "Maximum attempts": "1"})
+    cluster.run("rule", "add", "r", "--on", "upload", "--do", "copy to=/:nowhere/", "--attempts", "1")
     cluster.sftp("n1", f"put {__file__} '<b>ruled'\nrm '<b>ruled'\n")
     wait_for("it to fail", lambda: b"nowhere" in cluster.run("event", "list", "--failed").stdout)
+    visit(page, "rules")
     page.get_by_role("link", name="r", exact=True).click()
-    expect(page.get_by_role("main")).to_contain_text("copy to=/:nowhere/ input: the source file")
+    expect(page.locator(".action-card")).to_contain_text(re.compile("Copy the file.*the source file.*/:nowhere/"))
     assert not faults(page)
     visit(page, "events?state=failed")
     expect(row(page, "<b>ruled")).to_contain_text("no folder nowhere")

@@ -8,7 +8,6 @@ the number of the stored action (from 1) in "stored". As with lines, that works 
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -69,7 +68,12 @@ def option_at_fault(name: str, error: ValueError) -> str:
 
 
 def command_line(action: Action) -> str:
-    """Returns the value of --do for an action, in which each secret, and any text that begins with @, is @FILE."""
+    """Returns the value of --do for an action, with @FILE for each secret and each text that needs a file."""
     return " ".join([action.name, *(
         f"{option}=@FILE" if option in action.secrets or value.startswith("@") or "\n" in value
-        else f"{option}={shlex.quote(value)}" for option, value in action.given.items())])
+        else f"{option}={_quoted(value)}" for option, value in action.given.items())])
+
+
+def _quoted(value: str) -> str:
+    """Uses double quotes, and only if necessary, because the whole line is put in single quotes for the shell."""
+    return '"' + re.sub(r'["\\]', r"\\\g<0>", value) + '"' if re.search(r"""[\s"'\\]""", value) else value

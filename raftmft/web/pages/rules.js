@@ -1,41 +1,100 @@
-// The Rules and Rule pages.
+// The list of rules, and the page of one rule. The editor is in rule-editor/.
 
-import { useAnswer } from "../api.js";
-import { quoted } from "../format.js";
-import { html } from "../preact.js";
+import { mayDo } from "../actions.js";
+import { ask, useAnswer, useLoaded } from "../api.js";
+import { exactSize, quoted } from "../format.js";
+import { html, Panel, useContext } from "../preact.js";
 import { T } from "../texts.js";
-import { buttons, facts, lines, link, Loaded, Table, text, when } from "../widgets.js";
+import {
+  buttons, emptyState, facts, href, lines, link, Loaded, pageActions, PagedTable, text, tonedBadge, when, word,
+} from "../widgets.js";
 
+const W = T.rules;
+const TONES = { enabled: "good", disabled: "idle", broken: "bad", failing: "bad" };
+const CONDITIONS = ["folders", "names", "users", "groups", "min_bytes", "max_bytes", "networks"];
+
+const stateOf = ({ enabled, problems, failed }) =>
+  (!enabled ? "disabled" : problems.length ? "broken" : failed ? "failing" : "enabled");
+const stateBadge = (state) => tonedBadge(TONES[state], word(state), state);
 const counted = (state) => (count, { name }) => link(String(count), "events", { rule: name, state });
 const problemsOf = ({ name, problems, enabled }) => problems.map((line) => html`
-  <p class=${enabled ? "notice bad" : "notice"}><strong>${text(name)}</strong>: ${text(line)}</p>`);
+  <p class=${enabled ? "notice bad" : "notice idle"}><strong>${text(name)}</strong>: ${text(line)}</p>`);
+
+function EditorLink({ label, name, class: style = "" }) {
+  const { role } = useContext(Panel);
+  return mayDo(role, "admin") && html`<a class="button ${style}" href=${href("rule-editor", { name })}>${label}</a>`;
+}
 
 export function Rules() {
+  const select = {
+    key: ({ name }) => name, about: ({ name }) => name, subject: ({ name }) => ({ name }),
+    actions: ["ruleEnable", "ruleDisable", "ruleRemove"],
+  };
+  const empty = emptyState(W.none, W.purpose, html`<${EditorLink} label=${W.first} class="primary" />`);
   const show = ({ rules }) => html`
     ${rules.flatMap(problemsOf)}
-    <${Table} label=${T.pages.rules} rows=${rules} columns=${{
-      name: (name) => link(name, "rule", { name }),
-      on: (all) => all.join(", "),
-      enabled: null, waiting: counted("waiting"), failed: counted("failed"), done: counted("done"), missed: null,
-    }} />`;
+    <${PagedTable} label=${T.pages.rules} rows=${rules.map((rule) => ({ ...rule, state: stateOf(rule) }))}
+      select=${select} empty=${empty} tone=${({ state }) => TONES[state] === "bad" && "bad"} columns=${{
+        name: (name) => link(name, "rule", { name }),
+        state: stateBadge,
+        on: (all) => all.join(", "),
+        steps: (steps) => steps.map(({ kind }) => kind).join(" → "),
+        waiting: counted("waiting"), failed: counted("failed"), done: counted("done"), missed: null,
+      }} />`;
   return html`
-    ${buttons(["ruleAdd"])}
+    ${pageActions(html`<${EditorLink} label=${W.add} />`)}
     <${Loaded} state=${useAnswer("/rules")} show=${show} words="rule list" />`;
 }
 
-export function Rule({ query: { name = "?" } }) {
-  const show = (rule) => {
-    const { name, actions, inputs, warnings, problems, next_run, ...rest } = rule;
-    const said = Object.entries(rest).map(([key, value]) => [key, value?.join?.(", ") ?? value]);
-    return html`
-      <h2>${text(name)}</h2>
-      ${problemsOf(rule)}
-      ${warnings.map((line) => html`<p class="notice">${text(line)}</p>`)}
-      ${facts({ ...Object.fromEntries(said.filter(([, value]) => value)), enabled: rule.enabled,
-        ...(next_run && { next_run: when(next_run) }) })}
-      ${lines(T.labels.actions, actions.flatMap((line, at) => [line, ...(inputs[at] ? [T.gets(inputs[at])] : [])]))}
-      ${buttons(["ruleSet", "ruleRemove"], rule, name)}`;
+function Step({ step, kind, input }) {
+  const valueOf = ({ name, label, choices }) => {
+    if (step.secrets.includes(name)) return html`<em>${step.lacks_secrets ? W.lacking : W.hidden}</em>`;
+    const value = step.options[name].trim();
+    if (value.includes("\n")) return lines(label, value.split(/\r?\n/));
+    return text(choices.find((one) => one.value === value)?.label ?? value);
   };
-  return html`<${Loaded} state=${useAnswer(`/rules/${encodeURIComponent(name)}`)} show=${show}
+  const given = kind.options.filter(({ name }) => step.options[name] || step.secrets.includes(name));
+  return html`
+    <li class="action-card">
+      <h3>${T.ruleEditor.actionName(step.stored, kind.title)}</h3>
+      ${input && html`<small>${T.ruleEditor.gets(input)}</small>`}
+      ${given.length > 0 && html`
+        <dl>${given.map((option) => html`<div><dt>${option.label}</dt><dd>${valueOf(option)}</dd></div>`)}</dl>`}
+    </li>`;
+}
+
+function Details({ rule, schema }) {
+  const { name, enabled, next_run, schedule, note, quarantine, hold, attempts, parallel, missed, loops } = rule;
+  const shown = (key) => (key.endsWith("_bytes") ? exactSize(rule[key]) : [rule[key]].flat().join(", "));
+  const conditions = CONDITIONS.filter((key) => rule[key] && rule[key].length !== 0);
+  const counts = Object.fromEntries(["waiting", "failed", "done"].map((key) => [key, counted(key)(rule[key], rule)]));
+  return html`
+    ${pageActions(html`<${EditorLink} label=${W.edit} name=${name} />`,
+      buttons([enabled ? "ruleDisable" : "ruleEnable", "ruleRemove"], { name }, name))}
+    ${problemsOf(rule)}
+    ${rule.warnings.map((line) => html`<p class="notice warn">${text(line)}</p>`)}
+    ${facts({
+      state: stateBadge(stateOf(rule)), on: rule.on.join(", "), ...(schedule && { schedule }),
+      ...(next_run && { next_run: when(next_run) }), ...counts, ...(missed && { missed }), ...(loops && { loops }),
+      ...(note && { note }) })}
+    <h2>${W.conditions}</h2>
+    ${conditions.length ? html`
+      <dl>
+        ${conditions.map((key) => html`
+          <div><dt>${T.ruleEditor.labels[key] ?? T.labels[key]}</dt><dd>${text(shown(key))}</dd></div>`)}
+      </dl>` : html`<p class="card">${W.noConditions}</p>`}
+    <h2>${T.labels.steps}</h2>
+    <ol class="action-cards">
+      ${rule.steps.map((step, at) => html`
+        <${Step} step=${step} kind=${schema.kinds.find((kind) => kind.name === step.kind)} input=${rule.inputs[at]} />`)}
+    </ol>
+    <h2>${W.settings}</h2>
+    ${facts({ ...(rule.on.includes("inspect") && { hold, quarantine: quarantine || T.none }), attempts, parallel })}`;
+}
+
+export function Rule({ query: { name = "?" } }) {
+  const path = `/rules/${encodeURIComponent(name)}`;
+  const state = useLoaded(path, () => Promise.all([ask("GET", path), ask("GET", "/rule-schema")]));
+  return html`<${Loaded} state=${state} show=${([rule, schema]) => html`<${Details} ...${{ rule, schema }} />`}
     words="rule show ${quoted(name)}" />`;
 }

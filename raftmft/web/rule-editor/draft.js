@@ -1,0 +1,89 @@
+// The rule that is being edited, as plain data, and the requests that follow from it.
+//
+// A *card* is one action: `{id, kind, options, original, removed}`. `options` has only the options that differ from
+// their defaults or that the stored action spells out, so an action that is not edited is sent back exactly as it came.
+// `original` is the stored step, if any, and `removed` names those of its secrets that are to be deleted.
+
+import { ask } from "../api.js";
+import { exactSize } from "../format.js";
+
+export const INSPECT = "inspect";
+export const SCHEDULE = "schedule";
+const SIZES = ["min_bytes", "max_bytes"];
+const NUMBERS = ["attempts", "parallel"];
+let lastId = 0;
+
+export const newCard = (kind, original = null) =>
+  ({ id: ++lastId, kind, options: { ...original?.options }, original, removed: [] });
+
+/** Returns the rule's fields as the form shows them. */
+export function fieldsOf(rule, { defaults }) {
+  const typed = (name, value) =>
+    (SIZES.includes(name) ? (value ? exactSize(value) : "") : NUMBERS.includes(name) ? String(value) : value);
+  return Object.fromEntries(Object.keys(defaults).filter((name) => name !== "actions")
+    .map((name) => [name, typed(name, (rule ?? defaults)[name])]));
+}
+
+export const isYes = (schema, text) => schema.yes.includes(text.trim().toLowerCase());
+
+/** Returns the card with another value for an option. Restoring a value also restores its original spelling. */
+export function withOption(schema, card, option, value) {
+  const meaning = (text) => (option.control === "flag" ? isYes(schema, text)
+    : option.control === "choice" ? text.toLowerCase() : text.replace(/\r\n?/g, "\n"));
+  const [before, options] = [card.original?.options[option.name], { ...card.options, [option.name]: value }];
+  if (before !== undefined && meaning(before) === meaning(value)) options[option.name] = before;
+  else if (meaning(option.default) === meaning(value)) delete options[option.name];
+  return { ...card, options };
+}
+
+/** The stored secrets that have been neither replaced nor removed. */
+export const keptSecrets = (card) =>
+  (card.original?.secrets ?? []).filter((name) => !card.options[name] && !card.removed.includes(name));
+
+const sorted = (options) => JSON.stringify(Object.entries(options).sort());
+export const isChanged = (card) =>
+  !card.original || card.removed.length > 0 || sorted(card.options) !== sorted(card.original.options);
+
+export const stepOf = (card) =>
+  ({ kind: card.kind, options: card.options, secrets: keptSecrets(card), stored: card.original?.stored ?? 0 });
+
+/** For each card, the card whose result it works on, or null for the source file. As in node/rules/inputs.py. */
+export function producersOf(kinds, cards) {
+  return cards.map(({ kind, options: { file } }, at) => cards.slice(0, at).findLast((earlier) => (
+    file === "result" ? kinds[earlier.kind].has_result
+      : !file && kinds[kind].takes_result_of.includes(earlier.kind))) ?? null);
+}
+
+/** Returns the typed fields that differ from `initial`. Settings of a trigger that is not chosen are reset. */
+export function changedFields(fields, initial) {
+  const effective = {
+    ...fields,
+    ...(!fields.on.includes(SCHEDULE) && { schedule: "" }),
+    ...(!fields.on.includes(INSPECT) && { hold: false, quarantine: "" }),
+  };
+  const text = (value) => JSON.stringify(Array.isArray(value) ? value.toSorted() : value);
+  return Object.fromEntries(Object.entries(effective).filter(([name, value]) => text(value) !== text(initial[name])));
+}
+
+export const haveStepsChanged = (cards, rule) => !rule || cards.length !== rule.steps.length
+  || cards.some((card, at) => isChanged(card) || card.original.stored !== at + 1);
+
+/** Converts typed fields for the API. Returns `{body, errors}`; a field that has an error is not in the body. */
+export async function bodyOf(typed, words) {
+  const [body, errors] = [{}, []];
+  for (const [field, value] of Object.entries(typed)) {
+    try {
+      if (SIZES.includes(field)) {
+        body[field] = value.trim() ? await ask("GET", "/panel/amount", { query: { kind: "size", text: value } }) : 0;
+      } else if (NUMBERS.includes(field)) {
+        if (!/^\d{1,9}$/.test(value) || !Number(value) || Number(value) > words.most[field]) {
+          throw new Error(words.between(words.most[field]));
+        }
+        body[field] = Number(value);
+      } else body[field] = value;
+    } catch ({ message }) {
+      errors.push({ step: 0, field, text: message });
+    }
+  }
+  return { body, errors };
+}

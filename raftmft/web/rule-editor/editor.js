@@ -1,0 +1,182 @@
+// The page that adds or edits a rule. The node checks the draft as it changes, and supplies the equivalent command.
+
+import { ask } from "../api.js";
+import { Choices, Input, Picker } from "../forms/controls.js";
+import { itemsOf } from "../forms/input.js";
+import { html, Panel, useContext, useEffect, useLayoutEffect, useRef, useState } from "../preact.js";
+import { T } from "../texts.js";
+import { command, errorNotice, href, text, when } from "../widgets.js";
+import { Actions } from "./actions.js";
+import { Bound } from "./bound.js";
+import { bodyOf, changedFields, fieldsOf, haveStepsChanged, INSPECT, newCard, SCHEDULE, stepOf } from "./draft.js";
+
+const W = T.ruleEditor;
+const CHECK_PAUSE_MS = 300;
+const LISTS = ["on", "users", "groups", "folders"];
+const CONDITIONS = ["folders", "names", "users", "groups", "min_bytes", "max_bytes", "networks"];
+const pathOf = (name) => `/rules/${encodeURIComponent(name)}`;
+
+/** Loads the rule only once: reloading it, as other pages do, would discard what has been typed. */
+export function RuleEditor({ query: { name } }) {
+  const { role } = useContext(Panel);
+  const [loads, setLoads] = useState(0);
+  const [{ key, schema, rule, error }, setLoaded] = useState({});
+  const wanted = JSON.stringify([name, loads]);
+  useEffect(() => {
+    let isWanted = true;
+    Promise.all([ask("GET", "/rule-schema"), name && ask("GET", pathOf(name))])
+      .then(([schema, rule]) => ({ schema, rule }), ({ message }) => ({ error: message }))
+      .then((loaded) => isWanted && setLoaded({ key: wanted, ...loaded }));
+    return () => (isWanted = false);
+  }, [wanted]);
+  if (key !== wanted) return html`<p class="empty" aria-busy="true">${T.loading}</p>`;
+  if (error) return errorNotice(error);
+  return html`
+    ${role !== "admin" && html`<p class="notice warn">${W.needsAdmin}</p>`}
+    <${Editor} key=${key} schema=${schema} rule=${rule || null} onReload=${() => setLoads(loads + 1)} />`;
+}
+
+/** Returns the request for the draft, and the node's verdict. Each error of an action has the id of its `card`. */
+async function checked({ name, rule, changes, cards }, signal) {
+  const { body, errors } = await bodyOf(changes, W);
+  if (haveStepsChanged(cards, rule)) body.steps = cards.map(stepOf);
+  const verdict = await ask("POST", "/rule-check", { body: { ...body, name, new: !rule }, signal });
+  const all = [...errors, ...verdict.errors];
+  const lacks = (field, isLacking, line) => isLacking && all.unshift({ step: 0, field, text: line });
+  lacks("name", !name, W.noName);
+  lacks("on", changes.on ? !changes.on.length : !rule, W.noTrigger);
+  lacks("steps", !cards.length, W.noAction);
+  return { ...verdict, body, errors: all.map((one) => ({ ...one, card: cards[one.step - 1]?.id })) };
+}
+
+function Editor({ schema, rule, onReload }) {
+  const form = useRef();
+  const [initial] = useState(() => fieldsOf(rule, schema));
+  const [fields, setFields] = useState(initial);
+  const [name, setName] = useState(rule?.name ?? "");
+  const [cards, setCards] = useState(() => (rule?.steps ?? []).map((step) => newCard(step.kind, step)));
+  const [verdict, setVerdict] = useState({ errors: [], warnings: [] });
+  const [{ isBusy, failure, newer }, setState] = useState({});
+  const [refusals, setRefusals] = useState(0);
+  const draft = { name: name.trim(), rule, cards, changes: changedFields(fields, initial) };
+  const isEdited = Object.keys(draft.changes).length > 0 || (rule ? haveStepsChanged(cards, rule) : cards.length > 0);
+
+  useEffect(() => {
+    const end = new AbortController();
+    const check = () => checked(draft, end.signal)
+      .then((found) => end.signal.aborted || setVerdict(found), () => {}); // saving reports the failure
+    const timer = setTimeout(check, CHECK_PAUSE_MS);
+    return () => {
+      clearTimeout(timer);
+      end.abort();
+    };
+  }, [name, fields, cards]);
+  useEffect(() => {
+    const warn = (event) => isEdited && event.preventDefault();
+    addEventListener("beforeunload", warn);
+    return () => removeEventListener("beforeunload", warn);
+  }, [isEdited]);
+  useLayoutEffect(() => {
+    const first = refusals && form.current.querySelector("[aria-invalid], .field-error[tabindex]");
+    if (!first) return;
+    first.closest("details")?.setAttribute("open", "");
+    first.focus();
+  }, [refusals]);
+
+  /** `version` is that of the rule which the changes may be applied to. */
+  async function save(version) {
+    if (isBusy) return;
+    if (rule && !isEdited) return void (location.hash = href("rule", { name }));
+    setState({ isBusy: true });
+    const changedMeanwhile = async () => {
+      const current = rule && (await ask("GET", pathOf(name))).version;
+      return current !== (rule && version) && current;
+    };
+    try {
+      const current = await changedMeanwhile();
+      if (current) return setState({ newer: current });
+      const found = await checked(draft);
+      setVerdict(found);
+      if (found.errors.length) {
+        setRefusals(refusals + 1);
+        return setState({});
+      }
+      await (rule ? ask("PATCH", pathOf(name), { body: { ...found.body, version } })
+        : ask("POST", "/rules", { body: { name: draft.name, ...found.body } }));
+      location.hash = href("rule", { name: draft.name });
+    } catch ({ message }) {
+      setState({ failure: message });
+    }
+  }
+
+  const submit = (event) => {
+    event.preventDefault();
+    save(rule?.version);
+  };
+  const errors = verdict.errors.filter(({ field, step }) => refusals || (!step && field === SCHEDULE && fields.schedule));
+  const errorOf = (wanted) => errors.find(({ field, step }) => !step && field === wanted)?.text;
+  const bound = (field, Control, more = {}) => html`
+    <${Bound} key=${field} error=${errorOf(field)} wide=${field === "on"}
+      onValue=${(value) => setFields((now) => ({ ...now, [field]: LISTS.includes(field) ? itemsOf(value) : value }))}>
+      <${Control} name=${field} value=${fields[field]} label=${W.labels[field] ?? T.labels[field]}
+        hint=${W.hints[field] ?? ""} ...${more} />
+    <//>`;
+  const triggers = schema.triggers.filter((one) => fields.on.includes(one.name));
+  // A condition that no longer applies stays until it is cleared, because dropping it would widen the rule unnoticed.
+  const conditions = CONDITIONS.filter((one) =>
+    fields[one].length || triggers.every((trigger) => trigger.conditions.includes(one)));
+  const condition = (one) => (LISTS.includes(one) ? bound(one, Picker, { of: one, multiple: true }) : bound(one, Input));
+  const section = (key, ...content) => html`
+    <section key=${key} aria-labelledby="rule-${key}">
+      <div><h2 id="rule-${key}">${W.sections[key][0]}</h2><small>${W.sections[key][1]}</small></div>
+      <div>${content}</div>
+    </section>`;
+  const grid = (...content) => html`<div class="fields">${content}</div>`;
+  const isValid = verdict.command && !verdict.errors.length;
+  return html`
+    <form ref=${form} class="rule-editor" novalidate onSubmit=${submit}>
+      ${section("rule", grid(
+        html`
+          <${Bound} onValue=${setName} error=${errorOf("name")}>
+            <${Input} name="name" value=${rule?.name} readonly=${!!rule} aria-required hint=${rule ? W.fixedName : ""} />
+          <//>`,
+        bound("note", Input), bound("enabled", Input, { type: "checkbox" })))}
+      ${section("triggers", grid(
+        bound("on", Choices, { choices: schema.triggers.map((one) => one.name), words: {},
+          about: Object.fromEntries(schema.triggers.map((one) => [one.name, one.help])) }),
+        fields.on.includes(SCHEDULE) && bound(SCHEDULE, Input, { offers: W.schedules(), placeholder: "30 6 * * mon-fri" }),
+        fields.on.includes(SCHEDULE) && html`
+          <p key="next" class="next-run" aria-live="polite">
+            ${verdict.next_run && html`<strong>${T.labels.next_run}</strong> ${when(verdict.next_run)}`}
+          </p>`))}
+      ${fields.on.includes(INSPECT) && section("inspection", grid(
+        bound("quarantine", Picker, { of: "folders" }), bound("hold", Input, { type: "checkbox" })))}
+      ${conditions.length > 0 && section("conditions", grid(...conditions.map(condition)))}
+      ${section("actions", html`
+        <${Actions} ...${{ schema, cards, setCards }} on=${fields.on} rule=${draft.name}
+          errorsOf=${({ id }) => errors.filter(({ card }) => card === id)}
+          error=${errorOf("steps") && W.reworded(errorOf("steps"))} />`)}
+      ${section("delivery", grid(...["attempts", "parallel"].map((one) => bound(one, Input, { inputmode: "numeric" }))))}
+      <div key="end" class="rule-end">
+        ${verdict.warnings.map((line) => html`<p class="notice warn">${text(W.reworded(line))}</p>`)}
+        ${errors.filter(({ step, field }) => !step && !field).map((one) => html`
+          <p class="field-error" tabindex="-1">${text(W.reworded(one.text))}</p>`)}
+        ${refusals > 0 && errors.length > 0 && html`<p role="alert" class="notice bad">${W.notSaved}</p>`}
+        ${errorNotice(failure)}
+        ${newer && html`
+          <div role="alert" class="notice bad">
+            <p>${W.conflict}</p>
+            <p class="buttons">
+              <button type="button" onClick=${onReload}>${W.loadCurrent}</button>
+              <button type="button" class="danger" onClick=${() => save(newer)}>${W.saveAnyway}</button>
+            </p>
+          </div>`}
+        ${isValid && isEdited && command(verdict.command)}
+        <div class="buttons">
+          <button class="primary" aria-disabled=${!!isBusy}>${W.save}</button>
+          <a class="button" href=${rule ? href("rule", { name }) : href("rules")}>${T.cancel}</a>
+          <small>${rule ? W.editEffect : W.addEffect}</small>
+        </div>
+      </div>
+    </form>`;
+}

@@ -1,0 +1,90 @@
+// The text of the Rules pages and the rule editor. The node describes the triggers, actions and placeholders.
+
+import { action, listed, sentence } from "../phrases.js";
+
+const zone = () => Intl.DateTimeFormat().resolvedOptions().timeZone;
+
+/** The node's messages are also used by the command line. This removes the parts that apply only there. */
+const reworded = (line) => sentence(line
+  .replace(/^(\w+) needs (\w+)=$/, "this is required")
+  .replace(/^[a-z]+: (?=[^ ])/, "")
+  .replace(/^--on schedule and --schedule .*/, "enter a schedule")
+  .replace(/^--hold, --quarantine, http and icap .*/, "scanning with HTTP or ICAP needs the trigger inspect")
+  .replace("with --on inspect", "with the trigger inspect")
+  .replace(/(\w+)=@FILE/g, "$1")
+  .replace(/(\w)=(?=[ ,;.]|$)/g, "$1"));
+
+export const RULES = {
+  pages: { "rule-editor": "Rule editor" },
+  labels: { steps: "Actions" },
+  words: { broken: "broken", failing: "failing" },
+  actions: {
+    ruleEnable: action("Enable", "The rule applies to activity from now on."),
+    ruleDisable: action("Disable", "The rule creates no new events, and inspects no uploads. Waiting events still run."),
+  },
+  rules: {
+    add: "Add rule", edit: "Edit", first: "Add your first rule", none: "There are no rules yet.",
+    purpose: "A rule acts when something happens. For example, it can call a webhook when a file arrives, scan uploads "
+      + "for viruses, or push files to a partner's server.",
+    conditions: "Conditions", noConditions: "None. The rule applies to the whole cluster.", settings: "Settings",
+    hidden: "stored, not shown", lacking: "missing",
+  },
+  ruleEditor: {
+    reworded,
+    sections: {
+      rule: ["Rule", "The name appears in events and in the audit log."],
+      triggers: ["When", "Any one of these triggers starts the rule."],
+      inspection: ["Inspection", "What happens to an upload during and after its scan."],
+      conditions: ["Only if", "All conditions must match. An empty condition matches everything."],
+      actions: ["Then", "The actions run in order. Each starts after the previous one has succeeded."],
+      delivery: ["Delivery", "A failed action is retried with increasing delays."],
+    },
+    labels: { users: "Users", groups: "Groups", names: "File names", networks: "Client networks", enabled: "Enabled" },
+    hints: {
+      schedule: "Minute, hour, day, month and weekday, as in cron, and optionally a time zone. The default is UTC.",
+      names: "Patterns such as *.csv,!tmp*. A leading ! excludes names.", networks: "Example: 192.0.2.0/24,2001:db8::/32",
+      min_bytes: "Example: 1 KiB", max_bytes: "Example: 2 GiB",
+      quarantine: "Receives refused files. If empty, they are deleted.",
+      hold: "The upload is acknowledged at once. Otherwise the client waits for the verdict.",
+      attempts: "For each action. 100 attempts take about 17 hours.",
+      parallel: "The events of one session always run in order.",
+    },
+    schedules: () => ["*/15 * * * *", "0 * * * *", `0 6 * * * ${zone()}`, `30 6 * * mon-fri ${zone()}`],
+    most: { attempts: 10_000, parallel: 64 },
+    between: (most) => `enter a whole number from 1 to ${most}`,
+    fixedName: "A rule cannot be renamed.",
+    needsAdmin: "Only the role admin can test or save a rule.",
+    noName: "enter a name", noTrigger: "choose at least one trigger", noAction: "add at least one action",
+    notSaved: "The rule was not saved. Correct the marked errors.",
+    conflict: "Someone else has changed this rule since you opened it. Your changes have not been saved.",
+    loadCurrent: "Discard my changes and load the current rule", saveAnyway: "Apply my changes to the current rule",
+    save: "Save rule",
+    addEffect: "The rule applies only to activity that occurs after it is saved.",
+    editEffect: "Events that are already waiting keep their old actions until you retry them.",
+
+    addAction: "Add an action", moveUp: "Move up", moveDown: "Move down", remove: "Remove",
+    actionName: (number, title) => `${number}. ${title}`,
+    moved: (title, number) => `${title} is now action ${number}.`,
+    removed: (title) => `${title} was removed.`,
+    mostActions: (most) => `A rule can have at most ${most} actions.`,
+    source: "the source file",
+    resultOf: (title) => `the result of "${title}"`,
+    resultOfStep: (number) => `the result of action ${number}`,
+    gets: (file) => `It gets ${file}.`,
+    rewired: (now, before) => `This action now gets ${now}. Before the change, it got ${before}.`,
+    noResult: "This action uses the result of an earlier action, but no earlier action encrypts or decrypts.",
+    required: "Required.", takesPlaceholders: "May contain placeholders.", placeholders: "Placeholders",
+
+    secretStored: "A value is stored. Leave the field empty to keep it.",
+    enterAgain: "Enter this value again.", secretRemoved: "The stored value will be removed.",
+    removeSecret: "Remove stored value", keepSecret: "Keep stored value",
+    secretsAgain: (labels) => "You have changed this action, so its stored secrets no longer apply. This prevents them "
+      + `from being sent to another receiver. Before you test or save, enter again: ${listed(labels)}.`,
+
+    test: "Test", testing: "Testing…", notTested: "The test did not run.",
+    passed: (member) => `The test from ${member} succeeded.`,
+    failed: (member) => `The test from ${member} failed.`,
+    unknownKey: "Confirm the server's host key.", trustKey: "Trust this host key",
+    replaceKey: "Replace the pinned key with this one",
+  },
+};

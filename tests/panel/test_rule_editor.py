@@ -1,0 +1,152 @@
+"""The rule editor and the pages of rules, on one node."""
+
+import re
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import pytest
+from playwright.sync_api import expect
+from standardwebhooks import Webhook
+
+from raftmft.node.actions.webhook import new_secret
+from tests.actions.samples import LINES
+from tests.e2e.harness import wait_for
+from tests.panel.steps import ONE_NODE, picture, row, visit
+from tests.panel.test_for_everybody import faults
+
+
+class Receiver(BaseHTTPRequestHandler):
+    def do_POST(self):
+        self.server.heard.append((self.rfile.read(int(self.headers["content-length"])), dict(self.headers)))
+        self.send_response(200 if self.path == "/orders" else 404)
+        self.end_headers()
+
+
+@pytest.fixture
+def hook(cluster):
+    with ThreadingHTTPServer(("127.0.0.1", 0), Receiver) as server:
+        server.heard, server.url = [], f"http://127.0.0.1:{server.server_port}"
+        cluster.run("config", "set", "rules.allowed_hosts", f"127.0.0.1:{server.server_port}")
+        threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
+        yield server
+        server.shutdown()
+
+
+def press(scope, name):
+    scope.get_by_role("button", name=name).click()
+
+
+def card(page, title):
+    return page.locator(".action-card", has=page.get_by_role("heading", name=title))
+
+
+def save(page):
+    press(page, "Save rule")
+    expect(page.get_by_role("heading", name="Conditions")).to_be_visible()
+
+
+@ONE_NODE
+def test_a_rule_with_a_webhook_is_built_tested_and_edited_with_only_the_panel(page, cluster, ann, hook):
+    secret, responses = new_secret(), []
+
+    def record(route):
+        response = route.fetch()
+        responses.append(response.text())
+        route.fulfill(response=response)
+
+    page.route("**/api/v1/**", record)
+    build_a_rule(page, ann, hook, secret)
+    cluster.sftp("n1", f"put {__file__} a.txt\nput {__file__} order.csv\n")
+    body, headers = wait_for("the request", lambda: hook.heard[2:])[0]
+    assert Webhook(secret).verify(body, headers)["file"] == "/demo/order.csv"
+    edit_the_rule(page, ann, hook, secret)
+    assert len(responses) > 10 and not [text for text in (*responses, page.content()) if secret[6:] in text]
+    page.unroute_all(behavior="wait")
+    open_and_save_every_kind(page, ann)
+    disable_a_selection(page, ann)
+
+
+def build_a_rule(page, ann, hook, secret):
+    assert ann.ask("POST", "/api/v1/folders", {"name": "archive"}).status == 200
+    visit(page, "rules")
+    page.get_by_role("link", name="Add your first rule").click()
+    press(page, "Copy the file")
+    press(page, "Call a webhook")
+    copy, webhook = card(page, "Copy the file"), card(page, "Call a webhook")
+    webhook.get_by_label("Signing secret").fill(secret)
+    expect(webhook.get_by_label("Signing secret")).to_have_attribute("type", "password")
+    press(page, "Save rule")
+    expect(page.get_by_label("Name", exact=True)).to_be_focused()
+    expect(webhook.get_by_label("URL")).to_have_accessible_description(re.compile("This is required"))
+    assert not faults(page)
+
+    page.get_by_label("Name", exact=True).fill("orders")
+    page.get_by_label("upload", exact=True).check()
+    page.get_by_label("File names").fill("*.csv")
+    page.get_by_role("combobox", name="Users").fill("de")
+    page.get_by_role("option", name="demo").click()
+    copy.get_by_label("Target", exact=True).fill("/:archive/{{date}}/")
+    webhook.get_by_label("URL").fill(f"{hook.url}/odrers")
+    press(webhook, "Test")
+    expect(webhook.get_by_role("status")).to_contain_text("answered 404")
+    webhook.get_by_label("URL").fill(f"{hook.url}/orders")
+    press(webhook, "Test")
+    expect(webhook.get_by_role("status")).to_contain_text("HTTP 200 OK")
+    assert Webhook(secret).verify(*hook.heard[1])["event"] == "test"
+    webhook.get_by_role("button", name="Move up").press("Enter")
+    expect(page.get_by_role("button", name="Move up: 1. Call a webhook")).to_be_focused()
+    expect(page.locator(".command")).to_contain_text(
+        f"--user demo --names '*.csv' --do 'webhook secret=@FILE url={hook.url}/orders' --do 'copy to=")
+    assert secret not in page.content() and not faults(page)
+    picture(page, "rule-editor")
+    save(page)
+    expect(card(page, "1. Call a webhook")).to_contain_text("stored, not shown")
+    assert not faults(page)
+
+
+def edit_the_rule(page, ann, hook, secret):
+    page.get_by_role("link", name="Edit").click()
+    webhook = card(page, "Call a webhook")
+    webhook.get_by_label("URL").fill(f"{hook.url}/elsewhere")
+    expect(webhook).to_contain_text("enter again: Signing secret")
+    press(webhook, "Test")
+    expect(webhook.get_by_role("status")).to_contain_text("The test did not run")
+    webhook.get_by_label("URL").fill(f"{hook.url}/orders")
+    press(webhook, "Move down")
+    assert ann.ask("PATCH", "/api/v1/rules/orders", {"note": "by someone else"}).status == 200
+    press(page, "Save rule")
+    press(page, "Apply my changes to the current rule")
+    expect(page.get_by_role("main")).to_contain_text("by someone else")
+    page.get_by_role("link", name="Edit").click()
+    press(card(page, "2. Call a webhook"), "Test")
+    expect(webhook.get_by_role("status")).to_contain_text("HTTP 200 OK")
+    assert len(hook.heard) == 4 and Webhook(secret).verify(*hook.heard[3])
+
+
+def open_and_save_every_kind(page, ann):
+    """Swapping two actions makes the editor send all of them, so that it cannot pass by sending nothing."""
+    scans = [line for line, fields in LINES.values() if fields.get("on") == ["inspect"]]
+    others = [line for line, _ in LINES.values() if line not in scans]
+    for name, lines, fields in (("scans", scans, LINES["http"][1]), ("others", others, LINES["webhook"][1])):
+        path = f"/api/v1/rules/{name}"
+        assert ann.ask("POST", "/api/v1/rules", {"name": name, "on": ["upload"], "actions": lines, **fields}).status == 200
+        before = ann.ask("GET", path).json
+        visit(page, f"rule-editor?name={name}")
+        assert not faults(page)
+        save(page)
+        assert ann.ask("GET", path).json == before
+        visit(page, f"rule-editor?name={name}")
+        press(page, "Move down: 1.")
+        save(page)
+        after, (first, second, *rest) = ann.ask("GET", path).json, before["actions"]
+        assert after["actions"] == [second, first, *rest] and all(after[key] == before[key] for key in fields)
+
+
+def disable_a_selection(page, ann):
+    visit(page, "rules")
+    for name in ("scans", "others"):
+        row(page, name).get_by_role("checkbox").check()
+    press(page, "Disable")
+    page.get_by_role("dialog").locator(".primary").click()
+    expect(page.locator(".badge[data-is=disabled]")).to_have_count(2)
+    assert [rule["name"] for rule in ann.ask("GET", "/api/v1/rules").json["rules"] if rule["enabled"]] == ["orders"]
