@@ -12,13 +12,16 @@ export function Admins() {
     one.enabled && { password: "adminReset", invitation: "adminInvite", nothing: "adminInvite" }[one.signs_in_by],
     one.signs_in_by !== "oidc" && "adminRole", one.enabled ? "adminDisable" : "adminEnable", "adminRemove",
   ], one, one.name));
+  const onSeveral = ({ name, enabled }) =>
+    (name === me.name ? [] : [enabled ? "adminDisable" : "adminEnable", "adminRemove"]);
   const show = ({ provider, redirect_uri }) => html`
     ${facts({ ...(provider ? { ...provider, grants: provider.grants.join(", ") } : { issuer: T.none }),
       redirect_uri: code(redirect_uri) })}
     ${buttons(["oidcSet", provider && "oidcRemove"], { ...provider, grants: provider?.grants.join("\n") })}`;
   return html`
-    ${buttons(["adminAdd"])}
-    <${List} path="/admins" of="admins" label=${T.pages.admins} words="admin list" columns=${{
+    ${pageActions(buttons(["adminAdd"]))}
+    <${List} path="/admins" of="admins" label=${T.pages.admins} words="admin list"
+      select=${{ key: ({ name }) => name, actions: onSeveral }} columns=${{
       name: null,
       role: word,
       state: (_, { enabled }) => badge(enabled ? "enabled" : "disabled"),

@@ -1,15 +1,23 @@
 // The Audit log page. A search reads the log backward in steps and shows its results as they arrive.
 
 import { ask, queryText, useLoaded } from "../api.js";
-import { offset, quoted, size } from "../format.js";
+import { quoted, size } from "../format.js";
 import { html } from "../preact.js";
 import { T } from "../texts.js";
-import { buttons, command, Filter, Input, Loaded, PAGE_ROWS, pager, Table, text, when, word } from "../widgets.js";
+import {
+  buttons, command, emptyState, Filter, Input, Loaded, PAGE_ROWS, pageActions, pager, Table, text, TimeRange,
+  timeRange, tonedBadge, when, word,
+} from "../widgets.js";
 
 export const KINDS = ["login", "login_refused", "logout", "open", "read_end", "publish", "partial", "rename", "remove",
   "mkdir", "rmdir", "setstat", "symlink", "link", "copy", "session_expired", "session_killed", "inspect", "retention",
-  "admin"];
-const utc = (local) => local && (new Date(local).toJSON() ?? local);
+  "admin", "upload_failed", "download_failed", "operation_failed", "client", "action", "expectation"];
+
+/** Returns "bad" for a record of a failure, and "warn" for one of something that is tried again. */
+function toneOf({ kind, outcome }) {
+  if (/_(failed|refused)$/.test(kind) || /^(failed|refused|rejected|quarantined|missed)\b/.test(outcome)) return "bad";
+  return /^(retrying|put off)\b/.test(outcome) ? "warn" : null;
+}
 
 async function search(wanted, before, tell, signal) {
   let records = [];
@@ -22,21 +30,25 @@ async function search(wanted, before, tell, signal) {
   }
 }
 
-function commandFor({ contains, ...filters }) {
-  const options = Object.entries(filters).map(([key, value]) => (value ? ` --${key} ${quoted(value)}` : ""));
+/** The command accepts the panel's word for a kind, with hyphens for spaces. */
+export function commandFor({ user, kind, since, until, contains }) {
+  const options = Object.entries({ user, kind: kind && word(kind).replaceAll(" ", "-"), since, until })
+    .map(([key, value]) => (value ? ` --${key} ${quoted(value)}` : ""));
   return `audit query${options.join("")}${contains ? ` | grep -iF -- ${quoted(contains)}` : ""}`;
 }
 
 export function Audit({ query }) {
-  const { user, kind, text: contains, since, until } = query;
-  const wanted = { user, kind, contains, since: utc(since), until: utc(until) };
+  const { user, kind, text: contains } = query;
+  const wanted = { user, kind, contains, ...timeRange(query) };
   const state = useLoaded(queryText(query), (tell, signal) => search(wanted, query.before, tell, signal));
   const show = ({ records, next, part }) => html`
     ${part !== undefined && html`<p><label>${T.searching} <progress value=${part} /></label></p>`}
     ${(records.length > 0 || part === undefined) && html`
-      <${Table} label=${T.pages.audit} rows=${records} columns=${{
+      <${Table} label=${T.pages.audit} rows=${records} sort=${!next && !query.before && part === undefined}
+        filter=${false} tone=${toneOf} primary=${["time", "kind"]} searched=${Object.values(wanted).some(Boolean)}
+        empty=${emptyState(...T.empty.audit)} columns=${{
         time: (time) => when(time),
-        kind: word,
+        kind: (kind, record) => (toneOf(record) ? tonedBadge(toneOf(record), word(kind)) : word(kind)),
         user: null,
         what: (_, { path, target }) => (path && target ? html`${text(path)} → ${text(target)}` : path ?? target),
         size: (bytes) => (bytes === null ? "" : size(bytes)),
@@ -44,21 +56,22 @@ export function Audit({ query }) {
         member: null,
         outcome: null,
       }} />`}
+    ${!!(next || query.before) && html`<p class="note">${T.lists.newestFirst}</p>`}
     ${pager("before", next)}`;
   return html`
+    ${pageActions(buttons(["checkAudit"]))}
     <${Filter}>
       <${Input} name="user" value=${user} />
-      <${Input} name="kind" value=${kind} choices=${["", ...KINDS]} />
+      <${Input} name="kind" value=${kind} choices=${["", ...KINDS.toSorted((a, b) => word(a).localeCompare(word(b)))]} />
       <${Input} name="text" value=${contains} label=${T.findRecord} />
-      <${Input} name="since" value=${since} type="datetime-local" label="${T.labels.since} (${offset()})" />
-      <${Input} name="until" value=${until} type="datetime-local" label="${T.labels.until} (${offset()})" />
+      <${TimeRange} query=${query} />
     <//>
     <${Loaded} state=${state} show=${show} words=${commandFor(wanted)} />
     <h2>${T.exports}</h2>
     <div class="buttons">
       <a class="button" download href="/panel/audit.csv${queryText(wanted)}">${T.exportFound}</a>
       <a class="button" download href="/panel/audit.jsonl">${T.exportAll}</a>
-      ${buttons(["checkAudit", "auditKey", "auditKeyRenew"])}
+      ${buttons(["auditKey", "auditKeyRenew"])}
     </div>
     ${command("audit export --file audit.jsonl")}
     <h2>${T.syslog}</h2>

@@ -7,7 +7,8 @@ import { quoted, size } from "../format.js";
 import { html, Panel, useContext } from "../preact.js";
 import { sentence, T } from "../texts.js";
 import {
-  badge, buttons, code, command, errorNotice, facts, href, link, Loaded, PagedTable, Table, text, when,
+  badge, buttons, code, command, emptyState, errorNotice, facts, href, icon, link, Loaded, pageActions, PagedTable,
+  section, Table, text, when,
 } from "../widgets.js";
 
 const MAX_SNAPSHOTS = 500;
@@ -67,8 +68,8 @@ function Target({ target, hasLink }) {
   const subject = { ...options, ...Object.fromEntries(counts), name, location, schedule, bandwidth, append_only,
     ca_certificate: options.ca, ssh_rsa: !!options.ssh_rsa };
   return html`
-    <section class="target" aria-label=${name}>
-      <h2>${text(name)}</h2>
+    <section class="target card" aria-label=${name}>
+      ${hasLink && html`<h2>${text(name)}</h2>`}
       ${health?.warnings.map(warning)}
       ${job && html`<${Running} job=${job} />`}
       ${facts({
@@ -93,7 +94,7 @@ function BackupFile({ keyExport }) {
     ${command("backup create")}
     <h2>${B.onHost}</h2>
     <p>${B.why}</p>
-    <${Table} label=${B.onHost} columns=${{ task: null, command: code }} rows=${[
+    <${Table} label=${B.onHost} sort=${false} columns=${{ task: null, command: code }} rows=${[
       { task: B.verify, command: "raftmft backup verify FILE" },
       { task: B.key, command: "raftmft key export --data-dir /var/lib/raftmft --passphrase-file - --out FILE" },
       { task: B.restore, command: "raftmft restore --help" },
@@ -103,9 +104,10 @@ function BackupFile({ keyExport }) {
 
 export function Backups() {
   const { role, live: { status } } = useContext(Panel);
+  const add = buttons(["directoryTargetAdd", "s3TargetAdd", "sftpTargetAdd"]);
   const show = ({ targets }) => (targets.length
     ? targets.map((target) => html`<${Target} key=${target.name} target=${target} hasLink />`)
-    : html`<p class="empty">${B.noTargets}</p>`);
+    : html`<div class="empty">${icon("history")}${emptyState(B.noTargets, T.empty.targets, add)}</div>`);
   const last = status && !status.restore && status.last_restore;
   return html`
     ${last && last.outcome !== "complete" && html`
@@ -115,7 +117,7 @@ export function Backups() {
         ${buttons(["restoreRetry"])}
       </section>`}
     <p>${B.aboutTargets}</p>
-    ${buttons(["directoryTargetAdd", "s3TargetAdd", "sftpTargetAdd"])}
+    ${pageActions(add)}
     <${Loaded} state=${useAnswer("/backup-targets")} show=${show} words="backup target list" />
     ${role === "admin" && html`<${BackupFile} keyExport=${status?.key_export} />`}`;
 }
@@ -126,19 +128,20 @@ function History({ name }) {
   const restore = ({ id }) => buttons([role === "admin" && "restoreAsOf"], { backup_target: name, snapshot: id }, id);
   const showSnapshots = ({ snapshots, total, problems }) => html`
     ${problems.map(errorNotice)}
-    <${PagedTable} label=${B.snapshots} rows=${snapshots.toReversed()} columns=${{
+    <${PagedTable} label=${B.snapshots} rows=${snapshots.toReversed()} sort=${total <= snapshots.length}
+      empty=${emptyState(...T.empty.snapshots, buttons(["backupRun"], { name }, name))} columns=${{
       time: (time) => when(time), state: badge, snapshot: (_, { id }) => code(id), users: null, files: null,
       file_bytes: size, actions: (_, row) => restore(row),
     }} />
     ${total > snapshots.length && html`<p>${B.newestOf(snapshots.length, total)}</p>`}`;
   const showJobs = ({ jobs }) => html`
-    <${Table} label=${B.jobs} rows=${jobs.toReversed()} columns=${{
+    <${Table} label=${B.jobs} rows=${jobs.toReversed()} empty=${emptyState(...T.empty.jobs)}
+      tone=${({ state }) => state === "failed" && "bad"} columns=${{
       began: (time) => when(time), kind: null, state: badge, started_by: (_, { actor }) => actor || B.bySchedule,
       outcome: (_, job) => (job.ended ? job.error || B.result(job) : B.running(job)),
     }} />`;
   return html`
-    <h2>${B.snapshots}</h2>
-    ${buttons(["userRestore", "folderRestore"], { backup_target: name })}
+    ${section(B.snapshots, buttons(["userRestore", "folderRestore"], { backup_target: name }))}
     <${Loaded} state=${useAnswer(`${path}/snapshots`, { limit: MAX_SNAPSHOTS })} show=${showSnapshots}
       words="backup list ${quoted(name)}" />
     <h2>${B.jobs}</h2>

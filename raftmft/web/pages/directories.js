@@ -4,11 +4,13 @@ import { useAnswer } from "../api.js";
 import { quoted } from "../format.js";
 import { html } from "../preact.js";
 import { T } from "../texts.js";
-import { buttons, facts, lines, link, List, Loaded, text, word } from "../widgets.js";
+import { buttons, emptyState, facts, lines, link, List, Loaded, pageActions, word } from "../widgets.js";
 
 export const Directories = () => html`
-  ${buttons(["directoryAdd"])}
-  <${List} path="/directories" of="directories" label=${T.pages.directories} words="directory list" columns=${{
+  ${pageActions(buttons(["directoryAdd"]))}
+  <${List} path="/directories" of="directories" label=${T.pages.directories} words="directory list"
+    select=${{ key: ({ name }) => name, actions: ["directoryRemove"] }}
+    empty=${emptyState(...T.empty.directories, buttons(["directoryAdd"]))} columns=${{
     name: (name) => link(name, "directory", { name }),
     kind: word,
     servers: (all) => all.join(", "),
@@ -19,11 +21,10 @@ export function Directory({ query: { name = "?" } }) {
   const show = (directory) => {
     const { name, kind, ca_certificate, has_bind_password, servers, group_map, template, ...rest } = directory;
     return html`
-      <h2>${text(name)}</h2>
       ${facts({ kind: word(kind), ...Object.fromEntries(Object.entries(rest).filter(([, value]) => value !== "")),
         bind_password: has_bind_password, ca_certificate: !!ca_certificate, servers: lines(T.labels.servers, servers),
         group_map: lines(T.labels.group_map, group_map), template: lines(T.labels.template, template) })}
-      ${buttons(["directoryTest", "directorySet", "directoryRemove"], directory, name)}`;
+      ${pageActions(buttons(["directoryTest", "directorySet", "directoryRemove"], directory, name))}`;
   };
   return html`<${Loaded} state=${useAnswer(`/directories/${encodeURIComponent(name)}`)} show=${show}
     words="directory show ${quoted(name)}" />`;

@@ -1,46 +1,92 @@
-// The Files, Active uploads and Storage health pages. They show metadata and chunk locations, never file content.
+// The Files and File pages. They show metadata, versions, trash and chunk locations, never file content.
 
-import { useAnswer, useLoaded } from "../api.js";
+import { useAnswer } from "../api.js";
 import { quoted, size } from "../format.js";
-import { survey } from "../jobs.js";
 import { html } from "../preact.js";
 import { T } from "../texts.js";
 import {
-  badge, buttons, code, facts, Filter, Input, link, List, Loaded, PAGE_ROWS, pager, Table, text, when, word,
+  badge, buttons, code, emptyState, facts, Filter, href, icon, Input, link, List, Loaded, PAGE_ROWS, pageActions,
+  PagedTable, pager, Table, text, when, word,
 } from "../widgets.js";
+import { Trash, Versions } from "./kept.js";
 import { used } from "./terms.js";
 
 const names = (all) => all.join(", ");
 /** A path starts with a user name, or with a colon and the name of a shared folder. */
 const isFolder = (owner) => owner?.startsWith(":");
+const SORTS = { file: "name", kind: "kind", size: "size", mtime: "mtime" };
 
 function trail(path) {
   const steps = path.split("/").filter(Boolean);
-  const step = (name, at) =>
-    at === steps.length - 1 ? text(name) : link(name, "files", { path: `/${steps.slice(0, at + 1).join("/")}` });
-  const top = isFolder(steps[0]) ? link(T.pages.folders, "folders") : link(T.homes, "files");
-  return html`<p class="trail">${top}${steps.map((name, at) => html` / ${step(name, at)}`)}</p>`;
+  const step = (name, at) => (at === steps.length - 1 ? html`<strong>${text(name)}</strong>`
+    : link(name, "files", { path: `/${steps.slice(0, at + 1).join("/")}` }));
+  return html`
+    <p class="trail">
+      ${icon(isFolder(steps[0]) ? "dir" : "home")} ${link(T.files.top, "files")}
+      ${steps.map((name, at) => html` / ${step(name, at)}`)}
+    </p>`;
 }
 
-const Homes = ({ query: { text: contains, after } }) => html`
-  <${Filter}><${Input} name="text" label=${T.findUser} value=${contains} /><//>
-  <${List} path="/users" of="users" query=${{ contains, after }} pagedBy="name" label=${T.homes} words="user list"
-    columns=${{ name: (name) => link(name, "files", { path: `/${name}` }), files: null, used_bytes: used }} />`;
+/** `labels` maps each value of `query.view` to the label of its tab. */
+const tabs = (page, { path, view = "" }, labels) => html`
+  <div class="tabs">
+    ${Object.entries(labels).map(([name, label]) => html`
+      <a href=${href(page, { path, view: name })} aria-current=${name === view ? "true" : null}>${label}</a>`)}
+  </div>`;
+
+/** The top level: all shared folders and all home directories. */
+function Trees({ query: { text: contains = "", after } }) {
+  const columns = (symbol, prefix) => ({
+    name: (name) => [icon(symbol), link(name, "files", { path: prefix + name })],
+    files: null,
+    used_bytes: used,
+    actions: (_, { name }) => html`
+      <a class="button" href=${href("files", { path: prefix + name, view: "trash" })}
+        aria-label="${T.labels.trash_s}: ${name}">${T.labels.trash_s}</a>`,
+  });
+  const matches = ({ name }) => name.toLowerCase().includes(contains.normalize().toLowerCase());
+  const show = ({ folders }) => html`
+    <${PagedTable} label=${T.pages.folders} rows=${folders.filter(matches)} columns=${columns("dir", "/:")}
+      filter=${false} searched=${!!contains} empty=${emptyState(...T.empty.folders, buttons(["folderAdd"]))} />`;
+  return html`
+    <${Filter}><${Input} name="text" label=${T.findUser} value=${contains} /><//>
+    <h2>${T.pages.folders}</h2>
+    <${Loaded} state=${useAnswer("/folders")} show=${show} words="folder list" />
+    <h2>${T.files.homes}</h2>
+    <${List} path="/users" of="users" query=${{ contains, after }} pagedBy="name" label=${T.files.homes}
+      words="user list" sorts=${["name", "files", "used_bytes"]} columns=${columns("home", "/")}
+      empty=${emptyState(...T.empty.users, buttons(["userAdd"]))} />`;
+}
 
 export function Files({ query }) {
-  const { path, after } = query;
-  if (!path) return html`<${Homes} query=${query} />`;
+  const { path, after, view, text: contains } = query;
+  if (!path) return html`<${Trees} query=${query} />`;
   return html`
+    ${pageActions(buttons(["restoreAsOf", "holdAdd"], { path, all: true }))}
     ${trail(path)}
-    <${List} path="/files" of="files" query=${{ path, after }} pagedBy="name" label=${T.pages.files}
-      words="file list ${quoted(path)}" columns=${{
-        file: (_, { name, kind, target }) => (kind === "link" ? html`${text(name)} → ${text(target)}`
-          : link(name, kind === "dir" ? "files" : "file", { path: `${path}/${name}` })),
+    ${tabs("files", query, { "": T.files.contents, trash: T.labels.trash_s })}
+    <${Filter}>
+      <input type="hidden" name="path" value=${path} /><input type="hidden" name="view" value=${view ?? ""} />
+      <${Input} name="text" label=${view === "trash" ? T.files.findPath : T.findUser} value=${contains} />
+    <//>
+    ${view === "trash" ? html`<${Trash} key=${path} ...${{ path, contains }} />` : html`
+      <${Directory} key=${path} ...${{ path, contains, after }} />
+      <${Partials} path=${path} after=${query.partial} />`}`;
+}
+
+function Directory({ path, contains, after }) {
+  const open = ({ name, kind }) =>
+    kind !== "link" && href(kind === "dir" ? "files" : "file", { path: `${path.replace(/\/$/, "")}/${name}` });
+  const nameOf = (_, entry) => [icon(entry.kind), entry.kind === "link"
+    ? html`${text(entry.name)} → ${text(entry.target)}` : html`<a href=${open(entry)}>${text(entry.name)}</a>`];
+  return html`
+    <${List} path="/files" of="files" query=${{ path, contains, after }} pagedBy="name" sorts=${SORTS} open=${open}
+      label=${T.pages.files} words="file list ${quoted(path)}" empty=${emptyState(...T.empty.directory)} columns=${{
+        file: nameOf,
         kind: word,
         size: (bytes, { kind }) => (kind === "file" ? size(bytes) : ""),
         mtime: (mtime) => when(mtime),
-      }} />
-    <${Partials} path=${path} after=${query.partial} />`;
+      }} />`;
 }
 
 /** Renders nothing if there are no partial uploads. */
@@ -49,7 +95,8 @@ function Partials({ path, after }) {
   const rows = state.value?.partials ?? [];
   if (!rows.length && !after) return null;
   const show = () => html`
-    <${Table} label=${T.partials} rows=${rows.slice(0, PAGE_ROWS)} columns=${{
+    <${Table} label=${T.partials} rows=${rows.slice(0, PAGE_ROWS)} sort=${!after && rows.length <= PAGE_ROWS}
+      sortBy=${{ size: ({ partial_bytes }) => partial_bytes }} columns=${{
       path: null,
       uploader: (_, { user }) => link(user, "user", { name: user }),
       size: (_, { partial_bytes }) => size(partial_bytes),
@@ -63,7 +110,15 @@ function Partials({ path, after }) {
     <${Loaded} state=${state} show=${show} words="file list --partials ${quoted(path)}" />`;
 }
 
-export function File({ query: { path = "", first } }) {
+export function File({ query }) {
+  const { path = "", first, view } = query;
+  return html`
+    ${trail(path)}
+    ${tabs("file", query, { "": T.labels.what, versions: T.labels.versions })}
+    ${view === "versions" ? html`<${Versions} path=${path} />` : html`<${Details} path=${path} first=${first} />`}`;
+}
+
+function Details({ path, first }) {
   const next = Number(first ?? 0) + PAGE_ROWS;
   const show = (file) => html`
     ${file.partial && html`<p class="notice">${T.partial}</p>`}
@@ -73,54 +128,16 @@ export function File({ query: { path = "", first } }) {
       ${link(T.pages.audit, "audit", { user: isFolder(file.user) ? null : file.user, text: file.path })}
     </p>
     <h2>${T.copies}</h2>
-    <${Table} label=${T.copies} rows=${file.chunks} columns=${{
-      number: (number, chunk) => number ?? word(chunk.kind),
-      id: code,
-      size: (bytes) => (bytes === null ? "" : size(bytes)),
-      owners: names,
-      holders: names,
-    }} />
+    <${Table} label=${T.copies} rows=${file.chunks} sort=${file.chunk_count <= PAGE_ROWS}
+      empty=${emptyState(...T.empty.chunks)} columns=${{
+        number: (number, chunk) => number ?? word(chunk.kind),
+        id: code,
+        size: (bytes) => (bytes === null ? "" : size(bytes)),
+        owners: names,
+        holders: names,
+      }} />
     ${pager("first", next < file.chunk_count && next)}`;
   return html`
-    ${trail(path)}
     <${Loaded} state=${useAnswer("/file", { path, first, limit: PAGE_ROWS })} show=${show}
       words="file show ${quoted(path)}" />`;
-}
-
-export const Uploads = ({ query: { after } }) => html`
-  <${List} path="/uploads" of="uploads" query=${{ after }} pagedBy="id" label=${T.pages.uploads}
-    words="file list --uploading" columns=${{
-      user: (name) => link(name, "user", { name }),
-      path: null,
-      saved_bytes: (bytes) => (bytes === null ? T.unknown : size(bytes)),
-      session: String,
-    }} />`;
-
-export function Health() {
-  const found = (key) => (_, { now, last }) => (now?.[key] ?? 0) + (last?.[key] ?? 0);
-  const show = ({ lacking, count, silent }) => html`
-    ${count > lacking.length && html`<p>${T.firstOf(lacking.length, count)}</p>`}
-    ${silent.length > 0 && facts({ silent: names(silent) })}
-    <${Table} label=${T.lacking} rows=${lacking} columns=${{
-      path: (path, { user, kind, what }) => (kind === "file" || kind === "partial"
-        ? link(`/${user}${path}`, "file", { path: `/${user}${path}` }) : `/${user}${path} (${what})`),
-      health: badge,
-      size,
-      missing_on: names,
-    }} />`;
-  return html`
-    ${buttons(["checkFiles", "scrub"])}
-    <h2>${T.lacking}</h2>
-    <${Loaded} state=${useLoaded("lacking", (_, signal) => survey(true, () => {}, signal))} show=${show}
-      words="file list --damaged" />
-    <h2>${T.scrubs}</h2>
-    <${List} path="/scrub" of="members" label=${T.scrubs} words="scrub" columns=${{
-      name: null,
-      state: word,
-      done_bytes: (done, member) => T.percent(done / Math.max(1, member.all_bytes)),
-      last: (last) => when(last?.ended),
-      bad: found("bad"),
-      repaired: found("repaired"),
-      missing: null,
-    }} />`;
 }

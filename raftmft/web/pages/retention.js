@@ -1,9 +1,11 @@
 // The Retention page: policies, versions and trash, legal holds, keepers and their requests.
 
-import { quoted, size } from "../format.js";
+import { size } from "../format.js";
+import { Picker } from "../forms/controls.js";
 import { html } from "../preact.js";
 import { T } from "../texts.js";
-import { buttons, Filter, Input, link, List, when } from "../widgets.js";
+import { buttons, emptyState, Filter, href, List, pageActions, section, when } from "../widgets.js";
+import { Trash, Versions } from "./kept.js";
 
 const UNITS = [[86400, "d"], [3600, "h"], [60, "m"], [1, "s"]];
 const since = (time) => when(time);
@@ -13,31 +15,30 @@ function period(seconds) {
   return seconds ? `${seconds / unit}${word}` : T.unknown;
 }
 
-const kept = (of, label, query, pagedBy) => html`
-  <h3>${label}</h3>
-  <${List} path="/${of}" ...${{ of, label, query, pagedBy }} words="file ${of} ${quoted(query.path)}" columns=${{
-    path: null, version: String, since, size, actions: (_, row) => buttons(["fileRestore"], row, row.path),
-  }} />`;
-
-export const Retention = ({ query: { path, after } }) => html`
-  ${buttons(["retentionKeep", "retentionDelete", "retentionArchive", "retentionLock", "holdAdd", "keepersSet"])}
-  <${List} path="/retention" of="policies" label=${T.policies} words="retention list" columns=${{
-    path: (path) => link(path, "retention", { path }),
-    expire_s: period, archive: null, versions: null, trash_s: period, write_once_s: period, kept_bytes: size,
-    overdue: null, actions: (_, row) => buttons(["retentionRemove"], row, row.path),
-  }} />
-  <h2>${T.kept}</h2>
-  ${buttons(["restoreAsOf"], { path, all: true })}
-  <${Filter}><${Input} name="path" label=${T.findKept} value=${path} /><//>
-  ${path && [kept("trash", T.labels.trash_s, { path, after }, "version"),
-    kept("versions", T.labels.versions, { path })]}
-  <h2>${T.labels.holds}</h2>
-  <${List} path="/holds" of="holds" label=${T.labels.holds} words="hold list" columns=${{
-    name: null, path: null, since, by: null, reason: null, actions: (_, row) => buttons(["holdRelease"], row, row.name),
-  }} />
-  <h2>${T.labels.keepers}</h2>
+export const Retention = ({ query: { path } }) => html`
+  ${pageActions(buttons(["retentionKeep", "retentionDelete", "retentionArchive", "retentionLock"]))}
+  <${List} path="/retention" of="policies" label=${T.policies} words="retention list" pageBy="first"
+    open=${({ path }) => href("files", { path, view: "trash" })}
+    select=${{ key: ({ path }) => path, actions: ["retentionRemove"] }}
+    empty=${emptyState(...T.empty.policies, buttons(["retentionKeep"]))} columns=${{
+      path: null, expire_s: period, archive: null, versions: null, trash_s: period, write_once_s: period,
+      kept_bytes: size, overdue: null, actions: (_, row) => buttons(["retentionRemove"], row, row.path),
+    }} />
+  ${section(T.kept, buttons(["restoreAsOf"], { path, all: true }))}
+  <${Filter}><${Picker} key=${path} name="path" of="places" label=${T.findKept} hint=${null} value=${path} /><//>
+  ${path && html`<h3>${T.labels.trash_s}</h3><${Trash} path=${path} />`}
+  ${path?.split("/").filter(Boolean).length > 1 && html`<h3>${T.labels.versions}</h3><${Versions} path=${path} />`}
+  ${section(T.labels.holds, buttons(["holdAdd"]))}
+  <${List} path="/holds" of="holds" label=${T.labels.holds} words="hold list" pageBy="hold"
+    select=${{ key: ({ name }) => name, actions: ["holdRelease"] }} empty=${emptyState(...T.empty.holds)} columns=${{
+      name: null, path: null, since, by: null, reason: null,
+      actions: (_, row) => buttons(["holdRelease"], row, row.name),
+    }} />
+  ${section(T.labels.keepers, buttons(["keepersSet"]))}
   <${List} path="/retention/keepers" of="keepers" label=${T.labels.keepers} words="retention keepers"
-    columns=${{ name: null, counts: (counts) => (counts ? T.yes : T.no) }} />
+    empty=${emptyState(...T.empty.keepers)} columns=${{ name: null, counts: null }} />
   <h2>${T.requests}</h2>
   <${List} path="/retention/requests" of="requests" label=${T.requests} words="retention requests"
+    select=${{ key: ({ id }) => id, about: ({ what }) => what, actions: ["requestCancel"] }}
+    empty=${emptyState(...T.empty.requests)}
     columns=${{ what: null, by: null, since, actions: (_, row) => buttons(["requestCancel"], row, row.what) }} />`;

@@ -2,34 +2,48 @@
 
 import { html } from "../preact.js";
 import { T } from "../texts.js";
-import { buttons, Filter, Input, link, List, PAGE_ROWS, when } from "../widgets.js";
+import { buttons, emptyState, Filter, href, Input, link, List, PAGE_ROWS, pageActions, when } from "../widgets.js";
+
+const aboutSession = ({ user, id }) => `${user} (${id})`;
 
 export const Sessions = ({ query: { text: contains, after } }) => html`
   <${Filter}><${Input} name="text" label=${T.findSession} value=${contains} /><//>
   <${List} path="/sessions" of="sessions" query=${{ contains, after }} pagedBy="id" label=${T.pages.sessions}
-    words="sessions list" columns=${{
+    words="sessions list" sorts=${["id", "user", "address", "client", "member", "since", "method"]}
+    open=${({ user }) => href("user", { name: user })} primary=${["user", "address"]}
+    select=${{ key: ({ id }) => id, about: aboutSession, actions: ["sessionEnd"] }}
+    empty=${emptyState(...T.empty.sessions, html`<a class="button" href=${href("users")}>${T.showUsers}</a>`)}
+    columns=${{
       id: String,
       user: (name) => link(name, "user", { name }),
       address: null,
+      client: null,
       member: null,
       since: (since) => when(since),
       method: null,
-      actions: (_, session) => buttons(["sessionEnd"], session, `${session.user} (${session.id})`),
+      actions: (_, session) => buttons(["sessionEnd"], session, aboutSession(session)),
     }} />`;
 
 export const Bans = () => html`
-  ${buttons(["banAdd"])}
-  <${List} path="/bans" of="bans" label=${T.pages.bans} words="ban list" columns=${{
-    network: null,
-    since: (since) => when(since),
-    expires: (_, ban) => when(ban.until),
-    by: null,
-    reason: null,
-    actions: (_, ban) => buttons(["banRemove"], ban, ban.network),
-  }} />
+  ${pageActions(buttons(["banAdd"]))}
+  <${List} path="/bans" of="bans" label=${T.pages.bans} words="ban list" pageBy="first"
+    select=${{ key: ({ network }) => network, actions: ["banRemove"] }}
+    empty=${emptyState(...T.empty.bans, buttons(["banAdd"]))} columns=${{
+      network: null,
+      since: (since) => when(since),
+      expires: (_, ban) => when(ban.until),
+      by: null,
+      reason: null,
+      actions: (_, ban) => buttons(["banRemove"], ban, ban.network),
+    }} />
   <h2>${T.attempts}</h2>
-  <p>${T.mostAttempts(PAGE_ROWS)}</p>
+  <p class="note">${T.mostAttempts(PAGE_ROWS)}</p>
   <${List} path="/attempts" of="attempts" query=${{ limit: PAGE_ROWS }} label=${T.attempts} words="ban attempts"
+    empty=${emptyState(...T.empty.attempts)} select=${{
+      key: ({ network, user, until }) => JSON.stringify([network, user, network ? "" : until]),
+      about: ({ network, user }) => [network, user].filter(Boolean).join(" "),
+      actions: ({ network }) => [network && "banAdd"], subject: ({ network }) => ({ network }),
+      fields: ["ttl_s", "reason"] }}
     columns=${{
       network: (network) => network ?? T.banned,
       user: null,

@@ -3,10 +3,10 @@
 import { useAnswer } from "../api.js";
 import { html, Panel, useContext } from "../preact.js";
 import { T } from "../texts.js";
-import { badge, buttons, code, command, List, Loaded, Table, text, when } from "../widgets.js";
+import { badge, buttons, code, command, href, List, Loaded, pageActions, Table, text, when } from "../widgets.js";
 
 export const Options = () => html`
-  <${List} path="/config" of="options" label=${T.pages.options} words="config list" columns=${{
+  <${List} path="/config" of="options" label=${T.pages.options} words="config list" primary=${["option"]} columns=${{
     option: (_, { key }) => code(key),
     value: null,
     default: null,
@@ -32,12 +32,16 @@ export const Documents = () => html`
     ${command("export --with-hashes -o json")}
     <${LeftOut} />`}`;
 
+const aboutKey = ({ type, fingerprint }) => `${type} ${fingerprint}`;
+
 export function HostKeys() {
   const members = useAnswer("/members").value?.members;
   const hosts = members?.map(({ host, sftp_port }) => (sftp_port === 22 ? host : `[${host}]:${sftp_port}`));
   const show = ({ host_keys: keys }) => html`
-    ${buttons(["hostKeyAdd", "hostKeyImport", keys.some((key) => key.current_from) ? "hostKeyNow" : "hostKeyRotate"])}
-    <${Table} label=${T.pages.hostkeys} rows=${keys} columns=${{
+    ${pageActions(buttons(
+      ["hostKeyAdd", "hostKeyImport", keys.some((key) => key.current_from) ? "hostKeyNow" : "hostKeyRotate"]))}
+    <${Table} label=${T.pages.hostkeys} rows=${keys}
+      select=${{ key: ({ fingerprint }) => fingerprint, about: aboutKey, actions: ["hostKeyRemove"] }} columns=${{
       type: null,
       fingerprint: code,
       state: badge,
@@ -54,8 +58,9 @@ export function HostKeys() {
 }
 
 export const Certificates = () => html`
-  ${buttons(["certRenew"])}
-  <${List} path="/certs" of="certs" label=${T.pages.certificates} words="cert list" columns=${{
+  ${pageActions(buttons(["certRenew"]))}
+  <${List} path="/certs" of="certs" label=${T.pages.certificates} words="cert list"
+    open=${({ name, state }) => state === "listed" && href("member", { name })} columns=${{
     member: (_, { name }) => name,
     fingerprint: code,
     state: badge,

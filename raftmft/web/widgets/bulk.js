@@ -4,6 +4,7 @@
 // submitted, and an action that must be confirmed by typing must be confirmed here too.
 
 import { ACTIONS, commandOf, impactInput, impactOf, perform } from "../actions.js";
+import { Control } from "../forms/controls.js";
 import { Input, valuesOf } from "../forms/input.js";
 import { html, Panel, useContext, useEffect, useLayoutEffect, useRef, useState } from "../preact.js";
 import { T } from "../texts.js";
@@ -48,7 +49,8 @@ export function BulkDialog({ name, items, fields = [], onClose }) {
   const [typed, setTyped] = useState({});
   const [results, setResults] = useState();
   const blank = Object.fromEntries(action.fields.map(({ name, type }) => [name, type === "checkbox" ? false : ""]));
-  const allValues = items.map(({ subject }) => ({ cluster: me.cluster, here: live.here, ...blank, ...subject, ...typed }));
+  const common = { cluster: me.cluster, here: live.here, ...blank };
+  const allValues = items.map(({ subject }) => ({ ...common, ...subject, ...typed }));
   const previews = usePreviews(action, allValues);
   const isPreviewed = previews.length === items.length;
   const title = T.lists.bulk(words.label, items.length);
@@ -85,17 +87,20 @@ export function BulkDialog({ name, items, fields = [], onClose }) {
   const isSameEffect = new Set(effects).size === 1;
   const item = ({ about }, at) => {
     const result = results?.[at];
-    const details = result ? [result.error ?? result.outcome] : [!isSameEffect && effects[at], ...sentencesOf(previews[at])];
+    const details = result ? [result.error ?? result.outcome]
+      : [!isSameEffect && effects[at], ...sentencesOf(previews[at])];
     return html`
       <li>
         <strong>${text(about)}</strong> ${results && badge(result ? (result.error ? "failed" : "done") : "waiting")}
         ${details.filter(Boolean).map((line) => html`<p>${text(line)}</p>`)}
       </li>`;
   };
+  const control = ({ name, type, choices, required, of, multiple }) => html`
+    <${Control} ...${{ name, type, choices, required, of, multiple }} hint=${words.hints?.[name]} />`;
   const status = results ? T.lists.progress(results.length, failures, items.length) : !isPreviewed && T.impact.pending;
-  const closed = () => onClose(results && items.filter((_, at) => results[at] && !results[at].error).map(({ id }) => id));
+  const doneIds = results && items.filter((_, at) => results[at] && !results[at].error).map(({ id }) => id);
   return html`
-    <dialog ref=${dialog} onClose=${closed} aria-labelledby="action">
+    <dialog ref=${dialog} onClose=${() => onClose(doneIds)} aria-labelledby="action">
       <h2 id="action">${title}</h2>
       <form onSubmit=${submit} onInput=${(event) => setTyped(valuesOf(event.currentTarget))}>
         ${isSameEffect && html`<p>${text(effects[0])}</p>`}
@@ -103,8 +108,7 @@ export function BulkDialog({ name, items, fields = [], onClose }) {
           ${items.map(item)}
         </ul>
         ${!results && html`
-          ${action.fields.filter(({ name }) => fields.includes(name)).map(({ name, type, choices, required }) => html`
-            <${Input} ...${{ name, type, choices, required }} hint=${words.hints?.[name]} />`)}
+          ${action.fields.filter(({ name }) => fields.includes(name)).map(control)}
           ${wanted && html`<${Input} name="confirmed" label=${T.confirm(wanted)} />`}
           <details class="command">
             <summary>${T.lists.commands}</summary>

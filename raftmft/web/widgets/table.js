@@ -22,6 +22,7 @@ const STATE_COLUMNS = ["state", "health", "result"];
  *   searched  the rows are the result of a search, so that no rows means no matches
  *   primary   the columns in a row's first line on a phone. Default: the first column and the state
  *   sort      false if `rows` is only one page of a list, or `{keys, order, onSort}` if the node sorts it
+ *   order     the initial order: a key, preceded by "-" for descending order. Default: the order of `rows`
  *   sortBy    maps a key to `(row) => value`, for a column that shows a number that is not `row[key]`
  *   filter    whether there is a quick filter. Default: if the table sorts its own rows
  *   tone      `(row) => "bad"` or "warn" marks a row
@@ -29,9 +30,9 @@ const STATE_COLUMNS = ["state", "health", "result"];
  */
 export function Table({
   label, columns, rows, open, select, empty, searched, primary, sort = true, sortBy = {}, filter = sort === true, tone,
-  pageBy,
+  order: firstOrder = "", pageBy,
 }) {
-  const [ownOrder, setOrder] = useState("");
+  const [ownOrder, setOrder] = useState(firstOrder);
   const [wanted, setWanted] = useState("");
   const frame = useRef();
   const keys = Object.keys(columns);
@@ -71,9 +72,9 @@ export function Table({
       </th>`;
   };
   const line = (row) => {
-    const cells = keys.map((key) => shown(content(row, key)));
+    const cells = keys.map((key) => content(row, key)).map((value) => (value === "" ? null : shown(value)));
     const target = open ? open(row) : keys[0] === "name" && elementIn(cells[0], "a")?.props.href;
-    const isLinked = cells.some((cell, at) => elementIn(cell, "a") && (!at || elementIn(cell, "a").props.href === target));
+    const isLinked = elementIn(cells[0], "a") || cells.some((cell) => elementIn(cell, "a")?.props.href === target);
     if (target && !isLinked) cells[0] = html`<a href=${target}>${cells[0]}</a>`; // for the keyboard
     return html`
       <tr key=${select?.key(row)} class=${[target && "opens", tone?.(row)].filter(Boolean).join(" ") || null}
@@ -81,7 +82,7 @@ export function Table({
         ${selection.cell(row)}
         ${keys.map((key, at) => html`
           <td class=${key} data-label=${T.labels[key]} data-primary=${leading.includes(key) ? "" : null}>
-            ${cells[at] === "" || columns[key] === null && row[key] === "" ? null : cells[at]}
+            ${cells[at]}
           </td>`)}
       </tr>`;
   };

@@ -9,10 +9,10 @@ import { href } from "./place.js";
 /** The states of each tone. A tone has its own colour and its own symbol. All other states are "idle". */
 const TONES = {
   good: ["ok", "alive", "fine", "enabled", "current", "listed", "good", "done", "complete", "delivered", "resolved",
-    "met", "arrived", "passed"],
-  busy: ["pending", "waiting", "running", "next", "scanning", "uploading"],
+    "met", "arrived", "passed", "applied"],
+  busy: ["pending", "waiting", "running", "next", "scanning", "uploading", "restoring", "scrubbing"],
   warn: ["degraded", "suspect", "filling", "unknown", "incomplete", "retrying", "expired", "late", "draining",
-    "leaving", "partial", "paused", "at-risk"],
+    "leaving", "partial", "paused", "at-risk", "silent"],
   bad: ["no-quorum", "blind", "dead", "full", "stalled", "stuck", "lost", "revoked", "damaged", "failed", "refused",
     "interrupted", "missed", "open", "error"],
 };
@@ -46,6 +46,9 @@ export const facts = (values) => html`
   <dl>
     ${Object.entries(values).map(([key, value]) => html`<div><dt>${T.labels[key]}</dt><dd>${shown(value)}</dd></div>`)}
   </dl>`;
+
+/** The heading of a part of a page, with the buttons that belong to it. */
+export const section = (title, controls) => html`<div class="section-head"><h2>${title}</h2>${controls}</div>`;
 
 /** The content of an empty list: what is missing, what to do first, and the buttons or links that do it. */
 export const emptyState = (title, advice, controls) => html`

@@ -1,0 +1,50 @@
+// The lists of deleted files and previous versions, from which files are restored.
+
+import { useAnswer } from "../api.js";
+import { quoted, size } from "../format.js";
+import { html } from "../preact.js";
+import { T } from "../texts.js";
+import { badge, buttons, emptyState, href, List, when } from "../widgets.js";
+
+const SORTS = { path: "path", version: "version", size: "size", deleted: "since", kept_since: "since" };
+
+/** Says whether the policy of the path's tree keeps anything (`term`), and offers to change the policy if not. */
+function NothingKept({ path, term, texts }) {
+  const tree = `/${path.split("/").find(Boolean)}`;
+  const { value, time } = useAnswer("/retention");
+  if (!time) return html`<p aria-busy="true">${T.loading}</p>`;
+  const isOff = value && !value.policies.find((policy) => policy.path === tree)?.[term];
+  return isOff ? emptyState(...texts.off, buttons(["retentionKeep"], { path: tree }, tree)) : emptyState(...texts.on);
+}
+
+/** The deleted files at and below `path`, the last one first. */
+export function Trash({ path, contains, after }) {
+  const subject = ({ path, version }) => ({ path, version });
+  return html`
+    <${List} path="/trash" of="trash" query=${{ path, contains, after }} pagedBy="version" sorts=${SORTS} order="-deleted"
+      label=${T.labels.trash_s} words="file trash ${quoted(path)}"
+      open=${({ path }) => href("file", { path, view: "versions" })}
+      empty=${html`<${NothingKept} path=${path} term="trash_s" texts=${T.empty.trash} />`}
+      select=${{ key: ({ version }) => version, about: ({ path }) => path, actions: ["fileRestore"], subject,
+        fields: ["overwrite"] }}
+      columns=${{
+        path: null,
+        state: (_, { replaced }) => badge(replaced ? "replaced" : "deleted"),
+        deleted: (_, { since }) => when(since),
+        size,
+        actions: (_, row) => buttons(["fileRestore"], subject(row), row.path),
+      }} />`;
+}
+
+/** The retained versions of the file at `path`, including those from before it was renamed or deleted. */
+export const Versions = ({ path }) => html`
+  <${List} path="/versions" of="versions" query=${{ path }} pagedBy="version" sorts=${SORTS} order="-kept_since"
+    label=${T.labels.versions} words="file versions ${quoted(path)}" primary=${["kept_since", "state"]}
+    empty=${html`<${NothingKept} path=${path} term="versions" texts=${T.empty.versions} />`} columns=${{
+      kept_since: (_, { since }) => when(since),
+      state: (state) => badge(state === "trash" ? "deleted" : "replaced"),
+      version: String,
+      path: null,
+      size,
+      actions: (_, { version }) => buttons(["fileRestore"], { path, version }, T.files.version(version)),
+    }} />`;
