@@ -11,7 +11,7 @@ import { Backups, BackupTarget, RestoreNotices } from "./pages/backups.js";
 import { Cluster, Member } from "./pages/cluster.js";
 import { Directories, Directory } from "./pages/directories.js";
 import { Events } from "./pages/events.js";
-import { File, Files, Health, Uploads } from "./pages/files.js";
+import { File, Files } from "./pages/files.js";
 import { Held } from "./pages/held.js";
 import { Rule, Rules } from "./pages/rules.js";
 import { Retention } from "./pages/retention.js";
@@ -19,6 +19,7 @@ import { Bans, Sessions } from "./pages/sessions.js";
 import { Certificates, Documents, HostKeys, Options } from "./pages/settings.js";
 import { Folder, Folders, Group, Groups } from "./pages/sharing.js";
 import { Invitation, SignIn } from "./pages/signin.js";
+import { Health, Uploads } from "./pages/storage.js";
 import { Authorities, User, Users } from "./pages/users.js";
 import { html, Panel, render, useEffect, useLayoutEffect, useRef, useState } from "./preact.js";
 import { RuleEditor } from "./rule-editor/editor.js";
@@ -121,7 +122,9 @@ function Frame({ me, page, query, onOut }) {
   useEffect(() => (isCutOff ? reload : undefined), [isCutOff]); // reload when service resumes
   useLayoutEffect(() => {
     document.title = `${T.pages[page]} · ${me.cluster} · raftmft`;
-    heading.current.focus();
+    heading.current.focus({ preventScroll: true });
+    document.querySelector(".sidebar [aria-current]")?.scrollIntoView({ block: "nearest" });
+    scrollTo(0, 0);
     openMenu(false);
     say("");
   }, [page, query.name, query.path, query.id, query.after, query.before, query.offset]);
@@ -133,6 +136,7 @@ function Frame({ me, page, query, onOut }) {
   };
   const maySee = (name) => (role === MANAGER ? OF_MANAGERS.includes(name) : mayDo(role, NEEDS[name]));
   const above = DETAILS[page]?.[1];
+  const title = above && (query.name ?? query.path?.split("/").at(-1));
   const item = ([name, [, symbol]]) => html`
     <li>
       <a href=${href(name)} aria-current=${name === (above ?? page) ? "page" : null}>${icon(symbol)}${T.pages[name]}</a>
@@ -140,7 +144,7 @@ function Frame({ me, page, query, onOut }) {
   const section = ([name, pages]) => {
     const visible = Object.entries(pages).filter(([page]) => maySee(page));
     return visible.length > 0 && html`
-      <div><h2 id="menu-${name}">${T.sections[name]}</h2><ul aria-labelledby="menu-${name}">${visible.map(item)}</ul></div>`;
+      <div><h2>${T.sections[name]}</h2><ul>${visible.map(item)}</ul></div>`;
   };
   return html`
     <${Panel.Provider} value=${{ me, role, live, version, reload, begin, say }}>
@@ -163,9 +167,9 @@ function Frame({ me, page, query, onOut }) {
         ${live.status && html`<${RestoreNotices} status=${live.status} />`}
         <div class="page-head">
           <div>
-            ${above && html`<p class="breadcrumbs">${link(T.pages[above], above)} /</p>`}
+            ${above && !query.path && html`<p class="breadcrumbs">${link(T.pages[above], above)} /</p>`}
             <h1 ref=${heading} tabindex="-1">
-              <span>${T.pages[page]}</span>${above && query.name && [" ", text(query.name)]}
+              <span>${T.pages[page]}</span>${title && [" ", text(title)]}
             </h1>
             ${T.about[page] && html`<p>${T.about[page]}</p>`}
           </div>

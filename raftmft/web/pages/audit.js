@@ -15,8 +15,8 @@ export const KINDS = ["login", "login_refused", "logout", "open", "read_end", "p
 
 /** Returns "bad" for a record of a failure, and "warn" for one of something that is tried again. */
 function toneOf({ kind, outcome }) {
-  if (/_(failed|refused)$/.test(kind) || /^(failed|refused|rejected|quarantined|missed)\b/.test(outcome)) return "bad";
-  return /^(retrying|put off)\b/.test(outcome) ? "warn" : null;
+  if (/_(failed|refused)$/.test(kind) || /^(failed|refused|quarantined|missed)\b/.test(outcome)) return "bad";
+  return /^(retrying|put off|still held|not inspected)\b/.test(outcome) ? "warn" : null;
 }
 
 async function search(wanted, before, tell, signal) {

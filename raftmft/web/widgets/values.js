@@ -10,7 +10,7 @@ import { href } from "./place.js";
 const TONES = {
   good: ["ok", "alive", "fine", "enabled", "current", "listed", "good", "done", "complete", "delivered", "resolved",
     "met", "arrived", "passed", "applied"],
-  busy: ["pending", "waiting", "running", "next", "scanning", "uploading", "restoring", "scrubbing"],
+  busy: ["pending", "waiting", "running", "next", "scanning", "uploading", "restoring", "reading", "comparing"],
   warn: ["degraded", "suspect", "filling", "unknown", "incomplete", "retrying", "expired", "late", "draining",
     "leaving", "partial", "paused", "at-risk", "silent"],
   bad: ["no-quorum", "blind", "dead", "full", "stalled", "stuck", "lost", "revoked", "damaged", "failed", "refused",
