@@ -35,7 +35,7 @@ ALLOWED: dict[str, tuple[set[str], set[str]]] = {
              {"trio", "starlette", "hypercorn", "h11", "argon2", "msgpack", "blake3", "cryptography",
               "aiosmtplib", "aiormq", "aiokafka",
               "prometheus_client", "ifaddr", "segno", "authlib", "joserfc", "ldap3", "cronsim", "bcrypt",
-              "pydantic", "pydantic_core"}),
+              "pydantic", "pydantic_core", "yaml"}),
     "files": (STORAGE, {"blake3"}),
     # A protocol reaches chunks only through files/.
     "protocols": ({"core", "wire", "logs", "traces", "files"}, {"asyncssh", "cryptography"}),

@@ -13,7 +13,7 @@ from raftmft.cli import references
 from raftmft.cli.client import Client, NotFound, node_options
 from raftmft.cli.output import print_json, progress, terminal_width
 from raftmft.cli.tables import wrapped
-from raftmft.cli.yaml_file import MAX_FILE_BYTES, json_text, read_document, yaml_text
+from raftmft.cli.yaml_file import MAX_FILE_BYTES, export_text, json_text, read_document
 from raftmft.text.display import counted, one_line
 
 LIMIT_S = 180.0
@@ -95,8 +95,7 @@ def export(client: Client, output: str, with_hashes: bool) -> None:
     if output == "json":
         click.echo(json_text(document))
         return
-    comments = ["# Not in this file:", *(f"# - {one_line(line)}" for line in left_out)]
-    click.echo("\n".join([*comments, yaml_text(document)]), nl=False)
+    click.echo(export_text(document, left_out), nl=False)
 
 
 def _directory_of(file: IO[bytes]) -> Path:

@@ -1,1 +1,1 @@
-"""`raftmft user import`: a reader for each file format fills `Findings`, which become one document for `apply`."""
+"""`raftmft user import`: the command, and the parts that read files on its host. The rest is in node/importing."""

@@ -44,10 +44,10 @@ def import_users(client: Client, output: str, file: str, dry_run: bool, ignore: 
     with --dry-run first to read the remarks.
     """
     # Imported late, since every `raftmft user` command loads this module.
-    from raftmft.cli.importing.findings import Findings
     from raftmft.cli.importing.reading import read
     from raftmft.cli.importing.sending import send
     from raftmft.cli.importing.unix import FIRST_UID, Tree
+    from raftmft.node.importing.findings import Findings
 
     found = Findings(datetime.now(UTC), frozenset(what.casefold() for what in ignore))
     read(found, file, Tree(root, shadow, group_file, authorized_keys, min_uid or FIRST_UID), encoding=encoding,

@@ -8,9 +8,10 @@ import stat
 from dataclasses import dataclass
 from pathlib import Path
 
-from raftmft.cli.importing.findings import DAY_S, MAX_FILE_BYTES, Account, Findings, expiry_of, note_of
 from raftmft.cli.inputs import read_text
 from raftmft.errors import ConfigError
+from raftmft.node.importing.findings import DAY_S, MAX_FILE_BYTES, Account, Findings, expiry_of, note_of
+from raftmft.node.importing.passwd import FORMS, lines_of
 from raftmft.node.resources.common.spelling import new_name
 from raftmft.text.display import clipped, counted
 
@@ -21,14 +22,6 @@ NFS_NOBODY = 4_294_967_294
 NO_AGEING_DAYS = 10_000
 """From this value on, chage(1) reports that a password never expires."""
 KEY_FILES = (".ssh/authorized_keys", ".ssh/authorized_keys2")
-_ID = "[0-9]{1,10}"
-_FORMS = {
-    "passwd": (re.compile(rf"[^:,;\t\"]+:[^:]*:{_ID}:{_ID}:[^:]*:(/[^:]*)?:[^:]*"),
-               "name:password:uid:gid:comment:home:shell"),
-    "shadow": (re.compile(rf"[^:]+:[^:]*(:(-1|{_ID})?){{6}}:[^:]*"),
-               "name:hash:changed:min:max:warn:inactive:expires:"),
-    "group": (re.compile(rf"[^:]+:[^:]*:{_ID}:[^:]*"), "name:password:gid:members"),
-}
 _LOCK = re.compile(r"!+|\*LK\*|\*LOCKED\*")
 
 Record = tuple[str, list[str]]
@@ -44,11 +37,6 @@ class Tree:
     group: str | None = None
     key_files: tuple[str, ...] = ()
     min_uid: int = FIRST_UID
-
-
-def looks_like(kind: str, text: str) -> bool:
-    """Whether the text has a line of a passwd or shadow file."""
-    return any(_FORMS[kind][0].fullmatch(line) for _, line in _lines("", text))
 
 
 def read_unix(found: Findings, file: str, text: str, tree: Tree, *, with_passwords: bool = True) -> None:
@@ -90,15 +78,10 @@ def read_unix(found: Findings, file: str, text: str, tree: Tree, *, with_passwor
                          "restrictions, and give --no-passwords if the old server accepted only keys")
 
 
-def _lines(file: str, text: str) -> list[tuple[str, str]]:
-    lines = (line.strip().strip("\ufeff\x1a") for line in text.split("\n"))
-    return [(f"{file}, line {number}", line) for number, line in enumerate(lines, 1) if line and line[0] != "#"]
-
-
 def _records(found: Findings, kind: str, file: str, text: str) -> dict[str, Record]:
-    pattern, form = _FORMS[kind]
+    pattern, form = FORMS[kind]
     records: dict[str, Record] = {}
-    for where, line in _lines(file, text):
+    for where, line in lines_of(file, text):
         with found.at(where):
             fields = line.split(":")
             if line[0] in "+-":
@@ -164,7 +147,7 @@ def _keys(account: Account, root: Path, old_path: str) -> None:
     if not is_file:
         account.remark(f"{path} is left out: it is not a regular file")
         return
-    for where, line in _lines(str(path), read_text(str(path), other="cp1252")):
+    for where, line in lines_of(str(path), read_text(str(path), other="cp1252")):
         account.take_key(line.replace("\u00a0", " "), where)
 
 

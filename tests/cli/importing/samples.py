@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from raftmft.cli.importing.findings import Findings
 from raftmft.cli.importing.reading import read
 from raftmft.errors import ConfigError
+from raftmft.node.importing.findings import Findings
 from raftmft.node.keys.sshkeys import make_ssh_key
 from tests.node.test_hashes import HASHES
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from fnmatch import fnmatchcase
 
-from raftmft.cli.importing import schema
-from raftmft.cli.importing.dump import EffectiveUser
-from raftmft.cli.importing.findings import Fields
-from raftmft.cli.importing.schema import is_set, shaped, unknown_fields
+from raftmft.node.importing import schema
+from raftmft.node.importing.dump import EffectiveUser
+from raftmft.node.importing.findings import Fields
+from raftmft.node.importing.schema import is_set, shaped, unknown_fields
 from raftmft.text.display import clipped
 
 ALLOW_LIST, ALLOW_MODE, SSH_BIT = 1, 1, 1

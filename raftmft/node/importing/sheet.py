@@ -13,12 +13,12 @@ from collections.abc import Iterator
 from dataclasses import replace
 from datetime import datetime
 
-from raftmft.cli.importing.columns import NAMING, REPEATABLE, Column, column_of, value_of
-from raftmft.cli.importing.findings import Account, Findings, note_of
 from raftmft.core.identity.credentials.key_restrictions import split_options
 from raftmft.core.identity.credentials.public_keys import parse_key
 from raftmft.core.state import Refuse
 from raftmft.errors import ConfigError
+from raftmft.node.importing.columns import NAMING, REPEATABLE, Column, column_of, value_of
+from raftmft.node.importing.findings import Account, Findings, note_of
 from raftmft.node.keys import hashes
 from raftmft.node.keys.publickeys import read_public_keys
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from raftmft.cli.importing.findings import Fields
+from raftmft.node.importing.findings import Fields
 from raftmft.text.display import clipped
 
 MAX_NUMBER = 1 << 63

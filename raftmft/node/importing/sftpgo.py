@@ -7,11 +7,11 @@ import re
 from collections.abc import Iterator
 from itertools import chain, repeat
 
-from raftmft.cli.importing import dump, schema
-from raftmft.cli.importing.findings import DAY_S, Account, Fields, Findings, expiry_of, note_of
-from raftmft.cli.importing.mounts import Mounts
-from raftmft.cli.importing.patterns import names_of
-from raftmft.cli.importing.sections import Sections
+from raftmft.node.importing import dump, schema
+from raftmft.node.importing.findings import DAY_S, Account, Fields, Findings, expiry_of, note_of
+from raftmft.node.importing.mounts import Mounts
+from raftmft.node.importing.patterns import names_of
+from raftmft.node.importing.sections import Sections
 from raftmft.node.resources.common.spelling import new_name
 from raftmft.node.resources.tenants import User
 from raftmft.text.display import clipped

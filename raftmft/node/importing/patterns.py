@@ -12,8 +12,8 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
-from raftmft.cli.importing.findings import Account, Fields
-from raftmft.cli.importing.mounts import Area, closest
+from raftmft.node.importing.findings import Account, Fields
+from raftmft.node.importing.mounts import Area, closest
 from raftmft.text.display import clipped
 
 ALLOWED_FIRST_VERSION = 16

@@ -17,10 +17,10 @@ from collections.abc import Collection, Container
 from dataclasses import dataclass
 from pathlib import PurePosixPath
 
-from raftmft.cli.importing import schema
-from raftmft.cli.importing.dump import EffectiveUser
-from raftmft.cli.importing.findings import Account, Fields, Findings, note_of
-from raftmft.cli.importing.placeholders import PLACEHOLDER, USERNAME, UnresolvedPath, filled
+from raftmft.node.importing import schema
+from raftmft.node.importing.dump import EffectiveUser
+from raftmft.node.importing.findings import Account, Fields, Findings, note_of
+from raftmft.node.importing.placeholders import PLACEHOLDER, USERNAME, UnresolvedPath, filled
 from raftmft.node.resources.common.spelling import new_name, tidy_path
 from raftmft.text.display import clipped
 

@@ -13,11 +13,11 @@ import re
 from dataclasses import dataclass, field
 from typing import Any
 
-from raftmft.cli.importing import schema
-from raftmft.cli.importing.findings import DAY_S, Fields
-from raftmft.cli.importing.placeholders import UnresolvedPath, filled, values_of
-from raftmft.cli.importing.schema import is_set, shaped, unknown_fields
 from raftmft.errors import ConfigError
+from raftmft.node.importing import schema
+from raftmft.node.importing.findings import DAY_S, Fields
+from raftmft.node.importing.placeholders import UnresolvedPath, filled, values_of
+from raftmft.node.importing.schema import is_set, shaped, unknown_fields
 from raftmft.text.display import clipped
 
 PRIMARY, SECONDARY, MEMBERSHIP = 1, 2, 3

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 
-from raftmft.cli.importing.findings import Fields
+from raftmft.node.importing.findings import Fields
 from raftmft.text.display import clipped
 
 USERNAME = "%username%"

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from raftmft.cli.importing.findings import Findings
 from raftmft.core.identity.credentials.saslprep import composed, decomposed
+from raftmft.node.importing.findings import Findings
 
 
 def match_groups(found: Findings, existing: set[str]) -> None:

@@ -6,16 +6,16 @@ import re
 import unicodedata
 from contextlib import suppress
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import datetime, timedelta
 from decimal import Decimal
 from typing import Any
 
-from raftmft.cli.importing.findings import expiry_of
-from raftmft.cli.inputs import LAST_SECOND
+from raftmft.node.importing.findings import expiry_of
 from raftmft.node.resources.common.spelling import new_name
 from raftmft.node.resources.tenants import User
 from raftmft.text.amounts import Ambiguous, moment_of, size_of
 
+_LAST_SECOND = timedelta(days=1, seconds=-1)
 _SPELLINGS = {
     "user": "user, username, login, login name, account, account name, sftp user, sftp username, benutzer, "
             "benutzername, anmeldename, utilisateur, nom d'utilisateur, identifiant, usuario",
@@ -126,7 +126,7 @@ def _value(column: Column, cell: str, now: datetime) -> Any:
     if word in _NO_LIMIT:
         return None
     if field == "expires":
-        return expiry_of(moment_of(_without_month_name(cell), now, day=LAST_SECOND).timestamp())
+        return expiry_of(moment_of(_without_month_name(cell), now, day=_LAST_SECOND).timestamp())
     if field in _SIZES:
         return _size(cell.removesuffix("/s") if field.endswith("_rate") else cell, column.unit)
     if not _WHOLE.fullmatch(cell):
