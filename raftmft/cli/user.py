@@ -129,6 +129,27 @@ def show(client: Client, output: str, name: str, path: str | None, effective: bo
                 ("enabled", "read_only", "keys", "quota_bytes", "max_sessions"))
 
 
+@user.command(epilog="Example: raftmft user sheet acme --address files.example.com:22 > acme.txt")
+@click.argument("name")
+@click.option("--address", metavar="HOST[:PORT]",
+              help="The address that the partner connects to, such as that of a load balancer.  [default: the option "
+                   "sftp.public_address, or the members' addresses]")
+@node_options
+def sheet(client: Client, output: str, name: str, address: str | None) -> None:
+    """Print a connection sheet to send to a partner.
+
+    The sheet of the user NAME has the host, port, host key fingerprints, folders, limits and an example command. It
+    never contains a password.
+    """
+    value = client.get(f"{route(USER, name)}/sheet", address=address)
+    if output == "json":
+        print_json(value)
+        return
+    click.echo(value["text"], nl=False)
+    for line in value["warnings"]:
+        click.echo(f"warning: {line}", err=True)
+
+
 def _print_effective(value: dict[str, Any]) -> None:
     def source(rule: dict[str, Any]) -> str:
         who = f"group {', '.join(rule['groups'])}" if rule["groups"] else "user"

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.features import EIGHTH, FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, THIRD
+from raftmft.core.features import EIGHTH, FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, TENTH, THIRD
 from raftmft.core.identity.credentials.host_keys import (
     ALGORITHMS_KEY,
     MODERN,
@@ -134,6 +134,7 @@ ENCRYPTION_KEY, ON, OFF = "content.encryption", "on", "off"
 OPENS_KEY, RELAXED, OPENS_SINCE = "audit.opens", "relaxed", "opens_since"
 INLINE_KEY = "upload.inline"
 READS_KEY, LEASED = "reads.mode", "leased"
+PUBLIC_ADDRESS_KEY = "sftp.public_address"
 
 OPTIONS: dict[str, Option] = {option.key: option for option in (
     Option("replicas", "int", "", f"a whole number, 1 to {MAX_REPLICAS}",
@@ -224,6 +225,9 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
            "how a node ensures that a read is current: with strict, it asks the leader each time; with leased, it "
            "answers locally under a lease, which is faster but relies on clocks and lets a failed node briefly delay "
            "writes", _one_of("strict", LEASED), level=EIGHTH),
+    Option(PUBLIC_ADDRESS_KEY, "hosts", "", "HOST or HOST:PORT with commas between, or nothing",
+           "the address that connection sheets give to partners, such as that of a load balancer; the default port is "
+           "22; if this is empty, a sheet lists the members' own addresses", hosts_of, ",".join, TENTH),
 )}
 
 

@@ -49,6 +49,7 @@ from raftmft.node.admin.rules import RulesApi
 from raftmft.node.admin.scrub import ScrubApi
 from raftmft.node.admin.sessions import SessionsApi
 from raftmft.node.admin.sharing import SharingApi
+from raftmft.node.admin.sheet import SheetApi
 from raftmft.node.admin.status import status_of
 from raftmft.node.admin.totp import TotpApi
 from raftmft.node.admin.usage import UsageApi
@@ -70,6 +71,7 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
         *members.operations(),
         *CertsApi(state, epoch, node.renewal, node.handover).operations(),
         *UsersApi(state, epoch).operations(),
+        *SheetApi(machine, epoch, node.host_keys.list).operations(),
         *TotpApi(node.logins.codes).operations(),
         *SessionsApi(state, epoch).operations(),
         *SharingApi(state, epoch).operations(),

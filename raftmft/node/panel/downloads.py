@@ -17,6 +17,7 @@ from starlette.responses import Response, StreamingResponse
 from raftmft.core.audit.formats import BOM, csv_text, json_line
 from raftmft.core.audit.log import FIELDS
 from raftmft.node.admin.api import ADMIN, V1, Call, Operation
+from raftmft.node.resources.yaml_file import export_text
 from raftmft.raft.snapshots import frame_of
 
 PAGE = 1000
@@ -35,6 +36,8 @@ class Downloads:
             Operation("GET", "/panel/audit.csv", "Download audit search results as CSV", self._found,
                       query=self._api["GET", "/audit/search"].query),
             Operation("GET", "/panel/export.json", "Download the configuration", self._export, role=ADMIN,
+                      query=self._api["GET", "/export"].query),
+            Operation("GET", "/panel/export.yaml", "Download the configuration as YAML", self._yaml, role=ADMIN,
                       query=self._api["GET", "/export"].query),
             Operation("GET", "/panel/backup", "Download a backup", self._backup, role=ADMIN)]
 
@@ -67,6 +70,14 @@ class Downloads:
 
         left_out = await self._ask(call, "GET", "/export/left-out")  # a download cannot print warnings
         return _file("cluster.json", "application/json", text(left_out | await self._ask(call, "GET", "/export")))
+
+    async def _yaml(self, call: Call) -> Response:
+        async def text() -> AsyncIterator[str]:
+            yield await trio.to_thread.run_sync(export_text, document, left_out)
+
+        left_out = (await self._ask(call, "GET", "/export/left-out"))["left_out"]
+        document = await self._ask(call, "GET", "/export")
+        return _file("cluster.yaml", "application/yaml", text())
 
     async def _backup(self, call: Call) -> Response:
         async def parts() -> AsyncIterator[bytes]:

@@ -24,8 +24,10 @@ from raftmft.node.panel.history import LoadHistory
 from raftmft.node.panel.live import Live
 from raftmft.node.panel.names import Names
 from raftmft.node.panel.oidc import Oidc
+from raftmft.node.panel.onboarding import Onboarding
 from raftmft.node.panel.passwords import Passwords
 from raftmft.node.panel.tickets import Tickets
+from raftmft.node.panel.uploads import Uploads
 from raftmft.node.resources.access import is_private_way
 from raftmft.text.amounts import duration_of, size_of
 
@@ -49,7 +51,8 @@ class AdminPort:
         self._app = build([
             *api, *oidc.operations(), *Downloads(api).operations(), *Live(node, self._history, tickets).operations(),
             *Passwords(state, epoch, node.vault, self._tokens, tickets, attempts).operations(),
-            *Names(state, epoch).operations(),
+            *Names(state, epoch).operations(), *Onboarding(state, epoch).operations(),
+            *Uploads(state, epoch, api).operations(),
             Operation("GET", "/panel/me", "Show the current sign-in and sign-in methods", self._me, role=ANYBODY),
             Operation("POST", "/panel/sign-out", "Sign out", self._sign_out, role=MANAGER),
             Operation("GET", "/panel/amount", "Parse a size or duration", _amount, role=MANAGER, query=(
