@@ -2,6 +2,7 @@
 
 import { ask, queryText, useLoaded } from "../api.js";
 import { quoted, size } from "../format.js";
+import { Picker } from "../forms/controls.js";
 import { html } from "../preact.js";
 import { T } from "../texts.js";
 import {
@@ -61,7 +62,7 @@ export function Audit({ query }) {
   return html`
     ${pageActions(buttons(["checkAudit"]))}
     <${Filter}>
-      <${Input} name="user" value=${user} />
+      <${Picker} name="user" of="users" value=${user} />
       <${Input} name="kind" value=${kind} choices=${["", ...KINDS.toSorted((a, b) => word(a).localeCompare(word(b)))]} />
       <${Input} name="text" value=${contains} label=${T.findRecord} />
       <${TimeRange} query=${query} />

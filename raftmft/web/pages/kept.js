@@ -21,8 +21,8 @@ function NothingKept({ path, term, texts }) {
 export function Trash({ path, contains, after }) {
   const subject = ({ path, version }) => ({ path, version });
   return html`
-    <${List} path="/trash" of="trash" query=${{ path, contains, after }} pagedBy="version" sorts=${SORTS} order="-deleted"
-      label=${T.labels.trash_s} words="file trash ${quoted(path)}"
+    <${List} path="/trash" of="trash" query=${{ path, contains, after }} pagedBy="version" sorts=${SORTS}
+      order="-deleted" label=${T.labels.trash_s} words="file trash ${quoted(path)}"
       open=${({ path }) => href("file", { path, view: "versions" })}
       empty=${html`<${NothingKept} path=${path} term="trash_s" texts=${T.empty.trash} />`}
       select=${{ key: ({ version }) => version, about: ({ path }) => path, actions: ["fileRestore"], subject,
@@ -46,5 +46,6 @@ export const Versions = ({ path }) => html`
       version: String,
       path: null,
       size,
-      actions: (_, { version }) => buttons(["fileRestore"], { path, version }, T.files.version(version)),
+      actions: (_, { version, replaced }) =>
+        buttons(["fileRestore"], { path, version, overwrite: replaced }, T.files.version(version)),
     }} />`;

@@ -4,7 +4,9 @@ import { useAnswer } from "../api.js";
 import { quoted } from "../format.js";
 import { html } from "../preact.js";
 import { T } from "../texts.js";
-import { buttons, facts, Filter, Input, link, Loaded, PagedTable, text, word } from "../widgets.js";
+import {
+  buttons, emptyState, facts, Filter, href, Input, link, Loaded, pageActions, PagedTable, section, word,
+} from "../widgets.js";
 import { Grants, grantsTable, quota, termsOf, used } from "./terms.js";
 
 const names = (all) => all.join(", ") || T.none;
@@ -13,13 +15,14 @@ const count = (all) => all.length;
 function All({ kind, of, query: { text: part = "" }, columns }) {
   const fits = ({ name }) => name.toLowerCase().includes(part.normalize().toLowerCase());
   const show = ({ [of]: rows }) => html`
-    <${PagedTable} label=${T.pages[of]} rows=${rows.filter(fits)}
+    <${PagedTable} label=${T.pages[of]} rows=${rows.filter(fits)} filter=${false} searched=${!!part}
+      select=${{ key: ({ name }) => name, subject: ({ name }) => ({ name }), actions: [`${kind}Remove`],
+        fields: ["with_files"] }}
+      empty=${emptyState(...T.empty[of], buttons([`${kind}Add`]))}
       columns=${{ name: (name) => link(name, kind, { name }), ...columns, grants: count, note: null }} />`;
   return html`
-    <div class="above">
-      <${Filter}><${Input} name="text" label=${T.findUser} value=${part} /><//>
-      ${buttons([`${kind}Add`])}
-    </div>
+    ${pageActions(buttons([`${kind}Add`]))}
+    <${Filter}><${Input} name="text" label=${T.findUser} value=${part} /><//>
     <${Loaded} state=${useAnswer(`/${of}`)} show=${show} words="${kind} list" />`;
 }
 
@@ -33,12 +36,13 @@ export const Folders = ({ query }) => html`
 
 export function Group({ query: { name = "?" } }) {
   const show = (group) => html`
-    <h2>${text(name)}</h2>
     ${facts({ users: count(group.members), managers: names(group.managers), ...termsOf(group) })}
-    ${buttons(["groupSet", "groupJoin", "groupRemove"], group, name)}
+    ${pageActions(buttons(["groupSet", "groupRemove"], group, name))}
     <${Grants} kind="group" holder=${group} />
-    <h2>${T.labels.users}</h2>
-    <${PagedTable} label=${T.labels.users} rows=${group.members.map((user) => ({ user }))} columns=${{
+    ${section(T.labels.users, buttons(["groupJoin"], { name }, name))}
+    <${PagedTable} label=${T.labels.users} rows=${group.members.map((user) => ({ user }))}
+      open=${({ user }) => href("user", { name: user })} empty=${emptyState(...T.empty.members)}
+      select=${{ key: ({ user }) => user, subject: ({ user }) => ({ name, user }), actions: ["groupLeave"] }} columns=${{
       user: (user) => link(user, "user", { name: user }),
       actions: (_, { user }) => buttons(["groupLeave"], { name, user }, user),
     }} />`;
@@ -48,14 +52,15 @@ export function Group({ query: { name = "?" } }) {
 
 export function Folder({ query: { name = "?" } }) {
   const show = (folder) => html`
-    <h2>${text(name)}</h2>
     ${facts({ files: folder.files, used_bytes: used(folder.used_bytes, folder),
       quota_bytes: quota(folder.quota_bytes), ...termsOf(folder) })}
-    <p class="links">${link(T.pages.files, "files", { path: `/:${folder.name}` })}</p>
-    ${buttons(["folderSet", "folderRemove"], folder, name)}
-    <h2>${T.labels.grants}</h2>
-    <p>${T.whichGrant}</p>
-    ${buttons(["groupGrant", "userGrant"], { folder: name }, name)}
+    <p class="links">
+      ${link(T.pages.files, "files", { path: `/:${folder.name}` })}
+      ${link(T.labels.trash_s, "files", { path: `/:${folder.name}`, view: "trash" })}
+    </p>
+    ${pageActions(buttons(["folderSet", "folderRemove"], folder, name))}
+    ${section(T.labels.grants, buttons(["groupGrant", "userGrant"], { folder: name }, name))}
+    <p class="note">${T.whichGrant}</p>
     ${grantsTable(folder.grants.map((grant) => ({ ...grant, folder: name })),
       { kind: word, name: (name, { kind }) => link(name, kind, { name }) })}`;
   return html`<${Loaded} state=${useAnswer(`/folders/${encodeURIComponent(name)}`)} show=${show}

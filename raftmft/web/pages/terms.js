@@ -4,7 +4,7 @@ import { MANAGER } from "../actions.js";
 import { size } from "../format.js";
 import { html, Panel, useContext } from "../preact.js";
 import { T } from "../texts.js";
-import { buttons, link, PagedTable, text, when } from "../widgets.js";
+import { buttons, emptyState, link, PagedTable, text, when } from "../widgets.js";
 
 const TERMS = ["directory", "must_change_password", "expires", "max_files", "max_directories", "max_sessions",
   "max_upload_bytes", "upload_rate", "download_rate", "names", "networks", "hours", "note"];
@@ -33,7 +33,8 @@ export const folderLink = (name) => html`<${FolderLink} name=${name} />`;
 
 /** Each row has the `folder` and the grantee's `kind` and `name`. `first` has the leading columns. */
 export const grantsTable = (rows, first) => html`
-  <${PagedTable} by="grant" label=${T.labels.grants} rows=${rows} columns=${{
+  <${PagedTable} by="grant" label=${T.labels.grants} rows=${rows} empty=${emptyState(...T.empty.grants)}
+    select=${{ key: T.grant, actions: ({ kind }) => [`${kind}Revoke`] }} columns=${{
     ...first,
     at: null,
     ...(rows.some(({ subdirectory }) => subdirectory) && { subdirectory: (name) => name ?? "" }),

@@ -6,26 +6,24 @@ import { quoted } from "../format.js";
 import { html, Panel, useContext } from "../preact.js";
 import { T } from "../texts.js";
 import {
-  badge, buttons, code, facts, Filter, Input, link, List, Loaded, PagedTable, Table, text, when,
+  badge, buttons, code, emptyState, facts, Filter, Input, link, List, Loaded, pageActions, PagedTable, section, Table,
+  when,
 } from "../widgets.js";
 import { folderLink, Grants, groupLinks, limit, quota, termsOf, used } from "./terms.js";
 
-const stateOf = ({ enabled, expires }) =>
-  badge(!enabled ? "disabled" : Date.parse(expires) <= Date.now() ? "expired" : "enabled");
-
 export const Users = ({ query: { text: contains, after } }) => html`
-  <div class="above">
-    <${Filter}><${Input} name="text" label=${T.findUser} value=${contains} /><//>
-    ${buttons(["userAdd"])}
-  </div>
+  ${pageActions(buttons(["userAdd"]))}
+  <${Filter}><${Input} name="text" label=${T.findUser} value=${contains} /><//>
   <${List} path="/users" of="users" query=${{ contains, after }} pagedBy="name" label=${T.pages.users}
-    words="user list" columns=${{
+    words="user list" sorts=${["name", "last_login", "sessions", "files", "used_bytes", "quota_bytes"]}
+    select=${{ key: ({ name }) => name, subject: ({ name }) => ({ name }),
+      actions: ({ enabled }) => [enabled ? "userDisable" : "userEnable", "userRemove"] }}
+    empty=${emptyState(...T.empty.users, buttons(["userAdd"]))} columns=${{
       name: (name) => link(name, "user", { name }),
-      state: (_, user) => stateOf(user),
+      state: badge,
+      last_login: (last) => when(last),
       groups: groupLinks,
-      has_password: null,
-      keys: (keys) => keys.length,
-      has_totp: null,
+      credentials: (_, user) => T.credentials(user),
       sessions: null,
       files: null,
       used_bytes: used,
@@ -37,8 +35,8 @@ export function User({ query: { name = "?", at } }) {
   const show = (user) => {
     const { name, has_password, has_totp, read_only, sessions, files } = user;
     return html`
-      <h2>${text(name)}</h2>
-      ${facts({ state: stateOf(user), has_password, has_totp, read_only, sessions,
+      ${facts({ state: badge(user.state), last_login: when(user.last_login),
+        ...(user.last_address && { last_address: user.last_address }), has_password, has_totp, read_only, sessions,
         groups: groupLinks(user.groups), files, used_bytes: used(user.used_bytes, user),
         quota_bytes: quota(user.quota_bytes), ...termsOf(user) })}
       <p class="links">
@@ -46,11 +44,13 @@ export function User({ query: { name = "?", at } }) {
         ${link(T.pages.sessions, "sessions", { text: name })}
         ${seesAll && link(T.pages.audit, "audit", { user: name })}
       </p>
-      ${buttons(["userSet", "totpEnable", has_totp && "totpDisable",
-        user.enabled ? "userDisable" : "userEnable", "userRemove"], user, name)}
-      <h2>${T.labels.keys}</h2>
-      ${buttons(["keyAdd"], { name }, name)}
-      <${Table} label=${T.labels.keys} rows=${user.keys} columns=${{
+      ${pageActions(buttons(["userSet", "totpEnable", has_totp && "totpDisable",
+        user.enabled ? "userDisable" : "userEnable", "userRemove"], user, name))}
+      ${section(T.labels.keys, buttons(["keyAdd"], { name }, name))}
+      <${Table} label=${T.labels.keys} rows=${user.keys} empty=${emptyState(...T.empty.keys)} select=${{
+        key: ({ fingerprint }) => fingerprint, actions: ["keyRemove"],
+        subject: ({ fingerprint }) => ({ name, fingerprint }),
+      }} columns=${{
         fingerprint: code,
         type: (_, { key }) => key.split(" ")[0],
         comment: (_, { key }) => key.split(" ").slice(2).join(" "),
@@ -76,7 +76,7 @@ function Effective({ name, at }) {
       of: (_, { groups }) => (groups.length ? groupLinks(groups) : T.itself),
     }} />
     <h2>${T.limitsInForce}</h2>
-    <${Table} label=${T.limitsInForce} rows=${limits} columns=${{
+    <${Table} label=${T.limitsInForce} rows=${limits} empty=${emptyState(...T.empty.limits)} columns=${{
       limit: (key) => T.labels[key],
       value: (value, row) => limit(row.limit, value),
       of: (holder) => (holder === "user" ? T.itself : holder),
@@ -92,8 +92,10 @@ function Effective({ name, at }) {
 }
 
 export const Authorities = () => html`
-  ${buttons(["caAdd"])}
-  <${List} path="/user-cas" of="user_cas" label=${T.pages.authorities} words="user-ca list" columns=${{
+  ${pageActions(buttons(["caAdd"]))}
+  <${List} path="/user-cas" of="user_cas" label=${T.pages.authorities} words="user-ca list"
+    select=${{ key: ({ name }) => name, subject: ({ name }) => ({ name }), actions: ["caRemove"] }}
+    empty=${emptyState(...T.empty.authorities, buttons(["caAdd"]))} columns=${{
     name: null,
     fingerprint: code,
     since: (since) => when(since),

@@ -21,7 +21,7 @@ export const SHELL = {
     authorities: "Certificate authorities whose OpenSSH certificates users can log in with.",
     bans: "Addresses that cannot connect, and recent failed logins.",
     folders: "Folders that you can grant to several users and groups.",
-    files: "Browse shared folders and home directories, and restore deleted files and previous versions.",
+    files: "Shared folders and home directories, with their trash and versions.",
     uploads: "The files that clients are uploading now.",
     health: "Files with missing copies, and the periodic verification of each disk.",
     retention: "How long files, versions and trash are kept, and which files must not change.",
@@ -43,7 +43,7 @@ export const SHELL = {
     groups: ["No groups", "Add a group to give several users the same folders and limits."],
     members: ["This group has no users", "Add users to give them the group's grants and limits."],
     folders: ["No shared folders", "Add a folder, and then grant it to users or groups."],
-    grants: ["No grants", "A grant gives a user or group access to a shared folder. Add one on the folder's page."],
+    grants: ["No grants", "To give a user or group access to a shared folder, add a grant on the folder's page."],
     keys: ["No public keys", "Add a key so that the user can log in without a password."],
     limits: ["No limits apply", "Edit the user or one of the user's groups to set limits."],
     authorities: ["No user CAs", "Add the public key of a CA to accept the OpenSSH certificates that it signs."],
@@ -79,7 +79,13 @@ export const SHELL = {
     browse: "Browse files", version: (number) => `version ${number}`,
   },
   showUsers: "Show users",
-  labels: { client: "Client", deleted: "Deleted", kept_since: "Replaced or deleted" },
+  credentials: ({ has_password, keys, has_totp, directory }) => [
+    directory && "LDAP", has_password && "password", keys.length && counted(keys.length, "key"), has_totp && "TOTP",
+  ].filter(Boolean).join(", ") || "none",
+  labels: {
+    client: "Client", credentials: "Credentials", deleted: "Deleted", kept_since: "Replaced or deleted",
+    last_address: "Last address", last_login: "Last login",
+  },
   words: { upload_failed: "upload failed", download_failed: "download failed", operation_failed: "operation failed" },
 
   lists: {

@@ -13,17 +13,17 @@ import { badge, lines, text } from "./values.js";
 const PREVIEW_LIMIT_MS = 60_000;
 
 /** Returns a preview, `{impact}`, `{error}` or `{}`, for each set of values. The list grows as they arrive. */
-function usePreviews(action, allValues) {
-  const inputs = allValues.map((values) => impactInput(action, values));
+function usePreviews(actions, allValues) {
+  const inputs = allValues.map((values, at) => impactInput(actions[at], values));
   const key = JSON.stringify(inputs);
   const [state, setState] = useState({});
   useEffect(() => {
     const end = new AbortController();
     (async () => {
       const previews = [];
-      for (const input of inputs) {
+      for (const [at, input] of inputs.entries()) {
         const signal = AbortSignal.any([end.signal, AbortSignal.timeout(PREVIEW_LIMIT_MS)]);
-        previews.push(input ? await impactOf(action, input, signal)
+        previews.push(input ? await impactOf(actions[at], input, signal)
           .then((impact) => ({ impact }), ({ message }) => ({ error: message })) : {});
         if (end.signal.aborted) return;
         setState({ key, previews: [...previews] });
@@ -40,10 +40,14 @@ function sentencesOf({ impact, error } = {}) {
   return [...refusal, ...impact.lines, ...impact.warnings.map(T.impact.warning)];
 }
 
-/** `items` has an `id`, `about` and `subject` for each row. `onClose` gets the ids that succeeded, if any were tried. */
-export function BulkDialog({ name, items, fields = [], onClose }) {
+/**
+ * `items` has the `name` of the action, and an `id`, `about` and `subject` for each row. The actions differ at most in
+ * their requests. `onClose` gets the ids of the rows that succeeded, if any were tried.
+ */
+export function BulkDialog({ items, fields = [], onClose }) {
   const { me, live, say } = useContext(Panel);
-  const [action, words] = [ACTIONS[name], T.actions[name]];
+  const actions = items.map(({ name }) => ACTIONS[name]);
+  const [action, words] = [actions[0], T.actions[items[0].name]];
   const dialog = useRef();
   const [end] = useState(() => new AbortController());
   const [typed, setTyped] = useState({});
@@ -51,7 +55,7 @@ export function BulkDialog({ name, items, fields = [], onClose }) {
   const blank = Object.fromEntries(action.fields.map(({ name, type }) => [name, type === "checkbox" ? false : ""]));
   const common = { cluster: me.cluster, here: live.here, ...blank };
   const allValues = items.map(({ subject }) => ({ ...common, ...subject, ...typed }));
-  const previews = usePreviews(action, allValues);
+  const previews = usePreviews(actions, allValues);
   const isPreviewed = previews.length === items.length;
   const title = T.lists.bulk(words.label, items.length);
   const wanted = action.confirm && T.lists.confirmation(words.label, items.length);
@@ -72,8 +76,8 @@ export function BulkDialog({ name, items, fields = [], onClose }) {
     if (results || !mayGo) return;
     const all = [];
     setResults([]);
-    for (const values of allValues) {
-      all.push(await perform(action, values, {}, () => {}, end.signal)
+    for (const [at, values] of allValues.entries()) {
+      all.push(await perform(actions[at], values, {}, () => {}, end.signal)
         .then((answer) => ({ outcome: action.result && answer.outcome }), ({ message }) => ({ error: message })));
       if (end.signal.aborted) return;
       setResults([...all]);
@@ -112,7 +116,7 @@ export function BulkDialog({ name, items, fields = [], onClose }) {
           ${wanted && html`<${Input} name="confirmed" label=${T.confirm(wanted)} />`}
           <details class="command">
             <summary>${T.lists.commands}</summary>
-            ${lines(T.lists.commands, allValues.map((values) => `raftmft ${commandOf(action, values)}`))}
+            ${lines(T.lists.commands, allValues.map((values, at) => `raftmft ${commandOf(actions[at], values)}`))}
           </details>`}
         ${results && !isFinished && html`<progress max=${items.length} value=${results.length} aria-label=${title} />`}
         <p role="status">${status}</p>

@@ -29,8 +29,9 @@ export function useSelection(select, rows, refocus) {
   const chosen = selectable.filter((row) => ids.has(key(row)));
   const choose = (some) => setIds(new Set(some.map(key)));
   const toggle = (row) => choose(chosen.includes(row) ? chosen.filter((one) => one !== row) : [...chosen, row]);
-  const begin = (name) => setBulk({ name, items: chosen.filter((row) => namesOf(row).includes(name))
-    .map((row) => ({ id: key(row), about: String(about(row)), subject: subject(row) })) });
+  const labelOf = (name) => T.actions[name].label;
+  const begin = (label) => setBulk(chosen.flatMap((row) => namesOf(row).filter((name) => labelOf(name) === label)
+    .map((name) => ({ name, id: key(row), about: String(about(row)), subject: subject(row) }))));
   const ended = (doneIds) => {
     setBulk();
     if (!doneIds) return;
@@ -43,6 +44,8 @@ export function useSelection(select, rows, refocus) {
     refocus();
   };
 
+  // Actions with the same label, such as revoking from a user and from a group, share a button.
+  const offered = [...new Map(chosen.flatMap(namesOf).map((name) => [labelOf(name), name])).values()];
   const isAll = chosen.length === selectable.length;
   return {
     heading: selectable.length > 0 && html`
@@ -59,12 +62,12 @@ export function useSelection(select, rows, refocus) {
     bar: chosen.length > 0 && html`
       <div class="selection buttons" role="group" aria-label=${T.lists.selection}>
         <strong aria-live="polite">${T.lists.selected(chosen.length)}</strong>
-        ${[...new Set(chosen.flatMap(namesOf))].map((name) => html`
-          <button type="button" class=${ACTIONS[name].confirm && "danger"} onClick=${() => begin(name)}>
-            ${T.actions[name].label}
+        ${offered.map((name) => html`
+          <button type="button" class=${ACTIONS[name].confirm && "danger"} onClick=${() => begin(labelOf(name))}>
+            ${labelOf(name)}
           </button>`)}
         <button type="button" class="quiet" onClick=${clear}>${T.lists.clear}</button>
       </div>`,
-    dialog: bulk && html`<${BulkDialog} ...${bulk} fields=${fields} onClose=${ended} />`,
+    dialog: bulk && html`<${BulkDialog} items=${bulk} fields=${fields} onClose=${ended} />`,
   };
 }

@@ -21,8 +21,6 @@ const toneOf = (state) => Object.keys(TONES).find((tone) => TONES[tone].includes
 export const text = (value) => html`<bdi>${plain(value)}</bdi>`;
 export const code = (value) => value && html`<code>${text(value)}</code>`;
 export const link = (label, page, query) => html`<a href=${href(page, query)}>${text(label)}</a>`;
-export const when = (value, otherwise = T.never) =>
-  (value ? html`<time datetime=${new Date(value).toISOString()}>${time(value)}</time>` : otherwise);
 export const word = (value) => T.words[value] ?? value;
 export const errorNotice = (line) => line && html`<p role="alert" class="notice bad">${text(line)}</p>`;
 export const command = (words) => html`<p class="command">${T.sameAs} ${code(`raftmft ${words}`)}</p>`;
@@ -34,6 +32,14 @@ export const lines = (label, all) => (all.length
 export const tonedBadge = (tone, label, state) =>
   html`<span class="badge ${tone}" data-is=${state}>${icon(tone)}${label}</span>`;
 export const badge = (state) => tonedBadge(toneOf(state), word(state), state);
+
+/** A time in the browser's zone. Tables hide the zone, which the line below each list shows. */
+export function when(value, otherwise = T.never) {
+  if (!value) return otherwise;
+  const [day, clock, zone] = time(value).split(" ");
+  return html`
+    <time datetime=${new Date(value).toISOString()} title=${time(value)}>${day} ${clock}<span> ${zone}</span></time>`;
+}
 
 export function shown(value) {
   if (typeof value === "boolean") return value ? T.yes : T.no;
