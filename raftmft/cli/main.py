@@ -45,6 +45,7 @@ HEADINGS: dict[str, dict[str, tuple[str, str, str]]] = {
         "admin-token": ("raftmft.cli.admin_token", "admin_token", "Manage tokens for the admin API."),
     },
     "Files and retention": {
+        "transfer": ("raftmft.cli.transfer", "transfer", "Find transfers, and see what happened to a file."),
         "file": ("raftmft.cli.file", "file", "List files, and restore versions and deleted files."),
         "retention": ("raftmft.cli.retention", "retention", "Manage expiry, versions, trash and write-once."),
         "hold": ("raftmft.cli.retention", "hold", "Place and release legal holds."),

@@ -91,6 +91,7 @@ class Node(Components):
                 nursery.start_soon(part)
             nursery.start_soon(self.file_restores.run)
             nursery.start_soon(self.backups.run)
+            nursery.start_soon(self.transfers.run)
             nursery.start_soon(self.failures.run)
             nursery.start_soon(self.outages.run)
             nursery.start_soon(self.directory_monitor.run)

@@ -53,6 +53,7 @@ from raftmft.logs.lines import fields
 from raftmft.node.admin.tls import AdminTls
 from raftmft.node.attention.directories import DirectoryMonitor
 from raftmft.node.attention.outages import Outages
+from raftmft.node.audit.reading import AuditReader
 from raftmft.node.audit.service import AuditService
 from raftmft.node.backup.access import TargetAccess
 from raftmft.node.backup.run import RunServices
@@ -129,6 +130,7 @@ from raftmft.node.services.logins import Logins
 from raftmft.node.services.reads import Reads
 from raftmft.node.state import open_journal, open_state
 from raftmft.node.tenants.session_limits import SessionLimitWaiter
+from raftmft.node.transfers.service import Transfers
 from raftmft.node.workers.board import Board
 from raftmft.node.workers.evictions import Evictions
 from raftmft.node.workers.settings import WorkerSettings
@@ -361,6 +363,9 @@ class Components:
                                   self.keys.authority_key)
         self.audit_service = AuditService(self.state, self.epoch, self.fetcher.read, self.contents, self.vault,
                                           lambda: self.driver.status().role == "leader")
+        self.transfers = Transfers(self.data_dir.transfer_index, self.state, self.epoch.barrier,
+                                   AuditReader(self.state.machine.path, self.fetcher.read), self.space.has_space,
+                                   lambda: self._mode() == WITNESS, self.had_crashed)
         self.inviting = Inviting(self.seed, self.data_dir.certificates, self.epoch, self.view, self.keys.present)
         self.faults = Faults(self.me, self.links, self.view.facts, fault_injectors(self), self.not_ready)
         self.doctor = Doctor(self.me, self.settings, self.data_dir, self.view, self.links, self.gossip, self._dial,

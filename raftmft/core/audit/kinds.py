@@ -12,8 +12,10 @@ are part of the hash chain, so they must not change.
 | `client`           | the user    |                      | the client software  | ok                        |
 | `action`           | rule:NAME   | the file's location  | an `ActionStep`      | an `ActionResult`         |
 | `expectation`      | its sender  | the file, if any     | the name             | "missed: ...", and others |
+| `locations`        | the user    | the source location  | the target location  | ok                        |
 
-A *location* is a path that does not depend on a user's view: /USER/path or /:FOLDER/path.
+A *location* is a path that does not depend on a user's view: /USER/path or /:FOLDER/path. The record of a client's
+rename, link or copy has two paths as the user sees them. If either is in a shared folder, `locations` precedes it.
 """
 
 from __future__ import annotations
@@ -23,8 +25,9 @@ from typing import NamedTuple
 
 UPLOAD_FAILED, DOWNLOAD_FAILED, OPERATION_FAILED = "upload_failed", "download_failed", "operation_failed"
 CLIENT, ACTION, EXPECTATION = "client", "action", "expectation"
+LOCATIONS = "locations"
 FAILURE_KINDS = (UPLOAD_FAILED, DOWNLOAD_FAILED, OPERATION_FAILED)
-LEVEL_10_KINDS = (UPLOAD_FAILED, DOWNLOAD_FAILED, OPERATION_FAILED, CLIENT, ACTION, EXPECTATION)
+LEVEL_10_KINDS = (UPLOAD_FAILED, DOWNLOAD_FAILED, OPERATION_FAILED, CLIENT, ACTION, EXPECTATION, LOCATIONS)
 
 REASONS = ("name not allowed", "too large", "quota", "permission", "scan result", "retention", "not found", "exists",
            "conflict", "limit", "no space", "unavailable", "connection lost", "invalid", "error")

@@ -111,6 +111,16 @@ class AuditLog:
         if previous.hex() != self.head:
             raise ChainBroken(last + 1)
 
+    def rows_after(self, index: int, head: bytes, limit: int) -> list[tuple[Any, ...]] | None:
+        """Returns the FIELDS and the hash of up to `limit` unpacked records that follow the record with this Raft index
+        and hash. Returns None unless that record is unpacked or is the last packed one.
+        """
+        after = (-1, -1) if head == self.packed()[1] else self._db.execute(
+            "SELECT idx, n FROM audit WHERE idx = ? AND hash = ?", (index, head)).fetchone()
+        return None if after is None else self._db.execute(
+            f"SELECT {_COLUMNS}, hash FROM audit WHERE (idx, n) > (?, ?) ORDER BY idx, n LIMIT ?",
+            (*after, limit)).fetchall()
+
     def records(self, wanted: AuditQuery, *, backward: bool = False) -> Iterator[Record]:
         """Yields all matching records, oldest first unless `backward` is set. Each has FIELDS and a hex "hash".
 

@@ -52,6 +52,7 @@ from raftmft.node.admin.sharing import SharingApi
 from raftmft.node.admin.sheet import SheetApi
 from raftmft.node.admin.status import status_of
 from raftmft.node.admin.totp import TotpApi
+from raftmft.node.admin.transfers import TransfersApi
 from raftmft.node.admin.usage import UsageApi
 from raftmft.node.admin.user_cas import UserCasApi
 from raftmft.node.admin.users import UsersApi
@@ -92,6 +93,7 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
         *CheckApi(epoch, node.survey, node.view.members, lambda: machine.namespace.all_chunk_totals()[0]).operations(),
         *ScrubApi(node.scrubs, node.view.members, lambda: machine.options.get(SCRUB_KEY)).operations(),
         *AuditApi(state, epoch, node.audit_service.reader).operations(),
+        *TransfersApi(state, node.transfers).operations(),
         *EvidenceApi(state, epoch, node.audit_service.reader, node.vault).operations(),
         *TokensApi(state, epoch).operations(),
         *AdminsApi(state, epoch, node.vault, node.admin_tls.url).operations(),

@@ -41,6 +41,7 @@ from raftmft.node.restore.wiring import Restoring
 from raftmft.node.services.dispatch import Dispatch
 from raftmft.node.services.logins import Logins
 from raftmft.node.state import ReplicatedState
+from raftmft.node.transfers.service import Transfers
 from raftmft.node.workers.settings import WorkerSettings
 from raftmft.node.workers.workers import Workers
 from raftmft.raft.driver import RaftDriver
@@ -67,6 +68,7 @@ class NodeContext(Protocol):
     worker_settings: WorkerSettings
     renewal: Renewal
     audit_service: AuditService
+    transfers: Transfers
     backups: BackupService
     restoring: Restoring
     handover: Handover

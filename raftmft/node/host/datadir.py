@@ -4,7 +4,7 @@
     seed.json      the cluster id and the initial members; secrets in it are sealed
     keys/          ca.crt, node.crt, node.key, cluster.key (directory 0700, keys 0600)
     raft/          journal.* (the Raft log, term and vote), snapshot.*
-    state/         the state machine's SQLite file
+    state/         the state machine's SQLite file, and the transfer index
     chunks/        segments
     damaged/       damaged files that were replaced (host/damaged_files.py)
     former-TIME/   the member that was here before a restore (host/former_member.py)
@@ -123,6 +123,11 @@ class DataDir:
     def state(self) -> Path:
         """The state machine's SQLite file."""
         return self.path / "state" / "state.db"
+
+    @property
+    def transfer_index(self) -> Path:
+        """The index of transfers, which is derived from the audit log and can be deleted (node/transfers)."""
+        return self.path / "state" / "transfers.db"
 
     @property
     def clean_mark(self) -> Path:

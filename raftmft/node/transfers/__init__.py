@@ -1,0 +1,14 @@
+"""The transfer index: one row for each upload and download, and a timeline for each file.
+
+The index is an SQLite file on each node. It is derived only from the audit log, so it is not replicated, it covers the
+records of earlier releases, and it can be deleted at any time. Its content depends only on the records, and not on the
+batches in which they were read, so all nodes give the same answers.
+
+    service.py     what the rest of the node calls; decides when and where indexing runs
+    builder.py     reads new audit records and commits them in batches, in a thread or in child.py
+    indexing/      interprets the records
+    database.py    the file and its tables
+    search.py      lists transfers, with the search blocks of blocks.py
+    timeline.py    follows one file
+    terms.py       tells searches of the audit log which packs they can skip
+"""

@@ -1,0 +1,180 @@
+"""The file of the transfer index, and its tables.
+
+Audit records are numbered from 1 in the order of the log. A transfer's key, `no`, is the number of its first record, so
+the order of the keys is also that of Raft indexes and of times. A range of either is found by bisection (`first_at`).
+
+Writes are not synced, so that they never delay the Raft journal. The write-ahead log protects the file if a process is
+killed. A power cut can damage it without a trace, which is why the file records the boot of the host that wrote it.
+"""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+from bisect import bisect_left
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+from urllib.parse import quote
+
+from raftmft.core.audit.log import GENESIS
+from raftmft.errors import RaftmftError
+
+APPLICATION_ID = int.from_bytes(b"rmTi", "big")
+FORMAT = 1
+"""Increase this with every change to the tables or to how records are interpreted. The index is then rebuilt."""
+BUSY_LIMIT_S = 10.0
+NONSENSE = (ValueError, TypeError, LookupError, AttributeError, OverflowError)
+"""What an unexpected value in a record or in the file can cause."""
+FAILURES = (sqlite3.Error, RaftmftError, OSError, *NONSENSE)
+"""What indexing can raise."""
+_SUFFIXES = ("", "-wal", "-shm")
+_DAMAGE_TEXTS = ("Could not decode", "unsupported file format")
+_TABLES = (
+    # `count` records are indexed. The last has the Raft index `idx` and the hash `head`. `state` is the indexer's.
+    "CREATE TABLE position (count INTEGER, idx INTEGER, head BLOB, state TEXT, boot TEXT)",
+    # The packs that could not be read, and whose records are missing.
+    "CREATE TABLE gaps (start INTEGER PRIMARY KEY, first INTEGER, last INTEGER, records INTEGER)",
+    # The Raft indexes of the records that could not be interpreted.
+    "CREATE TABLE skipped (idx INTEGER PRIMARY KEY)",
+    # `label` is the location in a shared folder, or NULL in the home. `alias` is another path under which a search
+    # finds the row. `origin` is the location of the upload before it got its final name. `upload` is the upload that a
+    # download has read, or 0. A row with `merged` has turned out to be part of that other transfer, and is not listed.
+    # The record with the result has the Raft index `last_idx`, or else `idx`, and its hash begins with `hash`.
+    """CREATE TABLE transfers (
+        no INTEGER PRIMARY KEY, idx INTEGER, ordinal INTEGER, time INTEGER, kind TEXT, user TEXT, path TEXT,
+        label TEXT, session INTEGER, size INTEGER, digest BLOB, result TEXT, hash BLOB, upload INTEGER, alias TEXT,
+        reason TEXT, detail TEXT, times INTEGER, delivery TEXT DEFAULT '', origin TEXT, last_idx INTEGER,
+        merged INTEGER)""",
+    "CREATE INDEX downloads ON transfers (upload, idx) WHERE upload IS NOT NULL",
+    "CREATE TABLE sessions (id INTEGER PRIMARY KEY, address TEXT, member TEXT, client TEXT)",
+    # What happened to the file of the transfer `owner`. indexing/steps.py explains `what`.
+    """CREATE TABLE steps (
+        owner INTEGER, no INTEGER, what TEXT, idx INTEGER, time INTEGER, user TEXT, session INTEGER, location TEXT,
+        source TEXT, detail TEXT, event INTEGER, other INTEGER, PRIMARY KEY (owner, no, what)) WITHOUT ROWID""",
+    # indexing/places.py
+    "CREATE TABLE directories (parent INTEGER, name TEXT, id INTEGER, PRIMARY KEY (parent, name)) WITHOUT ROWID",
+    """CREATE TABLE places (
+        directory INTEGER, name TEXT, idx INTEGER, upload INTEGER, mark INTEGER, is_gone INTEGER,
+        PRIMARY KEY (directory, name, idx)) WITHOUT ROWID""",
+    """CREATE TABLE moves (
+        source TEXT, no INTEGER, idx INTEGER, time INTEGER, user TEXT, session INTEGER, target TEXT,
+        PRIMARY KEY (source, no)) WITHOUT ROWID""",
+    # indexing/sessions.py
+    "CREATE TABLE live (session INTEGER PRIMARY KEY, ended INTEGER, state TEXT)",
+    "CREATE TABLE mounts (user TEXT PRIMARY KEY, mounts TEXT) WITHOUT ROWID",
+    # indexing/uploads.py
+    """CREATE TABLE pending (
+        no INTEGER PRIMARY KEY, user TEXT, session INTEGER, path TEXT, location TEXT, mark INTEGER)""",
+    "CREATE INDEX pending_by_user ON pending (user, mark)",
+    "CREATE TABLE partials (user TEXT, path TEXT, no INTEGER, PRIMARY KEY (user, path)) WITHOUT ROWID",
+    # indexing/actions.py
+    "CREATE TABLE events (id INTEGER PRIMARY KEY, owner INTEGER, transfer INTEGER, state TEXT)",
+    "CREATE INDEX events_by_transfer ON events (transfer, state)",
+    # blocks.py and terms.py
+    """CREATE TABLE blocks (
+        field INTEGER, block INTEGER, keys BLOB, starts BLOB, rows BLOB, text TEXT, UNIQUE (field, block))""",
+    "CREATE TABLE terms (segment INTEGER PRIMARY KEY, text TEXT)",
+)
+
+
+class Unusable(sqlite3.DatabaseError):
+    """The file has another format, or was derived from another audit log. It must be rebuilt."""
+
+
+class Position(NamedTuple):
+    """The number of indexed records, and the Raft index and hash of the last one."""
+
+    records: int = 0
+    raft_index: int = 0
+    head: bytes = GENESIS
+
+
+def is_damage(error: BaseException) -> bool:
+    """Returns whether an error shows that the file must be rebuilt, unlike a full disk or a lock."""
+    code = getattr(error, "sqlite_errorcode", 0) & 0xFF
+    return (isinstance(error, (Unusable, *NONSENSE))
+            or code in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_CONSTRAINT)
+            or (isinstance(error, sqlite3.OperationalError) and str(error).startswith(_DAMAGE_TEXTS)))
+
+
+def open_writer(path: Path) -> sqlite3.Connection:
+    """Opens the index, and creates it if it is missing. Raises sqlite3.Error or OSError."""
+    with suppress(FileExistsError):
+        os.close(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600))
+    db = sqlite3.connect(path, BUSY_LIMIT_S, isolation_level=None)
+    try:
+        db.execute("PRAGMA synchronous = OFF")
+        if db.execute("SELECT count(*) FROM sqlite_master").fetchone() == (0,):
+            _create(db)
+        _check(db)
+    except BaseException:
+        db.close()
+        raise
+    return db
+
+
+def open_reader(path: Path) -> sqlite3.Connection:
+    """Opens the index for reading, in one transaction. Raises sqlite3.Error."""
+    db = sqlite3.connect(f"file:{quote(os.fsencode(path))}?mode=ro", BUSY_LIMIT_S, uri=True, isolation_level=None)
+    try:
+        db.execute("BEGIN")
+        _check(db)
+    except BaseException:
+        db.close()
+        raise
+    return db
+
+
+def discard(path: Path) -> None:
+    """Deletes the index. Raises OSError."""
+    for suffix in reversed(_SUFFIXES):
+        Path(f"{path}{suffix}").unlink(missing_ok=True)
+
+
+def sync(path: Path) -> None:
+    """Makes the index durable, so that a power cut after a clean stop cannot damage it. Raises OSError."""
+    for suffix in _SUFFIXES[:2]:
+        with suppress(FileNotFoundError), open(f"{path}{suffix}", "rb") as file:
+            os.fsync(file.fileno())
+
+
+def position_of(db: sqlite3.Connection) -> Position:
+    """Returns how far the index has read the audit log."""
+    row = db.execute("SELECT count, idx, head FROM position").fetchone()
+    if row is None or tuple(map(type, row)) != (int, int, bytes):
+        raise Unusable("its position is damaged")
+    return Position(*row)
+
+
+def boot_id() -> str:
+    """Returns the id of this host's current boot, or "" if it is unknown."""
+    try:
+        return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+    except OSError:
+        return ""
+
+
+def first_at(db: sqlite3.Connection, columns: str, *values: int) -> int:
+    """Returns the lowest key from which on `columns` are at least `values`. They are "time" or "idx, ordinal"."""
+    def values_from(no: int) -> tuple[int, ...]:
+        return tuple(db.execute(f"SELECT {columns} FROM transfers WHERE no >= ? LIMIT 1", (no,)).fetchone())
+
+    (last,) = db.execute("SELECT max(no) FROM transfers").fetchone()
+    return 0 if last is None else bisect_left(range(last + 1), values, key=values_from)
+
+
+def _create(db: sqlite3.Connection) -> None:
+    db.execute("PRAGMA journal_mode = WAL")
+    db.execute("BEGIN")
+    db.execute(f"PRAGMA application_id = {APPLICATION_ID}")
+    db.execute(f"PRAGMA user_version = {FORMAT}")
+    for statement in _TABLES:
+        db.execute(statement)
+    db.execute("INSERT INTO position VALUES (0, 0, ?, '{}', ?)", (GENESIS, boot_id()))
+    db.execute("COMMIT")
+
+
+def _check(db: sqlite3.Connection) -> None:
+    if db.execute("SELECT * FROM pragma_application_id, pragma_user_version").fetchone() != (APPLICATION_ID, FORMAT):
+        raise Unusable("it has another format")

@@ -1,0 +1,68 @@
+"""Tells a search of the audit log which packs cannot contain a user or a text, so that it need not read them.
+
+The log is divided into *segments* of as many records as the largest pack has, so each pack lies within one segment. For
+each segment, the index stores its distinct users, and the distinct *terms* of its paths, targets and addresses: their
+parts between slashes and colons. Digests are not stored, so a text that could be part of one excludes no pack.
+"""
+
+from __future__ import annotations
+
+import re
+import sqlite3
+from collections.abc import Sequence
+
+from raftmft.core.audit.packs import MAX_RECORDS, Pack
+from raftmft.core.audit.query import AuditQuery
+from raftmft.node.transfers.database import position_of
+from raftmft.node.transfers.indexing.writer import Record
+
+_USER = "\x01"
+_HEX = re.compile("[0-9a-f]*")
+_PORT = re.compile(r":\d+$", re.MULTILINE)
+
+
+def add(db: sqlite3.Connection, records: Sequence[Record]) -> None:
+    """Stores the terms of consecutive records."""
+    while records:
+        segment, offset = divmod(records[0].no - 1, MAX_RECORDS)
+        part, records = records[:MAX_RECORDS - offset], records[MAX_RECORDS - offset:]
+        hosts = _PORT.sub("", "\n".join({record.address or "" for record in part}))
+        odd_digests = {record.digest for record in part if record.digest and not _HEX.fullmatch(record.digest)}
+        texts = {hosts, *(record.path for record in part), *(record.target or "" for record in part), *odd_digests}
+        terms = {*_split("\n".join(texts)), *(f"{_USER}{record.user}" for record in part)}
+        row = db.execute("SELECT text FROM terms WHERE segment = ?", (segment,)).fetchone() if offset else None
+        terms.update(row[0].split("\n") if row else ())
+        db.execute("INSERT OR REPLACE INTO terms VALUES (?,?)", (segment, "\n" + "\n".join(sorted(terms)) + "\n"))
+
+
+class PackFilter:
+    """Decides whether a pack may have records that match a query. The index must be that of the pack's log."""
+
+    def __init__(self, db: sqlite3.Connection) -> None:
+        self._db, self._indexed = db, position_of(db).records
+        self._gaps = {start // MAX_RECORDS for start, in db.execute("SELECT start FROM gaps")}
+
+    def may_match(self, pack: Pack, wanted: AuditQuery) -> bool:
+        """Returns False only if no record of the pack matches."""
+        segment, required = pack.start // MAX_RECORDS, _required(wanted)
+        if not required or pack.start + pack.records > self._indexed or segment in self._gaps:
+            return True
+        row = self._db.execute("SELECT text FROM terms WHERE segment = ?", (segment,)).fetchone()
+        return row is None or all(text in row[0] for text in required)
+
+
+def _required(wanted: AuditQuery) -> list[str]:
+    """Returns texts that the terms of every matching record contain."""
+    required = [] if wanted.user is None or "\n" in wanted.user else [f"\n{_USER}{wanted.user}\n"]
+    if wanted.path is not None:
+        required += [f"\n{term}\n" for term in _split(wanted.path) if term]
+    if wanted.contains and not _HEX.fullmatch(wanted.contains.lower()):
+        *parts, last = _split(wanted.contains)
+        is_port = ":" in wanted.contains and last.isdigit()
+        required += [term for term in (parts if is_port else [*parts, last]) if term]
+    return required
+
+
+def _split(text: str) -> list[str]:
+    """Like the audit log's search, this ignores only the case of ASCII letters."""
+    return text.encode("utf-8", "replace").lower().decode().replace("/", "\n").replace(":", "\n").split("\n")
