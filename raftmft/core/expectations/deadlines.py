@@ -59,6 +59,12 @@ class Deadlines:
             "SELECT name, deadline_ms FROM expectation_progress WHERE deadline_ms > 0 AND deadline_ms < ? "
             "ORDER BY deadline_ms", now_ms) if self._is_decidable(name, deadline_ms, now_ms)]
 
+    def ahead_of(self, moment_ms: int) -> list[str]:
+        """Returns the expectations with deadlines that were last set or decided after a moment."""
+        return [name for name, in self._store.rows(
+            "SELECT name FROM expectations JOIN expectation_progress USING (name) WHERE deadline_ms > 0 AND "
+            "max(since_ms, checked_ms) > ? ORDER BY name", moment_ms)]
+
     def has_ready_uploads(self, now_ms: int) -> bool:
         """Returns whether a provisional upload is waiting for ExpectationsTick."""
         return bool(self._store.rows("SELECT 1 FROM arrivals WHERE ready_ms > 0 AND ready_ms <= ? LIMIT 1", now_ms))

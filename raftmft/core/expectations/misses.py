@@ -21,6 +21,8 @@ MAX_MISSES = 500
 MAX_DISMISSED = 1000
 MAX_TEXT_CHARS = 1000
 END = 1 << 62
+LAST_MISS = "last_miss"
+"""The key of the newest id in the `settings` table."""
 
 
 class Misses:
@@ -53,8 +55,8 @@ class Misses:
     def add(self, name: str, terms: Terms, deadline_ms: int, text: str, *, file: Arrival | None = None,
             names: str = "", lacking: int = 0) -> int:
         """Reports a miss, and returns its id. `file` is a file that was not collected."""
-        number = int(self._settings.get("last_miss", 0)) + 1
-        self._settings.put("last_miss", number)
+        number = int(self._settings.get(LAST_MISS, 0)) + 1
+        self._settings.put(LAST_MISS, number)
         miss = Miss(number, name, terms.partner, deadline_ms, clipped(text, MAX_TEXT_CHARS),
                     file=file.file if file else "", names=names, lacking=lacking)
         self._trim(name)

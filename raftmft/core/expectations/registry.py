@@ -10,7 +10,7 @@ from raftmft.core.expectations.arrivals import Arrivals
 from raftmft.core.expectations.collection import Collection
 from raftmft.core.expectations.commands import ExpectationSet, ExpectationsTick
 from raftmft.core.expectations.deadlines import Deadlines
-from raftmft.core.expectations.misses import END, Misses
+from raftmft.core.expectations.misses import END, LAST_MISS, Misses
 from raftmft.core.expectations.records import MAX_COUNT, OPEN, Expectation, Miss, Period, Terms
 from raftmft.core.expectations.store import ExpectationStore, Watch
 from raftmft.core.fs.namespace import Namespace
@@ -50,6 +50,10 @@ class Expectations:
     def open_count(self) -> int:
         """Returns the number of open misses."""
         return self.history.open_count()
+
+    def total_count(self) -> int:
+        """Returns the number of misses that the cluster has ever reported."""
+        return int(self._settings.get(LAST_MISS, 0))
 
     def misses(self, *, user: str | None = None, since_ms: int = 0, until_ms: int = END) -> list[Miss]:
         """Returns the stored misses whose deadlines are from `since_ms` to before `until_ms`, newest first."""

@@ -45,6 +45,10 @@ class ExpectationStore:
         """Returns all expectations, sorted by name."""
         return [expectation_of(row) for row in self.rows("SELECT * FROM expectations ORDER BY name")]
 
+    def names(self) -> list[str]:
+        """Returns the names of all expectations, sorted."""
+        return [name for name, in self.rows("SELECT name FROM expectations ORDER BY name")]
+
     def get(self, name: str) -> Expectation | None:
         """Returns an expectation, or None if it does not exist."""
         return next(map(expectation_of, self.rows("SELECT * FROM expectations WHERE name = ?", name)), None)

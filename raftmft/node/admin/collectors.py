@@ -13,6 +13,7 @@ from raftmft.core.members.key_exports import OUTDATED
 from raftmft.node.admin.context import NodeContext
 from raftmft.node.admin.status import status_of
 from raftmft.node.backup_health import OVERDUE, health_of
+from raftmft.node.expectations import references
 from raftmft.node.host.clock import now_ms
 
 ATTENTION = {"events_retrying": "retrying-events", "events_overdue": "overdue-events", "syslog_failing": "syslog",
@@ -49,6 +50,8 @@ def _of_cluster(node: NodeContext) -> dict[str, float]:
         "copies_kept": status["copies"]["kept"], "copies_configured": status["copies"]["configured"],
         "rules_broken": len(status["broken_rules"]),
         "inspection_rules_broken": sum(rule["affects_inspection"] for rule in status["broken_rules"]),
+        "misses_open": machine.expectations.open_count(), "misses": machine.expectations.total_count(),
+        "expectations_broken": len(references.broken(machine)),
         "files": files, "file_bytes": size, "partial_bytes": status["partial_bytes"],
         "audit_records": machine.audit.count, **_of_recovery(status),
         **{f"events_{name}": count for name, count in machine.rules.counts().items()}}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from raftmft.core.audit.archive import Receiver
+from raftmft.core.features import TENTH
 from raftmft.core.identity.access.fields import DIRECTORY, SECTIONS, USER, Fields
 from raftmft.core.identity.admins.accounts import Provider
 from raftmft.core.retention.enforcement.policies import OFF
@@ -10,6 +11,7 @@ from raftmft.node.documents.keyring import Keyring
 from raftmft.node.documents.stored import Stored
 from raftmft.node.resources import access, directories
 from raftmft.node.resources.common.references import FILE
+from raftmft.node.resources.expectations import Expectation
 from raftmft.node.resources.rules import Action, Rule
 from raftmft.node.resources.tenants import MODELS
 
@@ -20,14 +22,20 @@ DEFAULTS = {DIRECTORY: directories.DEFAULTS, **{kind: model.defaults() for kind,
 
 
 def export(stored: Stored, keyring: Keyring, *, hashes: bool = False) -> Fields:
-    """Returns all sections, also empty ones, so that `apply --prune` makes another cluster equal."""
-    rule_defaults = Rule.defaults()
+    """Returns all sections, also empty ones, so that `apply --prune` makes another cluster equal.
+
+    Below its feature level, the section expectations is omitted, because an older member would refuse the document.
+    """
+    rule_defaults, expectation_defaults = Rule.defaults(), Expectation.defaults()
+    expectations = {name: _changed(expectation_defaults | one.spec, expectation_defaults)
+                    for name, one in stored.expectations.items()}
     return {
         "options": stored.options | stored.inherited_options,
         **{section: {name: _tenant(stored, kind, name, hashes) for name in stored.catalog.names(kind)}
            for kind, section in SECTIONS.items()},
         "rules": {name: _changed(rule.spec, rule_defaults) | {"actions": _action_lines(name, rule.spec)}
                   for name, rule in stored.rules.items()},
+        **({"expectations": expectations} if stored.level >= TENTH else {}),
         "retention": {path: _changed(policy.terms, OFF) for path, policy in stored.policies.items()},
         "user_cas": {name: _changed({"key": row.line, "revoked": list(row.revoked)}, access.UserCa.defaults())
                      for name, row in stored.user_cas.items()},

@@ -37,6 +37,7 @@ class Phase(Enum):
     ENABLING = auto()
     DIRECTORIES = auto()
     PROVIDER = auto()
+    EXPECTATIONS = auto()
     REMOVED_TENANTS = auto()
     REMOVED_PROTECTIONS = auto()
     LAST_OPTIONS = auto()

@@ -7,7 +7,7 @@ from raftmft.core.identity.access.fields import OPTION, Change
 from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY
 from raftmft.core.identity.staging import MAX_CHANGES, TOO_MANY
 from raftmft.core.options import OPTIONS
-from raftmft.node.documents import access, retention, rules, tenants
+from raftmft.node.documents import access, expectations, retention, rules, tenants
 from raftmft.node.documents.plan import Phase, Plan, about
 from raftmft.node.resources.document import LEFT_OUT, SECTIONS
 from raftmft.node.resources.options import OptionValues
@@ -28,6 +28,7 @@ def fill(plan: Plan) -> Plan:
     _plan_options(plan)
     retention.plan_all(plan, policies)
     rules.plan_all(plan)
+    expectations.plan_all(plan)
     access.plan_all(plan)
     if len(plan.changes) > MAX_CHANGES:
         raise ValueError(TOO_MANY)

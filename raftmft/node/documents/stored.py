@@ -8,6 +8,8 @@ from typing import NamedTuple
 
 from raftmft.core.audit.archive import Receiver
 from raftmft.core.audit.log import AuditWriter
+from raftmft.core.expectations.records import Expectation
+from raftmft.core.expectations.store import ExpectationStore
 from raftmft.core.features import FIFTH, THIRD
 from raftmft.core.identity.admins.accounts import Provider
 from raftmft.core.identity.credentials.user_cas import UserCaRow, UserCas
@@ -66,6 +68,11 @@ class Stored:
         rows = self.view.rows("SELECT name, version, since_ms, spec FROM rules JOIN rule_specs USING (version) "
                               "ORDER BY name", level=FIFTH)
         return {name: Rule(name, version, since_ms, json.loads(spec)) for name, version, since_ms, spec in rows}
+
+    @cached_property
+    def expectations(self) -> dict[str, Expectation]:
+        """The expectations, by name."""
+        return {one.name: one for one in ExpectationStore(self._state, self.settings).all()}
 
     @cached_property
     def policies(self) -> dict[str, Policy]:

@@ -13,6 +13,7 @@ from raftmft.core.identity.credentials.bans import Network, covers, danger_of, p
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
+from raftmft.node.expectations.references import naming
 from raftmft.node.impact.report import Amount, Impact, some_of
 from raftmft.node.impact.view import StateView
 from raftmft.node.rules.references import rules_naming
@@ -33,12 +34,25 @@ class Grant(NamedTuple):
 
 
 def rule_warnings(machine: Machine, kind: str, name: str, actor: str) -> list[str]:
-    """Returns a sentence for each rule that names a user, group or folder. A manager learns only how many there are."""
+    """Returns a sentence for each rule and expectation that names a user, group or folder. A manager learns only how
+    many there are.
+    """
+    return [*_of_rules(machine, kind, name, actor), *_of_expectations(machine, kind, name, actor)]
+
+
+def _of_rules(machine: Machine, kind: str, name: str, actor: str) -> list[str]:
     specs = {rule.name: rule.spec for rule in machine.rules.all.values()}
     sentences = rules_naming(specs, kind, name, machine.catalog.has)
     if sentences and machine.managers.part_of(actor) is not None:
         return [f"This {kind} is named by {counted(len(sentences), 'rule')}; ask an administrator to check the rules."]
     return [f"{sentence[0].upper()}{sentence[1:]}." for sentence in sentences]
+
+
+def _of_expectations(machine: Machine, kind: str, name: str, actor: str) -> list[str]:
+    sentences = naming(machine.expectations.store.all(), kind, name)
+    if sentences and machine.managers.part_of(actor) is not None:
+        return [f"This {kind} is named by {counted(len(sentences), 'expectation')}; ask an operator to check them."]
+    return sentences
 
 
 def add_lost_access(view: StateView, impact: Impact, users: Iterable[str], is_removed: Callable[[Grant], bool]) -> None:

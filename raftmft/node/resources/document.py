@@ -11,6 +11,7 @@ from raftmft.core.identity.access.fields import FOLDER, GROUP
 from raftmft.node.resources.access import Ban, ProviderInFile, UserCa
 from raftmft.node.resources.common.model import Fields, Resource
 from raftmft.node.resources.directories import DirectoryInFile
+from raftmft.node.resources.expectations import Expectation
 from raftmft.node.resources.options import OptionValues
 from raftmft.node.resources.retention import RetentionPolicy
 from raftmft.node.resources.rules import Rule
@@ -37,6 +38,7 @@ SECTIONS = {
     "directories": Section(DirectoryInFile, "LDAP directories, by name", needs_admin=True),
     "users": Section(UserInFile, "users, by name"),
     "rules": Section(Rule, "rules and inspections, by name", needs_admin=True),
+    "expectations": Section(Expectation, "expected files, by name"),
     "retention": Section(RetentionPolicy, "retention policies, by /:FOLDER or /USER", needs_admin=True),
     "user_cas": Section(UserCa, "certificate authorities for user logins, by name"),
     "bans": Section(Ban, "permanent bans, by address or network"),

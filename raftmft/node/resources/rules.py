@@ -15,7 +15,7 @@ from cronsim import CronSim, CronSimError
 from pydantic import AfterValidator, Field
 
 from raftmft.core.identity.credentials.saslprep import composed
-from raftmft.core.rules.triggers import BACKUP_FAILED, INSPECT, SCHEDULE, TRIGGERS, WITH_FILE
+from raftmft.core.rules.triggers import BACKUP_FAILED, FILE_LATE, FILE_MISSED, INSPECT, SCHEDULE, TRIGGERS, WITH_FILE
 from raftmft.node.actions.base import Invalid, Kind, check_template
 from raftmft.node.actions.inspectors import INSPECTORS
 from raftmft.node.actions.kinds import KINDS as ACTIONS
@@ -31,6 +31,7 @@ MAX_ACTIONS, MAX_TIMEOUT_S = 16, 86_400
 MAX_RULE_BYTES = 128 << 10
 _CONDITIONS = ("users", "groups", "folders", "names", "min_bytes", "max_bytes", "networks")
 _KNOWN_TO = {SCHEDULE: (), "member-down": (), BACKUP_FAILED: (), "expiry": ("users", "groups"),
+             **dict.fromkeys((FILE_MISSED, FILE_LATE), ("users", "groups", "folders")),
              **dict.fromkeys(("login", "login-refused"), ("users", "groups", "networks"))}
 """The conditions that can apply to each trigger that has no file."""
 

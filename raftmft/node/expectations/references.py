@@ -1,0 +1,45 @@
+"""The users and folders that an expectation names, and what it does without them.
+
+An expectation refers to them by name and outlives them, so that removing a partner never ends its monitoring unnoticed.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable, Iterable
+
+from raftmft.core.expectations.records import Expectation, Terms
+from raftmft.core.identity.access.fields import FOLDER, USER
+from raftmft.core.machine.state_machine import Machine
+from raftmft.text.display import clipped
+
+
+def references(terms: Terms) -> list[tuple[str, str]]:
+    """Returns the kind and name of the expectation's sender, and of the folder or the owner of the home."""
+    tree = terms.folder[1:].partition("/")[0]
+    found = [(USER, terms.user), (FOLDER, tree[1:]) if tree.startswith(":") else (USER, tree)]
+    return [(kind, name) for kind, name in dict.fromkeys(found) if name]
+
+
+def consequence(terms: Terms) -> str:
+    """Says what the expectation does while something that it names is missing."""
+    return "it sees no new files" if terms.collect_s else "it misses every deadline"
+
+
+def problems(terms: Terms, exists: Callable[[str, str], bool]) -> list[str]:
+    """Returns one line for each missing user or folder. `exists` takes a kind and a name."""
+    return [f"{kind} {clipped(name, 64)} does not exist, so {consequence(terms)}"
+            for kind, name in references(terms) if not exists(kind, name)]
+
+
+def broken(machine: Machine) -> list[str]:
+    """Returns the names of the enabled expectations whose user or folder is missing."""
+    exists = functools.cache(machine.catalog.has)
+    return sorted(watch.name for watches in machine.expectations.store.watches.values() for watch in watches
+                  if problems(watch.terms, exists))
+
+
+def naming(expectations: Iterable[Expectation], kind: str, name: str) -> list[str]:
+    """Returns one sentence for each enabled expectation that names a user or folder, with the effect of removing it."""
+    return [f"Expectation {one.name} names {kind} {name}; without that {kind}, {consequence(one.terms)}."
+            for one in expectations if one.terms.enabled and (kind, name) in references(one.terms)]
