@@ -61,6 +61,7 @@ def test_a_rule_with_a_webhook_is_built_tested_and_edited_with_only_the_panel(pa
     assert Webhook(secret).verify(body, headers)["file"] == "/demo/order.csv"
     edit_the_rule(page, ann, hook, secret)
     assert len(responses) > 10 and not [text for text in (*responses, page.content()) if secret[6:] in text]
+    assert b"ok: HTTP 200 OK" in cluster.run("rule", "test", "orders", "--contact").stdout
     page.unroute_all(behavior="wait")
     open_and_save_every_kind(page, ann)
     disable_a_selection(page, ann)
@@ -129,7 +130,8 @@ def open_and_save_every_kind(page, ann):
     others = [line for line, _ in LINES.values() if line not in scans]
     for name, lines, fields in (("scans", scans, LINES["http"][1]), ("others", others, LINES["webhook"][1])):
         path = f"/api/v1/rules/{name}"
-        assert ann.ask("POST", "/api/v1/rules", {"name": name, "on": ["upload"], "actions": lines, **fields}).status == 200
+        body = {"name": name, "on": ["upload"], "actions": lines, **fields}
+        assert ann.ask("POST", "/api/v1/rules", body).status == 200
         before = ann.ask("GET", path).json
         visit(page, f"rule-editor?name={name}")
         assert not faults(page)
@@ -140,6 +142,10 @@ def open_and_save_every_kind(page, ann):
         save(page)
         after, (first, second, *rest) = ann.ask("GET", path).json, before["actions"]
         assert after["actions"] == [second, first, *rest] and all(after[key] == before[key] for key in fields)
+    visit(page, "rule-editor?name=others")
+    page.get_by_role("button", name="Push to an SFTP server", exact=True).click()
+    press(card(page, "Encrypt with PGP"), re.compile("^Remove: "))
+    expect(page.locator(".action-card").last).to_contain_text('Before the change, it got the result of "Encrypt')
 
 
 def disable_a_selection(page, ann):

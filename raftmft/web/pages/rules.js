@@ -86,7 +86,8 @@ function Details({ rule, schema }) {
     <h2>${T.labels.steps}</h2>
     <ol class="action-cards">
       ${rule.steps.map((step, at) => html`
-        <${Step} step=${step} kind=${schema.kinds.find((kind) => kind.name === step.kind)} input=${rule.inputs[at]} />`)}
+        <${Step} step=${step} kind=${schema.kinds.find((kind) => kind.name === step.kind)}
+          input=${rule.inputs[at]} />`)}
     </ol>
     <h2>${W.settings}</h2>
     ${facts({ ...(rule.on.includes("inspect") && { hold, quarantine: quarantine || T.none }), attempts, parallel })}`;

@@ -53,9 +53,9 @@ export function Actions({ schema, cards, setCards, on, rule, errorsOf, error }) 
   const cardAt = (card, at) => {
     const [now, before] = [producers[at], rewired[card.id]];
     const lacksResult = card.options.file === "result" && !now;
-    const notice = lacksResult ? W.noResult
-      : before !== undefined && before?.id !== now?.id && !card.options.file ? W.rewired(fileOf(now), fileOf(before))
-      : before && now && before.id !== now.id && W.rewired(fileOf(now), fileOf(before));
+    const isChosen = card.options.file === "source" || (card.options.file === "result" && !before);
+    const isRewired = before !== undefined && before?.id !== now?.id && !isChosen;
+    const notice = lacksResult ? W.noResult : isRewired && W.rewired(fileOf(now), fileOf(before));
     const input = hasResults && !lacksResult && W.gets(now ? W.resultOfStep(cards.indexOf(now) + 1) : W.source);
     const onChange = (change) => setCards((all) => all.map((one) => (one.id === card.id ? change(one) : one)));
     return html`

@@ -25,7 +25,7 @@ function Test({ card, kind, rule, inspects, about, onHostKey }) {
   const outcome = ({ ok, text: answer, member, host_key, message }) => html`
     <div class="notice ${ok ? "good" : isNewKey ? "warn" : "bad"}">
       <strong>${message ? W.notTested : isNewKey ? W.unknownKey : (ok ? W.passed : W.failed)(member)}</strong>
-      <p>${text(W.reworded(message ?? answer))}</p>
+      <p>${text(message ? W.plainly(message) : ok ? answer : W.plainly(answer))}</p>
       ${host_key && html`
         <button type="button" class=${isNewKey ? "" : "danger"} onClick=${() => onHostKey(host_key)}>
           ${isNewKey ? W.trustKey : W.replaceKey}

@@ -113,7 +113,8 @@ function Editor({ schema, rule, onReload }) {
     event.preventDefault();
     save(rule?.version);
   };
-  const errors = verdict.errors.filter(({ field, step }) => refusals || (!step && field === SCHEDULE && fields.schedule));
+  const errors = verdict.errors.filter(({ field, step }) =>
+    refusals || (!step && field === SCHEDULE && fields.schedule));
   const errorOf = (wanted) => errors.find(({ field, step }) => !step && field === wanted)?.text;
   const bound = (field, Control, more = {}) => html`
     <${Bound} key=${field} error=${errorOf(field)} wide=${field === "on"}
@@ -125,7 +126,8 @@ function Editor({ schema, rule, onReload }) {
   // A condition that no longer applies stays until it is cleared, because dropping it would widen the rule unnoticed.
   const conditions = CONDITIONS.filter((one) =>
     fields[one].length || triggers.every((trigger) => trigger.conditions.includes(one)));
-  const condition = (one) => (LISTS.includes(one) ? bound(one, Picker, { of: one, multiple: true }) : bound(one, Input));
+  const condition = (one) =>
+    (LISTS.includes(one) ? bound(one, Picker, { of: one, multiple: true }) : bound(one, Input));
   const section = (key, ...content) => html`
     <section key=${key} aria-labelledby="rule-${key}">
       <div><h2 id="rule-${key}">${W.sections[key][0]}</h2><small>${W.sections[key][1]}</small></div>
@@ -138,13 +140,15 @@ function Editor({ schema, rule, onReload }) {
       ${section("rule", grid(
         html`
           <${Bound} onValue=${setName} error=${errorOf("name")}>
-            <${Input} name="name" value=${rule?.name} readonly=${!!rule} aria-required hint=${rule ? W.fixedName : ""} />
+            <${Input} name="name" value=${rule?.name} readonly=${!!rule} aria-required
+              hint=${rule ? W.fixedName : ""} />
           <//>`,
         bound("note", Input), bound("enabled", Input, { type: "checkbox" })))}
       ${section("triggers", grid(
         bound("on", Choices, { choices: schema.triggers.map((one) => one.name), words: {},
           about: Object.fromEntries(schema.triggers.map((one) => [one.name, one.help])) }),
-        fields.on.includes(SCHEDULE) && bound(SCHEDULE, Input, { offers: W.schedules(), placeholder: "30 6 * * mon-fri" }),
+        fields.on.includes(SCHEDULE)
+          && bound(SCHEDULE, Input, { offers: W.schedules(), placeholder: "30 6 * * mon-fri" }),
         fields.on.includes(SCHEDULE) && html`
           <p key="next" class="next-run" aria-live="polite">
             ${verdict.next_run && html`<strong>${T.labels.next_run}</strong> ${when(verdict.next_run)}`}
@@ -156,9 +160,10 @@ function Editor({ schema, rule, onReload }) {
         <${Actions} ...${{ schema, cards, setCards }} on=${fields.on} rule=${draft.name}
           errorsOf=${({ id }) => errors.filter(({ card }) => card === id)}
           error=${errorOf("steps") && W.reworded(errorOf("steps"))} />`)}
-      ${section("delivery", grid(...["attempts", "parallel"].map((one) => bound(one, Input, { inputmode: "numeric" }))))}
+      ${section("delivery", grid(
+        ...["attempts", "parallel"].map((one) => bound(one, Input, { inputmode: "numeric" }))))}
       <div key="end" class="rule-end">
-        ${verdict.warnings.map((line) => html`<p class="notice warn">${text(W.reworded(line))}</p>`)}
+        ${verdict.warnings.map((line) => html`<p class="notice warn">${text(W.plainly(line))}</p>`)}
         ${errors.filter(({ step, field }) => !step && !field).map((one) => html`
           <p class="field-error" tabindex="-1">${text(W.reworded(one.text))}</p>`)}
         ${refusals > 0 && errors.length > 0 && html`<p role="alert" class="notice bad">${W.notSaved}</p>`}

@@ -36,7 +36,9 @@ function Choice({ name, label, hint, choices, value }) {
       <label for=${id}>${label}</label>
       <select id=${id} name=${name} aria-describedby="${id}-hint">
         ${choices.map((one) => html`
-          <option value=${one.value} selected=${one.value.toLowerCase() === value.toLowerCase()}>${one.label}</option>`)}
+          <option value=${one.value} selected=${one.value.toLowerCase() === value.toLowerCase()}>
+            ${one.label}
+          </option>`)}
       </select>
       <small id="${id}-hint">${hint}</small>
     </div>`;

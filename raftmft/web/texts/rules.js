@@ -4,15 +4,16 @@ import { action, listed, sentence } from "../phrases.js";
 
 const zone = () => Intl.DateTimeFormat().resolvedOptions().timeZone;
 
-/** The node's messages are also used by the command line. This removes the parts that apply only there. */
-const reworded = (line) => sentence(line
+/** The node's messages are also used by the command line, which writes an option as `name=` or `name=@FILE`. */
+const plainly = (line) => line.replace(/(\w+)=@FILE/g, "$1").replace(/(\w)=(?=[ ,;.]|$)/g, "$1");
+
+/** Turns an error about a field into a sentence that is shown next to the field. */
+const reworded = (line) => sentence(plainly(line
   .replace(/^(\w+) needs (\w+)=$/, "this is required")
   .replace(/^[a-z]+: (?=[^ ])/, "")
   .replace(/^--on schedule and --schedule .*/, "enter a schedule")
   .replace(/^--hold, --quarantine, http and icap .*/, "scanning with HTTP or ICAP needs the trigger inspect")
-  .replace("with --on inspect", "with the trigger inspect")
-  .replace(/(\w+)=@FILE/g, "$1")
-  .replace(/(\w)=(?=[ ,;.]|$)/g, "$1"));
+  .replace("with --on inspect", "with the trigger inspect")));
 
 export const RULES = {
   pages: { "rule-editor": "Rule editor" },
@@ -20,7 +21,7 @@ export const RULES = {
   words: { broken: "broken", failing: "failing" },
   actions: {
     ruleEnable: action("Enable", "The rule applies to activity from now on."),
-    ruleDisable: action("Disable", "The rule creates no new events, and inspects no uploads. Waiting events still run."),
+    ruleDisable: action("Disable", "The rule creates no events and inspects no uploads. Waiting events still run."),
   },
   rules: {
     add: "Add rule", edit: "Edit", first: "Add your first rule", none: "There are no rules yet.",
@@ -30,7 +31,7 @@ export const RULES = {
     hidden: "stored, not shown", lacking: "missing",
   },
   ruleEditor: {
-    reworded,
+    plainly, reworded,
     sections: {
       rule: ["Rule", "The name appears in events and in the audit log."],
       triggers: ["When", "Any one of these triggers starts the rule."],
@@ -42,7 +43,8 @@ export const RULES = {
     labels: { users: "Users", groups: "Groups", names: "File names", networks: "Client networks", enabled: "Enabled" },
     hints: {
       schedule: "Minute, hour, day, month and weekday, as in cron, and optionally a time zone. The default is UTC.",
-      names: "Patterns such as *.csv,!tmp*. A leading ! excludes names.", networks: "Example: 192.0.2.0/24,2001:db8::/32",
+      names: "Patterns such as *.csv,!tmp*. A leading ! excludes names.",
+      networks: "Example: 192.0.2.0/24,2001:db8::/32",
       min_bytes: "Example: 1 KiB", max_bytes: "Example: 2 GiB",
       quarantine: "Receives refused files. If empty, they are deleted.",
       hold: "The upload is acknowledged at once. Otherwise the client waits for the verdict.",
@@ -69,7 +71,7 @@ export const RULES = {
     mostActions: (most) => `A rule can have at most ${most} actions.`,
     source: "the source file",
     resultOf: (title) => `the result of "${title}"`,
-    resultOfStep: (number) => `the result of action ${number}`,
+    resultOfStep: (number) => `the result of step ${number}`,
     gets: (file) => `It gets ${file}.`,
     rewired: (now, before) => `This action now gets ${now}. Before the change, it got ${before}.`,
     noResult: "This action uses the result of an earlier action, but no earlier action encrypts or decrypts.",
