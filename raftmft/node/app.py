@@ -17,6 +17,7 @@ from raftmft.errors import ConfigError, MemberRemoved
 from raftmft.node.chunks.space import GrowthRate
 from raftmft.node.components import Components
 from raftmft.node.directory.revocations import end_revoked_sessions
+from raftmft.node.expectations.scheduler import ExpectationScheduler
 from raftmft.node.host.systemd import report_start, report_stop
 from raftmft.node.keys.export_recorder import record_key_exports
 from raftmft.node.retention import RetentionDuty
@@ -98,7 +99,7 @@ class Node(Components):
             nursery.start_soon(self.restoring.run)
             nursery.start_soon(end_revoked_sessions, self.logins.directories, self.workers)
             nursery.start_soon(record_key_exports, self.me, self.data_dir, self.state.machine.settings, self.epoch)
-            for duty in (RetentionDuty, PlanFinisher):
+            for duty in (RetentionDuty, PlanFinisher, ExpectationScheduler):
                 nursery.start_soon(duty(self.state, self.epoch, lambda: self.driver.status().role == "leader").run)
             self.serving.set()
 

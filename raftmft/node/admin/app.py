@@ -31,6 +31,7 @@ from raftmft.node.admin.documents import DocumentsApi
 from raftmft.node.admin.drills import DrillsApi
 from raftmft.node.admin.events import EventsApi
 from raftmft.node.admin.evidence import EvidenceApi
+from raftmft.node.admin.expectations import ExpectationsApi
 from raftmft.node.admin.file_restores import FileRestoresApi
 from raftmft.node.admin.files import FilesApi
 from raftmft.node.admin.hostkeys import HostKeysApi
@@ -81,6 +82,7 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
         *DirectoriesApi(state, epoch, node.logins.directories).operations(),
         *RulesApi(state, epoch, node.vault, node.audit_service.reader, node.settings).operations(),
         *EventsApi(state, epoch, reuse).operations(),
+        *ExpectationsApi(state, epoch).operations(),
         *InspectionApi(state, epoch, reuse).operations(),
         *BansApi(state, epoch).operations(),
         *ConfigApi(state, epoch).operations(),
