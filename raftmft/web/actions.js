@@ -20,6 +20,7 @@
 import { BACKUPS } from "./actions/backups.js";
 import { DIRECTORIES } from "./actions/directories.js";
 import { DOCUMENTS } from "./actions/documents.js";
+import { EXPECTATION_ACTIONS } from "./actions/expectations.js";
 import { admin, field, flag, needed, operator, picker, whole } from "./actions/fields.js";
 import { MEMBERS } from "./actions/members.js";
 import { RETENTION } from "./actions/retention.js";
@@ -38,6 +39,7 @@ export const ACTIONS = {
   ...BACKUPS,
   ...DIRECTORIES,
   ...DOCUMENTS,
+  ...EXPECTATION_ACTIONS,
   ...MEMBERS,
   ...RETENTION,
   ...SECURITY,

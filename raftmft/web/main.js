@@ -11,6 +11,7 @@ import { Backups, BackupTarget, RestoreNotices } from "./pages/backups.js";
 import { Cluster, Member } from "./pages/cluster.js";
 import { Directories, Directory } from "./pages/directories.js";
 import { Events } from "./pages/events.js";
+import { Expectation, Expectations } from "./pages/expectations.js";
 import { File, Files } from "./pages/files.js";
 import { Held } from "./pages/held.js";
 import { Rule, Rules } from "./pages/rules.js";
@@ -31,6 +32,7 @@ import { renewTimeRange } from "./widgets/filter.js";
 /** The menu's sections, with the component and icon of each page. T.pages has the titles, T.about the descriptions. */
 const MENU = {
   activity: {
+    expectations: [Expectations, "calendar"],
     sessions: [Sessions, "pulse"],
     uploads: [Uploads, "upload"],
     audit: [Audit, "log"],
@@ -68,6 +70,7 @@ const MENU = {
 };
 /** The pages that are not in the menu, with the page above each. The header adds `query.name` to their title. */
 const DETAILS = {
+  expectation: [Expectation, "expectations"],
   member: [Member, "cluster"],
   user: [User, "users"],
   group: [Group, "groups"],

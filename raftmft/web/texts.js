@@ -4,6 +4,7 @@
 import * as ofBackups from "./backup-texts.js";
 import { number, size } from "./format.js";
 import { action, counted, edit, listed, merged, sentence } from "./phrases.js";
+import { EXPECTATIONS } from "./texts/expectations.js";
 import { FORMS } from "./texts/forms.js";
 import { RULES } from "./texts/rules.js";
 import { SHELL } from "./texts/shell.js";
@@ -508,5 +509,6 @@ export const T = merged(
   COMMON,
   SHELL,
   FORMS,
+  EXPECTATIONS,
   RULES,
 );

@@ -1,0 +1,49 @@
+// Actions on expected files and their misses.
+
+import { bytes, field, file, flag, folded, linesOf, list, needed, operator, period, picker, whole } from "./fields.js";
+
+export const DAYS = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
+const MAX_HOLIDAY_FILE_BYTES = 2 << 20;
+
+/** A field whose name in the API already has another label in the panel. */
+const renamed = (name, sentAs, option, more) => field(name, option, { sentAs, emptied: "none", ...more });
+
+const whichFiles = [
+  renamed("file_names", "names", "--names {}"),
+  renamed("arrives_in", "folder", "--folder {}", picker("places")),
+  renamed("sender", "user", "--user {}", picker("users")),
+];
+const others = [
+  renamed("least_bytes", "min_bytes", "--min-size {}", bytes),
+  renamed("unchecked", "enabled", "--disabled", { ...flag, read: (isOff) => !isOff, otherwise: "--enabled" }),
+  field("note", "--note {}"),
+];
+const ofDeadlines = [
+  ...whichFiles,
+  renamed("by_time", "by", "--by {}"),
+  renamed("weekdays", "days", "--days {}", { type: "choices", choices: DAYS, read: (text) => linesOf(text).join() }),
+  renamed("time_zone", "zone", "--zone {}", { offers: ["UTC", ...Intl.supportedValuesOf("timeZone")] }),
+  ...folded(
+    field("holidays", "--holiday {}", { ...list, emptied: "none" }),
+    field("holiday_file", "--holiday-file FILE", { ...file, most: MAX_HOLIDAY_FILE_BYTES }),
+    renamed("cron", "schedule", "--schedule {}"),
+    field("window_s", "--window {}", period),
+    field("min_count", "--min-count {}", { ...whole, otherwise: "--min-count 1" }),
+    field("date_offset", "--date-offset {}", whole),
+    ...others),
+];
+const ofCollection = [...whichFiles, needed("collect_s", "--collect-within {}", period), ...folded(...others)];
+
+const add = (fields) => operator("POST /expectations", "expect add {name}", { fields: [needed("name"), ...fields] });
+const edit = (fields) => operator("PATCH /expectations/{name}", "expect set {name}", { fields, edits: true });
+
+export const EXPECTATION_ACTIONS = {
+  expectAdd: add(ofDeadlines),
+  expectAddCollection: add(ofCollection),
+  expectSet: edit(ofDeadlines),
+  expectSetCollection: edit(ofCollection),
+  expectRemove: operator("DELETE /expectations/{name}", "expect remove {name}", {
+    confirm: "name", leadsTo: "expectations", impact: "expect-remove?name" }),
+  missDismiss: operator("POST /misses/dismiss", "expect dismiss", { fields: [needed("id", "{}", whole)] }),
+  missDismissAll: operator("POST /misses/dismiss", "expect dismiss", { fields: [needed("name", "--all {}")] }),
+};

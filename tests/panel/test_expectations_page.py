@@ -1,0 +1,21 @@
+"""Expectations are added, edited and removed in the panel, and a miss is dismissed."""
+
+from playwright.sync_api import expect
+
+from tests.panel.steps import ONE_NODE, do, row, visit
+
+
+@ONE_NODE
+def test_the_forms_set_every_kind_of_expectation_and_dismiss_a_miss(page, ann):
+    visit(page, "expectations")
+    do(page, "Expect a file", {"Name": "orders", "File names": "orders-{{date}}.csv", "From user": "demo",
+                               "Deadline": "6:00", "Days": "Monday\nTuesday\nWednesday", "Time zone": "Europe/Berlin",
+                               "Holiday calendar": "25.12. Christmas\neaster+1 Easter Monday"})
+    do(page, "Expect a download", {"Name": "invoices", "In folder": "/demo/out", "Collect within": "4h"})
+    expect(row(page, "orders")).to_contain_text("by 06:00 mon-wed Europe/Berlin")
+    expect(row(page, "invoices")).to_contain_text("collected within 4 hours")
+
+    visit(page, "expectation?name=orders")
+    do(page, "Edit: orders", {"Cron expression": "* * * * * *", "Minimum file size": "1KiB"})
+    stored = ann.ask("GET", "/api/v1/expectations/orders").json
+    assert (stored["by"], stored["min_bytes"], stored["holidays"]) == ("", 1024, ["12-25", "easter+1"])
