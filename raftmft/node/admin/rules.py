@@ -56,7 +56,7 @@ class RulesApi:
                  settings: Settings | None = None) -> None:
         self._machine, self._epoch, self._vault, self._reader = state.machine, epoch, vault, reader
         self._settings = settings
-        self._tester = settings and ActionTester(self._machine, epoch, vault, settings)
+        self._tester = None if settings is None else ActionTester(self._machine, epoch, vault, settings)
 
     def operations(self) -> list[Operation]:
         """Returns the operations. Viewers cannot see rules, because some URLs are as sensitive as a password."""
