@@ -164,6 +164,10 @@ class Cluster:
         except RaftmftError:
             return {}
 
+    def attention(self) -> list[list[str]]:
+        """The kinds of the problems that need attention, according to each node."""
+        return [[entry["kind"] for entry in self.status(name)["attention"]] for name in self.names]
+
     def wait_upgraded(self) -> None:
         """Waits until the cluster has raised its feature level to this version's, which follows an upgrade."""
         wait_for("the feature level", lambda: all(

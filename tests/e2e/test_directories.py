@@ -22,6 +22,7 @@ def slapd(cluster: Cluster, tmp_path: Path) -> Iterator[Slapd]:
         yield server
 
 
+@pytest.mark.timings({"node.attention.directories.CHECK_EVERY_S": 0.5})
 def test_a_first_login_at_three_nodes_at_once_then_the_server_gone_and_back(cluster: Cluster, slapd: Slapd) -> None:
     key = subprocess.check_output(["ssh-keygen", "-yf", cluster.about["users"][0]["key"]], text=True)
     slapd.person("Dora", sshPublicKey=key)
@@ -38,10 +39,12 @@ def test_a_first_login_at_three_nodes_at_once_then_the_server_gone_and_back(clus
 
     slapd.stop()
     assert cluster.run("directory", "test", "corp", check=False).returncode == 1
+    wait_for("every node to report the directory", lambda: cluster.attention() == [["directory"]] * 3)
     for node in cluster.names:
         assert b"try again later" in cluster.sftp_with_password(node, "", "right", "dora", "-v").stderr
     cluster.sftp(cluster.names[0], "pwd\n")
     slapd.start()
+    wait_for("the report to end without a login", lambda: cluster.attention() == [[]] * 3)
     for node in cluster.names:
         assert cluster.sftp_with_password(node, "ls\n", "right", "Dora").stdout.count(b"by-") == 3
     cluster.run("user", "remove", "dora", "--yes")

@@ -56,6 +56,11 @@ def test_a_client_that_waits_gets_in_only_what_is_accepted_in_time(cluster, scan
     cluster.run("rule", "set", "scan", "--do", scanner.action + " timeout=1s")
     cluster.settle()
     assert cluster.sftp("n3", f"put {tmp_path}/good waited/g.doc\n", check=False).returncode
+    wait_for("every node to report the scanner", lambda: cluster.attention() == [["failing-inspectors"]] * 3)
+    scanner.may_answer.set()
+    wait_for("a scan within the timeout",
+             lambda: cluster.sftp("n1", f"put {os.__file__} scanned.doc\n", check=False).returncode == 0)
+    wait_for("the report to end", lambda: cluster.attention() == [[]] * 3)
     cluster.sftp("n1", f"get -r waited {tmp_path}/back\n")
     assert {one.name: one.stat().st_size for one in (tmp_path / "back").iterdir()} == {
         "a.doc": 1_500_000, "b.doc": 1_500_000}

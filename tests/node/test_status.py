@@ -5,6 +5,11 @@ from __future__ import annotations
 import dataclasses
 from typing import Any
 
+import pytest
+from click.testing import CliRunner
+
+from raftmft.cli.client import Client
+from raftmft.cli.status import status as status_command
 from raftmft.core.members.registry import MemberRow
 from raftmft.node.members.status import Facts, describe
 
@@ -31,6 +36,44 @@ def test_a_dead_member() -> None:
     document = status(states={**ALIVE, "id3": "dead"})
     assert document["verdict"] == "degraded" and document["reasons"] == ["member n3 is dead"]
     assert document["can_lose"] == {"members": 0, "disks": 0} and document["under_replicated"] == 50
+
+
+@pytest.mark.parametrize("state", ["suspect", "dead"])
+def test_the_last_report_of_a_member_that_is_not_alive_is_not_shown(state: str) -> None:
+    load = {"disk_mib": 9, "disk_free": 9, "room_mib": 9, "live_mib": 9, "cpu": 0.5, "sessions": 9, "missing_chunks": 9}
+    alive, _, gone = status(states={**ALIVE, "id3": state}, loads=dict.fromkeys(ALIVE, load))["members"]
+    assert [(one["disk"], one["is_reporting"]) for one in (alive, gone)] == [("fine", True), ("unknown", False)]
+    figures = [key for key in alive if key.endswith("_bytes") and alive[key]] + ["load", "sessions", "missing_chunks"]
+    assert len(figures) == 7 and not any(gone[key] for key in figures)
+
+
+def test_a_member_that_has_not_reported_yet_has_an_unknown_disk() -> None:
+    assert {member["disk"] for member in status(loads={})["members"]} == {"unknown"}
+
+
+def test_the_copies_on_a_dead_member_are_explained() -> None:
+    dead = {**ALIVE, "id3": "dead"}
+    assert status()["under_replicated_note"] == status(states=dead, chunk_count=0)["under_replicated_note"] == ""
+    note = status(states=dead)["under_replicated_note"]
+    assert note.startswith("up to 50 chunks have a copy on n3") and "too few members are left" in note
+    assert "other members replace them" in status(states=dead, replicas=2)["under_replicated_note"]
+
+
+def test_the_command_prints_no_figures_of_a_dead_member_and_attention_last(monkeypatch) -> None:
+    loads = {member: {"disk_mib": 9} for member in ALIVE}
+    entry = {"kind": "syslog", "count": 1, "text": "It fails.", "command": "raftmft audit syslog show"}
+
+    def run(**changes: Any) -> Any:
+        monkeypatch.setattr(Client, "get", lambda *_: status(loads=loads, **changes) | {"attention": [entry]})
+        return CliRunner().invoke(status_command, ["--data-dir", "d"], standalone_mode=False, catch_exceptions=False)
+
+    healthy = run()
+    assert healthy.return_value == 0 and healthy.output.startswith("cluster c: ok\n")
+    assert healthy.output.endswith("\nNeeds attention:\n- It fails.\n  Next: raftmft audit syslog show\n")
+    shown = run(states={**ALIVE, "id3": "dead"}).output
+    assert "up to 50 chunks under-replicated" in shown and 'not counted in "to copy"' in shown
+    assert [line.split() for line in shown.splitlines() if line.startswith("n3")] == [
+        "n3 active ? dead ? ? ? ?".split(), "n3 unknown ? ? ? ? ?".split()]
 
 
 def test_chunks_still_to_be_copied() -> None:
@@ -66,6 +109,7 @@ def test_what_a_full_member_is_owed_is_no_copy_too_few_while_others_stand_in() -
     assert disks({}, {}, full)["under_replicated"] == 9, "nobody can: all three are its owners"
     document = disks({}, {}, full, replicas=2)
     assert document["under_replicated"] == 0 and document["to_copy"]["chunks"] == 9
+    assert "9 chunks for members without disk space" in document["under_replicated_note"]
 
 
 def test_how_long_copying_will_take() -> None:
