@@ -30,6 +30,7 @@ def deeds(cluster, name="ann"):
     return [record["target"] for record in cluster.audit("--user", f"admin:{name}", "--kind", "admin")]
 
 
+@ONE_NODE
 def test_a_first_sign_in_and_a_second_by_keyboard_alone(stranger, cluster):
     page = stranger
     page.goto(invite(cluster, "zoë", "operator"))
@@ -157,6 +158,7 @@ def test_what_is_downloaded_passes_the_commands_checks(page, cluster):
     assert "is intact" in do(page, "Verify log")
 
 
+@ONE_NODE
 def test_the_less_usual_actions(page, cluster):
     visit(page, "authorities")
     do(page, "Add CA", {"Name": "ca", "Public key": key_line(7)})
@@ -169,7 +171,7 @@ def test_the_less_usual_actions(page, cluster):
     user = told(cluster, "user", "show", "a #1?")
     assert (user["read_only"], user["quota_bytes"], user["keys"][0]["expires"]) == (True, 5, "2099-01-01T00:00:00.000Z")
     do(page, f"Remove key: {user['keys'][0]['fingerprint']}")
-    expect(page.get_by_text("No entries.")).to_be_visible()
+    expect(page.get_by_text("No public keys")).to_be_visible()
     visit(page, "bans")
     do(page, "Ban address", {"Address or network": "192.0.2.0/24", "Valid for": "7 days"})
     assert told(cluster, "ban", "list")[0]["until"]

@@ -1,14 +1,43 @@
-"""A policy is set, and a file restored, in the panel."""
+"""A policy is set, and files are restored from the trash and from versions, in the panel."""
 
-from tests.panel.steps import ONE_NODE, do, visit
+from playwright.sync_api import expect
+
+from tests.panel.steps import ONE_NODE, begin, do, row, visit
 
 
 @ONE_NODE
-def test_a_removed_file_is_found_in_the_trash_and_restored(page, cluster):
+def test_removed_and_overwritten_files_are_found_and_restored(page, cluster, ann, tmp_path):
+    for path, body in (("folders", {"name": "inbox"}), ("folders/inbox/grants", {"user": "demo", "rights": "all"})):
+        assert ann.ask("POST", f"/api/v1/{path}", body).status == 200
     visit(page, "retention")
     do(page, "Keep versions and trash", {"Path": "/demo", "Trash": "1d"})
-    cluster.sftp("n1", f"put {__file__} missed\nrm missed\n")
+    visit(page, "files")
+    page.get_by_role("link", name="Trash: inbox").click()
+    expect(page.get_by_text("Deleted files are not kept here")).to_be_visible()
+    do(page, "Keep versions and trash: /:inbox", {"Trash": "1d", "Previous versions": "2"})
+    expect(page.get_by_text("The trash is empty")).to_be_visible()
+
+    for name in ("old", "new"):
+        (tmp_path / name).write_text(name)
+    cluster.sftp("n1", f"lcd {tmp_path}\nput old missed\nrm missed\ncd inbox\nput old report\nput new report\n"
+                       "put old a\nput old b\nput old taken\nrm a\nrm b\nrm taken\nput new taken\n")
+    page.get_by_role("button", name="Refresh").click()
+    page.get_by_label("Select all rows").check()
+    dialog = begin(page, "Restore")
+    dialog.locator(".primary").click()
+    expect(dialog.get_by_role("status")).to_have_text("2 of 3 done, 1 failed.")
+    expect(dialog.locator("li", has_text="failed")).to_contain_text("/:inbox/taken")
+    dialog.get_by_role("button", name="Close").click()
+    expect(page.locator("tbody tr:has(:checked) .path")).to_have_text(["/:inbox/taken"])
+
+    page.get_by_role("link", name="Contents").click()
+    row(page, "report").locator(".mtime").click()
+    page.get_by_role("link", name="Previous versions").click()
+    do(page, f"Restore: version {page.locator('td.version').inner_text()}")
     visit(page, "retention?path=/demo")
     do(page, "Restore: /demo/missed")
-    cluster.sftp("n1", "rm missed\n")
+    (got := tmp_path / "got").mkdir()
+    cluster.sftp("n1", f"rm missed\nget inbox/* {got}\n")
+    assert {one.name: one.read_text() for one in got.iterdir()} == {
+        "a": "old", "b": "old", "report": "old", "taken": "new"}
     assert do(page, "Remove policy: /demo", {"Type /demo to confirm": "/demo"}) == "The change is in effect."

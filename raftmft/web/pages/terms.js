@@ -34,7 +34,8 @@ export const folderLink = (name) => html`<${FolderLink} name=${name} />`;
 /** Each row has the `folder` and the grantee's `kind` and `name`. `first` has the leading columns. */
 export const grantsTable = (rows, first) => html`
   <${PagedTable} by="grant" label=${T.labels.grants} rows=${rows} empty=${emptyState(...T.empty.grants)}
-    select=${{ key: T.grant, actions: ({ kind }) => [`${kind}Revoke`] }} columns=${{
+    select=${{ key: T.grant, actions: ({ kind }) => [`${kind}Revoke`] }}
+    primary=${Object.keys(first)} columns=${{
     ...first,
     at: null,
     ...(rows.some(({ subdirectory }) => subdirectory) && { subdirectory: (name) => name ?? "" }),

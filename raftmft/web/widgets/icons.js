@@ -17,6 +17,7 @@ const PATHS = {
   busy: `${RING}M8 4.5v3.5l2.3 1.5`,
   idle: `${RING}M5.5 8h5`,
   // lists
+  unsorted: "M5 6l3-3 3 3M5 10l3 3 3-3",
   ascending: "M8 13v-10M4.5 6.5l3.5-3.5 3.5 3.5",
   descending: "M8 3v10M4.5 9.5l3.5 3.5 3.5-3.5",
   search: `${circle(7, 7, 4.5)}M10.5 10.5l3.5 3.5`,

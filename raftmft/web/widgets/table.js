@@ -67,7 +67,7 @@ export function Table({
       <th scope="col" class=${key} aria-sort=${direction}>
         ${sortable.includes(key) ? html`
           <button type="button" class="sort" onClick=${() => sortOn(key)}>
-            ${T.labels[key]}${icon(direction ?? "ascending")}
+            ${T.labels[key]}${icon(direction ?? "unsorted")}
           </button>` : T.labels[key]}
       </th>`;
   };
