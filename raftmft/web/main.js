@@ -125,6 +125,7 @@ function Frame({ me, page, query, onOut }) {
   useEffect(() => (isCutOff ? reload : undefined), [isCutOff]); // reload when service resumes
   useLayoutEffect(() => {
     document.title = `${T.pages[page]} · ${me.cluster} · raftmft`;
+    if (document.activeElement?.matches(".sort")) return; // sorting returns to the first page of the same list
     heading.current.focus({ preventScroll: true });
     document.querySelector(".sidebar [aria-current]")?.scrollIntoView({ block: "nearest" });
     scrollTo(0, 0);

@@ -20,7 +20,7 @@ def test_removed_and_overwritten_files_are_found_and_restored(page, cluster, ann
     for name in ("old", "new"):
         (tmp_path / name).write_text(name)
     cluster.sftp("n1", f"lcd {tmp_path}\nput old missed\nrm missed\ncd inbox\nput old report\nput new report\n"
-                       "put old a\nput old b\nput old taken\nrm a\nrm b\nrm taken\nput new taken\n")
+                       "put old a\nput old b\nput old taken\nrm a\nrm b\nrm taken\nmkdir taken\n")
     page.get_by_role("button", name="Refresh").click()
     page.get_by_label("Select all rows").check()
     dialog = begin(page, "Restore")
@@ -37,7 +37,6 @@ def test_removed_and_overwritten_files_are_found_and_restored(page, cluster, ann
     visit(page, "retention?path=/demo")
     do(page, "Restore: /demo/missed")
     (got := tmp_path / "got").mkdir()
-    cluster.sftp("n1", f"rm missed\nget inbox/* {got}\n")
-    assert {one.name: one.read_text() for one in got.iterdir()} == {
-        "a": "old", "b": "old", "report": "old", "taken": "new"}
+    cluster.sftp("n1", f"rm missed\nget inbox/[abr]* {got}\n")
+    assert {one.name: one.read_text() for one in got.iterdir()} == {"a": "old", "b": "old", "report": "old"}
     assert do(page, "Remove policy: /demo", {"Type /demo to confirm": "/demo"}) == "The change is in effect."
