@@ -15,7 +15,7 @@ are part of the hash chain, so they must not change.
 | `locations`        | the user    | the source location  | the target location  | ok                        |
 
 A *location* is a path that does not depend on a user's view: /USER/path or /:FOLDER/path. The record of a client's
-rename, link or copy has two paths as the user sees them. If either is in a shared folder, `locations` precedes it.
+rename or link has two paths as the user sees them. If either is in a shared folder, `locations` precedes it.
 """
 
 from __future__ import annotations

@@ -11,8 +11,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from raftmft.core.audit.kinds import LOCATIONS
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import Handlers, Path
+from raftmft.core.command import TENTH, Handlers, Path
 from raftmft.core.fs.attributes import check_attrs, columns_of
 from raftmft.core.fs.commands import Link, Mkdir, Remove, Rename, Rmdir, SetStat, Symlink
 from raftmft.core.fs.moves import Moves
@@ -101,7 +102,7 @@ class NameChanges:
             raise Refuse(Code.LIMIT, f"a file has at most {MAX_NAMES_PER_FILE} names")
         self._put_name(resolved.parent, resolved.name, source.inode, source.kind)
         db.execute("UPDATE inodes SET nlink = nlink + 1, ctime = ? WHERE id = ?", (self._state.now_s, source.inode))
-        self._record("link", principal, source.path, target=path_text(resolved.path))
+        self._record_both("link", principal, source, resolved)
         return {}
 
     def rmdir(self, command: Rmdir) -> dict[str, Any]:
@@ -179,7 +180,7 @@ class NameChanges:
                 namespace.changed(source.parent)
             self._state.db.execute("UPDATE inodes SET ctime=? WHERE id=?", (self._state.now_s, source.inode))
             namespace.fresh.renamed(principal, source.inode, source.name, target.name)
-        self._record("rename", principal, source.path, target=path_text(target.path))
+        self._record_both("rename", principal, source, target)
         return {}
 
     def setstat(self, command: SetStat) -> dict[str, Any]:
@@ -310,6 +311,16 @@ class NameChanges:
         if row is None:
             raise Refuse(Code.NOT_FOUND, "the session does not have this file open")
         return file
+
+    def _record_both(self, kind: str, principal: Principal, source: Resolved, target: Resolved) -> None:
+        """Audits an operation on two paths. Its record has no field for their locations in shared folders."""
+        if (source.rule.mount.folder or target.rule.mount.folder) and self._namespace.profiles.catalog.level >= TENTH:
+            view = self._namespace.view(principal.user)
+            before, after = (view.label(end.path) or f"/{principal.user}{path_text(end.path)}"
+                             for end in (source, target))
+            self._audit.record(LOCATIONS, user=principal.user, path=before, target=after, member=principal.member,
+                               address=principal.address, session=principal.session)
+        self._record(kind, principal, source.path, target=path_text(target.path))
 
     def _record(self, kind: str, principal: Principal, path: Path, *, target: str | None = None,
                 size: int | None = None) -> None:

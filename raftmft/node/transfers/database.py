@@ -21,7 +21,7 @@ from raftmft.core.audit.log import GENESIS
 from raftmft.errors import RaftmftError
 
 APPLICATION_ID = int.from_bytes(b"rmTi", "big")
-FORMAT = 1
+FORMAT = 2
 """Increase this with every change to the tables or to how records are interpreted. The index is then rebuilt."""
 BUSY_LIMIT_S = 10.0
 NONSENSE = (ValueError, TypeError, LookupError, AttributeError, OverflowError)
@@ -41,11 +41,12 @@ _TABLES = (
     # finds the row. `origin` is the location of the upload before it got its final name. `upload` is the upload that a
     # download has read, or 0. A row with `merged` has turned out to be part of that other transfer, and is not listed.
     # The record with the result has the Raft index `last_idx`, or else `idx`, and its hash begins with `hash`.
+    # A download's record is that of its end. Its open was `took_records` records and `took_ms` milliseconds earlier.
     """CREATE TABLE transfers (
         no INTEGER PRIMARY KEY, idx INTEGER, ordinal INTEGER, time INTEGER, kind TEXT, user TEXT, path TEXT,
         label TEXT, session INTEGER, size INTEGER, digest BLOB, result TEXT, hash BLOB, upload INTEGER, alias TEXT,
         reason TEXT, detail TEXT, times INTEGER, delivery TEXT DEFAULT '', origin TEXT, last_idx INTEGER,
-        merged INTEGER)""",
+        merged INTEGER, took_records INTEGER, took_ms INTEGER)""",
     "CREATE INDEX downloads ON transfers (upload, idx) WHERE upload IS NOT NULL",
     "CREATE TABLE sessions (id INTEGER PRIMARY KEY, address TEXT, member TEXT, client TEXT)",
     # What happened to the file of the transfer `owner`. indexing/steps.py explains `what`.
@@ -74,7 +75,7 @@ _TABLES = (
     # blocks.py and terms.py
     """CREATE TABLE blocks (
         field INTEGER, block INTEGER, keys BLOB, starts BLOB, rows BLOB, text TEXT, UNIQUE (field, block))""",
-    "CREATE TABLE terms (segment INTEGER PRIMARY KEY, text TEXT)",
+    "CREATE TABLE terms (segment INTEGER PRIMARY KEY, crc INTEGER, text BLOB)",
 )
 
 

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from raftmft.core.audit.query import END
 from raftmft.node.transfers.indexing.places import Move, next_move
 from raftmft.node.transfers.indexing.steps import ARRIVES, LEAVES, STEP_KINDS
-from raftmft.node.transfers.model import DOWNLOAD, FAILED, OK, PENDING, Step, Timeline, Transfer, id_text
+from raftmft.node.transfers.model import DOWNLOAD, FAILED, OK, Step, Timeline, Transfer, id_text
 from raftmft.node.transfers.search import transfer_at
 from raftmft.text.amounts import size_text
 
@@ -18,7 +18,8 @@ MAX_CHANGES, MAX_LOCATIONS = 5000, 100
 """The number of changes of location that are followed, and the number of a file's copies that are listed."""
 _COLUMNS = "no, what, idx, time, user, session, location, source, detail, event, other"
 _CHANGES = ", ".join(f"'{what}'" for what, kind in STEP_KINDS.items() if kind.effect)
-_BROKEN_OFF = ("connection lost", "")
+_RANKS = {"rejected": 0, "kept": 2}
+"""The order of one record's steps: the result of an inspection, the change, and then what retention has kept."""
 
 
 class _Stored(NamedTuple):
@@ -53,14 +54,15 @@ def timeline_of(db: sqlite3.Connection, no: int) -> Timeline:
         downloads.update(one for one, in db.execute(
             f"SELECT no FROM transfers WHERE upload = ? AND merged IS NULL ORDER BY idx {order} LIMIT ?",
             (owner, MAX_STEPS)))
-    entries = sorted([*((one.no, _rank(one), one) for one in stored), *((one, 0, None) for one in downloads)],
-                     key=lambda entry: (*entry[:2], entry[2].location if entry[2] else ""))
+    entries = sorted([*stored, *(_download(db, one) for one in downloads)],
+                     key=lambda one: (one.no, _RANKS.get(one.what, 1), one.location, one.what, one.other))
     more = trail.is_cut or len(entries) >= MAX_STEPS
     if len(entries) >= MAX_STEPS:
         half = MAX_STEPS // 2 - 1
-        entries = [*entries[:half], *(one for one in entries[half:-half] if one[0] == no), *entries[-half:]]
-    steps = [_download_step(transfer_at(db, key)) if one is None else _step(db, one) for key, _, one in entries]
-    begins = _download_step(first) if first.kind == DOWNLOAD else _upload_step(first, origin, was_stored or was_held)
+        entries = [*entries[:half], *(one for one in entries[half:-half] if one.other == no), *entries[-half:]]
+    steps = [_step(db, one) for one in entries]
+    begins = (_step(db, _download(db, owner)) if first.kind == DOWNLOAD
+              else _upload_step(first, origin, was_stored or was_held))
     return Timeline(transfer_at(db, no), [begins, *steps], sorted(trail.locations), more)
 
 
@@ -110,12 +112,16 @@ class _Trail:
                 self._arrive(target, move.no)
 
 
-def _rank(stored: _Stored) -> int:
-    """Orders the steps of one record: the result of an inspection, the change, and then what retention has kept."""
-    return {"rejected": 0, "kept": 2}.get(stored.what, 1)
+def _download(db: sqlite3.Connection, no: int) -> _Stored:
+    """Places a download where it began. Its end is recorded with a delay, often after the client's next operation."""
+    began, time = db.execute("SELECT no - coalesce(took_records, 0), time - coalesce(took_ms, 0) FROM transfers "
+                             "WHERE no = ?", (no,)).fetchone()
+    return _Stored(began, DOWNLOAD, 0, time, "", None, "", other=no)
 
 
 def _step(db: sqlite3.Connection, stored: _Stored) -> Step:
+    if stored.what == DOWNLOAD and stored.other is not None:
+        return _download_step(transfer_at(db, stored.other))._replace(time_ms=stored.time)
     kind = STEP_KINDS[stored.what]
     rule = stored.user[len("rule:"):] if stored.user.startswith("rule:") else ""
     who = f"rule {rule}" if rule else stored.user or "the cluster"
@@ -132,11 +138,11 @@ def _upload_step(upload: Transfer, origin: str | None, was_received: bool) -> St
     if was_received:
         text = f"Uploaded to {location} ({size_text(upload.size or 0)}) {_by(upload)}"
         return _own_step(upload, "uploaded", text, OK)._replace(location=location)
-    step = "interrupted" if upload.reason in _BROKEN_OFF else "refused"
+    step = "interrupted" if upload.reason == "connection lost" else "refused"
     what = "An upload" if upload.times == 1 else f"{upload.times} uploads"
     ending = "failed" if step == "refused" else "was interrupted" if upload.times == 1 else "were interrupted"
     return _own_step(upload, step, f"{what}{location and f' to {location}'} {_by(upload)} {ending}{_why(upload)}",
-                     PENDING if upload.result == PENDING else FAILED)
+                     FAILED)
 
 
 def _download_step(download: Transfer) -> Step:

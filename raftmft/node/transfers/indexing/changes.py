@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 
 from raftmft.core.audit.kinds import Failure
+from raftmft.core.command import TENTH
 from raftmft.node.transfers.indexing.downloads import Downloads
 from raftmft.node.transfers.indexing.places import Move, Place, mark_of
 from raftmft.node.transfers.indexing.uploads import Uploads
@@ -52,9 +53,10 @@ class Changes:
 
     def copied(self, record: Record) -> None:
         """Handles `copy`. A client's copy is an upload of its own, whereas a rule's copy belongs to the original."""
-        source, target = self._ends(record)
+        source, target = record.path, record.target or ""
         if not is_of_rule(record):
-            self._writer.step(self._downloads.copied(record), record, "copied by client", target)
+            location = self._writer.mounts.label(record.user, target) or f"/{record.user}{target}"
+            self._writer.step(self._downloads.copied(record), record, "copied by client", location)
             return
         same = self._places.with_digest(source, record.digest)
         place = same or self._places.last(source)
@@ -123,8 +125,16 @@ class Changes:
             self._writer.note(record, "kept", [record.path, version])
 
     def _ends(self, record: Record) -> tuple[str, str]:
-        target = record.target or record.path
-        return (record.path, target) if is_of_rule(record) else self._uploads.locations(record, record.path, target)
+        """Returns the two locations of a rename or link. Below level 10, they may have to be inferred."""
+        source, target, home = record.path, record.target or record.path, f"/{record.user}"
+        if is_of_rule(record):
+            return source, target
+        if (known := self._writer.take_note(record, "locations")) is not None:
+            return known[0], known[1]
+        if self._writer.state.level >= TENTH:
+            return home + source, home + target
+        mounts = self._writer.mounts
+        return mounts.label(record.user, source) or home + source, mounts.label(record.user, target) or home + target
 
     def _move(self, record: Record, place: Place, what: str, source: str, target: str) -> None:
         self._places.vacate(place)

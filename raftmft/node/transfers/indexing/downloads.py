@@ -29,6 +29,8 @@ class Read(NamedTuple):
     upload: int
     size: int | None
     is_download: bool
+    no: int
+    time: int
 
 
 class Downloads:
@@ -42,7 +44,8 @@ class Downloads:
         place = self._writer.places.with_digest(record.location, record.digest)
         reads = self._writer.session(record).reads
         handles = reads.setdefault(record.path, [])
-        handles.append([record.location, place.upload if place else 0, record.size, "checksum" not in record.outcome])
+        handles.append([record.location, place.upload if place else 0, record.size, "checksum" not in record.outcome,
+                        record.no, record.time])
         del handles[:-MAX_OPEN]
         bounded(reads)
 
@@ -69,8 +72,9 @@ class Downloads:
         if not read.is_download or record.outcome == "checksum":
             return
         row = record._replace(size=record.size if read.size is None else read.size)
+        columns = {"upload": read.upload, "took_records": record.no - read.no, "took_ms": record.time - read.time}
         if record.outcome == OK:
-            no = writer.add(row, DOWNLOAD, OK, read.location, upload=read.upload)
+            no = writer.add(row, DOWNLOAD, OK, read.location, **columns)
             if record.size is not None and read.size is not None and record.size < read.size:
                 self._join_parts(record, no, read)
             return
@@ -80,7 +84,7 @@ class Downloads:
         if (recent := self._failures.find(record, DOWNLOAD, ENDING, read.location, reason)) is not None:
             no = self._failures.complete(recent, row, ENDING, read.location, failure)
         else:
-            no = self._failures.add(row, DOWNLOAD, ENDING, read.location, failure, upload=read.upload)
+            no = self._failures.add(row, DOWNLOAD, ENDING, read.location, failure, **columns)
         writer.note(record, "interrupted", [no, record.session, record.path])
 
     def failed(self, record: Record) -> None:
@@ -95,7 +99,7 @@ class Downloads:
         if (handles := reads.get(record.path)) is None:
             location = self._writer.mounts.label(record.user, record.path) or record.location
             place = self._writer.places.with_digest(location, record.digest)
-            return Read(location, place.upload if place else 0, None, True)
+            return Read(location, place.upload if place else 0, None, True, record.no, record.time)
         if len(handles) == 1:
             del reads[record.path]
         return Read(*handles.pop(0))

@@ -53,6 +53,8 @@ class Uploads:
         there, content = self._places.current(location), {"size": record.size, "digest": packed(record.digest)}
         if (no := writer.take_note(record, "released")) is not None:
             writer.change(no, record, result=OK, detail=None, **content)
+            if writer.columns(no, "path") == (record.path,):  # after a rename, its label was only inferred
+                writer.change(no, label=record.label)
             writer.step(no, record, "published", location)
         else:
             opened = self._close(record, may_have_moved=there is None)
@@ -173,7 +175,7 @@ class Uploads:
         writer, outcome = self._writer, record.outcome
         if outcome == "renamed while held":
             path = record.target or record.path
-            _, target = self.locations(record, record.path, path)
+            target = writer.mounts.label(record.user, path) or f"/{record.user}{path}"
             self._db.execute("UPDATE pending SET path = ?, location = ? WHERE no = ?", (path, target, no))
             writer.step(no, record, "renamed pending", target, source=location)
             self.renamed(record, no, location, target)
@@ -196,15 +198,6 @@ class Uploads:
             writer.step(no, record, "dropped", location, detail=outcome)
 
     # --- for the handlers of renames and removals --------------------------------------------------------------------
-    def locations(self, record: Record, source: str, target: str) -> tuple[str, str]:
-        """Returns the locations of the two paths of a client's rename, link or copy."""
-        if (known := self._writer.take_note(record, "locations")) is not None:
-            return known[0], known[1]
-        home, mounts = f"/{record.user}", self._writer.mounts
-        if self._writer.state.level >= TENTH:
-            return home + source, home + target
-        return mounts.label(record.user, source) or home + source, mounts.label(record.user, target) or home + target
-
     def renamed(self, record: Record, no: int, source: str, target: str) -> None:
         """Gives an upload its final name if a client's rename completes it.
 
