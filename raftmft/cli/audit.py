@@ -15,7 +15,7 @@ from raftmft.cli.client import Client, node_options
 from raftmft.cli.inputs import WHOLE_DAY, Moment
 from raftmft.cli.output import print_json, print_table, progress
 from raftmft.cli.suggestions import CommandGroup
-from raftmft.core.audit.log import KINDS, MAX_QUERY_RECORDS
+from raftmft.core.audit.log import KIND_CHOICES, KIND_WORDS, KINDS, MAX_QUERY_RECORDS, stored_kind
 from raftmft.errors import NoQuorum
 from raftmft.text.display import counted
 
@@ -23,7 +23,19 @@ POLL_S = 0.5
 COLUMNS = ("index", "time", "kind", "user", "path", "target", "member", "address", "size", "outcome")
 
 
-@click.group(cls=CommandGroup, epilog="Example: raftmft audit query --user acme --kind publish")
+class _Kind(click.Choice):  # type: ignore[type-arg]
+    """A kind of record, or the panel's word for it. Its value is the stored kind, which older nodes accept too."""
+
+    def __init__(self) -> None:
+        super().__init__((*KINDS, *KIND_WORDS))
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        """Returns the stored kind."""
+        word = str(value).lower()
+        return stored_kind(word if word in KIND_CHOICES else super().convert(value, param, ctx))
+
+
+@click.group(cls=CommandGroup, epilog="Example: raftmft audit query --user acme --kind upload")
 def audit() -> None:
     """Search, export and verify the audit log."""
 
@@ -31,8 +43,9 @@ def audit() -> None:
 def _filters(command: Any) -> Any:
     for option in (
         click.option("--path", help="Only records for this path, such as reports/may.csv or /:FOLDER/may.csv."),
-        click.option("--kind", type=click.Choice(KINDS), metavar="KIND",
-                     help=f"Only records of this kind: {', '.join(KINDS)}."),
+        click.option("--kind", type=_Kind(), metavar="KIND",
+                     help=f"Only records of this kind: {', '.join(KINDS)}. The panel's words are accepted too: "
+                          f"{', '.join(KIND_WORDS)}."),
         click.option("--user", help="Only records of this user."),
     ):
         command = option(command)
@@ -155,19 +168,23 @@ def _print_line(record: dict[str, Any], output: str) -> None:
               help="The file to write.  [default: standard output]")
 @click.option("--after", type=click.IntRange(min=0), default=0, show_default=True,
               help="Only records after this index.")
+@_filters
 @_times
 @click.option("--format", "form", type=click.Choice(list(FORMATS)), default="jsonl", show_default=True,
               help="jsonl: one JSON record per line, and the only format that can be verified. csv: safe to open in a "
                    "spreadsheet. cef: for a SIEM.")
 @node_options
 def export(client: Client, output: str, target: str | None, after: int, since: str | None, until: str | None,
-           form: str) -> None:
+           form: str, user: str | None, kind: str | None, path: str | None) -> None:
     """Export the audit log.
 
     The jsonl format has the records exactly as they are hashed, with times in milliseconds and members by ID. It can be
-    checked without a cluster by 'raftmft audit verify --file FILE'. The file appears only once it is complete.
+    checked without a cluster by 'raftmft audit verify --file FILE'. The file appears only once it is complete. With
+    --user, --kind or --path, the export has gaps, so it cannot be checked.
     """
-    done = export_to(client, target, after, form, since=since, until=until)
+    done = export_to(client, target, after, form, since=since, until=until, user=user, kind=kind, path=_rooted(path))
+    if form == "jsonl" and (user, kind, path) != (None, None, None):
+        click.echo("this export has only some records, so raftmft audit verify --file cannot check it", err=True)
     if target is None:
         return
     print_json(done) if output == "json" else click.echo(

@@ -37,18 +37,18 @@ def ask(client: Client, route: str, /, **query: Any) -> Any:
     return client.call("GET", f"/api/v1/audit{route}?{given}".removesuffix("?"), timeout_s=READ_LIMIT_S)
 
 
-def export_to(client: Client, target: str | None, after: int, form: str, **times: str | None) -> dict[str, int]:
+def export_to(client: Client, target: str | None, after: int, form: str, **filters: str | None) -> dict[str, int]:
     """Writes all current records after an index to a file or standard output. Returns their count and last index.
 
     The file gets its name only once it is complete and synced to disk.
     """
     if target is None:
-        return _write(client, sys.stdout.buffer, after, form, times, lambda text: None)
+        return _write(client, sys.stdout.buffer, after, form, filters, lambda text: None)
     part = f"{target}.part"
     try:
         with (open(part, "wb", opener=lambda path, flags: os.open(path, flags, 0o600)) as stream,
               progress("exporting the audit log") as tell):
-            done = _write(client, stream, after, form, times, tell)
+            done = _write(client, stream, after, form, filters, tell)
             stream.flush()
             os.fsync(stream.fileno())
         os.replace(part, target)
@@ -59,11 +59,11 @@ def export_to(client: Client, target: str | None, after: int, form: str, **times
     return done
 
 
-def _write(client: Client, stream: IO[bytes], after: int, form: str, times: dict[str, str | None],
+def _write(client: Client, stream: IO[bytes], after: int, form: str, filters: dict[str, str | None],
            tell: Callable[[str], None]) -> dict[str, int]:
     through, count, at = -1, 0, after
     while True:
-        page = client.get("/api/v1/audit/chain", after=at, limit=PAGE, **times)
+        page = client.get("/api/v1/audit/chain", after=at, limit=PAGE, **filters)
         if form == "csv" and through < 0:
             stream.write((BOM + csv_text([FIELDS])).encode())  # without a BOM, Excel assumes a code page
         through = page["through"] if through < 0 else through

@@ -31,6 +31,13 @@ FIELDS = ("index", "time", "kind", "user", "path", "target", "member", "address"
 KINDS = ("login", "login_refused", "logout", "open", "read_end", "publish", "partial", "rename", "remove", "mkdir",
          "rmdir", "setstat", "symlink", "link", "copy", "session_expired", "session_killed", "inspect", "retention",
          "admin", *LEVEL_10_KINDS)
+KIND_WORDS = {"upload": "publish", "download": "read_end", "partial-upload": "partial", "inspection": "inspect",
+              "directory-created": "mkdir", "directory-removed": "rmdir", "attributes-changed": "setstat",
+              "session-terminated": "session_killed",
+              **{kind.replace("_", "-"): kind for kind in KINDS if "_" in kind and kind not in (
+                  "read_end", "session_killed")}}
+"""The words that the panel shows for kinds, with hyphens for spaces. Queries accept them too."""
+KIND_CHOICES = tuple(dict.fromkeys((*KINDS, *KIND_WORDS, *(word.replace("-", " ") for word in KIND_WORDS))))
 GENESIS = bytes(32)
 MAX_QUERY_RECORDS = 10_000
 SEARCH_ENTRIES = 200_000
@@ -60,6 +67,8 @@ class AuditLog:
 
     def __init__(self, db: sqlite3.Connection, read: ReadChunk = _no_chunks) -> None:
         self._db, self._read = db, read
+        self.may_match: Callable[[Pack, AuditQuery], bool] = lambda pack, wanted: True
+        """Lets queries skip the packs that are known to have no matching record."""
 
     @property
     def head(self) -> str:
@@ -209,7 +218,7 @@ class AuditLog:
     def _from_packs(self, wanted: AuditQuery, backward: bool) -> Iterator[Record]:
         for pack in listed(self._db, "last > ? AND first < ? AND last_ms >= ? AND first_ms < ?", wanted.after,
                            wanted.before, wanted.since, wanted.until, backward=backward):
-            if may_hold(self._db, pack, wanted.keys()):
+            if may_hold(self._db, pack, wanted.keys()) and self.may_match(pack, wanted):
                 lines = wanted.sift(self.lines_of(pack))
                 yield from filter(wanted.fits, (_record(json.loads(line.decode()), chained)
                                                 for line, chained in (reversed(lines) if backward else lines)))
@@ -267,6 +276,11 @@ class AuditWriter:
 
 def _record(fields: Sequence[Any], chained: bytes) -> Record:
     return dict(zip(FIELDS, fields, strict=False), hash=chained.hex())
+
+
+def stored_kind(word: str | None) -> str | None:
+    """Returns the kind that one of KIND_CHOICES stands for."""
+    return word and KIND_WORDS.get(word.replace(" ", "-"), word)
 
 
 def rooted(path: str | None) -> str | None:

@@ -94,7 +94,7 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
         *ImpactApi(state, epoch, node.view.facts).operations(),
         *CheckApi(epoch, node.survey, node.view.members, lambda: machine.namespace.all_chunk_totals()[0]).operations(),
         *ScrubApi(node.scrubs, node.view.members, lambda: machine.options.get(SCRUB_KEY)).operations(),
-        *AuditApi(state, epoch, node.audit_service.reader).operations(),
+        *AuditApi(state, epoch, node.audit_service.reader, node.transfers.pack_filter).operations(),
         *TransfersApi(state, node.transfers).operations(),
         *EvidenceApi(state, epoch, node.audit_service.reader, node.vault).operations(),
         *TokensApi(state, epoch).operations(),

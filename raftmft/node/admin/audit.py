@@ -2,17 +2,25 @@
 
 from __future__ import annotations
 
-from typing import Any
+import time
+from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext, suppress
+from typing import Any, TypeVar
 
 from raftmft.core.audit.formats import iso as iso
-from raftmft.core.audit.log import KINDS, MAX_QUERY_RECORDS, AuditLog, rooted
-from raftmft.core.audit.query import AuditQuery
+from raftmft.core.audit.log import KIND_CHOICES, MAX_QUERY_RECORDS, AuditLog, rooted, stored_kind
+from raftmft.core.audit.packs import PackUnreadable
+from raftmft.core.audit.query import END, AuditQuery, Record
 from raftmft.node.admin.api import V1, Call, Operation
 from raftmft.node.admin.fields import Field
 from raftmft.node.audit.reading import AuditReader
 from raftmft.node.epoch import Epoch
 from raftmft.node.state import ReplicatedState
+from raftmft.node.transfers.terms import PackFilter
 
+T = TypeVar("T")
+SEARCH_S = 0.5
+"""A search that can skip packs continues with further steps for this long."""
 _TEXT = (str, None)
 RECORD = {"index": int, "time": str, "kind": str, "user": _TEXT, "path": _TEXT, "target": _TEXT, "member": _TEXT,
           "address": _TEXT, "session": (int, None), "size": (int, None), "digest": _TEXT, "outcome": str, "hash": str}
@@ -20,7 +28,8 @@ TIMES = (Field("since", "time", "only records at or after this time"),
          Field("until", "time", "only records before this time"))
 _FILTERS = (
     Field("user", "text", "only records of this user"),
-    Field("kind", "text", "only records of this kind", choices=KINDS),
+    Field("kind", "text", "only records of this kind; the panel's word for a kind, such as upload, is accepted too",
+          choices=KIND_CHOICES),
     Field("path", "text", "only records with this path or target, as the user sees it"),
     Field("after", "whole", "only records after this index"),
     Field("before", "whole", "only records before this index"),
@@ -29,13 +38,18 @@ _FILTERS = (
           low=1, high=MAX_QUERY_RECORDS),
     Field("newest", "flag", "return the last matching records instead of the first"),
 )
+_SELECTING = ("user", "kind", "path")
 
 
 class AuditApi:
-    """Reads the audit log. Searching a long log is slow, so it runs in a thread with its own database connection."""
+    """Reads the audit log. Searching a long log is slow, so it runs in a thread with its own database connection.
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, reader: AuditReader) -> None:
-        self._state, self._epoch, self._reader = state, epoch, reader
+    `pack_filter` provides what the transfer index knows about the packs.
+    """
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch, reader: AuditReader,
+                 pack_filter: Callable[[], AbstractContextManager[PackFilter | None]] = nullcontext) -> None:
+        self._state, self._epoch, self._reader, self._pack_filter = state, epoch, reader, pack_filter
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -53,22 +67,33 @@ class AuditApi:
             Operation("GET", f"{V1}/audit/chain",
                       "List audit records in the form that is hashed, with times in milliseconds and member ids",
                       self._chain, {"through": int, "records": [{**RECORD, "time": int}]},
-                      query=(after, limit, *TIMES)),
+                      query=(after, limit, *TIMES, *(field for field in _FILTERS if field.name in _SELECTING))),
             Operation("GET", f"{V1}/audit/verify", "Verify the hash chain of this node's entire audit log",
                       self._verify, {"ok": bool, "bad_index": (int, None), "count": int, "head": str}),
         ]
 
     async def _query(self, call: Call) -> Any:
-        query = {**call.query, "path": rooted(call.query.get("path"))}
+        query = _filters(call)
         limit, newest = query.pop("limit", 1000), query.pop("newest", False)
         await self._epoch.barrier()
-        records, more = await self._reader.read(lambda audit: audit.page(AuditQuery(**query), limit, newest=newest))
+        records, more = await self._read(lambda audit, _: audit.page(AuditQuery(**query), limit, newest=newest))
         return {"records": self._shown(records), "more": more}
 
     async def _search(self, call: Call) -> Any:
         await self._epoch.barrier()
-        records, before = await self._reader.read(lambda audit: audit.search(**call.query))
+        query = {**call.query, "kind": stored_kind(call.query.get("kind"))}
+        records, before = await self._read(lambda audit, skips: search_steps(audit, SEARCH_S * skips, **query))
         return {"records": self._shown(records), "next": before}
+
+    async def _read(self, work: Callable[[AuditLog, bool], T]) -> T:
+        """Calls `work` in a thread with the log, and with whether it can skip packs."""
+        def filtered(audit: AuditLog) -> T:
+            with self._pack_filter() as known:
+                if known is not None:
+                    audit.may_match = known.may_match
+                return work(audit, known is not None)
+
+        return await self._reader.read(filtered)
 
     def _shown(self, records: list[dict[str, Any]]) -> list[dict[str, Any]]:
         names = {m.id: m.name for m in self._state.machine.members.list()}
@@ -78,14 +103,30 @@ class AuditApi:
     async def _chain(self, call: Call) -> Any:
         await self._epoch.barrier()
         through = self._state.applied
-        query = dict(call.query)
+        query = _filters(call)
         limit = query.pop("limit", 1000)
-        records, _ = await self._reader.read(lambda audit: audit.page(AuditQuery(**query), limit))
+        records, _ = await self._read(lambda audit, _: audit.page(AuditQuery(**query), limit))
         return {"through": through, "records": records}
 
     async def _verify(self, _: Call) -> Any:
         await self._epoch.barrier()
         return await self._reader.read(_verdict)
+
+
+def search_steps(audit: AuditLog, duration_s: float, *, before: int = END, limit: int = 100,
+                 **filters: Any) -> tuple[list[Record], int | None]:
+    """Like `AuditLog.search`, but runs further steps until `limit` records are found or `duration_s` has passed."""
+    deadline_s = time.monotonic() + duration_s
+    records, following = audit.search(before=before, limit=limit, **filters)
+    with suppress(PackUnreadable):  # the next request reports it, so that the records found so far are not lost
+        while following is not None and len(records) < limit and time.monotonic() < deadline_s:
+            more, following = audit.search(before=following, limit=limit - len(records), **filters)
+            records += more
+    return records, following
+
+
+def _filters(call: Call) -> dict[str, Any]:
+    return {**call.query, "path": rooted(call.query.get("path")), "kind": stored_kind(call.query.get("kind"))}
 
 
 def _verdict(audit: AuditLog) -> dict[str, Any]:

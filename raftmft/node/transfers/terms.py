@@ -2,7 +2,7 @@
 
 The log is divided into *segments* of as many records as the largest pack has, so each pack lies within one segment. For
 each segment, the index stores its distinct users, and the distinct *terms* of its paths, targets and addresses: their
-parts between slashes and colons. Digests are not stored, so a text that could be part of one excludes no pack.
+parts between slashes and colons. Digests and ports are not stored, so a text that could be in one excludes no pack.
 """
 
 from __future__ import annotations
@@ -10,10 +10,11 @@ from __future__ import annotations
 import re
 import sqlite3
 from collections.abc import Sequence
+from zlib import crc32
 
 from raftmft.core.audit.packs import MAX_RECORDS, Pack
 from raftmft.core.audit.query import AuditQuery
-from raftmft.node.transfers.database import position_of
+from raftmft.node.transfers.database import FAILURES, Unusable, position_of
 from raftmft.node.transfers.indexing.writer import Record
 
 _USER = "\x01"
@@ -30,9 +31,10 @@ def add(db: sqlite3.Connection, records: Sequence[Record]) -> None:
         odd_digests = {record.digest for record in part if record.digest and not _HEX.fullmatch(record.digest)}
         texts = {hosts, *(record.path for record in part), *(record.target or "" for record in part), *odd_digests}
         terms = {*_split("\n".join(texts)), *(f"{_USER}{record.user}" for record in part)}
-        row = db.execute("SELECT text FROM terms WHERE segment = ?", (segment,)).fetchone() if offset else None
-        terms.update(row[0].split("\n") if row else ())
-        db.execute("INSERT OR REPLACE INTO terms VALUES (?,?)", (segment, "\n" + "\n".join(sorted(terms)) + "\n"))
+        if offset and (earlier := _stored(db, segment)) is not None:
+            terms.update(earlier.decode().split("\n"))
+        text = "\n".join(["", *sorted(terms), ""]).encode()
+        db.execute("INSERT OR REPLACE INTO terms VALUES (?,?,?)", (segment, crc32(text, segment), text))
 
 
 class PackFilter:
@@ -47,8 +49,19 @@ class PackFilter:
         segment, required = pack.start // MAX_RECORDS, _required(wanted)
         if not required or pack.start + pack.records > self._indexed or segment in self._gaps:
             return True
-        row = self._db.execute("SELECT text FROM terms WHERE segment = ?", (segment,)).fetchone()
-        return row is None or all(text in row[0] for text in required)
+        try:
+            terms = _stored(self._db, segment)
+        except FAILURES:
+            return True
+        return terms is None or all(text.encode("utf-8", "replace") in terms for text in required)
+
+
+def _stored(db: sqlite3.Connection, segment: int) -> bytes | None:
+    """Returns the terms of a segment. They have a checksum, because damage must never hide an audit record."""
+    row = db.execute("SELECT crc, text FROM terms WHERE segment = ?", (segment,)).fetchone()
+    if row is not None and row[0] != crc32(row[1], segment):
+        raise Unusable("its search terms are damaged")
+    return None if row is None else bytes(row[1])
 
 
 def _required(wanted: AuditQuery) -> list[str]:
@@ -57,9 +70,7 @@ def _required(wanted: AuditQuery) -> list[str]:
     if wanted.path is not None:
         required += [f"\n{term}\n" for term in _split(wanted.path) if term]
     if wanted.contains and not _HEX.fullmatch(wanted.contains.lower()):
-        *parts, last = _split(wanted.contains)
-        is_port = ":" in wanted.contains and last.isdigit()
-        required += [term for term in (parts if is_port else [*parts, last]) if term]
+        required += [term for term in _split(_PORT.sub("", wanted.contains)) if term]
     return required
 
 
