@@ -36,6 +36,7 @@ nav:
       - guides/import.md
       - guides/clients.md
       - guides/uploads.md
+      - guides/transfers.md
       - guides/rules.md
       - guides/actions.md
       - guides/inspection.md
