@@ -233,6 +233,8 @@ def test_sessions_of_a_dead_member_expire(cluster: Cluster, tmp_path: Path) -> N
         "the session's expiry",
         lambda: any(r["session"] == session for r in cluster.audit("--kind", "session_expired", node=other)),
     )
+    (lost,) = cluster.audit("--kind", "upload_failed", node=other)
+    assert (lost["path"], lost["session"]) == ("/cut", session) and lost["outcome"].startswith("connection lost: ")
     cluster.sftp(other, f"reput {source} cut\nget cut {tmp_path}/back\n")
     assert (tmp_path / "back").read_bytes() == source.read_bytes()
 

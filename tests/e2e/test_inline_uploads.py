@@ -174,7 +174,8 @@ def test_refusals_come_where_they_do_for_any_upload_and_rules_and_retention_see_
     assert asyncio.run(refused_at("missing/a", b"")) == "OPEN"
     lone.run("user", "set", "demo", "--quota", str(5 * len(DATA) + 10))
     assert asyncio.run(refused_at("over", bytes(11))) == "CLOSE"
-    assert [record["kind"] for record in lone.audit("--path", "/over")] == ["open"]
+    wait_for("the failure's record", lambda: lone.audit("--path", "/over", "--kind", "upload_failed"))
+    assert [record["kind"] for record in lone.audit("--path", "/over")] == ["open", "upload_failed"]
     lone.run("user", "set", "demo", "--max-upload", "5")
     assert asyncio.run(refused_at("large", bytes(6))) == "WRITE"
     lone.run("user", "set", "demo", "--read-only")

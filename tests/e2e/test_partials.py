@@ -160,5 +160,7 @@ def test_an_upload_over_the_quota_leaves_no_partial(cluster: Cluster) -> None:
             await each.close()
     asyncio.run(run())
     wait_for("the end of the read", lambda: cluster.audit("--kind", "read_end", "--path", "/poisoned"))
-    kinds = [record["kind"] for record in cluster.audit("--user", "tight", "--path", "/poisoned")]
+    (failure,) = wait_for("the failure", lambda: cluster.audit("--kind", "upload_failed", "--path", "/poisoned"))
+    assert failure["outcome"].startswith("quota: ")
+    kinds = [record["kind"] for record in cluster.audit("--user", "tight", "--path", "/poisoned") if record != failure]
     assert kinds == ["open", "partial", "open", "publish", "open", "read_end"], kinds

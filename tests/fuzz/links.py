@@ -25,6 +25,7 @@ from raftmft.node.chunks.inuse import InUse
 from raftmft.node.errors import value_of
 from raftmft.node.services.bandwidth import Bandwidth
 from raftmft.node.services.dispatch import Dispatch
+from raftmft.node.services.failures import Failures
 from raftmft.node.services.files import Files
 from raftmft.node.services.reads import End
 from raftmft.node.workers.link import Link
@@ -34,7 +35,7 @@ from raftmft.wire import link as wire
 from raftmft.wire.commands import decode_envelope, encode_envelope
 from raftmft.wire.frames import FrameError
 from raftmft.wire.leases import UP, Amount, Note
-from raftmft.wire.worker import bandwidth, chunks, control, handover, logins, names, reads, uploads
+from raftmft.wire.worker import bandwidth, chunks, control, failures, handover, logins, names, reads, uploads
 from raftmft.wire.worker.message import Message
 from raftmft.wire.worker.routing import handles
 from raftmft.worker.link import Link as WorkerLink
@@ -130,7 +131,8 @@ class Node:
         self.files = Files(state, me, me, me)
         alone: Any = SimpleNamespace(on_message=lambda *_: None, status=lambda: SimpleNamespace(leader=None))
         limits = Bandwidth("m", alone, alone, lambda user: (), list)
-        self.dispatch = Dispatch(me, me, self.files, me, limits, lambda _: GREETING, trio.lowlevel.checkpoint)
+        self.dispatch = Dispatch(me, me, self.files, me, limits, lambda _: GREETING, trio.lowlevel.checkpoint,
+                                 failures=Failures(self.world.machine, me, "id-n1"))
 
     def worker(self) -> Any:
         """A worker with one session."""
@@ -173,7 +175,7 @@ class Node:
     def known_as(self, user: str) -> str:
         return user
 
-    async def password(self, user: str, password: str, address: str, new: str | None) -> dict[str, Any]:
+    async def password(self, user: str, password: str, address: str, new: str | None, client: str) -> dict[str, Any]:
         return await self.login(user, address, "password", 0)
 
     async def login(self, user: str, address: str, method: str, credential: int, *more: Any) -> dict[str, Any]:
@@ -346,7 +348,8 @@ def seeds() -> Sequence[bytes]:
         names.StatSpace(SESSION, ()), ended, reads.DigestComputed(SESSION, 1, 1, "md5", "ab" * 16),
         chunks.PutChunk(UPLOAD, ids, "w", 80, 5), chunks.PassChunk(UPLOAD, ids, b"data"),
         chunks.OfferChunk(UPLOAD, ids), chunks.LocateChunks([ids]), chunks.FetchChunk(ids),
-        chunks.BadChunk(ids, "w", 80), control.AwaitSettings(), bandwidth.Want(note)]
+        chunks.BadChunk(ids, "w", 80), control.AwaitSettings(), bandwidth.Want(note),
+        failures.OperationFailed(SESSION, "mkdir", name, "quota", "full", 5, UPLOAD), failures.ConfirmFailures()]
     asked = list(map(_encoded, requests))
     page = names.Page([(b".", 0, 1, 1, 0o40755, 5, 5, 1), (b"a", 9, 1, 1, 0o100644, 5, 5, 1)], False, [(b"up", UPLOAD)])
     told = [wire.success(1, listing, page), wire.failure(1, wire.REJECTED, "full", "quota"),

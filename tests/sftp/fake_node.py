@@ -574,6 +574,9 @@ class FakeNode:
     def _chunk_offer(self, upload: int, id: bytes) -> Any:
         return id in self.known
 
+    def _failure_confirm(self) -> None:
+        """The reports are in `notes`."""
+
     def _worker_settle(self) -> None:
         """The tests send the settings themselves."""
 

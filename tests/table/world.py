@@ -33,6 +33,7 @@ from raftmft.store.segments import Location, SegmentReader
 from raftmft.wire import frames
 from raftmft.wire import link as wire
 from raftmft.wire.worker.chunks import BadChunk, FetchChunk, LocateChunks, OfferChunk, PutChunk
+from raftmft.wire.worker.failures import ConfirmFailures, OperationFailed
 from raftmft.wire.worker.logins import EndSession
 from raftmft.wire.worker.message import Message
 from raftmft.wire.worker.reads import ReadEnded
@@ -102,6 +103,8 @@ class Node:
         self.places: dict[bytes, Location] = {}
         self.gates: dict[str, asyncio.Event] = {}
         self.held: list[str] = []
+        self.failures: list[OperationFailed] = []
+        self.confirmations = 0
         self.worker = SimpleNamespace(name=name, sessions={})
         self.servers: set[Any] = set()
         state = SimpleNamespace(machine=cluster.world.machine, subscribe=lambda *_: None)
@@ -153,6 +156,9 @@ class Node:
         if isinstance(request, EndSession):
             self.worker.sessions.pop(request.session)
             self.cluster.apply(c.Logout(request.session, request.reason))
+            return None
+        if isinstance(request, ConfirmFailures):
+            self.confirmations += 1
             return None
         gate = self.gates.get(request.NAME)
         if gate is not None:
@@ -274,6 +280,8 @@ class _Link:
         assert _arrived(wire.notification(message)).message() == message
         if isinstance(message, ReadEnded):
             self._node.cluster.apply(c.ReadEnd(((message.session, message.open, message.sent, True),)))
+        if isinstance(message, OperationFailed):
+            self._node.failures.append(message)
         # fs.release is passed over: no client may notice how late such an upload ends.
         assert not isinstance(message, BadChunk), "a chunk is damaged"
 

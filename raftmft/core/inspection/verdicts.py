@@ -11,8 +11,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
+from raftmft.core.audit.kinds import UPLOAD_FAILED, Failure
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import Handler, Handlers, Verdict
+from raftmft.core.command import TENTH, Handler, Handlers, Verdict
 from raftmft.core.fs.commands import Publish
 from raftmft.core.fs.namespace import FILE, FILE_MODE, Namespace
 from raftmft.core.fs.partials import Partials
@@ -39,6 +40,10 @@ IN_DOUBT = "the file could not be inspected, and is not accepted; try again late
 def uninspected() -> Refuse:
     """Returns the refusal for a command that lacks a required verdict. The node reacts by requesting the case again."""
     return Refuse(Code.UNINSPECTED, "the rules of inspection or the file changed meanwhile; try again")
+
+
+def _refusal_text(verdict: Verdict) -> str:
+    return f"the file is refused: {clipped(verdict.reason)}"
 
 
 class Inspection:
@@ -143,6 +148,7 @@ class Inspection:
                     if verdict.rule:
                         self.pending.drop(row)
                         self._quarantine(row.principal, case, verdict)
+                        self._record_failure(row.principal, case, verdict)
                     else:
                         self.accept(row.principal, case)
                         self._release(row)
@@ -203,7 +209,7 @@ class Inspection:
             self._quarantine(principal, case, verdict)
         except Refuse as refusal:
             self.record(principal, case, f"refused by {verdict.text} ({refusal.rejection.text})")
-        return {"refused": f"the file is refused: {clipped(verdict.reason)}"}
+        return {"refused": _refusal_text(verdict)}
 
     def record(self, principal: Principal, case: Case, outcome: str, target: str | None = None) -> None:
         """Writes an audit record of the kind `inspect`."""
@@ -212,6 +218,15 @@ class Inspection:
                            address=principal.address,
                            target=target or (facts["file"] if facts["folder"] else None), session=principal.session,
                            size=case.content.size, digest=facts["digest"], outcome=clipped(outcome, 512))
+
+    def _record_failure(self, principal: Principal, case: Case, verdict: Verdict) -> None:
+        """Records the refusal of a pending file as a failed upload. No worker reports it, as no client was waiting."""
+        if self._settings.level >= TENTH:
+            facts = case.facts
+            self._audit.record(UPLOAD_FAILED, user=principal.user, path=facts["path"], member=principal.member,
+                               address=principal.address, target=facts["file"] if facts["folder"] else None,
+                               session=principal.session, size=case.content.size,
+                               outcome=Failure("scan result", _refusal_text(verdict)).text)
 
     def _quarantine(self, principal: Principal, case: Case, verdict: Verdict) -> None:
         """Records a refusal, and stores the content in the rule's quarantine folder if it has one. Raises Refuse,

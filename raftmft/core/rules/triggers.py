@@ -14,6 +14,7 @@ from collections.abc import Callable
 from functools import cached_property
 from typing import Any, Protocol
 
+from raftmft.core.audit import kinds
 from raftmft.core.audit.log import FIELDS, Subject
 from raftmft.core.command import Handler, Handlers
 from raftmft.core.fs.commands import BeginUpload, EndUpload, Publish
@@ -31,8 +32,9 @@ from raftmft.text.display import clipped
 
 DOWNLOAD, QUOTA, EXPIRY, MEMBER_DOWN, SCHEDULE = "download", "quota", "expiry", "member-down", "schedule"
 BACKUP_FAILED, FILE_MISSED, FILE_LATE = "backup-failed", "file-missed", "file-late"
+UPLOAD_FAILED = "upload-failed"
 _OF_RECORD = {"publish": UPLOAD, "read_end": DOWNLOAD, "remove": "delete", "rename": RENAME, "mkdir": "mkdir",
-              "login": "login", "login_refused": "login-refused"}
+              "login": "login", "login_refused": "login-refused", kinds.UPLOAD_FAILED: UPLOAD_FAILED}
 INSPECT = "inspect"
 """This trigger creates no events; see core/inspection."""
 TRIGGERS = (*_OF_RECORD.values(), INSPECT, QUOTA, EXPIRY, MEMBER_DOWN, BACKUP_FAILED, FILE_MISSED, FILE_LATE, SCHEDULE)
@@ -87,7 +89,8 @@ class Triggers:
         """
         kind, path, before = record["kind"], record["path"] or "", ""
         trigger = _OF_RECORD.get(kind, "")
-        if not trigger or not record["address"] or (path and not record["outcome"].startswith("ok")):
+        is_failure = trigger == UPLOAD_FAILED
+        if not trigger or not record["address"] or (path and not is_failure and not record["outcome"].startswith("ok")):
             return "", {}
         if kind == "rename":
             path, before = record["target"], path
@@ -98,8 +101,9 @@ class Triggers:
         facts = self._registry.facts(user=record["user"] or "", address=record["address"], path=path,
                                      size=record["size"] or 0,
                                      file="" if before or not path else record["target"] or "")
+        detail = record["outcome"] if is_failure else "" if path else record["target"] or record["outcome"]
         return trigger, {**facts, "before": before, "digest": record["digest"] or "", "member": record["member"] or "",
-                         "detail": "" if path else record["target"] or record["outcome"]}
+                         "detail": detail}
 
     def recorded(self, fields: tuple[Any, ...], subject: Subject | None) -> None:
         """Creates the events for a new audit record. The change that it describes has already been applied."""
@@ -107,6 +111,10 @@ class Triggers:
             return
         record = dict(zip(FIELDS, fields, strict=True))
         trigger, facts = self.read(record)
+        if trigger == UPLOAD_FAILED:  # nothing has changed, so there is no quota to check and no order to keep
+            for rule in self._registry.matching(trigger, facts):
+                self._events.add(rule, trigger, facts)
+            return
         if trigger and self._fresh.is_on:
             facts |= {"session": record["session"] or 0, "sequence": (subject and subject.sequence) or record["index"]}
         if trigger == UPLOAD and self._synced:

@@ -14,8 +14,8 @@ from contextlib import suppress
 from typing import Any, NamedTuple, Protocol
 
 from raftmft.cluster.certificates import SealBroken
-from raftmft.core.features import NINTH, SIXTH, not_yet
-from raftmft.core.rules.triggers import BACKUP_FAILED, SCHEDULE
+from raftmft.core.features import NINTH, SIXTH, TENTH, not_yet
+from raftmft.core.rules.triggers import BACKUP_FAILED, FILE_LATE, FILE_MISSED, SCHEDULE, UPLOAD_FAILED
 from raftmft.errors import RaftmftError
 from raftmft.node.actions.base import Invalid, Kind
 from raftmft.node.resources.common import references
@@ -28,6 +28,7 @@ DEFAULTS: Spec = Rule.defaults()
 HIDDEN = "HIDDEN"
 NO_SECRETS = "its secrets were not available when the rule was applied; give them with raftmft apply or rule set"
 _SEALED_AS = "secrets of an action"
+_LEVEL_OF_TRIGGER = {BACKUP_FAILED: NINTH, UPLOAD_FAILED: TENTH, FILE_MISSED: TENTH, FILE_LATE: TENTH}
 _LEVEL_6_OPTIONS = {"file", "exists", "temporary", "ssh_rsa", "mdc", "proxy"}
 """A member that knows only feature level 5 could not run an action that has one of these."""
 
@@ -82,8 +83,9 @@ async def assembled(before: Spec, fields: Spec, wanted: Sequence[Wanted] | None,
     actions = [Action.parse(action["line"]) for action in spec["actions"]]
     for action in actions:
         check_level(action, level)
-    if level < NINTH and BACKUP_FAILED in spec["on"]:
-        raise ValueError(f"the trigger {BACKUP_FAILED}: {not_yet(NINTH, level)}")
+    for trigger, needed in _LEVEL_OF_TRIGGER.items():
+        if level < needed and trigger in spec["on"]:
+            raise ValueError(f"the trigger {trigger}: {not_yet(needed, level)}")
     check_rule(spec, actions)
     inputs_of(spec)
     if len(json.dumps(spec)) > MAX_RULE_BYTES:
