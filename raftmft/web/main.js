@@ -15,10 +15,12 @@ import { Expectation, Expectations } from "./pages/expectations.js";
 import { File, Files } from "./pages/files.js";
 import { Held } from "./pages/held.js";
 import { Rule, Rules } from "./pages/rules.js";
+import { Onboard } from "./pages/onboard.js";
 import { Retention } from "./pages/retention.js";
 import { Bans, Sessions } from "./pages/sessions.js";
 import { Certificates, Documents, HostKeys, Options } from "./pages/settings.js";
 import { Folder, Folders, Group, Groups } from "./pages/sharing.js";
+import { Sheet } from "./pages/sheet.js";
 import { Invitation, SignIn } from "./pages/signin.js";
 import { Health, Uploads } from "./pages/storage.js";
 import { Authorities, User, Users } from "./pages/users.js";
@@ -38,6 +40,7 @@ const MENU = {
     audit: [Audit, "log"],
   },
   accounts: {
+    onboard: [Onboard, "onboard"],
     users: [Users, "user"],
     groups: [Groups, "group"],
     directories: [Directories, "tree"],
@@ -73,6 +76,7 @@ const DETAILS = {
   expectation: [Expectation, "expectations"],
   member: [Member, "cluster"],
   user: [User, "users"],
+  sheet: [Sheet, "users"],
   group: [Group, "groups"],
   directory: [Directory, "directories"],
   folder: [Folder, "folders"],
@@ -83,8 +87,11 @@ const DETAILS = {
 };
 const PAGES = Object.assign({}, DETAILS, ...Object.values(MENU));
 const FRONT_PAGE = "cluster";
-const NEEDS = { rules: "operator", admins: "admin", tokens: "admin", directories: "admin", documents: "operator" };
-const OF_MANAGERS = ["users", "user", "groups", "group", "sessions"];
+const NEEDS = {
+  rules: "operator", admins: "admin", tokens: "admin", directories: "admin", documents: "operator",
+  onboard: "operator",
+};
+const OF_MANAGERS = ["onboard", "users", "user", "sheet", "groups", "group", "sessions"];
 
 function App() {
   const [{ page, query }, setPlace] = useState(place);

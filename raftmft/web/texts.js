@@ -8,6 +8,7 @@ import { EXPECTATIONS } from "./texts/expectations.js";
 import { FORMS } from "./texts/forms.js";
 import { RULES } from "./texts/rules.js";
 import { SHELL } from "./texts/shell.js";
+import { USERS } from "./texts/users.js";
 
 export { sentence };
 
@@ -59,7 +60,6 @@ const COMMON = {
     refused: (reason) => `This will be refused: ${reason}.`,
     failed: (reason) => `No preview is available: ${reason}`,
   },
-  noJson: (why) => `This is not valid JSON (${why}). To apply YAML, use raftmft apply.`,
   confirm: (name) => `Type ${name} to confirm`,
   gets: (file) => `    input: ${file}`,
   waitsFor: (what) => `Waiting for ${what}`,
@@ -200,7 +200,7 @@ const COMMON = {
     what: "You can export the cluster's configuration as a document, and apply a document to change it. "
       + "An export contains no plaintext secrets.",
     leftOut: "Not included in the export",
-    export: "Export configuration",
+    export: "Export configuration", asJson: "Export as JSON",
     withHashes: "Export with password hashes",
   },
   backups: ofBackups.backups,
@@ -314,7 +314,8 @@ const COMMON = {
     // rules and events
     waiting: "Also selects the rule's events that have not failed yet.",
     // options, documents and host keys
-    document: "JSON, in the same format as an export.",
+    document: "YAML or JSON, in the same format as an export. References to files and variables are not read; "
+      + "give their values under Advanced settings.",
     overlap_s: "Example: 14d. Default: 30 days.",
     private_key: "The key must not have a passphrase.",
     prune: "Applies only to the sections that the document contains.",
@@ -509,6 +510,7 @@ export const T = merged(
   COMMON,
   SHELL,
   FORMS,
+  USERS,
   EXPECTATIONS,
   RULES,
 );

@@ -181,7 +181,7 @@ async def test_below_level_10_only_remembering_the_address_is_refused(tmp_path: 
 
 
 def upload(content: bytes, **more: Any) -> dict[str, Any]:
-    return {"file_name": "list.csv", "data": base64.b64encode(content).decode(), **more}
+    return {"file": {"name": "list.csv", "data": base64.b64encode(content).decode()}, **more}
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "cp1252"])
@@ -201,7 +201,7 @@ async def test_a_dump_is_imported_and_other_files_get_their_reasons(world: Panel
     assert [line.split(",")[1] for line in mistakes.splitlines()] == [" line 2", " line 4"]
     for body, says in ((upload(b"ann:x:1000:1000::/home/ann:/bin/sh\n"), "raftmft user import"),
                        (upload(b"PK\x03\x04"), "save it as CSV"), (upload(b"user\na", encoding="punycode"), "encoding"),
-                       (upload(b"") | {"data": "?"}, "base64")):
+                       ({"file": {"name": "x", "data": "?"}}, "base64")):
         assert says in await world.unchanged_by("/panel/import", body)
 
 

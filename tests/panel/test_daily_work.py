@@ -225,7 +225,7 @@ def test_every_change_of_the_api_is_an_action_with_its_role_its_fields_and_a_rea
         command = LEAVES[leaf]
         _, left, _ = command.make_parser(command.context_class(command)).parse_args(list(words[len(leaf) :]))
         assert not left and all(action["words"]), action
-        if action["route"]:
+        if action["route"] and " /panel/" not in action["route"]:  # those are not part of the API
             assert action["role"] in api[shape(action["route"])]["description"], action
             sent.setdefault(shape(action["route"]), set()).update(action["sent"])
     for route, about in api.items():

@@ -111,13 +111,13 @@ def test_a_change_sends_only_what_was_changed_or_emptied(page, ann):
 
 
 @ONE_NODE
-def test_a_document_is_applied_only_as_it_was_tried(page, ann):
+def test_a_document_is_applied_only_as_it_was_tried(page, cluster, ann):
     visit(page, "documents")
-    dialog = begin(page, "Apply configuration", {"Document": "groups:"})
+    dialog = begin(page, "Apply configuration", {"Document": "groups: ["})
     dialog.get_by_role("button", name="Preview changes").click()
-    expect(dialog.get_by_role("alert")).to_contain_text("not valid JSON")
+    expect(dialog.get_by_role("alert")).to_contain_text("the document, line")
     for name in ("tried", "applied"):
-        dialog.get_by_label("Document").fill(json.dumps({"groups": {name: {"max_sessions": 3}}}))
+        dialog.get_by_label("Document", exact=True).fill(f"groups:\n  {name}: {{max_sessions: 3}}")
         expect(dialog.locator(".primary")).to_have_text("Preview changes")
         dialog.locator(".primary").click()
         expect(dialog.get_by_label("Changes")).to_contain_text(name)
@@ -127,8 +127,19 @@ def test_a_document_is_applied_only_as_it_was_tried(page, ann):
     expect(dialog).to_contain_text("The configuration has been applied.")
     page.keyboard.press("Escape")
     with page.expect_download() as download:
-        page.get_by_role("link", name="Export configuration").click()
+        page.get_by_role("link", name="Export as JSON").click()
     assert json.loads(Path(download.value.path()).read_bytes())["groups"]["applied"] == {"max_sessions": 3}
+    with page.expect_download() as download:
+        page.get_by_role("link", name="Export configuration").click()
+    exported = Path(download.value.path()).read_text()
+    assert exported == cluster.run("export").stdout.decode()
+    dialog = begin(page, "Apply configuration")
+    dialog.locator("[type=file]").set_input_files({"name": "cluster.yaml", "mimeType": "text/plain", "buffer": (
+        exported.replace("max_sessions: 3", "max_sessions: 4").encode("utf-16"))})
+    expect(dialog).to_contain_text("Loaded cluster.yaml")
+    dialog.locator(".primary").click()
+    expect(dialog.get_by_label("Changes")).to_have_text("change group applied: max_sessions from 3 to 4")
+    page.keyboard.press("Escape")
 
     dialog = begin(page, "Apply configuration",
                    {"Document": '{"groups": {}}', "Remove items that are not listed": True})
@@ -187,17 +198,18 @@ def test_a_manager_has_its_users_and_nothing_else(stranger, cluster, ann):
     page.on("response", lambda response: answers.append((urlsplit(response.url).path, response.status)))
     meg.sit_down(page)
     page.goto("/#/audit")
-    expect(page.get_by_role("navigation").get_by_role("link")).to_have_text(["Sessions", "Users", "Groups"])
+    expect(page.get_by_role("navigation").get_by_role("link")).to_have_text(
+        ["Sessions", "Onboard a partner", "Users", "Groups"])
     do(page, "Add user", {"Name": "supplier", "Quota": "1 GiB"})
     expect(row(page, "")).to_have_text([re.compile("supplier.*hers")])
     visit(page, "user?name=supplier")
-    expect(page.get_by_role("main").get_by_role("link")).to_have_text(["Users", "hers", "Sessions"])
+    expect(page.get_by_role("main").get_by_role("link")).to_have_text(["Users", "hers", "Connection sheet", "Sessions"])
     visit(page, "group?name=hers")
     expect(page.get_by_role("main").get_by_role("button")).to_have_text(["Refresh"])
     visit(page, "groups")
     expect(row(page, "")).to_have_count(1)
     visit(page, "sessions")
-    for path in ("events", "audit.csv", "audit.jsonl", "backup", "export.json"):
+    for path in ("events", "audit.csv", "audit.jsonl", "backup", "export.json", "export.yaml"):
         assert meg.ask("GET", f"/panel/{path}").status == 403
     page.get_by_role("button", name="Sign out").click()
     expect(page.get_by_label("One-time code")).to_be_visible()

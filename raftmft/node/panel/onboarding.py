@@ -81,13 +81,13 @@ class Onboarding:
                              f"{', '.join(sorted(_FIELDS))}")
         if part is not None and len(part) == 1 and not given.get("groups"):
             given = given | {"groups": list(part)}
-        user = Change("add", USER, self._unused(USER, call.body["name"], "choose another name"), User.read(given))
         folders = []
         for name, fields in new_folders.items():
             unused = self._unused(FOLDER, name, "choose another name, or add it as an existing folder")
             with about(FOLDER, name):
                 folders.append(Change("add", FOLDER, unused, MODELS[FOLDER].read(table(fields, "it"))))
-        return folders, user
+        name = self._unused(USER, call.body["name"], "choose another name")
+        return folders, Change("add", USER, name, User.read(given))
 
     def _unused(self, kind: str, given: str, advice: str) -> str:
         name = new_name(kind, given)

@@ -54,8 +54,7 @@ class Uploads:
                       body=(Field("text", "text", "YAML or JSON", required=True, most=MAX_FILE_BYTES),)),
             Operation("POST", "/panel/import", "Import users from a file", self._import, role=OPERATOR,
                       most_bytes=MAX_IMPORT_BYTES * 3 // 2, body=(
-                          Field("file_name", "text", "", required=True),
-                          Field("data", "text", "its content in base64", required=True, most=MAX_IMPORT_BYTES * 3 // 2),
+                          Field("file", "object", "its name, and its data in base64", required=True),
                           Field("ignore", "texts", ""), Field("encoding", "text", "", most=64),
                           Field("no_passwords", "flag", ""), Field("dry_run", "flag", "")))]
 
@@ -97,9 +96,9 @@ class Uploads:
 def _read(body: dict[str, Any]) -> Findings:
     found = Findings(datetime.now(UTC), frozenset(what.casefold() for what in body.get("ignore", ())))
     try:
-        data = base64.b64decode(body["data"], validate=True)
-    except ValueError:
-        raise BadRequest("data is not valid base64") from None
-    read_upload(found, one_line(clipped(body["file_name"], 100)), data, encoding=body.get("encoding"),
-                with_passwords=not body.get("no_passwords"))
+        name = one_line(clipped(str(body["file"]["name"]), 100))
+        data = base64.b64decode(body["file"]["data"], validate=True)
+    except (KeyError, TypeError, ValueError):
+        raise BadRequest("file must have a name, and data in base64") from None
+    read_upload(found, name, data, encoding=body.get("encoding"), with_passwords=not body.get("no_passwords"))
     return found

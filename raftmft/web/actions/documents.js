@@ -1,21 +1,33 @@
-// Actions that take a file with many resources.
+// Actions that take a file with many resources. The node parses the file, with the same code as the commands.
 
+import { ask } from "../api.js";
 import { T } from "../texts.js";
-import { field, flag, folded, lines, needed, operator, secret } from "./fields.js";
+import { field, file, flag, folded, list, needed, operator, secret } from "./fields.js";
 
-function documentOf(text) {
+/** As in node/resources/yaml_file.py and node/panel/uploads.py. */
+const [MAX_DOCUMENT_BYTES, MAX_IMPORT_BYTES] = [24 << 20, 16 << 20];
+
+const documentOf = (text) => ask("POST", "/panel/document", { body: { text } });
+
+function secretsOf(text) {
   try {
     return JSON.parse(text.trim());
-  } catch ({ message }) {
-    throw new Error(T.noJson(message));
+  } catch { // the parser's message would quote the secrets
+    throw new Error(T.notJson(T.labels.secrets));
   }
 }
 
 export const DOCUMENTS = {
   apply: operator("POST /apply", "apply", {
-    fields: [needed("document", "-f FILE", { ...lines, read: documentOf }), field("prune", "--prune", flag),
-      field("only_new", "", { ...flag, hasNoCommand: true }),
-      ...folded(field("secrets", "", { ...secret, read: documentOf, hasNoCommand: true }))],
+    fields: [needed("document", "-f FILE", { ...file, most: MAX_DOCUMENT_BYTES, read: documentOf }),
+      field("prune", "--prune", flag), field("only_new", "", { ...flag, hasNoCommand: true }),
+      ...folded(field("secrets", "", { ...secret, read: secretsOf, hasNoCommand: true }))],
     trial: { dry_run: true }, confirm: "cluster", confirmIf: "prune",
     result: ["changes", "losses", "warnings", "skipped"] }),
+  userImport: operator("POST /panel/import", "user import FILE", {
+    fields: [needed("import_file", "", { type: "upload", most: MAX_IMPORT_BYTES, sentAs: "file", read: JSON.parse }),
+      field("no_passwords", "--no-passwords", flag),
+      ...folded(field("ignore", "--ignore {}", list), field("encoding", "--encoding {}"))],
+    trial: { dry_run: true }, reword: (answer) => ({ ...answer, outcome: T.imported(answer) }),
+    result: ["outcome", "remarks", "changes", "skipped"] }),
 };

@@ -29,6 +29,8 @@ export const SHARING = {
     impact: "folder-remove?name&force={with_files}" }),
   groupGrant: grant("group"),
   userGrant: grant("user"),
+  groupAccess: grant("group"),
+  userAccess: grant("user"),
   groupRevoke: revoke("group"),
   userRevoke: revoke("user"),
 };

@@ -8,12 +8,13 @@ import { Input, Secret, valuesOf } from "./input.js";
 import { GroupMap, Template } from "./pairs.js";
 import { Picker } from "./picker.js";
 import { TextFile } from "./text-file.js";
+import { Upload } from "./upload.js";
 
 export { Choices, Input, Picker, Rights, Secret, TextFile, valuesOf };
 
 const BY_TYPE = {
   picker: Picker, rights: Rights, file: TextFile, choices: Choices, password: Secret, group_map: GroupMap,
-  template: Template,
+  template: Template, upload: Upload,
 };
 
 /** The control for a field of the given `type`. */

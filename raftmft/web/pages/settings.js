@@ -26,10 +26,13 @@ export const Documents = () => html`
   ${buttons(["apply"])}
   ${useContext(Panel).role === "admin" && html`
     <h2>${T.exports}</h2>
-    <p><a class="button" download href="/panel/export.json">${T.documents.export}</a></p>
-    ${command("export -o json")}
-    <p><a class="button" download href="/panel/export.json?hashes=true">${T.documents.withHashes}</a></p>
-    ${command("export --with-hashes -o json")}
+    <p class="buttons">
+      <a class="button" download href="/panel/export.yaml">${T.documents.export}</a>
+      <a class="button" download href="/panel/export.json">${T.documents.asJson}</a>
+    </p>
+    ${command("export")}
+    <p><a class="button" download href="/panel/export.yaml?hashes=true">${T.documents.withHashes}</a></p>
+    ${command("export --with-hashes")}
     <${LeftOut} />`}`;
 
 const aboutKey = ({ type, fingerprint }) => `${type} ${fingerprint}`;

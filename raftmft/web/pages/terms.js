@@ -4,7 +4,7 @@ import { MANAGER } from "../actions.js";
 import { size } from "../format.js";
 import { html, Panel, useContext } from "../preact.js";
 import { T } from "../texts.js";
-import { buttons, emptyState, link, PagedTable, text, when } from "../widgets.js";
+import { buttons, emptyState, link, PagedTable, section, text, when } from "../widgets.js";
 
 const TERMS = ["directory", "must_change_password", "expires", "max_files", "max_directories", "max_sessions",
   "max_upload_bytes", "upload_rate", "download_rate", "names", "networks", "hours", "note"];
@@ -45,5 +45,5 @@ export const grantsTable = (rows, first) => html`
   }} />`;
 
 export const Grants = ({ kind, holder: { name, grants } }) => html`
-  <h2>${T.labels.grants}</h2>
+  ${section(T.labels.grants, buttons([`${kind}Access`], { [kind]: name }, name))}
   ${grantsTable(grants.map((grant) => ({ ...grant, kind, name })), { folder: folderLink })}`;

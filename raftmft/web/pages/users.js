@@ -1,34 +1,38 @@
 // The Users and User CAs pages: accounts, credentials, and effective rights and limits.
 
-import { MANAGER } from "../actions.js";
+import { MANAGER, mayDo } from "../actions.js";
 import { useAnswer } from "../api.js";
 import { quoted } from "../format.js";
 import { html, Panel, useContext } from "../preact.js";
 import { T } from "../texts.js";
 import {
-  badge, buttons, code, emptyState, facts, Filter, Input, link, List, Loaded, pageActions, PagedTable, section, Table,
-  when,
+  badge, buttons, code, emptyState, facts, Filter, href, Input, link, List, Loaded, pageActions, PagedTable, section,
+  Table, when,
 } from "../widgets.js";
 import { folderLink, Grants, groupLinks, limit, quota, termsOf, used } from "./terms.js";
 
-export const Users = ({ query: { text: contains, after } }) => html`
-  ${pageActions(buttons(["userAdd"]))}
-  <${Filter}><${Input} name="text" label=${T.findUser} value=${contains} /><//>
-  <${List} path="/users" of="users" query=${{ contains, after }} pagedBy="name" label=${T.pages.users}
-    words="user list" sorts=${["name", "last_login", "sessions", "files", "used_bytes", "quota_bytes"]}
-    select=${{ key: ({ name }) => name, subject: ({ name }) => ({ name }),
-      actions: ({ enabled }) => [enabled ? "userDisable" : "userEnable", "userRemove"] }}
-    empty=${emptyState(...T.empty.users, buttons(["userAdd"]))} columns=${{
-      name: (name) => link(name, "user", { name }),
-      state: badge,
-      last_login: (last) => when(last),
-      groups: groupLinks,
-      credentials: (_, user) => T.credentials(user),
-      sessions: null,
-      files: null,
-      used_bytes: used,
-      quota_bytes: quota,
-    }} />`;
+export function Users({ query: { text: contains, after } }) {
+  const onboard = mayDo(useContext(Panel).role, MANAGER)
+    && html`<a class="button" href=${href("onboard")}>${T.pages.onboard}</a>`;
+  return html`
+    ${pageActions(onboard, buttons(["userAdd", "userImport"]))}
+    <${Filter}><${Input} name="text" label=${T.findUser} value=${contains} /><//>
+    <${List} path="/users" of="users" query=${{ contains, after }} pagedBy="name" label=${T.pages.users}
+      words="user list" sorts=${["name", "last_login", "sessions", "files", "used_bytes", "quota_bytes"]}
+      select=${{ key: ({ name }) => name, subject: ({ name }) => ({ name }),
+        actions: ({ enabled }) => [enabled ? "userDisable" : "userEnable", "userRemove"] }}
+      empty=${emptyState(...T.empty.users, onboard)} columns=${{
+        name: (name) => link(name, "user", { name }),
+        state: badge,
+        last_login: (last) => when(last),
+        groups: groupLinks,
+        credentials: (_, user) => T.credentials(user),
+        sessions: null,
+        files: null,
+        used_bytes: used,
+        quota_bytes: quota,
+      }} />`;
+}
 
 export function User({ query: { name = "?", at } }) {
   const seesAll = useContext(Panel).role !== MANAGER;
@@ -40,6 +44,7 @@ export function User({ query: { name = "?", at } }) {
         groups: groupLinks(user.groups), files, used_bytes: used(user.used_bytes, user),
         quota_bytes: quota(user.quota_bytes), ...termsOf(user) })}
       <p class="links">
+        ${link(T.pages.sheet, "sheet", { name })}
         ${seesAll && link(T.pages.files, "files", { path: `/${name}` })}
         ${link(T.pages.sessions, "sessions", { text: name })}
         ${seesAll && link(T.pages.audit, "audit", { user: name })}
@@ -58,7 +63,7 @@ export function User({ query: { name = "?", at } }) {
         expires: (end) => when(end),
         actions: (_, { fingerprint }) => buttons(["keyRemove"], { name, fingerprint }, fingerprint),
       }} />
-      ${user.grants.length > 0 && html`<${Grants} kind="user" holder=${user} />`}`;
+      ${seesAll && html`<${Grants} kind="user" holder=${user} />`}`;
   };
   const state = useAnswer(`/users/${encodeURIComponent(name)}`);
   return html`

@@ -1,0 +1,118 @@
+// The page "Onboard a partner". Nothing is created before the last step, and then everything is created at once.
+//
+// The forms of all steps stay on the page, hidden, so that going back keeps what was typed.
+
+import { MANAGER } from "../actions.js";
+import { ask } from "../api.js";
+import { LIMITS, requestOf, STEPS } from "../onboarding/steps.js";
+import { html, Panel, useContext, useLayoutEffect, useRef, useState } from "../preact.js";
+import { T } from "../texts.js";
+import { code, errorNotice, facts, icon, lines, link, Table, text } from "../widgets.js";
+import { ConnectionSheet } from "./sheet.js";
+import { limit } from "./terms.js";
+
+const WORDS = T.onboarding;
+const NAMES = [...Object.keys(STEPS), "review", "sheet"];
+const [ACCESS, REVIEW, SHEET] = ["access", "review", "sheet"].map((name) => NAMES.indexOf(name));
+
+export function Onboard() {
+  const [round, setRound] = useState(0);
+  return html`<${Flow} key=${round} isFirst=${!round} onAgain=${() => setRound(round + 1)} />`;
+}
+
+function Flow({ isFirst, onAgain }) {
+  const mayGrant = useContext(Panel).role !== MANAGER;
+  const [step, setStep] = useState(0);
+  const [{ busy, error }, setState] = useState({});
+  const [request, setRequest] = useState();
+  const [page, hasMoved] = [useRef(), useRef(!isFirst)];
+  const fail = ({ message }) => setState({ error: message });
+  const go = (to) => {
+    hasMoved.current = true;
+    setState({});
+    setStep(to);
+  };
+  useLayoutEffect(() => {
+    if (hasMoved.current) page.current.querySelector(".step:not([hidden]) h2").focus();
+  }, [step]);
+
+  async function submit(event) {
+    event.preventDefault();
+    if (busy) return;
+    setState({ busy: true });
+    try {
+      if (step === REVIEW) await ask("POST", "/panel/onboard", { body: request.body });
+      else {
+        const next = await requestOf([...page.current.querySelectorAll("form.step")].slice(0, step + 1));
+        const check = step < ACCESS ? "values" : "all"; // a manager's user is not valid without its groups
+        setRequest({ ...next, checked: await ask("POST", "/panel/onboard", { body: { ...next.body, check } }) });
+      }
+      go(step + 1);
+    } catch (failure) {
+      fail(failure);
+    }
+  }
+
+  const heading = (name) => html`<h2 tabindex="-1">${WORDS.steps[name]}</h2><p class="note">${WORDS.about[name]}</p>`;
+  const form = (name, at, content) => html`
+    <form key=${name} class="card step" hidden=${at !== step} onSubmit=${submit}>
+      ${heading(name)}${content}
+      ${at === step && html`
+        ${errorNotice(error)}
+        <div class="buttons next">
+          <span role="status">${busy && T.working}</span>
+          ${at > 0 && html`<button type="button" disabled=${busy} onClick=${() => go(at - 1)}>${WORDS.back}</button>`}
+          <button class="primary" onClick=${(event) => event.detail > 1 && event.preventDefault()}>
+            ${at === REVIEW ? WORDS.create : WORDS.next}
+          </button>
+        </div>`}
+    </form>`;
+  const progress = (name, at) => html`
+    <li class=${at < step ? "is-done" : ""} aria-current=${at === step ? "step" : null}>
+      <span class="number">${at < step ? icon("good") : at + 1}</span><span class="title">${WORDS.steps[name]}</span>
+    </li>`;
+  return html`
+    <div class="onboarding" ref=${page}>
+      <ol class="progress" aria-label=${WORDS.progress}>${NAMES.map(progress)}</ol>
+      ${step < SHEET && Object.entries(STEPS).map(([name, Step], at) =>
+        form(name, at, html`<${Step} mayGrant=${mayGrant} onError=${fail} />`))}
+      ${step === REVIEW && form("review", REVIEW, html`<${Review} ...${request} />`)}
+      ${step === SHEET && html`
+        <div class="step">
+          <p class="notice good">${text(WORDS.created(request.checked))}</p>
+          ${heading("sheet")}
+          <${ConnectionSheet} name=${request.checked.name} password=${request.body.password} />
+          <p class="links">
+            ${link(WORDS.openUser, "user", { name: request.checked.name })}
+            <button class="quiet" onClick=${onAgain}>${WORDS.again}</button>
+          </p>
+        </div>`}
+    </div>`;
+}
+
+/** `checked` has the names, keys and grants as the node has read them. */
+function Review({ body: { password, user }, checked, commands }) {
+  const limits = LIMITS.filter(({ name }) => user[name]);
+  const folderOf = (folder) => (checked.folders.includes(folder) ? WORDS.isNew(folder) : folder);
+  return html`
+    ${facts({
+      name: checked.name, ...(user.note && { note: user.note }), groups: checked.groups.join(", ") || T.none,
+      has_password: !!password, ...(user.must_change_password && { must_change_password: true }),
+      keys: checked.keys.length ? checked.keys.map((key) => html`<div>${code(key)}</div>`) : T.none })}
+    <h3>${T.pages.folders}</h3>
+    ${checked.grants.length ? html`
+      <${Table} label=${T.pages.folders} rows=${checked.grants} sort=${false} columns=${{
+        folder: folderOf, at: null, inside: (_, { path }) => path,
+        ...(checked.grants.some(({ subdirectory }) => subdirectory) && { subdirectory: (name) => name ?? "" }),
+        rights: (rights) => rights.replaceAll(",", ", "),
+      }} />` : html`<p>${WORDS.noFolders}</p>`}
+    <h3>${WORDS.steps.limits}</h3>
+    ${limits.length ? html`
+      <dl>
+        ${limits.map(({ name, label }) => html`
+          <div><dt>${T.labels[name] ?? label}</dt><dd>${user[name] === true ? T.yes : limit(name, user[name])}</dd></div>`)}
+      </dl>` : html`<p>${WORDS.noLimits}</p>`}
+    <details class="command">
+      <summary>${T.lists.commands}</summary>${lines(T.lists.commands, commands.map((words) => `raftmft ${words}`))}
+    </details>`;
+}

@@ -1,0 +1,86 @@
+// The text of onboarding, connection sheets and imports.
+
+import { action, counted, listed } from "../phrases.js";
+
+export const USERS = {
+  pages: { onboard: "Onboard a partner", sheet: "Connection sheet" },
+  about: {
+    onboard: "Create a user with its login, folders and limits, and get a connection sheet to send.",
+    sheet: "Everything that this user needs to connect. It contains no password.",
+  },
+  empty: {
+    users: ["No users", "Onboard your first partner, or import the users of another server from a file."],
+    grants: ["No grants", "A grant makes a shared folder visible to a user or group, with the rights that you choose."],
+  },
+
+  onboarding: {
+    progress: "Steps", back: "Back", next: "Next", create: "Create user",
+    steps: {
+      account: "Account", login: "Login", access: "Access", limits: "Limits", review: "Review",
+      sheet: "Connection sheet",
+    },
+    about: {
+      account: "Nothing is created until you confirm the review.",
+      login: "Give the partner's public key, a password, or both. Either one is enough to log in.",
+      access: "Every user has a private home directory. Groups and shared folders give access to more.",
+      limits: "All limits are optional. The limits of the user's groups also apply.",
+      review: "Either all of this is created, or nothing. No existing user or folder is replaced.",
+      sheet: "Send this to the partner. You can get it again from the user's page, but not the password.",
+    },
+    hints: {
+      name: "The name that the partner logs in with. Example: acme.",
+      note: "For administrators only, such as a contact or a ticket number.",
+      password: "Leave empty to allow only keys.",
+      must_change_password: "Unattended scripts usually cannot change a password.",
+      groups: "The user gets the folders and limits of these groups.",
+      quota_bytes: "Applies to the home directory. Example: 50GiB.",
+    },
+    managerHints: { groups: "Choose at least one of the groups that you manage." },
+    grantHints: { at: "Where the partner sees the folder, such as /inbox. Enter / to replace the home directory. "
+      + "Default: the folder's name.", subdirectory: "Mounts only this directory of the folder, such as /{user}." },
+    generate: "Generate password", show: "Show password", hide: "Hide password",
+    needsLogin: "The partner needs a public key or a password. Enter at least one.",
+    existingFolder: "Add existing folder", newFolder: "Create new folder", folderRow: (number) => `Folder ${number}`,
+    twice: (folder) => `The new folder ${folder} is listed twice. Remove one of them.`,
+    isNew: (folder) => `${folder} (new)`,
+    noFolders: "Only the home directory, and the folders of the user's groups.",
+    noLimits: "None of its own.",
+    created: ({ name, folders }) => `Created the user ${name}${
+      folders.length ? ` and the shared ${folders.length > 1 ? "folders" : "folder"} ${listed(folders)}` : ""}.`,
+    openUser: "Open the user's page", again: "Onboard another partner",
+  },
+
+  sheet: {
+    update: "Update sheet", remember: "Use for all sheets",
+    remembered: (option) => `Saved as the option ${option}.`,
+    copy: "Copy", download: "Download", print: "Print", copied: "The sheet has been copied.",
+    cannotCopy: "The browser did not allow copying. Download the sheet instead.",
+    copyPassword: "Copy password", includePassword: "Include the password",
+    passwordCopied: "The password has been copied. Send it separately from the sheet.",
+    passwordSection: (password) => `\nPassword\n--------\n${password}\n`,
+    fileName: (name) => `sftp-${name}.txt`,
+  },
+
+  imported: ({ dry_run, added, disabled }) => `${counted(added.length, "user")} ${dry_run ? "to add" : "added"}${
+    disabled.length ? `, ${disabled.length} of them disabled` : ""}.`,
+  notJson: (label) => `${label}: this is not valid JSON. See the example below the field.`,
+
+  labels: {
+    encoding: "Encoding", ignore: "Ignore", import_file: "File",
+    new_folder: "Name of the new folder", no_passwords: "Do not import passwords",
+    public_address: "Address that partners connect to", remarks: "Remarks",
+  },
+  hints: {
+    encoding: "Needed only if the file is not Unicode or Windows-1252. Example: cp1250.",
+    ignore: "If the preview suggests --ignore WHAT, enter WHAT here, one per line.",
+    import_file: "A CSV file with a header row such as user,password,key, or a JSON dump from SFTPGo.",
+    public_address: "HOST or HOST:PORT, such as the name of your load balancer. The default port is 22.",
+  },
+  actions: {
+    userImport: action("Import users", "Adds the users in a file, with their groups and folders. Either all are added "
+      + "or none, and existing users are not changed.", {
+      tried: "Nothing has been changed yet. Importing the file has this result:", after: "The import is complete." }),
+    userAccess: action("Grant folder", "Gives this user access to a shared folder."),
+    groupAccess: action("Grant folder", "Gives the users of this group access to a shared folder."),
+  },
+};

@@ -1,0 +1,117 @@
+"""A partner is onboarded in the panel, and connects with nothing but the connection sheet and its own key."""
+
+import re
+import shlex
+import subprocess
+from pathlib import Path
+
+from playwright.sync_api import expect
+
+from tests.panel.steps import ONE_NODE, begin, do, enter, picture, row, visit
+from tests.panel.test_for_everybody import faults
+
+
+def connect_as_told(sheet: str, directory: Path, key: Path, batch: str) -> subprocess.CompletedProcess:
+    """Follows the sheet's example, without any other configuration or known host."""
+    (directory / "known_hosts").write_text("".join(re.findall(r"^\S+ \S+ AAAA\S+\n", sheet, re.MULTILINE)))
+    (command,) = re.findall(r"^sftp .*", sheet, re.MULTILINE)
+    assert "StrictHostKeyChecking=yes" in command
+    program, *words = shlex.split(command.replace("PRIVATE_KEY", str(key)))
+    return subprocess.run([program, "-F", "none", "-o", "GlobalKnownHostsFile=none", "-b", "-", *words], cwd=directory,
+                          input=batch, text=True, capture_output=True)
+
+
+@ONE_NODE
+def test_a_partner_is_onboarded_and_uploads_with_only_the_sheet(page, cluster, tmp_path):
+    key = tmp_path / "key"
+    subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key], check=True)
+    as_putty_saves_it = subprocess.check_output(["ssh-keygen", "-e", "-f", key], text=True).replace("\n", "\r\n")
+    (tmp_path / "acme.pub").write_bytes(as_putty_saves_it.encode("utf-16"))
+    step = page.locator(".step:not([hidden])")
+
+    def proceed(to: str, button: str = "Next") -> None:
+        assert not faults(page)
+        step.get_by_role("button", name=button).click()
+        expect(step.get_by_role("heading", name=to, level=2)).to_be_focused()
+
+    def refused(reason: str) -> None:
+        step.get_by_role("button", name="Next").click()
+        expect(step.get_by_role("alert")).to_contain_text(reason)
+
+    visit(page, "folders")
+    do(page, "Add folder", {"Name": "prices"})
+    visit(page, "users")
+    dialog = begin(page, "Import users")
+    for content, answer in (("user;quota\nx;lots\ny;few", "line 3"), ("User;Groups\nmüller;suppliers", "1 user to add")):
+        dialog.get_by_label("File").set_input_files(
+            {"name": "users.csv", "mimeType": "text/csv", "buffer": content.encode("cp1252")})
+        expect(dialog.locator("[name=import_file]")).not_to_have_value("")
+        dialog.get_by_role("button", name="Preview changes").click()
+        expect(dialog).to_contain_text(answer)
+    dialog.get_by_role("button", name="Import users").click()
+    dialog.get_by_role("button", name="Close").click()
+    expect(row(page, "müller")).to_contain_text("suppliers")
+
+    page.get_by_role("main").get_by_role("link", name="Onboard a partner").click()
+    enter(step, "Name", "demo")
+    refused("the user demo already exists")
+    enter(step, "Name", "acme")
+    proceed("Login")
+    refused("needs a public key or a password")
+    with page.expect_file_chooser() as chooser:
+        step.get_by_role("button", name="Choose file").click()
+    chooser.value.set_files(tmp_path / "acme.pub")
+    step.get_by_role("button", name="Generate password").click()
+    expect(step.get_by_label("Password", exact=True)).to_have_value(re.compile(".{20}"))
+    password = step.get_by_label("Password", exact=True).input_value()
+    expect(step).to_contain_text("Loaded acme.pub")
+    proceed("Access")
+
+    step.get_by_role("combobox", name="Groups").press_sequentially("SUP")
+    expect(step.get_by_role("option")).to_have_text(["suppliers"])
+    assert not faults(page)
+    for name in ("ArrowDown", "Enter"):
+        page.keyboard.press(name)
+    step.get_by_role("button", name="Add existing folder").click()
+    step.get_by_role("combobox", name="Folder").click()
+    step.get_by_role("option", name="prices").click()
+    step.get_by_role("button", name="Create new folder").click()
+    new_folder = step.get_by_role("group", name="Folder 2")
+    enter(new_folder, "Name of the new folder", "prices")
+    refused("the folder prices already exists")
+    enter(new_folder, "Name of the new folder", "orders")
+    enter(new_folder, "Rights", "drop-box")
+    new_folder.get_by_label("list", exact=True).check()
+    proceed("Limits")
+    enter(step, "File name patterns", "*.csv")
+    proceed("Access", "Back")
+    picture(page, "onboarding")
+    proceed("Limits")
+    proceed("Review")
+    expect(step).to_contain_text(re.compile(r"acme.*suppliers.*SHA256:.*orders \(new\).*\*\.csv"))
+    assert password not in step.text_content() and cluster.run("user", "show", "acme", check=False).returncode
+    proceed("Connection sheet", "Create user")
+
+    with page.expect_download() as download:
+        step.get_by_role("button", name="Download").click()
+    sheet = Path(download.value.path()).read_text()
+    assert password not in sheet and sheet == cluster.run("user", "sheet", "acme").stdout.decode()
+    assert not faults(page)
+    done = connect_as_told(sheet, tmp_path, key, f"put {__file__} /orders/may.csv\nls /orders\n"
+                                                 f"-put {__file__} /prices/may.csv\n-put {__file__} /orders/may.exe\n")
+    assert done.returncode == 0 and "may.csv" in done.stdout.split("ls /orders")[1].split("sftp>")[0], done.stderr
+    assert "/prices/may.csv" in done.stderr and "/orders/may.exe" in done.stderr
+    assert cluster.sftp_with_password("n1", "ls\n", password, "acme").returncode == 0
+
+    shown = page.get_by_role("group", name="Connection sheet")
+    step.get_by_label("Include the password").check()
+    expect(shown).to_contain_text(password)
+    enter(step, "Address that partners connect to", "files.example.com:2022")
+    page.keyboard.press("Enter")
+    step.get_by_role("button", name="Use for all sheets").click()
+    expect(step).to_contain_text("Saved as the option")
+    visit(page, "user?name=müller")
+    page.get_by_role("link", name="Connection sheet").click()
+    expect(shown).to_contain_text("-P 2022 'müller@files.example.com'")
+    page.emulate_media(media="print")
+    assert page.locator("body").inner_text().strip() == shown.inner_text().strip()
