@@ -65,7 +65,7 @@ def list_events(client: Client, output: str, **query: Any) -> None:
 @click.argument("number", metavar="ID", type=_ID)
 @node_options
 def show(client: Client, output: str, number: int) -> None:
-    """Show an event's details, member and progress.
+    """Show an event's details, member, progress and attempts.
 
     ID is a number from 'raftmft event list'.
     """
@@ -73,7 +73,12 @@ def show(client: Client, output: str, number: int) -> None:
     if output == "json":
         print_json(value)
         return
-    print_terms({**value, **value["facts"], "owner": value["member"]}, ("facts", "date", "stem", "name"))
+    print_terms({**value, **value["facts"], "owner": value["member"]}, ("facts", "date", "stem", "name", "history"))
+    if history := value.get("history"):  # an older node does not report it
+        click.echo()
+        print_table(("time", "step", "attempt", "action", "state", "answer"), [
+            (one["time"][:19] + "Z", one["step"], one["attempt"], one["action"], one["state"], one["answer"] or None)
+            for one in history])
 
 
 @event.command(epilog="Example: raftmft event retry --rule orders")

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
+from raftmft.core.audit.packs import PackUnreadable
+from raftmft.core.features import TENTH
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.outcome import Code
 from raftmft.core.rules.commands import EventRetry
@@ -13,9 +16,11 @@ from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
 from raftmft.node.admin.audit import iso
 from raftmft.node.admin.fields import Field, limit_field
 from raftmft.node.admin.reuse import ReuseChecks
+from raftmft.node.audit.reading import AuditReader
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest, Rejected
 from raftmft.node.rules.facts import placeholder_values
+from raftmft.node.rules.history import ATTEMPT, attempts_of
 from raftmft.node.state import ReplicatedState
 from raftmft.text.display import counted
 
@@ -29,8 +34,9 @@ _WHICH = (_ID, Field("rule", "text", "instead of id: select all failed events of
 class EventsApi:
     """The operations behind `raftmft event`."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, checks: ReuseChecks) -> None:
-        self._checks = checks
+    def __init__(self, state: ReplicatedState, epoch: Epoch, checks: ReuseChecks,
+                 reader: AuditReader | None = None) -> None:
+        self._checks, self._reader = checks, reader
         self._machine, self._epoch = state.machine, epoch
 
     def operations(self) -> list[Operation]:
@@ -41,7 +47,8 @@ class EventsApi:
                       {"events": [EVENT], "more": bool, "missed": int}, query=(
                           Field("state", "text", "only events in this state", choices=STATES), _RULE,
                           Field("before", "whole", "only events before this id"), limit_field("events", 100))),
-            Operation("GET", f"{events}/{{id}}", "Show an event", self._show, EVENT, where=(_ID,)),
+            Operation("GET", f"{events}/{{id}}", "Show an event and its attempts", self._show,
+                      {**EVENT, "history": [ATTEMPT]}, where=(_ID,)),
             Operation("POST", f"{events}/retry", "Retry events immediately, using the current version of their rule",
                       partial(self._retry, False), {"events": int}, OPERATOR, body=_WHICH),
             Operation("POST", f"{events}/drop", "Drop events permanently, without running their remaining actions",
@@ -57,7 +64,12 @@ class EventsApi:
 
     async def _show(self, call: Call) -> Any:
         await self._epoch.barrier()
-        return self._shown(self._known(call.path["id"]))
+        event = self._known(call.path["id"])
+        shown = {**self._shown(event), "history": []}
+        if self._reader is not None and event.turn and self._machine.settings.level >= TENTH:
+            with suppress(PackUnreadable):  # the event itself is still worth showing
+                shown["history"] = await self._reader.read(lambda audit: attempts_of(audit, event))
+        return shown
 
     async def _retry(self, drop: bool, call: Call) -> Any:
         body, count, skipped, first_error = call.body, 0, 0, ""
