@@ -28,9 +28,9 @@ _OPTIONS = (
                  help=f"The trigger, one of: {', '.join(TRIGGERS)}. Can be repeated."),
     click.option("--do", "actions", multiple=True, metavar="ACTION",
                  help="An action with its options, such as 'webhook url=URL secret=@FILE' or 'move to=/:FOLDER/'. The "
-                      "other actions are command, mail, copy, rename, delete, push, amqp, kafka, decrypt and encrypt. "
-                      "Repeat the option to run several in order. @FILE is replaced by the content of a file, and "
-                      "@env:NAME by an environment variable."),
+                      "other actions are command, mail, report, copy, rename, delete, push, amqp, kafka, decrypt and "
+                      "encrypt. Repeat the option to run several in order. @FILE is replaced by the content of a file, "
+                      "and @env:NAME by an environment variable."),
     click.option("--schedule", metavar="CRON",
                  help="When to run, as a cron expression with an optional time zone, such as '30 6 * * mon-fri "
                       "Europe/Berlin'."),

@@ -12,6 +12,7 @@ from raftmft.cli.client import Client, node_options
 from raftmft.cli.inputs import WHOLE_DAY, Moment
 from raftmft.cli.output import print_json, print_table, progress, size_text
 from raftmft.cli.suggestions import CommandGroup
+from raftmft.cli.transfer_documents import COMMANDS
 from raftmft.errors import RaftmftError
 from raftmft.node.transfers.model import DEFAULT_LIMIT, FAILED, KINDS, MAX_LIMIT, OK, RESULTS, parse_id
 from raftmft.text.display import clipped, one_line
@@ -139,3 +140,7 @@ def _text(step: dict[str, Any], shown_id: str) -> str:
     if step["transfer"] not in (None, shown_id):
         return f"{step['text']} [transfer {step['transfer']}]"
     return f"{step['text']} [event {step['event']}]" if step["event"] and step["state"] == FAILED else str(step["text"])
+
+
+for _command in COMMANDS:
+    transfer.add_command(_command)

@@ -372,7 +372,8 @@ class Components:
                              self.had_crashed, lambda: self.admin_tls.end_s)
         self.delivery = Delivery(self.me, self.state, ActionServices(
             self.state.machine, self.epoch, self.vault, self.contents, self.inspection_runner, self.settings,
-            lambda: self.space.volume([member.id for member in self.view.storing()], self.view.replicas())))
+            lambda: self.space.volume([member.id for member in self.view.storing()], self.view.replicas()),
+            self.transfers))
         self.rule_scheduler = RuleScheduler(self.state.machine, self.epoch, self.driver, self.view.dead, lambda: {
             f"the certificate of {self.settings.name}'s admin port": self.admin_tls.end_s,
             "the certificate of the cluster's authority": self.admin_tls.authority_end_s})

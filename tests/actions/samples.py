@@ -13,6 +13,8 @@ LINES: dict[str, tuple[str, dict[str, object]]] = {
                 {"names": "*.csv,!tmp*", "min_bytes": 1001, "users": ["b", "a"], "networks": "192.0.2.0/24"}),
     "command": ("command run=\"/bin/true 'a b' {{name}}\" timeout=60s file=source", {"attempts": 3, "enabled": False}),
     "mail": (f"mail {_MAIL} subject='one\ntwo' body='a\r\nb\n' tls=starttls", {"on": ["login", "quota"]}),
+    "report": (f"report partner=demo period=week zone=Europe/Berlin {_MAIL}",
+               {"on": ["schedule"], "schedule": "0 7 * * mon"}),
     "push": (f"push server=example.com user=u host_key=SHA256:{'B' * 43} password=sesame temporary=False "
              "overwrite=TRUE", {}),
     "amqp": ("amqp server=example.com user=u password=sesame routing_key=q vhost=/",

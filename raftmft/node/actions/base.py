@@ -11,6 +11,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.node.actions.forms import Form
 from raftmft.node.host.settings import Settings
 from raftmft.node.resources.common.spelling import flag_of
+from raftmft.node.transfers.service import Transfers
 from raftmft.text.display import clipped
 
 Options = Mapping[str, str]
@@ -89,6 +90,7 @@ class Job:
     progress: str = ""
     save_progress: Callable[[str], Awaitable[None]] = _discard_progress
     set_answer: Callable[[str], None] = _discard_answer
+    transfers: Transfers | None = None
 
 
 @dataclass(frozen=True, slots=True)

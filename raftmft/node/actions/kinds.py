@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from raftmft.node.actions import command, files, mail, pgp, push, queues, webhook
+from raftmft.node.actions import command, files, mail, pgp, push, queues, report, webhook
 from raftmft.node.actions.base import Kind
 
 KINDS: dict[str, Kind] = {
     "webhook": webhook.KIND,
     "command": command.KIND,
     "mail": mail.KIND,
+    "report": report.KIND,
     "push": push.KIND,
     **queues.KINDS,
     **files.KINDS,

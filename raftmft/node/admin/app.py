@@ -42,6 +42,7 @@ from raftmft.node.admin.members import MembersApi
 from raftmft.node.admin.metrics import Metrics
 from raftmft.node.admin.openapi import with_document
 from raftmft.node.admin.recreation import RecreationApi
+from raftmft.node.admin.reports import ReportsApi
 from raftmft.node.admin.restore import RestoreApi
 from raftmft.node.admin.resume import ResumeApi
 from raftmft.node.admin.retention import RetentionApi
@@ -67,6 +68,7 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
                     node.view.states)
     members = MembersApi(state, epoch, node.handover, node.redundancy)
     reuse = ReuseChecks(machine, node.presence)
+    evidence = EvidenceApi(state, epoch, node.audit_service.reader, node.vault)
     operations = [
         *about.operations(),
         *UsageApi(node).operations(),
@@ -80,8 +82,8 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
         *DocumentsApi(state, epoch, node.vault).operations(),
         *UserCasApi(state, epoch).operations(),
         *DirectoriesApi(state, epoch, node.logins.directories).operations(),
-        *RulesApi(state, epoch, node.vault, node.audit_service.reader, node.settings).operations(),
-        *EventsApi(state, epoch, reuse).operations(),
+        *RulesApi(state, epoch, node.vault, node.audit_service.reader, node.settings, node.transfers).operations(),
+        *EventsApi(state, epoch, reuse, node.audit_service.reader).operations(),
         *ExpectationsApi(state, epoch).operations(),
         *InspectionApi(state, epoch, reuse).operations(),
         *BansApi(state, epoch).operations(),
@@ -96,7 +98,8 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
         *ScrubApi(node.scrubs, node.view.members, lambda: machine.options.get(SCRUB_KEY)).operations(),
         *AuditApi(state, epoch, node.audit_service.reader, node.transfers.pack_filter).operations(),
         *TransfersApi(state, node.transfers).operations(),
-        *EvidenceApi(state, epoch, node.audit_service.reader, node.vault).operations(),
+        *evidence.operations(),
+        *ReportsApi(state, node.transfers, node.audit_service.reader, evidence.signing_key).operations(),
         *TokensApi(state, epoch).operations(),
         *AdminsApi(state, epoch, node.vault, node.admin_tls.url).operations(),
         *BackupsApi(state, epoch, node.snapshotter, node.snapshots, node.audit_service.reader).operations(),

@@ -32,7 +32,7 @@ from raftmft.node.state import ReplicatedState
 
 AUDIT_KEY = "audit key"
 _TEXT = (str, None)
-_PROOF = {"checkpoint": {**SIGNED, "signature": str}, "proofs": [{
+PROOF = {"checkpoint": {**SIGNED, "signature": str}, "proofs": [{
     "record": {name: shape for name, shape in RECORD.items() if name != "hash"} | {"time": int},
     "salt": str, "siblings": [[str]]}]}
 _SYSLOG = {"address": _TEXT, "format": _TEXT, "sent_index": (int, None), "last_index": int, "error": _TEXT}
@@ -53,7 +53,7 @@ class EvidenceApi:
             Operation("GET", key, "Get the public key that verifies audit checkpoints", self._public, {"key": str}),
             Operation("POST", key, "Replace the key that signs audit checkpoints", self._renew, {"key": str}),
             Operation("GET", f"{V1}/audit/proof", "Get a signed checkpoint of the audit log, optionally with proofs",
-                      self._proof, _PROOF, query=(
+                      self._proof, PROOF, query=(
                           Field("index", "whole", "include an inclusion proof for each record with this index"),
                           Field("records", "whole", "cover only this many records from the start of the log", low=1))),
             Operation("GET", f"{V1}/audit/access", "Report who can read a shared folder, and who has read from it",

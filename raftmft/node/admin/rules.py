@@ -34,6 +34,7 @@ from raftmft.node.rules.facts import placeholder_values
 from raftmft.node.rules.inputs import CONVERSIONS, input_text
 from raftmft.node.rules.problems import RuleChecker
 from raftmft.node.state import ReplicatedState
+from raftmft.node.transfers.service import Transfers
 from raftmft.text.display import clipped
 
 _STEP = 'like {"kind": "move", "options": {"to": "/:done/"}}; with "stored" and "secrets" it keeps stored secrets'
@@ -53,10 +54,10 @@ class RulesApi:
     """The operations behind `raftmft rule`."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, vault: Vault, reader: AuditReader,
-                 settings: Settings | None = None) -> None:
+                 settings: Settings | None = None, transfers: Transfers | None = None) -> None:
         self._machine, self._epoch, self._vault, self._reader = state.machine, epoch, vault, reader
         self._settings = settings
-        self._tester = None if settings is None else ActionTester(self._machine, epoch, vault, settings)
+        self._tester = None if settings is None else ActionTester(self._machine, epoch, vault, settings, transfers)
 
     def operations(self) -> list[Operation]:
         """Returns the operations. Viewers cannot see rules, because some URLs are as sensitive as a password."""

@@ -187,6 +187,9 @@ def check_rule(spec: Fields, actions: Sequence[Action]) -> None:
                 raise Invalid(f"the condition {condition} does not apply to the trigger {trigger}; use two rules",
                               condition)
         for step, action in enumerate(actions, 1):
+            if action.name == "report" and trigger != SCHEDULE:
+                raise Invalid("report works only with the trigger schedule; give --schedule and no other trigger",
+                              step=step)
             if action.kind.needs_file and trigger not in WITH_FILE:
                 raise Invalid(f"{action.name} needs a file, and only the triggers {', '.join(WITH_FILE)} have one",
                               step=step)

@@ -29,6 +29,7 @@ from raftmft.node.host.settings import Settings
 from raftmft.node.rules import specs, steps
 from raftmft.node.rules.facts import placeholder_values
 from raftmft.node.rules.specs import Sealer, Spec
+from raftmft.node.transfers.service import Transfers
 from raftmft.text.amounts import duration_of
 from raftmft.text.display import clipped
 
@@ -57,9 +58,10 @@ class Result:
 class ActionTester:
     """Runs the tests of one member."""
 
-    def __init__(self, machine: Machine, epoch: Epoch, vault: Sealer, settings: Settings) -> None:
+    def __init__(self, machine: Machine, epoch: Epoch, vault: Sealer, settings: Settings,
+                 transfers: Transfers | None = None) -> None:
         self._machine, self._epoch, self._vault, self._settings = machine, epoch, vault, settings
-        self._running = 0
+        self._transfers, self._running = transfers, 0
 
     async def test(self, step: Mapping[str, Any], rule: str, stored: Sequence[Spec], actor: str, *,
                    inspects: bool) -> Result:
@@ -140,7 +142,8 @@ class ActionTester:
             "event": TEST_EVENT, "key": key, "index": machine.applied, "time": now_ms(), "user": _USER, "name": _NAME,
             "path": f"/{_NAME}", "file": f"/{_USER}/{_NAME}", "size": len(SAMPLE), "digest": blake3(SAMPLE).hexdigest(),
             "detail": SAMPLE.decode().strip()})
-        return Job(key, {**facts, "member": self._settings.name}, machine, self._settings, _sample, _no_write)
+        return Job(key, {**facts, "member": self._settings.name}, machine, self._settings, _sample, _no_write,
+                   transfers=self._transfers)
 
 
 async def _sample() -> AsyncGenerator[bytes, None]:

@@ -31,6 +31,7 @@ from raftmft.node.keys.vault import Vault
 from raftmft.node.rules import results, specs
 from raftmft.node.rules.facts import placeholder_values
 from raftmft.node.rules.inspection import InspectionRunner
+from raftmft.node.transfers.service import Transfers
 from raftmft.text.amounts import duration_of
 
 
@@ -45,6 +46,7 @@ class Services:
     inspection_runner: InspectionRunner
     settings: Settings
     volume: results.Volume = lambda: (0, 0)
+    transfers: Transfers | None = None
 
 
 def content_for_retry(machine: Machine, event: Event) -> Manifest:
@@ -120,7 +122,7 @@ class Attempt:
                 answer = await self._kind.perform(self._options, Job(
                     f"{file.facts['key']}-{self._step}", facts, self._machine, self._services.settings, content,
                     partial(self._write, file), progress if owner == self._name else "", self._save_progress,
-                    self._set_answer))
+                    self._set_answer, self._services.transfers))
                 self._set_answer(answer or "")
             elif "to" in self._options:
                 await self._services.contents.require(file.content, file.facts["file"])

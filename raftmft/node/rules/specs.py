@@ -94,7 +94,9 @@ async def assembled(before: Spec, fields: Spec, wanted: Sequence[Wanted] | None,
 
 
 def check_level(action: Action, level: int) -> None:
-    """Raises ValueError if the action has an option that the feature level does not allow."""
+    """Raises ValueError if the action, or one of its options, needs a higher feature level."""
+    if level < TENTH and action.name == "report":
+        raise ValueError(f"the action report: {not_yet(TENTH, level)}")
     if level < SIXTH and (newer := sorted(_LEVEL_6_OPTIONS & action.given.keys())):
         raise ValueError(f"{action.name} {newer[0]}=: {not_yet(SIXTH, level)}")
 
