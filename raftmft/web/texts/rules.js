@@ -13,6 +13,7 @@ const reworded = (line) => sentence(plainly(line
   .replace(/^[a-z]+: (?=[^ ])/, "")
   .replace(/^--on schedule and --schedule .*/, "enter a schedule")
   .replace(/^--hold, --quarantine, http and icap .*/, "scanning with HTTP or ICAP needs the trigger inspect")
+  .replace("; give --schedule and", "; choose schedule and")
   .replace("with --on inspect", "with the trigger inspect")));
 
 export const RULES = {
