@@ -33,10 +33,14 @@ def test_removed_and_overwritten_files_are_found_and_restored(page, cluster, ann
     page.get_by_role("link", name="Contents").click()
     row(page, "report").locator(".mtime").click()
     page.get_by_role("link", name="Previous versions").click()
-    do(page, f"Restore: version {page.locator('td.version').inner_text()}")
+    version = page.locator("td.version").inner_text()
+    page.get_by_label(f"Select version {version}").check()
+    do(page, "Restore")
+    do(page, f"Restore: version {version}")
     visit(page, "retention?path=/demo")
     do(page, "Restore: /demo/missed")
     (got := tmp_path / "got").mkdir()
     cluster.sftp("n1", f"rm missed\nget inbox/[abr]* {got}\n")
-    assert {one.name: one.read_text() for one in got.iterdir()} == {"a": "old", "b": "old", "report": "old"}
+    assert {one.name: one.read_text() for one in got.iterdir()} == dict.fromkeys(
+        ("a", "b", "report", f"report.v{version}"), "old")
     assert do(page, "Remove policy: /demo", {"Type /demo to confirm": "/demo"}) == "The change is in effect."

@@ -228,5 +228,5 @@ def test_the_status_ends_for_one_who_becomes_a_manager(stranger, cluster):
     with person.asking("GET", "/panel/events") as events:
         cluster.run("admin", "set-role", person.name, "manager")
         assert not any(b'"role":"manager"' in line for line in events)
-    expect(page.get_by_role("button", name="Add user")).to_be_visible()
+    expect(page.get_by_role("button", name="Add user").first).to_be_visible()
     expect(page.locator("#verdict")).to_be_empty()

@@ -36,11 +36,18 @@ export function Trash({ path, contains, after }) {
       }} />`;
 }
 
+/** Several versions cannot all have the file's name, so a selection is restored as copies such as report.v12.csv. */
+const copyOf = (path, version) => path.replace(/(?<=[^/])(\.[^./]*)?$/, `.v${version}$1`);
+
 /** The retained versions of the file at `path`, including those from before it was renamed or deleted. */
 export const Versions = ({ path }) => html`
   <${List} path="/versions" of="versions" query=${{ path }} pagedBy="version" sorts=${SORTS} order="-kept_since"
     label=${T.labels.versions} words="file versions ${quoted(path)}" primary=${["kept_since", "state"]}
-    empty=${html`<${NothingKept} path=${path} term="versions" texts=${T.empty.versions} />`} columns=${{
+    empty=${html`<${NothingKept} path=${path} term="versions" texts=${T.empty.versions} />`}
+    select=${{ key: ({ version }) => version, actions: ["fileRestore"],
+      about: ({ version }) => T.files.asCopy(version, copyOf(path, version)),
+      subject: ({ version }) => ({ path, version, to: copyOf(path, version) }) }}
+    columns=${{
       kept_since: (_, { since }) => when(since),
       state: (state) => badge(state === "trash" ? "deleted" : "replaced"),
       version: String,

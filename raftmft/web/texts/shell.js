@@ -77,6 +77,7 @@ export const SHELL = {
   files: {
     top: "All files", homes: "Home directories", contents: "Contents", findPath: "Path contains",
     browse: "Browse files", version: (number) => `version ${number}`,
+    asCopy: (number, path) => `version ${number}, as ${path}`,
   },
   showUsers: "Show users",
   credentials: ({ has_password, keys, has_totp, directory }) => [

@@ -45,7 +45,7 @@ export function List({ path, of, query = {}, pagedBy, sorts, words, ...table }) 
     if (!pagedBy) return html`<${Table} rows=${rows} ...${table} />`;
     const common = { searched: !!query.contains, ...("contains" in query && { filter: false }), ...table };
     const isWhole = rows.length < limit && !query.after && !offset && !chosen;
-    if (isWhole) return html`<${Table} rows=${rows} pageBy="first" ...${common} />`;
+    if (isWhole) return html`<${Table} rows=${rows} pageBy=${sorts ? null : "first"} ...${common} />`;
     const next = rows.length > PAGE_ROWS && (order ? Number(offset ?? 0) + PAGE_ROWS : rows[PAGE_ROWS - 1][pagedBy]);
     return html`
       <${Table} rows=${rows.slice(0, PAGE_ROWS)} sort=${{ keys: Object.keys(names), order, onSort }} ...${common} />
