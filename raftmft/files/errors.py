@@ -2,8 +2,9 @@
 
 An error that a POSIX file system could also report has no message of its own, because clients compare the standard
 texts: some take "Failure" after a mkdir to mean that the directory exists. The node's log has the details
-(node/oplog.py). Quotas, limits, other sessions and the cluster do have messages. A message contains "no quorum" if the
-operation certainly did not happen for that reason, and "outcome unknown" if it may have happened (docs/surface.md).
+(node/oplog.py). Quotas, limits, forbidden names, other sessions and the cluster do have messages. A message contains
+"no quorum" if the operation certainly did not happen for that reason, and "outcome unknown" if it may have happened
+(docs/surface.md).
 """
 
 from __future__ import annotations
@@ -68,6 +69,8 @@ def describe(error: Exception) -> tuple[Reason, str]:
     """Returns the reason and the message to give the client for one of FILE_ERRORS. Raises any other error again."""
     if isinstance(error, FileError):
         return error.reason, str(error)
+    if is_forbidden_name(error):
+        return Reason.PERMISSION_DENIED, f"{Reason.PERMISSION_DENIED.value}: {error}"
     if isinstance(error, Refused):
         reason = _REASONS.get(error.code)
         return (Reason.FAILED, reworded(str(error))) if reason is None else (reason, reason.value)
@@ -84,6 +87,12 @@ def describe(error: Exception) -> tuple[Reason, str]:
     if isinstance(error, RaftmftError):
         return Reason.FAILED, str(error) or Reason.FAILED.value
     raise error
+
+
+def is_forbidden_name(error: Exception) -> bool:
+    """Returns whether a name was refused by the user's patterns. The text of that rejection never changes."""
+    return (isinstance(error, Refused) and error.code == Code.PERMISSION
+            and str(error).startswith("the name ") and str(error).endswith(" is not allowed"))
 
 
 def _containing(phrase: str, message: str) -> str:

@@ -17,7 +17,7 @@ from raftmft.core.names import MAX_PATH_BYTES, path_text
 from raftmft.core.outcome import Code
 from raftmft.core.retention.enforcement.gate import HELD, WRITTEN
 from raftmft.errors import NotApplied, OutcomeUnknown, RaftmftError
-from raftmft.files.errors import FILE_ERRORS, FileError, Reason, Refused, describe
+from raftmft.files.errors import FILE_ERRORS, FileError, Reason, Refused, describe, is_forbidden_name
 from raftmft.files.handles import Handle, InlineHandle, WriteHandle
 from raftmft.files.node_link import NodeLink
 from raftmft.files.paths import BadPath, Path
@@ -65,7 +65,7 @@ def reason_of(error: Exception) -> str:
     if isinstance(error, Refused):
         if error.code == Code.PERMISSION and text in (HELD, WRITTEN):
             return "retention"
-        if error.code == Code.PERMISSION and text.startswith("the name ") and text.endswith(" is not allowed"):
+        if is_forbidden_name(error):
             return "name not allowed"
         if error.code == Code.LIMIT and text.startswith("File too large"):
             return "too large"
@@ -144,6 +144,8 @@ class FailureReporter:
             return
         else:
             path = where.upload.path if isinstance(where, WriteHandle) else where.path
+            if isinstance(error, FileError) and error.reason == Reason.NOT_FOUND:  # OpenSSH's status for EBADF
+                error = FileError(Reason.INVALID, "the file is not open for this operation")
         size = 0 if operation == UPLOAD else None
         if target is not None:
             operation += f" to {clipped(path_text(names_of(target)))}"

@@ -25,7 +25,7 @@ from typing import NamedTuple
 from raftmft.core.manifest import MAX_FILE_SIZE
 from raftmft.core.outcome import Code
 from raftmft.files.attrs import MODE_BITS, FileAttrs
-from raftmft.files.errors import FILE_ERRORS, FileError, Reason, Refused, describe
+from raftmft.files.errors import FILE_ERRORS, FileError, Reason, Refused, describe, is_forbidden_name
 from raftmft.files.failures import UPLOAD
 from raftmft.files.handles import Directory, Handle
 from raftmft.files.paths import BadPath
@@ -379,6 +379,8 @@ class Scp:
 
 def reason(error: Exception) -> str:
     """Returns the text for an error: that of the matching errno if there is one."""
+    if is_forbidden_name(error):
+        return describe(error)[1]
     if isinstance(error, Refused) and error.code in _REASONS:
         return os.strerror(_REASONS[Code(error.code)])
     if isinstance(error, BadPath):
