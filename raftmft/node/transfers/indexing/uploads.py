@@ -71,6 +71,8 @@ class Uploads:
 
     def failed(self, record: Record) -> None:
         """Handles `upload_failed`."""
+        if self._writer.take_note(record, "pending refused"):
+            return  # the `inspect` record before it has already failed the pending file's row
         if (failure := self._failures.unexplained(record, UPLOAD)) is not None:
             self._close(record)
             self._failures.add(record, UPLOAD, REPORT, record.location if record.path else "", failure)
@@ -191,6 +193,7 @@ class Uploads:
         elif outcome.startswith(_REFUSED):
             writer.change(no, record, result=FAILED, reason="scan result", detail=outcome)
             writer.step(no, record, "rejected", location, detail=outcome)
+            writer.note(record, "pending refused", True)
             self._quarantine(record, no, record.target if outcome.startswith("quarantined") else None)
         else:
             reason = "scan result" if outcome.startswith("dropped by") else "error"
