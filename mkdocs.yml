@@ -37,6 +37,7 @@ nav:
       - guides/clients.md
       - guides/uploads.md
       - guides/transfers.md
+      - guides/failures.md
       - guides/rules.md
       - guides/actions.md
       - guides/inspection.md
