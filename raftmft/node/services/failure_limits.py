@@ -117,8 +117,9 @@ class FailureLimiter:
             session.seen.add(hash(exact))
             self.ready.append(failed)
             return
-        choices = ((exact, buckets, session), ((*cause, failed.session), buckets[1:], session),
-                   ((*cause, failed.user), buckets[2:], None), (cause, [], None))
+        choices: list[tuple[Hashable, list[_Bucket], _Session | None]] = [
+            (exact, buckets, session), ((*cause, failed.session), buckets[1:], session),
+            ((*cause, failed.user), buckets[2:], None), (cause, [], None)]
         for key, payers, owner in choices:
             if (count := self._counts.get(key)) is not None:
                 count.failed = count.failed.plus(failed)
@@ -154,7 +155,8 @@ class FailureLimiter:
         self.ready.append(count.failed)
 
     def _bucket_of(self, user: str | None) -> _Bucket:
-        bucket = self._users[user] = self._users.pop(user, None) or _Bucket(USER_RATE)
+        bucket = self._users.setdefault(user, _Bucket(USER_RATE))
+        self._users.move_to_end(user)
         if len(self._users) > MAX_USERS:
             self._users.popitem(last=False)
         return bucket

@@ -137,8 +137,9 @@ class Failures:
     def _record_of(self, failed: Failed) -> FailedOperation:
         path = label = None
         if failed.path is not None and failed.user is not None:
-            profile = self._machine.profiles.get(failed.user)
-            path, label = path_text(failed.path), profile and profile.view.label(failed.path)
+            path = path_text(failed.path)
+            if (profile := self._machine.profiles.get(failed.user)) is not None:
+                label = profile.view.label(failed.path)
         return FailedOperation(failed.kind, failed.reason, failed.detail, failed.times, failed.user, failed.address,
                                failed.session, path, label, failed.size, failed.upload)
 
