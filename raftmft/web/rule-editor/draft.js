@@ -4,13 +4,18 @@
 // their defaults or that the stored action spells out, so an action that is not edited is sent back exactly as it came.
 // `original` is the stored step, if any, and `removed` names those of its secrets that are to be deleted.
 
+import { fieldsOf as definedFields } from "../actions/fields.js";
 import { ask } from "../api.js";
 import { exactSize } from "../format.js";
 
 export const INSPECT = "inspect";
 export const SCHEDULE = "schedule";
-const SIZES = ["min_bytes", "max_bytes"];
-const NUMBERS = ["attempts", "parallel"];
+/** The fields of the rule's model on the node. Its actions are the cards. */
+export const FIELDS = definedFields("rule", { without: ["actions"] });
+const namesOf = (fits) => FIELDS.filter(fits).map(({ name }) => name);
+export const LISTS = namesOf(({ multiple }) => multiple);
+const SIZES = namesOf(({ amount }) => amount === "size");
+const NUMBERS = namesOf(({ type }) => type === "number");
 let lastId = 0;
 
 export const newCard = (kind, original = null) =>

@@ -1,19 +1,23 @@
 // The page that adds or edits a rule. The node checks the draft as it changes, and supplies the equivalent command.
 
 import { ask } from "../api.js";
-import { Choices, Input, Picker } from "../forms/controls.js";
+import { Choices, Control, Input, Picker } from "../forms/controls.js";
 import { itemsOf } from "../forms/input.js";
 import { html, Panel, useContext, useEffect, useLayoutEffect, useRef, useState } from "../preact.js";
 import { T } from "../texts.js";
 import { command, errorNotice, href, text, when } from "../widgets.js";
 import { Actions } from "./actions.js";
 import { Bound } from "./bound.js";
-import { bodyOf, changedFields, fieldsOf, haveStepsChanged, INSPECT, newCard, SCHEDULE, stepOf } from "./draft.js";
+import {
+  bodyOf, changedFields, FIELDS, fieldsOf, haveStepsChanged, INSPECT, LISTS, newCard, SCHEDULE, stepOf,
+} from "./draft.js";
 
 const W = T.ruleEditor;
 const CHECK_PAUSE_MS = 300;
-const LISTS = ["on", "users", "groups", "folders"];
 const CONDITIONS = ["folders", "names", "users", "groups", "min_bytes", "max_bytes", "networks"];
+const PLACED = ["note", "enabled", "on", SCHEDULE, "quarantine", "hold", ...CONDITIONS];
+/** The last section has every field that no other section has. */
+const OTHERS = FIELDS.filter(({ name }) => !PLACED.includes(name));
 const pathOf = (name) => `/rules/${encodeURIComponent(name)}`;
 
 /** Loads the rule only once: reloading it, as other pages do, would discard what has been typed. */
@@ -116,10 +120,10 @@ function Editor({ schema, rule, onReload }) {
   const errors = verdict.errors.filter(({ field, step }) =>
     refusals || (!step && field === SCHEDULE && fields.schedule));
   const errorOf = (wanted) => errors.find(({ field, step }) => !step && field === wanted)?.text;
-  const bound = (field, Control, more = {}) => html`
+  const bound = (field, Component, more = {}) => html`
     <${Bound} key=${field} error=${errorOf(field)} wide=${field === "on"}
       onValue=${(value) => setFields((now) => ({ ...now, [field]: LISTS.includes(field) ? itemsOf(value) : value }))}>
-      <${Control} name=${field} value=${fields[field]} label=${W.labels[field] ?? T.labels[field]}
+      <${Component} name=${field} value=${fields[field]} label=${W.labels[field] ?? T.labels[field]}
         hint=${W.hints[field] ?? ""} ...${more} />
     <//>`;
   const triggers = schema.triggers.filter((one) => fields.on.includes(one.name));
@@ -128,6 +132,9 @@ function Editor({ schema, rule, onReload }) {
     fields[one].length || triggers.every((trigger) => trigger.conditions.includes(one)));
   const condition = (one) =>
     (LISTS.includes(one) ? bound(one, Picker, { of: one, multiple: true }) : bound(one, Input));
+  const other = ({ name, type, of, multiple, choices, label, help }) => bound(name, Control, {
+    ...(type === "number" ? { inputmode: "numeric" } : { type, of, multiple, choices }),
+    ...(!T.labels[name] && { label, hint: help }) });
   const section = (key, ...content) => html`
     <section key=${key} aria-labelledby="rule-${key}">
       <div><h2 id="rule-${key}">${W.sections[key][0]}</h2><small>${W.sections[key][1]}</small></div>
@@ -160,8 +167,7 @@ function Editor({ schema, rule, onReload }) {
         <${Actions} ...${{ schema, cards, setCards }} on=${fields.on} rule=${draft.name}
           errorsOf=${({ id }) => errors.filter(({ card }) => card === id)}
           error=${errorOf("steps") && W.reworded(errorOf("steps"))} />`)}
-      ${section("delivery", grid(
-        ...["attempts", "parallel"].map((one) => bound(one, Input, { inputmode: "numeric" }))))}
+      ${section("delivery", grid(...OTHERS.map(other)))}
       <div key="end" class="rule-end">
         ${verdict.warnings.map((line) => html`<p class="notice warn">${text(W.plainly(line))}</p>`)}
         ${errors.filter(({ step, field }) => !step && !field).map((one) => html`
