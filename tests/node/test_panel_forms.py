@@ -139,7 +139,7 @@ async def test_a_manager_onboards_only_into_its_groups(world: Panel) -> None:
     for check in ({}, {"check": "all"}):
         assert "choose from mine" in await world.unchanged_by(
             "/panel/onboard", {"name": "new", "user": {"groups": ["other"]}} | check)
-    await world.panel.do("POST", "/panel/onboard", {"name": "new", "check": "all"})
+    await world.panel.do("POST", "/panel/onboard", {"name": "new", "user": {"grants": []}, "check": "all"})
     assert (await world.panel.do("POST", "/panel/onboard", {"name": "new"}))["groups"] == ["mine"]
     assert (await world.panel.get(f"{V1}/users/new/sheet"))["user"] == "new"
     assert (await world.panel.refused("GET", f"{V1}/users/both/sheet"))[0] == 404

@@ -42,7 +42,8 @@ def test_a_partner_is_onboarded_and_uploads_with_only_the_sheet(page, cluster, t
     do(page, "Add folder", {"Name": "prices"})
     visit(page, "users")
     dialog = begin(page, "Import users")
-    for content, answer in (("user;quota\nx;lots\ny;few", "line 3"), ("User;Groups\nmüller;suppliers", "1 user to add")):
+    for content, answer in (("user;quota\nx;lots\ny;few", "line 3"),
+                            ("User;Groups\nmüller;suppliers", "1 user to add")):
         dialog.get_by_label("File").set_input_files(
             {"name": "users.csv", "mimeType": "text/csv", "buffer": content.encode("cp1252")})
         expect(dialog.locator("[name=import_file]")).not_to_have_value("")

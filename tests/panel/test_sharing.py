@@ -154,7 +154,7 @@ def test_a_directory_is_added_changed_and_tested(page, ann):
         closed.bind(("127.0.0.1", 0))
         url = f"ldaps://127.0.0.1:{closed.getsockname()[1]}"
         visit(page, "directories")
-        assert ann.ask("POST", "/api/v1/groups", {"name": "staff"}).status == 200
+        apply(ann, groups={"staff": {}}, folders={"inbox": {}})
         do(page, "Add directory", {"Name": "corp", "Servers": url, "Search base": "dc=example",
                                      "Bind DN": "cn=reader,dc=example", "Bind password": "sesame"})
         page.get_by_role("link", name="corp").click()
@@ -169,10 +169,18 @@ def test_a_directory_is_added_changed_and_tested(page, ann):
             setting_row = dialog.get_by_role("group", name=f"Account template, row {number}")
             enter(setting_row, "Setting", setting)
             enter(setting_row, label, value)
+        dialog.get_by_role("button", name="Add setting").click()
+        for label, value in (("Setting", "grants"), ("Folder", "inbox"), ("Rights", "pick-up")):
+            enter(dialog.get_by_role("group", name="Account template, row 3"), label, value)
         assert not faults(page)
         dialog.locator(".primary").click()
         expect(dialog).to_have_count(0)
-        expect(page.get_by_label("Account template", exact=True)).to_have_text('groups=["staff"] max_files=5')
+        expect(page.get_by_label("Account template", exact=True)).to_contain_text("max_files=5")
+        begin(page, "Edit: corp", {"Note": "", "File limit": "6"}).locator(".primary").click()
+        expect(dialog).to_have_count(0)
+        expect(page.get_by_label("Account template", exact=True)).to_have_text(
+            'grants=[{"at": "/inbox", "folder": "inbox", "path": "/", "rights": "pick-up"}] groups=["staff"] '
+            'max_files=6')
         assert ann.ask("GET", "/api/v1/directories/corp").json["group_map"] == ["staff=cn=staff,dc=example"]
         assert ann.ask("GET", "/api/v1/directories/corp").json["has_bind_password"] and not faults(page)
         begin(page, "Test: corp").locator(".primary").click()

@@ -71,10 +71,10 @@ class Onboarding:
 
     def _changes(self, call: Call) -> tuple[list[Change], Change]:
         """Raises ValueError or Rejected. The state machine checks again that nothing exists yet."""
-        given: Fields = call.body.get("user", {})
+        given = {name: value for name, value in call.body.get("user", {}).items() if value != []}
         new_folders: Fields = call.body.get("folders", {})
         part = self._state.machine.managers.part_of(call.actor)
-        if part is not None and (new_folders or given.get("grants")):
+        if part is not None and (new_folders or "grants" in given):
             raise Rejected(Code.PERMISSION, "granting folders needs the role operator; give the user a group instead")
         if given.keys() - _FIELDS or len(new_folders) > MAX_NEW_FOLDERS:
             raise ValueError(f"give at most {MAX_NEW_FOLDERS} new folders, and only these fields of the user: "

@@ -6,6 +6,7 @@ import { T } from "../texts.js";
 import { hintOf, itemsOf, Value } from "./input.js";
 
 const { rights: RIGHTS, presets: PRESETS } = DEFINITIONS;
+const PRESET_ORDER = [...new Set([...Object.keys(T.forms.presets), ...Object.keys(PRESETS)])];
 
 /** Checkboxes that keep the order of `choices`. `words` and `about` give each choice a label and a description. */
 function Boxes({ choices, chosen, onChange, words = T.words, about = {}, required }) {
@@ -52,7 +53,7 @@ export function Rights({ name, label = T.labels[name], value }) {
     <fieldset class="choices rights">
       <legend>${label}</legend>
       <div class="presets">
-        ${Object.keys(PRESETS).map((one) => html`
+        ${PRESET_ORDER.map((one) => html`
           <button type="button" aria-pressed=${one === preset} onClick=${() => setChosen(PRESETS[one])}>
             ${one}
           </button>`)}

@@ -4,27 +4,31 @@ import { fieldsOf } from "../actions/fields.js";
 import { DEFINITIONS } from "../definitions.js";
 import { html, useId, useLayoutEffect, useRef, useState } from "../preact.js";
 import { T } from "../texts.js";
+import { Rights } from "./choices.js";
 import { hintOf, Input, itemsOf, Value, valuesOf } from "./input.js";
 import { Picker } from "./picker.js";
 
 /**
- * `Row` shows the controls of a row, whose names are `names.key` and `names.value`. `write(key, typed)` converts the
- * value of the second control to the text after the equals sign. A row that was not edited keeps its text.
+ * `Row` shows the controls of a row, whose names begin with `prefix`. `write(key, typed)` returns the text after the
+ * equals sign, where `typed(part)` is the value of the row's control of that name. A row keeps its text until it is
+ * edited. `join` converts the rows' lines to the value.
  */
-function Pairs({ name, label, hint, value, Row, add, write = (_, typed) => typed, firstKey = "" }) {
+function Pairs({ name, label, hint, value, Row, add, firstKey = "", write = (_, typed) => typed("value"),
+  join = (lines) => lines }) {
   const [id, group] = [useId(), useRef()];
   const [rows, setRows] = useState(() => itemsOf(value).map((line, number) => {
-    const [, key, text] = line.match(/^([^=]*)=?(.*)$/);
+    const [, key, text] = line.match(/^([^=]*)=?(.*)$/s);
     return { number, key, text, first: { key, text } };
   }));
   const count = useRef(rows.length);
-  const namesOf = ({ number }) => ({ key: `${name}.${number}.key`, value: `${name}.${number}.value` });
+  const prefixOf = ({ number }) => `${name}.${number}.`;
 
   function read(row, { target }) {
-    const [values, names] = [valuesOf(group.current), namesOf(row)];
-    const key = values[names.key].trim();
-    const isReset = target.localName === "select" && target.name === names.key; // the row gets another control
-    const news = isReset ? { text: "", first: { key, text: "" } } : { text: write(key, values[names.value]) };
+    const values = valuesOf(group.current);
+    const typed = (part) => values[prefixOf(row) + part];
+    const key = typed("key").trim();
+    const isReset = target.localName === "select" && target.name === `${prefixOf(row)}key`; // it gets other controls
+    const news = isReset ? { text: "", first: { key, text: "" } } : { text: write(key, typed) };
     setRows((all) => all.map((one) => (one.number === row.number ? { ...one, key, ...news } : one)));
   }
 
@@ -39,6 +43,7 @@ function Pairs({ name, label, hint, value, Row, add, write = (_, typed) => typed
     shown.current = rows.length;
   }, [rows.length]);
 
+  const filled = rows.filter(({ text }) => text);
   return html`
     <fieldset ref=${group} class="choices" aria-describedby=${hint ? `${id}-hint` : null}>
       <legend>${label}</legend>
@@ -46,37 +51,67 @@ function Pairs({ name, label, hint, value, Row, add, write = (_, typed) => typed
       ${rows.map((row, at) => html`
         <div class="pair" key=${row.number} role="group" aria-label=${T.forms.row(label, at + 1)}
           onInput=${(event) => read(row, event)}>
-          <${Row} names=${namesOf(row)} ...${{ setting: row.first.key, text: row.first.text }} />
+          <${Row} prefix=${prefixOf(row)} ...${{ setting: row.first.key, text: row.first.text }} />
           <button type="button" onClick=${() => remove(row)}>${T.forms.removeRow}</button>
         </div>`)}
       <div class="chooser"><button type="button" class="add" onClick=${append}>${add}</button></div>
-      <${Value} name=${name} value=${rows.map(({ key, text }) => `${key}=${text}`).join("\n")} />
+      <${Value} name=${name} value=${join(filled.map(({ key, text }) => `${key}=${text}`)).join("\n")} />
     </fieldset>`;
 }
 
-const Mapping = ({ names, setting, text }) => html`
-  <${Picker} name=${names.key} label=${T.labels.group} of="groups" value=${setting} required />
-  <${Input} name=${names.value} label=${T.forms.ldapGroup} value=${text} required />`;
+const Mapping = ({ prefix, setting, text }) => html`
+  <${Picker} name="${prefix}key" label=${T.labels.group} of="groups" value=${setting} required />
+  <${Input} name="${prefix}value" label=${T.forms.ldapGroup} value=${text} required />`;
 
 export const GroupMap = (props) => html`<${Pairs} ...${props} Row=${Mapping} add=${T.forms.addMapping} />`;
 
 const OF_USER = Object.fromEntries(fieldsOf("user").map((field) => [field.name, field]));
 const labelOf = (setting) => T.labels[setting] ?? OF_USER[setting].label;
 
+const GRANT_PATHS = { at: "at", path: "inside", subdirectory: "subdirectory" }; // the part, and the key of its label
+
+function Grant({ prefix, text }) {
+  const grant = JSON.parse(text || "{}");
+  return html`
+    <fieldset aria-label=${T.labels.grants}>
+      <${Picker} name="${prefix}folder" label=${T.labels.folder} of="folders" value=${grant.folder} required />
+      <${Rights} name="${prefix}rights" label=${T.labels.rights} value=${grant.rights} />
+      ${Object.entries(GRANT_PATHS).map(([part, key]) => html`
+        <${Input} name=${prefix + part} label=${T.labels[key]} value=${grant[part]} />`)}
+    </fieldset>`;
+}
+
 /** The node reads a template's values as a configuration file has them, so sizes and times are sent as typed. */
-function Setting({ names, setting, text }) {
+function Setting({ prefix, setting, text }) {
   const { type, of, multiple } = OF_USER[setting] ?? {};
-  const control = { key: setting, name: names.value, label: labelOf(setting), hint: null, required: true };
+  const control = { key: setting, name: `${prefix}value`, label: labelOf(setting), hint: null, required: true };
   const isFlag = type === "checkbox" || setting === "enabled";
   return html`
-    <${Input} name=${names.key} label=${T.forms.setting} choices=${DEFINITIONS.template} value=${setting}
+    <${Input} name="${prefix}key" label=${T.forms.setting} choices=${DEFINITIONS.template} value=${setting}
       words=${labelOf} />
-    ${type === "picker" ? html`<${Picker} ...${{ ...control, of, multiple }} value=${text && JSON.parse(text)} />`
+    ${setting === "grants" ? html`<${Grant} prefix=${prefix} text=${text} />`
+    : type === "picker" ? html`<${Picker} ...${{ ...control, of, multiple }} value=${text && JSON.parse(text)} />`
     : html`<${Input} ...${control} choices=${isFlag ? ["", "true", "false"] : null} value=${text}
         words=${(flag) => ({ true: T.yes, false: T.no })[flag]} />`}`;
 }
 
-const writeSetting = (setting, typed) => (OF_USER[setting]?.multiple ? JSON.stringify(itemsOf(typed)) : typed);
+function writeSetting(setting, typed) {
+  if (OF_USER[setting]?.multiple) return JSON.stringify(itemsOf(typed("value")));
+  if (setting !== "grants") return typed("value");
+  const parts = ["folder", "rights", ...Object.keys(GRANT_PATHS)].map((part) => [part, typed(part).trim()]);
+  return JSON.stringify(Object.fromEntries(parts.filter(([, text]) => text)));
+}
 
-export const Template = (props) => html`
-  <${Pairs} ...${props} Row=${Setting} add=${T.forms.addSetting} write=${writeSetting} firstKey="quota_bytes" />`;
+/** A template has one line with all grants, but each grant has a row. */
+const GRANTS = "grants=";
+const splitGrants = (line) => (line.startsWith(GRANTS)
+  ? JSON.parse(line.slice(GRANTS.length)).map((grant) => GRANTS + JSON.stringify(grant)) : line);
+
+function joinGrants(lines) {
+  const grants = lines.filter((line) => line.startsWith(GRANTS)).map((line) => line.slice(GRANTS.length));
+  return [...lines.filter((line) => !line.startsWith(GRANTS)), ...(grants.length ? [`${GRANTS}[${grants}]`] : [])];
+}
+
+export const Template = ({ value, ...rest }) => html`
+  <${Pairs} ...${rest} value=${itemsOf(value).flatMap(splitGrants)} Row=${Setting} add=${T.forms.addSetting}
+    write=${writeSetting} join=${joinGrants} firstKey="quota_bytes" />`;

@@ -29,7 +29,7 @@ function useSuggestions(of, text, isOpen) {
   useEffect(() => {
     if (!isOpen) return setFound(null);
     const end = new AbortController();
-    const set = (news) => end.signal.aborted || setFound({ text, ...news });
+    const set = (news) => end.signal.aborted || setFound(news);
     const timer = setTimeout(() => search(of, text.trim(), end.signal)
       .then(set, ({ message }) => set({ names: [], error: message })), text ? TYPING_PAUSE_MS : 0);
     return () => {
@@ -50,7 +50,10 @@ export function Picker({ name, label = T.labels[name], hint = T.hints[name], of,
   const [text, setText] = useState("");
   const [isOpen, setOpen] = useState(false);
   const [active, setActive] = useState(null);
-  const found = useSuggestions(of, text, isOpen);
+  const isInsidePlace = of === "places" && /[^/]\//.test(text); // only homes and folders are suggested
+  const loaded = useSuggestions(of, text, isOpen && !isInsidePlace);
+  const isComplete = !multiple && loaded?.names.length === 1 && loaded.names[0] === text;
+  const found = isComplete ? null : loaded;
   const names = found?.names.filter((one) => !chosen.includes(one)) ?? [];
   const at = names.indexOf(active);
   const withNames = (more) => [...new Set([...chosen, ...more.map((one) => one.trim()).filter(Boolean)])];
@@ -88,7 +91,7 @@ export function Picker({ name, label = T.labels[name], hint = T.hints[name], of,
       setOpen(true);
       setActive(names.at(at < 0 ? Math.min(step, 0) : (at + step) % names.length) ?? null);
     } else if (key === "Enter" && (at >= 0 || (multiple && text.trim()))) choose(at >= 0 ? active : text);
-    else if (key === "Escape" && isOpen) close(); // a second Escape closes the dialog
+    else if (key === "Escape" && isOpen && !isComplete && !isInsidePlace) close(); // a second Escape closes the dialog
     else if (key === "Backspace" && !text && chosen.length && !event.repeat) remove(chosen.at(-1));
     else return;
     event.preventDefault();

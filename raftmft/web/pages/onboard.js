@@ -33,7 +33,9 @@ function Flow({ isFirst, onAgain }) {
     setStep(to);
   };
   useLayoutEffect(() => {
-    if (hasMoved.current) page.current.querySelector(".step:not([hidden]) h2").focus();
+    if (!hasMoved.current) return;
+    page.current.querySelector(".step:not([hidden]) h2").focus();
+    scrollTo(0, 0);
   }, [step]);
 
   async function submit(event) {
@@ -91,9 +93,12 @@ function Flow({ isFirst, onAgain }) {
 }
 
 /** `checked` has the names, keys and grants as the node has read them. */
-function Review({ body: { password, user }, checked, commands }) {
+function Review({ body: { password, user, folders }, checked, commands }) {
   const limits = LIMITS.filter(({ name }) => user[name]);
-  const folderOf = (folder) => (checked.folders.includes(folder) ? WORDS.isNew(folder) : folder);
+  const folderOf = (folder) => {
+    const quota = folders[folder]?.quota_bytes;
+    return checked.folders.includes(folder) ? WORDS.isNew(folder, quota && limit("quota_bytes", quota)) : folder;
+  };
   return html`
     ${facts({
       name: checked.name, ...(user.note && { note: user.note }), groups: checked.groups.join(", ") || T.none,
@@ -110,7 +115,9 @@ function Review({ body: { password, user }, checked, commands }) {
     ${limits.length ? html`
       <dl>
         ${limits.map(({ name, label }) => html`
-          <div><dt>${T.labels[name] ?? label}</dt><dd>${user[name] === true ? T.yes : limit(name, user[name])}</dd></div>`)}
+          <div>
+            <dt>${T.labels[name] ?? label}</dt><dd>${user[name] === true ? T.yes : limit(name, user[name])}</dd>
+          </div>`)}
       </dl>` : html`<p>${WORDS.noLimits}</p>`}
     <details class="command">
       <summary>${T.lists.commands}</summary>${lines(T.lists.commands, commands.map((words) => `raftmft ${words}`))}

@@ -42,7 +42,7 @@ export const USERS = {
     needsLogin: "The partner needs a public key or a password. Enter at least one.",
     existingFolder: "Add existing folder", newFolder: "Create new folder", folderRow: (number) => `Folder ${number}`,
     twice: (folder) => `The new folder ${folder} is listed twice. Remove one of them.`,
-    isNew: (folder) => `${folder} (new)`,
+    isNew: (folder, quota) => `${folder} (new${quota ? `, quota ${quota}` : ""})`,
     noFolders: "Only the home directory, and the folders of the user's groups.",
     noLimits: "None of its own.",
     created: ({ name, folders }) => `Created the user ${name}${
