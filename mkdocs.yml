@@ -30,6 +30,7 @@ nav:
       - getting-started/sizing.md
   - Guides:
       - guides/users.md
+      - guides/onboarding.md
       - guides/sharing.md
       - guides/limits.md
       - guides/directories.md
