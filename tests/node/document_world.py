@@ -20,6 +20,7 @@ from raftmft.node.admin.config import ConfigApi
 from raftmft.node.admin.directories import DirectoriesApi
 from raftmft.node.admin.documents import DocumentsApi
 from raftmft.node.admin.evidence import EvidenceApi
+from raftmft.node.admin.expectations import ExpectationsApi
 from raftmft.node.admin.retention import RetentionApi
 from raftmft.node.admin.rules import RulesApi
 from raftmft.node.admin.sharing import SharingApi
@@ -46,7 +47,7 @@ class Cluster(World):
         self.vault = vault = Vault(state, self, lambda: bytes(32))
         self.directories = Directories(state, vault, None)
         self.codes = Codes(state, self, vault, "id-n1")
-        simple = (UsersApi, SharingApi, UserCasApi, BansApi, ConfigApi)
+        simple = (UsersApi, SharingApi, UserCasApi, BansApi, ConfigApi, ExpectationsApi)
         themes = [*(theme(state, self) for theme in simple), RetentionApi(state, self, None),
                   DocumentsApi(state, self, vault), RulesApi(state, self, vault, None), TotpApi(self.codes),
                   DirectoriesApi(state, self, self.directories), AdminsApi(state, self, vault, "https://here"),

@@ -84,7 +84,7 @@ class Arrivals:
                     "inode = i.id LEFT JOIN users u ON u.uid = i.gid WHERE 1000 * ctime > ? AND NOT EXISTS (SELECT 1 "
                     "FROM uploads WHERE file = i.id AND file > 0) ORDER BY i.version, parent, d.name LIMIT ?",
                     tree, MAX_EXISTING_FILES, since_ms, MAX_EXISTING_FILES):
-                if watch.patterns.fits(name) and not self._fresh.is_temporary(name):
+                if watch.terms.user in ("", user) and watch.patterns.fits(name) and not self._fresh.is_temporary(name):
                     location = prefix + self._namespace.place(View(tree, root), parent, name).text
                     if watch.selects(location, user):
                         self._deadlines.arrive(watch, Arrival(location, user, size, digest, inode, time_ms))
@@ -126,8 +126,8 @@ class Arrivals:
 
     def _directory_moved(self, user: str, before: str, after: str, directory: int) -> None:
         self._collection.directory_moved(before, after)
-        watches = [watch for (sender, folder), some in self._store.watches.items() if sender in ("", user)
-                   for watch in some if not watch.terms.covers(before)
+        watches = [watch for (sender, folder), group in self._store.watches.items() if sender in ("", user)
+                   for watch in group.watches if not watch.terms.covers(before)
                    and (watch.terms.covers(after) or folder.startswith(f"{after}/"))]
         files = sorted(self._uploads.files_below(directory)) if watches else []
         for (_, inode, below, size, digest), watch in islice(product(files, watches), MAX_MOVED_MATCHES):

@@ -142,7 +142,7 @@ class Deadlines:
             return
         may_be_late = arrival.time_ms <= progress.late_until_ms or progress.files >= terms.min_count
         if not has_current_name or (may_be_late and progress.missing_since_ms):
-            for miss in self._lacking(name, progress.missing_since_ms if has_current_name else 0):
+            for miss in self._lacking(name, progress.missing_since_ms if has_current_name else 0, progress.checked_ms):
                 if miss.deadline_ms not in counted_for and has_name(arrival.file, miss.names):
                     self._store.add_to(name, "taken_as_late", is_current)
                     self._count_late(terms, miss, arrival)
@@ -153,9 +153,9 @@ class Deadlines:
         elif not has_current_name and not earlier:
             self._keep_early(name, arrival)
 
-    def _lacking(self, name: str, since_ms: int) -> list[Miss]:
-        return self._misses.select(f"name = ? AND state = '{OPEN}' AND deadline_ms >= ? AND lacking > 0 "
-                                   "ORDER BY deadline_ms DESC, id", name, since_ms)
+    def _lacking(self, name: str, first_ms: int, last_ms: int) -> list[Miss]:
+        return self._misses.select(f"name = ? AND state = '{OPEN}' AND deadline_ms BETWEEN ? AND ? AND lacking > 0 "
+                                   "ORDER BY deadline_ms DESC, id", name, first_ms, last_ms)
 
     def _count_late(self, terms: Terms, miss: Miss, arrival: Arrival) -> None:
         self._insert(miss.name, miss.deadline_ms, arrival)

@@ -85,7 +85,7 @@ class Expectations:
                 self._state.db.execute(f"DELETE FROM {table} WHERE name = ?", (name,))
             self._audit.admin(f"expect remove {name}", actor=command.actor)
         elif user_name_problem(name) is not None:
-            raise Refuse(Code.BAD_NAME, f"an expectation's name has {NAME_RULE}")
+            raise Refuse(Code.BAD_NAME, f"an expectation's name must have {NAME_RULE}")
         elif before is None and self.store.rows("SELECT count(*) FROM expectations")[0][0] >= MAX_EXPECTATIONS:
             raise Refuse(Code.LIMIT, f"there are already {MAX_EXPECTATIONS} expectations; remove some")
         else:

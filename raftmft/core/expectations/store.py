@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator
 from functools import cached_property
 from typing import Any, NamedTuple
@@ -12,6 +13,8 @@ from raftmft.core.expectations.records import Expectation, Progress, Terms, name
 from raftmft.core.identity.access.patterns import Patterns, compiled
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
+
+_WILDCARD = re.compile(rb"[*?\[]")
 
 
 class Watch(NamedTuple):
@@ -29,6 +32,32 @@ class Watch(NamedTuple):
     def selects(self, location: str, user: str) -> bool:
         """Returns whether a file has the expectation's folder, sender and name. The size is not checked."""
         return self.terms.user in ("", user) and self.terms.covers(location) and self.patterns.fits(name_of(location))
+
+
+class WatchGroup:
+    """The watches of one sender and folder. They are indexed by the literal beginnings of their patterns, so that a
+    folder with a pattern for each of a thousand partners does not try all of them on every upload.
+    """
+
+    def __init__(self) -> None:
+        self.watches: list[Watch] = []
+        self._by_prefix: dict[bytes, list[Watch]] = {}
+        self._lengths: set[int] = set()
+
+    def add(self, watch: Watch) -> None:
+        """Adds a watch."""
+        self.watches.append(watch)
+        allowed = [one for one in watch.terms.names_of_any_date.encode().lower().split(b",") if one[:1] != b"!"]
+        for prefix in {_WILDCARD.split(one)[0] for one in allowed or [b""]}:
+            self._by_prefix.setdefault(prefix, []).append(watch)
+            self._lengths.add(len(prefix))
+
+    def fitting(self, name: bytes) -> list[Watch]:
+        """Returns the watches whose patterns match a file's name, sorted by their own names."""
+        lowered = name.lower()
+        candidates = {watch.name: watch for length in self._lengths
+                      for watch in self._by_prefix.get(lowered[:length], ())}
+        return [watch for _, watch in sorted(candidates.items()) if watch.patterns.fits(name)]
 
 
 class ExpectationStore:
@@ -58,12 +87,12 @@ class ExpectationStore:
         return Progress(*self.rows("SELECT * FROM expectation_progress WHERE name = ?", name)[0])
 
     @cached_property
-    def watches(self) -> dict[tuple[str, str], list[Watch]]:
+    def watches(self) -> dict[tuple[str, str], WatchGroup]:
         """The enabled expectations by (sender, folder), so that an upload is matched only against its own."""
-        found: dict[tuple[str, str], list[Watch]] = {}
+        found: dict[tuple[str, str], WatchGroup] = {}
         for name, _, _, _, terms in self.all():
             if terms.enabled:
-                found.setdefault((terms.user, terms.folder), []).append(Watch.of(name, terms))
+                found.setdefault((terms.user, terms.folder), WatchGroup()).add(Watch.of(name, terms))
         return found
 
     def selecting(self, location: str, user: str) -> Iterator[Watch]:
@@ -72,7 +101,8 @@ class ExpectationStore:
         while folder:
             folder = folder.rpartition("/")[0]
             for sender in dict.fromkeys((user, "")):
-                yield from (watch for watch in self.watches.get((sender, folder), ()) if watch.patterns.fits(name))
+                if (group := self.watches.get((sender, folder))) is not None:
+                    yield from group.fitting(name)
 
     def forget(self) -> None:
         """Clears the cache of `watches`."""

@@ -35,7 +35,7 @@ def problems(terms: Terms, exists: Callable[[str, str], bool]) -> list[str]:
 def broken(machine: Machine) -> list[str]:
     """Returns the names of the enabled expectations whose user or folder is missing."""
     exists = functools.cache(machine.catalog.has)
-    return sorted(watch.name for watches in machine.expectations.store.watches.values() for watch in watches
+    return sorted(watch.name for group in machine.expectations.store.watches.values() for watch in group.watches
                   if problems(watch.terms, exists))
 
 

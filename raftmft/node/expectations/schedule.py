@@ -21,6 +21,7 @@ from raftmft.node.resources.common.model import Fields
 from raftmft.text.holidays import is_holiday
 
 MAX_HOLIDAYS_IN_A_ROW = 800
+MAX_CLOCK_CHANGE_MS = 3 * 3_600_000
 _FORMATS = {"date": "%Y-%m-%d", "yyyy": "%Y", "yy": "%y", "mm": "%m", "dd": "%d"}
 _DAY, _MINUTE = timedelta(days=1), timedelta(minutes=1)
 
@@ -92,7 +93,8 @@ class Schedule:
             times = (1000 * int(run.timestamp()) for run in CronSim(expression, start, reverse=back))
         else:
             # Near a change of the clocks, the order of wall times differs from that of moments.
-            before, after = (self._local(moment_ms + days * 86_400_000).utcoffset() or timedelta() for days in (-1, 1))
+            before, after = (self._local(moment_ms + side * MAX_CLOCK_CHANGE_MS).utcoffset() or timedelta()
+                             for side in (-1, 1))
             margin = abs(after - before)
             wall = start.replace(tzinfo=None, fold=0) + (margin if back else -margin)
             times = map(self._moment, CronSim(expression, wall, reverse=back))

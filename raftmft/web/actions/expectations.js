@@ -28,7 +28,7 @@ const ofDeadlines = [
     field("holiday_file", "--holiday-file FILE", { ...file, most: MAX_HOLIDAY_FILE_BYTES }),
     renamed("cron", "schedule", "--schedule {}"),
     field("window_s", "--window {}", period),
-    field("min_count", "--min-count {}", { ...whole, otherwise: "--min-count 1" }),
+    field("min_count", "--min-count {}", whole),
     field("date_offset", "--date-offset {}", whole),
     ...others),
 ];
