@@ -71,7 +71,7 @@ def test_the_command_prints_no_figures_of_a_dead_member_and_attention_last(monke
     assert healthy.return_value == 0 and healthy.output.startswith("cluster c: ok\n")
     assert healthy.output.endswith("\nNeeds attention:\n- It fails.\n  Next: raftmft audit syslog show\n")
     shown = run(states={**ALIVE, "id3": "dead"}).output
-    assert "up to 50 chunks under-replicated" in shown and 'not counted in "to copy"' in shown
+    assert "up to 50 chunks under-replicated" in shown and "not among those still to copy" in shown
     assert [line.split() for line in shown.splitlines() if line.startswith("n3")] == [
         "n3 active ? dead ? ? ? ?".split(), "n3 unknown ? ? ? ? ?".split()]
 

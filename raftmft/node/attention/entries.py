@@ -1,7 +1,7 @@
 """Builds the entries of `attention` from the local state and the known outages.
 
 Nothing here waits, so it works without a quorum. Open panels ask every two seconds, so every query is bounded by the
-number of rules, by MAX_PENDING or by MAX_EVENTS_EXAMINED.
+number of rules or misses, by MAX_PENDING or by MAX_EVENTS_EXAMINED.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from raftmft.core.identity.access import fields
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.rules.backlog import Backlog, Delayed
 from raftmft.node.attention.outages import DIRECTORY, INSPECTOR, Outage, Outages
+from raftmft.node.expectations import references
 from raftmft.node.members.status import BrokenRule
 from raftmft.text.ages import age_text
 from raftmft.text.display import clipped, counted
@@ -23,6 +24,7 @@ OVERDUE_MS = 15 * 60_000
 """An event that is not done after this time is overdue, and so is a pending file without a verdict."""
 LOST_SHOWN_MS = 24 * 3_600_000
 MAX_NAMED = 3
+MAX_MISSES_EXAMINED = 50
 MAX_ERROR_CHARS = 160
 ENTRY = {"kind": str, "count": int, "text": str, "command": str, "name": str}
 
@@ -43,7 +45,7 @@ def attention(machine: Machine, outages: Outages, broken_rules: Sequence[BrokenR
     return [*_failing_inspectors(machine, outages), *_directories(machine, outages), *_missed_files(machine),
             *_stuck_inspections(machine, now_ms), *_failed_events(backlog), *_lost_events(backlog, now_ms),
             *(() if machine.settings.is_paused else _delayed_events(backlog, now_ms)),
-            *_broken_rules(broken_rules), *_syslog(machine)]
+            *_broken_rules(broken_rules), *_broken_expectations(machine), *_syslog(machine)]
 
 
 def _failing_inspectors(machine: Machine, outages: Outages) -> Iterator[Entry]:
@@ -77,7 +79,19 @@ def _directory_text(machine: Machine, name: str, by_member: Mapping[str, Outage]
 
 
 def _missed_files(machine: Machine) -> Iterator[Entry]:
-    yield from ()
+    if count := machine.expectations.open_count():
+        misses = machine.expectations.open_misses(MAX_MISSES_EXAMINED)
+        newest = f"{misses[0].name}: {_error(misses[0].text)}"
+        text = f"Expectation {newest}" if count == 1 else f"{count} misses are open. The latest is of {newest}"
+        yield Entry("missed-files", count, text, "raftmft expect misses --state open",
+                    _only({miss.name for miss in misses}) if count == len(misses) else "")
+
+
+def _broken_expectations(machine: Machine) -> Iterator[Entry]:
+    if names := references.broken(machine):
+        yield Entry("broken-expectations", len(names),
+                    f"The user or folder of {_named('expectation', names)} does not exist.",
+                    _command("expect show", names[0]), _only(names))
 
 
 def _stuck_inspections(machine: Machine, now_ms: int) -> Iterator[Entry]:

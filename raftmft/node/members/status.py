@@ -151,7 +151,7 @@ def _dead_copies_note(facts: Facts, dead: Sequence[MemberRow], living: int, repl
     names = " and ".join(sorted(m.name for m in dead))
     is_one = len(dead) == 1
     text = (f"up to {counted(facts.chunk_count, 'chunk has', 'chunks have')} a copy on {names}, which "
-            f"{'is' if is_one else 'are'} dead. These copies are not counted in \"to copy\"")
+            f"{'is' if is_one else 'are'} dead. These copies are not among those still to copy")
     if living < replicas or not facts.has_quorum:
         return f"{text}, because too few members are left to replace them all; start {names} again"
     return (f"{text}; other members replace them after repair.after_s, but they count as missing until {names} "
@@ -162,8 +162,8 @@ def _full_disks_note(chunks: int) -> str:
     """Explains why `to_copy` exceeds `under_replicated` by this many chunks. Returns "" if it does not."""
     if chunks <= 0:
         return ""
-    return (f"\"to copy\" includes {counted(chunks, 'chunk')} for members without disk space; other members store "
-            "those copies in the meantime")
+    return (f"the content still to copy includes {counted(chunks, 'chunk')} for members without disk space; "
+            "other members store those copies in the meantime")
 
 
 def _rule_warnings(rules: Sequence[BrokenRule]) -> list[str]:
