@@ -20,8 +20,9 @@
 import { BACKUPS } from "./actions/backups.js";
 import { DIRECTORIES } from "./actions/directories.js";
 import { DOCUMENTS } from "./actions/documents.js";
+import { EVENT_ACTIONS } from "./actions/events.js";
 import { EXPECTATION_ACTIONS } from "./actions/expectations.js";
-import { admin, field, flag, needed, operator, picker, whole } from "./actions/fields.js";
+import { admin } from "./actions/fields.js";
 import { MEMBERS } from "./actions/members.js";
 import { RETENTION } from "./actions/retention.js";
 import { RULE_ACTIONS } from "./actions/rules.js";
@@ -32,13 +33,11 @@ import { USERS } from "./actions/users.js";
 export { MANAGER, mayDo } from "./actions/fields.js";
 export { asTrial, commandOf, impactInput, impactOf, perform, typedOf } from "./actions/perform.js";
 
-const whichEvents = [
-  field("id", "{}", whole), field("rule", "--rule {}", picker("rules")), field("waiting", "--waiting", flag)];
-
 export const ACTIONS = {
   ...BACKUPS,
   ...DIRECTORIES,
   ...DOCUMENTS,
+  ...EVENT_ACTIONS,
   ...EXPECTATION_ACTIONS,
   ...MEMBERS,
   ...RETENTION,
@@ -49,10 +48,4 @@ export const ACTIONS = {
   ...RULE_ACTIONS,
   ruleRemove: admin("DELETE /rules/{name}", "rule remove {name}", { confirm: "name", leadsTo: "rules",
     impact: "rule-remove?name" }),
-  inspectionRelease: admin("POST /inspections/release", "inspection release", { fields: [needed("id", "{}", whole)] }),
-  inspectionDrop: admin("POST /inspections/drop", "inspection drop", { fields: [needed("id", "{}", whole)],
-    impact: "inspection-drop?id" }),
-  eventRetry: operator("POST /events/retry", "event retry", { fields: whichEvents }),
-  eventDrop: admin("POST /events/drop", "event drop", { fields: whichEvents,
-    impact: "event-drop?id&rule&waiting" }),
 };

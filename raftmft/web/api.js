@@ -26,7 +26,7 @@ export async function ask(method, path, { query, body, signal } = {}) {
     throw new Error(method === "GET" ? T.noAnswer : T.outcomeUnknown);
   }
   if (response.status === 401) dispatchEvent(new Event("signedout"));
-  if (!response.ok) throw new Error(value.error);
+  if (!response.ok) throw Object.assign(new Error(value.error), { status: response.status });
   return value;
 }
 

@@ -2,6 +2,7 @@
 
 import { MANAGER, mayDo } from "./actions.js";
 import { ask } from "./api.js";
+import { HeaderStatus } from "./attention.js";
 import { Dialog } from "./dialog.js";
 import { time } from "./format.js";
 import { useLive } from "./live.js";
@@ -10,10 +11,10 @@ import { Audit } from "./pages/audit.js";
 import { Backups, BackupTarget, RestoreNotices } from "./pages/backups.js";
 import { Cluster, Member } from "./pages/cluster.js";
 import { Directories, Directory } from "./pages/directories.js";
-import { Events } from "./pages/events.js";
+import { Event, Events } from "./pages/events.js";
 import { Expectation, Expectations } from "./pages/expectations.js";
 import { File, Files } from "./pages/files.js";
-import { Held } from "./pages/held.js";
+import { Held, PendingFile } from "./pages/held.js";
 import { Rule, Rules } from "./pages/rules.js";
 import { Onboard } from "./pages/onboard.js";
 import { Retention } from "./pages/retention.js";
@@ -23,17 +24,19 @@ import { Folder, Folders, Group, Groups } from "./pages/sharing.js";
 import { Sheet } from "./pages/sheet.js";
 import { Invitation, SignIn } from "./pages/signin.js";
 import { Health, Uploads } from "./pages/storage.js";
+import { Transfer, Transfers } from "./pages/transfers.js";
 import { Authorities, User, Users } from "./pages/users.js";
 import { html, Panel, render, useEffect, useLayoutEffect, useRef, useState } from "./preact.js";
 import { RuleEditor } from "./rule-editor/editor.js";
 import { T } from "./texts.js";
-import { badge, errorNotice, href, icon, Input, link, place, text, word } from "./widgets.js";
+import { errorNotice, href, icon, Input, link, place, text, word } from "./widgets.js";
 import { HeaderActions } from "./widgets/buttons.js";
 import { renewTimeRange } from "./widgets/filter.js";
 
 /** The menu's sections, with the component and icon of each page. T.pages has the titles, T.about the descriptions. */
 const MENU = {
   activity: {
+    transfers: [Transfers, "transfers"],
     expectations: [Expectations, "calendar"],
     sessions: [Sessions, "pulse"],
     uploads: [Uploads, "upload"],
@@ -73,6 +76,9 @@ const MENU = {
 };
 /** The pages that are not in the menu, with the page above each. The header adds `query.name` to their title. */
 const DETAILS = {
+  transfer: [Transfer, "transfers"],
+  event: [Event, "events"],
+  "pending-file": [PendingFile, "held"],
   expectation: [Expectation, "expectations"],
   member: [Member, "cluster"],
   user: [User, "users"],
@@ -86,7 +92,7 @@ const DETAILS = {
   "rule-editor": [RuleEditor, "rules"],
 };
 const PAGES = Object.assign({}, DETAILS, ...Object.values(MENU));
-const FRONT_PAGE = "cluster";
+const FRONT_PAGE = "transfers";
 const NEEDS = {
   rules: "operator", admins: "admin", tokens: "admin", directories: "admin", documents: "operator",
   onboard: "operator",
@@ -163,7 +169,7 @@ function Frame({ me, page, query, onOut }) {
         <button class="skip" onClick=${() => heading.current.focus()}>${T.skip}</button>
         <img src="/static/icon.svg" alt="raftmft" />
         <strong>${text(me.cluster)}</strong>
-        <span role="status" id="verdict">${verdict && badge(verdict)}</span>
+        <span role="status" id="verdict"><${HeaderStatus} live=${live} /></span>
         <span class="person">${text(me.name)} (${word(role)})</span>
         <button onClick=${signOut}>${T.signOut}</button>
         <button class="menu" aria-expanded=${isMenuOpen} onClick=${() => openMenu(!isMenuOpen)}>${T.menu}</button>

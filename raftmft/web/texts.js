@@ -6,6 +6,7 @@ import { number, size } from "./format.js";
 import { action, counted, edit, listed, merged, sentence } from "./phrases.js";
 import { EXPECTATIONS } from "./texts/expectations.js";
 import { FORMS } from "./texts/forms.js";
+import { OVERVIEW } from "./texts/overview.js";
 import { RULES } from "./texts/rules.js";
 import { SHELL } from "./texts/shell.js";
 import { USERS } from "./texts/users.js";
@@ -28,7 +29,6 @@ const PERIOD = "Examples: 30d, 6mo, 7y. Enter 0s to turn it off.";
 const POLICY = { hints: {
   path: "/:FOLDER for a shared folder, or /USER for a home directory.",
   archive: "A shared folder, written as /:FOLDER.", expire_s: PERIOD, trash_s: PERIOD, write_once_s: PERIOD } };
-const WHICH_EVENTS = "Enter an event ID, or a rule to select all of its failed events.";
 const RATE = "Bytes per second. Example: 10MiB. Enter 0 for no limit.";
 
 const COMMON = {
@@ -449,10 +449,6 @@ const COMMON = {
 
     // rules and inspection
     ruleRemove: action("Remove rule", "A rule can be removed only after all of its events are done or dropped."),
-    eventRetry: action("Retry events", `${WHICH_EVENTS} Retried events use the rule's current actions.`),
-    eventDrop: action("Drop events", `${WHICH_EVENTS} Dropped events are never delivered.`),
-    inspectionRelease: action("Release file", "Publishes the pending file without waiting for an inspection result."),
-    inspectionDrop: action("Drop file", "Deletes the pending file. The user who uploaded it is not notified."),
 
     // the audit log
     checkAudit: action("Verify log", "Verifies the entire hash chain on this node. A large log can take minutes."),
@@ -513,4 +509,5 @@ export const T = merged(
   USERS,
   EXPECTATIONS,
   RULES,
+  OVERVIEW,
 );

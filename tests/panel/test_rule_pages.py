@@ -20,4 +20,4 @@ def test_a_failed_event_is_seen_and_dropped(page, cluster):
     assert not faults(page)
     visit(page, "events?state=failed")
     expect(row(page, "<b>ruled")).to_contain_text("no folder nowhere")
-    do(page, "Drop events", {"Rule": "r"})
+    do(page, "Drop all failed", {"Rule": "r"})

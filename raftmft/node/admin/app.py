@@ -29,6 +29,7 @@ from raftmft.node.admin.directories import DirectoriesApi
 from raftmft.node.admin.doctor import doctor_operation
 from raftmft.node.admin.documents import DocumentsApi
 from raftmft.node.admin.drills import DrillsApi
+from raftmft.node.admin.event_transfers import EventTransfersApi
 from raftmft.node.admin.events import EventsApi
 from raftmft.node.admin.evidence import EvidenceApi
 from raftmft.node.admin.expectations import ExpectationsApi
@@ -97,6 +98,7 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
         *CheckApi(epoch, node.survey, node.view.members, lambda: machine.namespace.all_chunk_totals()[0]).operations(),
         *ScrubApi(node.scrubs, node.view.members, lambda: machine.options.get(SCRUB_KEY)).operations(),
         *AuditApi(state, epoch, node.audit_service.reader, node.transfers.pack_filter).operations(),
+        *EventTransfersApi(node.transfers).operations(),
         *TransfersApi(state, node.transfers).operations(),
         *evidence.operations(),
         *ReportsApi(state, node.transfers, node.audit_service.reader, evidence.signing_key).operations(),

@@ -1,45 +1,50 @@
 // The Cluster and Member pages: the live status as this node sees it, and advice for each problem.
 
 import { useAnswer } from "../api.js";
+import { healthOf, Problems } from "../attention.js";
 import { Charts } from "../charts.js";
 import { number, size, time } from "../format.js";
 import { html, Panel, useContext } from "../preact.js";
 import { sentence, T } from "../texts.js";
 import { badge, buttons, command, errorNotice, facts, link, Loaded, Table, text, when, word } from "../widgets.js";
-import { BackupWarnings, backupWarnings, lastGood } from "./backups.js";
+import { backupWarnings, lastGood } from "./backups.js";
 
 /** Certificates are renewed 30 days before they expire, so one that expires within this time is overdue. */
 const LATE_MS = 21 * 86_400_000;
 const isOut = (member) => ["draining", "leaving"].includes(member.mode);
+/** Returns whether a member's figures are current. None are while this node does not answer. */
+const isKnown = (live, member) => !live.blindSince && (member.is_reporting ?? member.state === "alive");
+const stateOf = (live, member) => badge(live.blindSince ? "unknown" : member.state);
 const membersOf = (live) => live.status.members.map((member) => ({ ...member, ...live.members[member.name] }));
 
 export function Cluster() {
   const { live } = useContext(Panel);
   if (!live.status) return html`<p class="empty" aria-busy="true">${T.loading}</p>`;
   const { status } = live;
-  const verdict = live.blindSince ? "blind" : status.verdict;
+  const { verdict, title, tone } = healthOf(live);
   const lines = live.blindSince ? [] : advice(live);
   const newest = Math.max(...status.members.map((member) => member.applied_index));
-  const known = (show) => (value, member) => (member.state === "dead" ? T.unknown : show(value, member));
+  const known = (show) => (value, member) => (isKnown(live, member) ? show(value, member) : T.unknown);
   return html`
-    <section class="verdict" data-is=${verdict}>
-      <h2>${T.verdicts[verdict]}</h2>
+    <section class="verdict" data-is=${tone}>
+      <h2>${title}</h2>
       ${lines.length > 0 && html`<ul>${lines.map((line) => html`<li>${text(line)}</li>`)}</ul>`}
       ${(verdict === "ok" || verdict === "degraded") && html`
         <p>${T.canLose(status.can_lose)}</p>
         <p>${text(T.serving(status.members))}</p>
         ${status.zones.map((zone) => html`<p>${text(T.zone(zone))}</p>`)}`}
     </section>
-    <${BackupWarnings} status=${status} />
+    <${Problems} />
     ${facts({
       live_bytes: size(status.live_bytes), room_bytes: size(status.room_bytes),
-      reclaimable_bytes: size(status.reclaimable_bytes), to_copy: status.to_copy.chunks, last_good: lastGood(status),
-      here: live.here,
+      reclaimable_bytes: size(status.reclaimable_bytes), to_copy: status.to_copy.chunks,
+      ...(status.under_replicated_note && { under_replicated: T.upTo(status.under_replicated) }),
+      last_good: lastGood(status), here: live.here,
     })}
     <h2>${T.members}</h2>
     <${Table} label=${T.members} rows=${membersOf(live)} columns=${{
       name: (name) => link(name, "member", { name }),
-      state: badge,
+      state: (_, member) => stateOf(live, member),
       mode: word,
       role: known(word),
       sessions: known(number),
@@ -68,6 +73,7 @@ function advice(live) {
   lines.push(...status.configuration_warnings.filter((line) => !shownApart.includes(line)).map(sentence));
   // Blocked gossip has no field of its own.
   lines.push(...status.reasons.filter((reason) => reason.includes("UDP") && !shownApart.includes(reason)));
+  if (status.under_replicated_note) lines.push(sentence(status.under_replicated_note));
   if (status.to_copy.chunks) lines.push(T.advice.toCopy(status.to_copy));
   const newest = Math.max(...members.map((member) => member.feature_level));
   lines.push(...members.filter((member) => member.feature_level < newest).map(({ name }) => T.advice.older(name)));
@@ -80,10 +86,14 @@ export function Member({ query: { name = "" } }) {
     const member = members.find((one) => one.name === name);
     if (!member) return errorNotice(T.noSuchMember);
     const { id, mode, weight, zone, host, version, feature_level } = member;
+    const now = live.status?.members.find((one) => one.name === name) ?? { ...member, is_reporting: false };
+    const figures = isKnown(live, now) && { role: word(now.role), sessions: now.sessions, load: T.percent(now.load),
+      disk: html`${badge(now.disk)} ${T.room(size(now.room_bytes))}` };
     return html`
-      <h2>${text(name)}</h2>
-      ${facts({ mode: word(mode), weight, zone: zone || T.none, host, sftp_port: String(member.sftp_port), version,
-        feature_level, id, certificate_end: when(live.members?.[name]?.certificate_end, T.unknown) })}
+      ${live.status && !figures && html`<p class="notice warn">${T.notReporting}</p>`}
+      ${facts({ state: stateOf(live, now), ...figures, mode: word(mode), weight, zone: zone || T.none, host,
+        sftp_port: String(member.sftp_port), version, feature_level, id,
+        certificate_end: when(live.members?.[name]?.certificate_end, T.unknown) })}
       ${buttons([isOut(member) ? "undrain" : "drain", "lead", "mode", "weight", "zone", "memberRemove"],
         member, name)}`;
   };

@@ -1,23 +1,89 @@
-// The Events page.
+// The Events page, and the page of one event.
 
-import { useAnswer } from "../api.js";
-import { html } from "../preact.js";
+import { mayDo } from "../actions.js";
+import { ask, useAnswer, useLoaded } from "../api.js";
+import { useFollowing } from "../following.js";
+import { quoted, size } from "../format.js";
+import { Picker } from "../forms/controls.js";
+import { html, Panel, useContext } from "../preact.js";
 import { T } from "../texts.js";
-import { buttons, Filter, Input, Loaded, pager, Table, when } from "../widgets.js";
+import { Timeline } from "../timeline.js";
+import {
+  badge, buttons, emptyState, facts, Filter, href, Input, link, Loaded, PAGE_ROWS, pageActions, pager, section, Table,
+  text, when,
+} from "../widgets.js";
+import { transfersOf } from "./transfers.js";
 
-export function Events({ query }) {
-  const show = ({ events, more }) => html`
-    <${Table} label=${T.pages.events} rows=${events} columns=${{
-      id: String, time: (_, one) => when(one.facts.time), rule: null, state: null,
-      what: (_, { facts }) => `${facts.event} ${facts.file || facts.user || facts.detail}`,
-      error: (error, one) => (one.waits_for ? T.waitsFor(one.waits_for) : error),
-    }} />
+const WORDS = T.events;
+const stateOf = ({ state, attempts }) => (state === "waiting" && attempts ? "retrying" : state);
+const toneOf = (event) => ({ failed: "bad", retrying: "warn" })[stateOf(event)];
+const actionsOf = ({ state }) => (state === "done" ? [] : ["eventRetry", "eventDrop"]);
+const subjectOf = ({ facts }) => facts.file || facts.user || facts.detail;
+const problemOf = ({ error, waits_for }) => (waits_for ? T.waitsFor(waits_for) : error);
+/** Returns whether an event is about to run, as opposed to waiting for a later attempt. */
+const isRunning = ({ state, attempts }) => state === "waiting" && !attempts;
+
+export function Events({ query: { rule, state, before } }) {
+  const seesRules = mayDo(useContext(Panel).role, "operator");
+  const answer = useAnswer("/events", { rule, state, before, limit: PAGE_ROWS });
+  useFollowing(answer, answer.value?.events.some(isRunning));
+  const toRules = seesRules && html`<a class="button" href=${href("rules")}>${WORDS.toRules}</a>`;
+  const show = ({ events, more, missed }) => html`
+    ${missed > 0 && html`<p class="notice warn">${WORDS.lost(missed)}</p>`}
+    <${Table} label=${T.pages.events} rows=${events} sort=${!more && !before} open=${({ id }) => href("event", { id })}
+      tone=${toneOf} searched=${!!(rule || state || before)} empty=${emptyState(...WORDS.none, toRules)}
+      select=${{ key: ({ id }) => id, about: ({ id }) => WORDS.about(id), actions: actionsOf }}
+      primary=${["what", "state"]} columns=${{
+        what: (_, one) => `${one.facts.event} ${subjectOf(one)}`,
+        state: (_, one) => badge(stateOf(one)),
+        time: (_, one) => when(one.facts.time),
+        rule: null,
+        error: (_, one) => problemOf(one),
+        actions: (_, one) => buttons(actionsOf(one), { id: one.id }, WORDS.about(one.id)),
+      }} />
     ${pager("before", more && events.at(-1).id)}`;
+  const words = ["event list", state && state !== "done" && `--${state}`, rule && `--rule ${quoted(rule)}`];
   return html`
-    ${buttons(["eventRetry", "eventDrop"])}
+    ${pageActions(buttons(["eventRetryAll", "eventDropAll"], { rule }))}
     <${Filter}>
-      <${Input} name="rule" value=${query.rule} />
-      <${Input} name="state" choices=${["", "waiting", "failed", "done"]} value=${query.state} />
+      <${seesRules ? Picker : Input} name="rule" value=${rule} ...${seesRules && { of: "rules" }} />
+      <${Input} name="state" choices=${["", "waiting", "failed", "done"]} value=${state} />
     <//>
-    <${Loaded} state=${useAnswer("/events", query)} show=${show} words="event list" />`;
+    <${Loaded} state=${answer} show=${show} words=${words.filter(Boolean).join(" ")} />`;
+}
+
+/** Loads an event, and then its attempts from the timeline of its file, which the page can do without. */
+async function loadEvent(id) {
+  const path = `/events/${encodeURIComponent(id)}`;
+  const event = await ask("GET", path);
+  const { transfer } = await ask("GET", `${path}/transfer`).catch(() => ({}));
+  const { timeline = [] } = transfer ? await ask("GET", `/transfers/${transfer}`).catch(() => ({})) : {};
+  return { ...event, transfer, steps: timeline.filter((step) => step.event === event.id) };
+}
+
+export function Event({ query: { id = "?" } }) {
+  const seesRules = mayDo(useContext(Panel).role, "operator");
+  const state = useLoaded(`event ${id}`, () => loadEvent(id));
+  useFollowing(state, state.value?.state === "waiting");
+  const show = (one) => {
+    const { event, time, user, file, address, detail, size: bytes } = one.facts;
+    const values = {
+      rule: seesRules ? link(one.rule, "rule", { name: one.rule }) : one.rule, trigger: event, time: when(time), user,
+      path: file, size: file && size(bytes), client_address: address, what: detail, member: one.member,
+      actions_done: String(one.actions_done), failed_attempts: one.attempts, next_attempt: one.due && when(one.due),
+      id: String(one.id),
+    };
+    const toFile = one.transfer ? link(WORDS.toTransfer, "transfer", { id: one.transfer })
+      : file && link(WORDS.toTransfers, "transfers", transfersOf(file));
+    return html`
+      ${pageActions(buttons(actionsOf(one), { id: one.id }, WORDS.about(one.id)))}
+      <h2 class="subject">${text(`${event} ${subjectOf(one)}`)} <span>${badge(stateOf(one))}</span></h2>
+      ${problemOf(one) && html`<p class="notice ${toneOf(one) ?? ""}">${text(problemOf(one))}</p>`}
+      ${facts(Object.fromEntries(Object.entries(values).filter(([, value]) => value)))}
+      <p class="links">${toFile}</p>
+      ${one.steps.length > 0 && html`
+        ${section(WORDS.attempts)}
+        <${Timeline} label=${WORDS.attempts} steps=${one.steps} shown=${one.transfer} />`}`;
+  };
+  return html`<${Loaded} state=${state} show=${show} words="event show ${quoted(id)}" />`;
 }

@@ -10,6 +10,7 @@ import {
 } from "../widgets.js";
 import { Trash, Versions } from "./kept.js";
 import { used } from "./terms.js";
+import { transfersOf } from "./transfers.js";
 
 const names = (all) => all.join(", ");
 /** A path starts with a user name, or with a colon and the name of a shared folder. */
@@ -125,6 +126,7 @@ function Details({ path, first }) {
     ${facts({ health: badge(file.health), size: T.exactly(size(file.size), file.size), mtime: when(file.mtime),
       replicas: file.replicas, silent: names(file.silent) || T.none, digest: code(file.digest) || T.unknown })}
     <p class="links">
+      ${link(T.pages.transfers, "transfers", transfersOf(path))}
       ${link(T.pages.audit, "audit", { user: isFolder(file.user) ? null : file.user, text: file.path })}
     </p>
     <h2>${T.copies}</h2>

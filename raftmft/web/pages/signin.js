@@ -51,9 +51,11 @@ export function Invitation({ me, token = "", onIn }) {
     if (password !== again) throw new Error(T.passwordsDiffer);
     await ask("PUT", "/panel/invitation", { body: { token, password, code, seed: offer.seed } });
     await onIn();
-    location.replace(href("cluster"));
+    location.replace(href("transfers"));
   });
-  if (!offer) return card(T.welcome(me.cluster), html`${errorNotice(error)}<a href=${href("cluster")}>${T.signIn}</a>`);
+  if (!offer) {
+    return card(T.welcome(me.cluster), html`${errorNotice(error)}<a href=${href("transfers")}>${T.signIn}</a>`);
+  }
   return card(T.welcome(me.cluster), html`
     <form onSubmit=${submit}>
       <${Input} name="name" value=${offer.name} readonly autocomplete="username" />

@@ -45,6 +45,7 @@ export function User({ query: { name = "?", at } }) {
         quota_bytes: quota(user.quota_bytes), ...termsOf(user) })}
       <p class="links">
         ${link(T.pages.sheet, "sheet", { name })}
+        ${seesAll && link(T.pages.transfers, "transfers", { user: name })}
         ${seesAll && link(T.pages.files, "files", { path: `/${name}` })}
         ${link(T.pages.sessions, "sessions", { text: name })}
         ${seesAll && link(T.pages.audit, "audit", { user: name })}

@@ -39,6 +39,7 @@ const PATHS = {
   certificate: `${circle(8, 6, 4)}M5.5 9.5l-1 5 3.5-1.5 3.5 1.5-1-5`,
   ban: `${RING}M3.8 3.8l8.4 8.4`,
   upload: "M8 10.5v-8M4.5 6l3.5-3.5 3.5 3.5M2 10.5v3h12v-3",
+  download: "M8 2.5v8M4.5 7l3.5 3.5 3.5-3.5M2 10.5v3h12v-3",
   disk: "M1.5 9l2-6h9l2 6v4h-13zM1.5 9h13M11.5 11h.1",
   archive: "M1.5 2.5h13v3h-13zM2.5 5.5v8h11v-8M6.5 8.5h3",
   bolt: "M9 1.5l-6 7.5h4.5l-.5 5.5 6-7.5h-4.5z",

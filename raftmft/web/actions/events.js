@@ -1,0 +1,15 @@
+// The dialogs for events and pending files. Their IDs come from the row or page, so nobody types one.
+
+import { admin, field, flag, needed, operator, picker } from "./fields.js";
+
+const id = needed("id", "{}", { type: "hidden", read: Number });
+const ofRule = [needed("rule", "--rule {}", picker("rules")), field("waiting", "--waiting", flag)];
+
+export const EVENT_ACTIONS = {
+  eventRetry: operator("POST /events/retry", "event retry", { fields: [id] }),
+  eventDrop: admin("POST /events/drop", "event drop", { fields: [id], impact: "event-drop?id" }),
+  eventRetryAll: operator("POST /events/retry", "event retry", { fields: ofRule }),
+  eventDropAll: admin("POST /events/drop", "event drop", { fields: ofRule, impact: "event-drop?rule&waiting" }),
+  inspectionRelease: admin("POST /inspections/release", "inspection release", { fields: [id] }),
+  inspectionDrop: admin("POST /inspections/drop", "inspection drop", { fields: [id], impact: "inspection-drop?id" }),
+};

@@ -1,0 +1,92 @@
+// What needs attention apart from the cluster's health: the list, the front page's summary, and the header's badge.
+
+import { mayDo } from "./actions.js";
+import { backupWarnings } from "./pages/backups.js";
+import { html, Panel, useContext } from "./preact.js";
+import { sentence, T } from "./texts.js";
+import { badge, href, icon, link, text, tonedBadge } from "./widgets.js";
+
+const WORDS = T.attention;
+const oneOrAll = (one, all) => (name) => (name ? href(one, { name }) : href(all));
+const events = (state) => (rule) => href("events", { state, rule });
+const page = (name, query) => () => href(name, query);
+
+/** For each kind of problem: its tone, the page where it is fixed, and the role that may open that page. */
+const KINDS = {
+  "failing-inspectors": ["bad", oneOrAll("rule", "rules"), "operator"],
+  directory: ["bad", oneOrAll("directory", "directories"), "admin"],
+  "missed-files": ["bad", (name) => href(name ? "expectation" : "expectations", { name, state: "open" })],
+  "stuck-inspections": ["bad", page("held")],
+  "failed-events": ["bad", events("failed")],
+  "lost-events": ["bad", oneOrAll("rule", "rules"), "operator"],
+  "retrying-events": ["warn", events("waiting")],
+  "overdue-events": ["warn", events("waiting")],
+  "broken-rules": ["warn", oneOrAll("rule", "rules"), "operator"],
+  "broken-expectations": ["warn", oneOrAll("expectation", "expectations")],
+  syslog: ["warn", page("audit")],
+  backups: ["warn", page("backups")],
+  paused: ["warn", page("backups")],
+};
+const toneOf = ({ kind }) => KINDS[kind]?.[0] ?? "warn";
+
+/** Returns the node's entries and those for which the status has other keys. None are known while it is silent. */
+export function problemsOf({ status, blindSince }) {
+  if (!status || blindSince) return [];
+  return [
+    ...status.attention ?? [], // a node of an earlier version may answer behind a load balancer
+    ...backupWarnings(status).map((warning) => ({ kind: "backups", text: sentence(warning) })),
+    ...(status.paused ? [{ kind: "paused", text: WORDS.paused }] : [])];
+}
+
+/** Returns the cluster's `verdict`, and a `title` and `tone` that are never reassuring while there are problems. */
+export function healthOf(live) {
+  const [verdict, count] = [live.blindSince ? "blind" : live.status.verdict, problemsOf(live).length];
+  if (verdict === "ok" && count) return { verdict, title: WORDS.healthyBut(count), tone: "attention" };
+  return { verdict, title: T.verdicts[verdict], tone: verdict };
+}
+
+/** The header's badges. The one for problems replaces "ok". */
+export function HeaderStatus({ live }) {
+  const [verdict, problems] = [live.blindSince ? "blind" : live.status?.verdict, problemsOf(live)];
+  const tone = problems.some((problem) => toneOf(problem) === "bad") ? "bad" : "warn";
+  return html`
+    ${verdict && !(verdict === "ok" && problems.length) && badge(verdict)}
+    ${problems.length > 0 && html`
+      <a href=${href("transfers")}>${tonedBadge(tone, WORDS.badge(problems.length), "attention")}</a>`}`;
+}
+
+/** A line for each problem, with a link to where it is fixed. */
+export function Problems() {
+  const { live, role } = useContext(Panel);
+  const problems = problemsOf(live);
+  const line = (problem) => {
+    const [, target, needs] = KINDS[problem.kind] ?? [];
+    const [label, action] = WORDS.kinds[problem.kind] ?? [problem.kind];
+    return html`
+      <li data-kind=${problem.kind}>
+        <span>${tonedBadge(toneOf(problem), label)}</span>
+        <p>${text(problem.text)}</p>
+        ${target && mayDo(role, needs) && html`<a href=${target(problem.name)}>${action}</a>`}
+      </li>`;
+  };
+  if (!problems.length) return null;
+  const isStale = live.status.verdict === "no-quorum";
+  return html`
+    ${isStale && html`<p class="note">${WORDS.lastKnown}:</p>`}
+    <ul class="problems card" aria-label=${WORDS.title}>${problems.map(line)}</ul>`;
+}
+
+/** The top of the front page: the cluster's health in one line, and the problems. */
+export function Summary() {
+  const { live } = useContext(Panel);
+  if (!live.status && !live.blindSince) return html`<p class="summary verdict idle" aria-busy="true">${T.loading}</p>`;
+  const { verdict, title, tone } = healthOf(live);
+  const [reason] = verdict === "ok" || verdict === "blind" ? [] : live.status.reasons;
+  return html`
+    <section class="summary verdict" data-is=${tone}>
+      <h2>${icon({ ok: "good", attention: "warn", degraded: "warn" }[tone] ?? "bad")} ${title}</h2>
+      <p>${reason && text(sentence(reason))}</p>
+      ${link(WORDS.toCluster, "cluster")}
+    </section>
+    <${Problems} />`;
+}

@@ -1,0 +1,146 @@
+// The front page, which lists uploads and downloads below what needs attention, and the page of one transfer.
+
+import { mayDo } from "../actions.js";
+import { ask, useAnswer, useLoaded } from "../api.js";
+import { Summary } from "../attention.js";
+import { useFollowing } from "../following.js";
+import { quoted, size } from "../format.js";
+import { Picker } from "../forms/controls.js";
+import { html, Panel, useContext } from "../preact.js";
+import { sentence, T } from "../texts.js";
+import { Timeline, unfinishedEvents } from "../timeline.js";
+import {
+  badge, code, emptyState, errorNotice, facts, Filter, href, icon, Input, link, Loaded, PAGE_ROWS, pager, section,
+  Table, text, TimeRange, timeRange, when, word,
+} from "../widgets.js";
+
+const WORDS = T.transfers;
+const MAX_DETAIL_CHARS = 100;
+const clipped = (line) => (line.length > MAX_DETAIL_CHARS ? `${line.slice(0, MAX_DETAIL_CHARS - 1)}…` : line);
+
+/** The query that finds the transfers of the file at a location, such as /acme/a.csv or /:inbox/a.csv. */
+export function transfersOf(location) {
+  const [, tree, ...names] = location.split("/");
+  return { ...(tree.startsWith(":") ? { folder: tree.slice(1) } : { user: tree }), name: names.at(-1) };
+}
+
+/** Returns the API's filters for the page's query. A name without wildcards matches any part of a file's name. */
+function filtersOf(query) {
+  const { user, folder, kind, result } = query;
+  const name = query.name?.trim();
+  return {
+    user, folder, name: name && (/[*?[]/.test(name) ? name : `*${name}*`), kind,
+    ...(result === "failed" ? { failed: true } : { result }), ...timeRange(query),
+  };
+}
+
+const commandOf = (filters) => ["transfer list", ...Object.entries(filters).filter(([, value]) => value)
+  .map(([name, value]) => (value === true ? `--${name}` : `--${name} ${quoted(value)}`))].join(" ");
+const isIndexing = (answer) => !!answer?.indexing && !answer.indexing.error;
+const toneOf = ({ result, delivery }) =>
+  (result === "failed" || delivery === "failed" ? "bad" : delivery === "retrying" && "warn");
+
+/** Says why an answer may be incomplete. */
+const completeness = ({ indexing, warnings }) => html`
+  ${indexing && html`
+    <div class="notice">
+      <p>${WORDS.indexing(indexing)}</p>
+      <progress max=${indexing.total} value=${indexing.done} aria-label=${WORDS.indexing(indexing)} />
+    </div>`}
+  ${indexing?.error && errorNotice(WORDS.indexingFailed(indexing.error))}
+  ${warnings.map((line) => html`<p class="notice warn">${text(sentence(line))}</p>`)}`;
+
+const reasonOf = ({ reason, detail, times }) => (reason || detail) && html`
+  ${reason && html`<strong>${text(reason)}</strong>`}${times > 1 && ` (${WORDS.times(times)})`}${
+  reason && detail && ": "}${detail && text(detail)}`;
+
+export function Transfers({ query }) {
+  const filters = filtersOf(query);
+  const state = useAnswer("/transfers", { ...filters, before: query.before, limit: PAGE_ROWS });
+  useFollowing(state, isIndexing(state.value));
+  const mayOnboard = mayDo(useContext(Panel).role, "operator");
+  const toOnboarding = html`<a class="button" href=${href("onboard")}>${T.pages.onboard}</a>`;
+  const first = emptyState(...WORDS.none, mayOnboard && toOnboarding);
+  const show = (answer) => html`
+    ${completeness(answer)}
+    <${Table} label=${T.pages.transfers} rows=${answer.transfers} sort=${!answer.next && !query.before} filter=${false}
+      open=${({ id }) => href("transfer", { id })} tone=${toneOf} primary=${["file", "result"]}
+      searched=${Object.values(filters).some(Boolean) || !!query.before}
+      empty=${answer.indexing ? emptyState(...WORDS.noneIndexed) : first} columns=${{
+        file: (_, { id, name, path }) => html`
+          <a href=${href("transfer", { id })} title=${path}>${text(name || WORDS.unnamed)}</a>`,
+        time: (time) => when(time),
+        user: null,
+        kind: (kind) => html`${icon(kind)}${word(kind)}`,
+        size: (bytes) => (bytes === null ? "" : size(bytes)),
+        result: badge,
+        delivery: (delivery) => delivery && badge(delivery),
+        reason: (_, one) => reasonOf({ ...one, detail: clipped(one.detail) }),
+      }} />
+    ${pager("before", answer.next)}`;
+  return html`
+    <${Summary} />
+    <div class="transfers">
+      <${Filter}>
+        <${Input} name="name" label=${T.labels.file_name} placeholder=${WORDS.namePlaceholder} value=${query.name} />
+        <${Picker} name="user" of="users" value=${query.user} />
+        ${query.folder && html`<${Picker} name="folder" of="folders" value=${query.folder} />`}
+        <${Input} name="kind" type="choice" choices=${["", "upload", "download"]} value=${query.kind} />
+        <${Input} name="result" type="choice" choices=${["", "failed", "pending", "ok"]} value=${query.result}
+          words=${(result) => (result === "failed" ? WORDS.anyFailure : word(result))} />
+        <${TimeRange} />
+      <//>
+      <${Loaded} state=${state} show=${show} words=${commandOf(filters)} />
+    </div>`;
+}
+
+async function loadTransfer(id) {
+  const transfer = await ask("GET", `/transfers/${encodeURIComponent(id)}`);
+  return { ...transfer, events: await unfinishedEvents(transfer.timeline) };
+}
+
+/** Returns whether a timeline is likely to get another step soon. */
+const isInProgress = (one) => isIndexing(one) || one.result === "pending"
+  || [...one.events.values()].some((state) => state === "waiting" || state === "done");
+
+function whereNow({ locations, timeline, result, more }) {
+  if (locations.length) return locations.map((path) => html`<div>${link(path, "file", { path })}</div>`);
+  return timeline[0].step === "uploaded" && result === "ok" && !more && WORDS.nowhere;
+}
+
+export function Transfer({ query: { id = "?" } }) {
+  const state = useLoaded(`transfer ${id}`, () => loadTransfer(id));
+  useFollowing(state, state.value && isInProgress(state.value));
+  const show = (one) => {
+    const values = {
+      time: when(one.time), user: one.user && link(one.user, "user", { name: one.user }), path: one.path,
+      size: one.size !== null && T.exactly(size(one.size), one.size), locations: whereNow(one),
+      client_address: one.address, client: one.client, member: one.member, digest: code(one.digest), id: one.id,
+    };
+    return html`
+      <h2 class="subject">
+        ${text(one.name || WORDS.unnamed)}
+        <span>${word(one.kind)} ${badge(one.result)}</span>
+        ${one.delivery && html`<span>${T.labels.delivery.toLowerCase()} ${badge(one.delivery)}</span>`}
+      </h2>
+      ${completeness(one)}
+      ${one.result === "failed" && html`
+        <p class="notice bad">${WORDS.failed[one.kind]}${reasonOf(one) ? [": ", reasonOf(one)] : "."}</p>`}
+      <div class="with-facts">
+        <div>
+          ${section(WORDS.timeline)}
+          ${one.more && html`<p class="notice">${WORDS.cut}</p>`}
+          <${Timeline} label=${WORDS.timeline} steps=${one.timeline} shown=${one.id} events=${one.events} />
+        </div>
+        <div>
+          ${section(T.labels.what)}
+          ${facts(Object.fromEntries(Object.entries(values).filter(([, value]) => value)))}
+          <p class="links">
+            ${one.user && link(WORDS.toUser, "transfers", { user: one.user })}
+            ${link(T.pages.audit, "audit", { user: one.user, text: one.path })}
+          </p>
+        </div>
+      </div>`;
+  };
+  return html`<${Loaded} state=${state} show=${show} words="transfer show ${quoted(id)}" />`;
+}

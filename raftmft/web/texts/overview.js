@@ -1,0 +1,77 @@
+// The text of the pages for daily work: Transfers, Events and Pending files, and of what needs attention.
+
+import { number } from "../format.js";
+import { action, counted } from "../phrases.js";
+
+const CURRENT_ACTIONS = "Completed actions are not repeated, and the rule's current actions are used.";
+
+export const OVERVIEW = {
+  pages: { transfers: "Transfers", transfer: "Transfer", event: "Event", "pending-file": "Pending file" },
+  about: { transfers: "Every upload and download, with its result and what happened to the file." },
+  labels: {
+    result: "Result", delivery: "Delivery", file_name: "File name", client_address: "Client address",
+    locations: "Current location", trigger: "Trigger", actions_done: "Actions completed", next_attempt: "Next attempt",
+    failed_attempts: "Failed attempts", inspected_by: "Inspected by", under_replicated: "Under-replicated chunks",
+  },
+  actions: {
+    eventRetry: action("Retry", `Runs the event again now. ${CURRENT_ACTIONS}`),
+    eventDrop: action("Drop", "The event's remaining actions never run."),
+    eventRetryAll: action("Retry all failed", `Runs all failed events of a rule again. ${CURRENT_ACTIONS}`),
+    eventDropAll: action("Drop all failed", "Drops all failed events of a rule. Their remaining actions never run."),
+    inspectionRelease: action("Release", "Publishes the pending file without waiting for an inspection result."),
+    inspectionDrop: action("Drop", "Deletes the pending file. The user who uploaded it is not notified."),
+  },
+
+  attention: {
+    title: "Needs attention", lastKnown: "Needs attention, as last known to this node",
+    badge: (count) => counted(count, "problem"),
+    healthyBut: (count) =>
+      `The members are healthy, but ${counted(count, "other problem needs", "other problems need")} attention`,
+    toCluster: "Show the cluster", paused: "The restored cluster is paused, so rules and retention do not run.",
+    /** The name of each kind of problem, and the text of its link. */
+    kinds: {
+      "failing-inspectors": ["Inspection", "Show the rule"], "stuck-inspections": ["Inspection", "Show pending files"],
+      directory: ["LDAP", "Test the directory"], syslog: ["Syslog", "Show forwarding"],
+      "missed-files": ["Missed files", "Show missed files"],
+      "broken-expectations": ["Expected files", "Show the expectation"],
+      "failed-events": ["Failed events", "Show failed events"], "lost-events": ["Lost events", "Show the rule"],
+      "retrying-events": ["Retrying", "Show waiting events"], "overdue-events": ["Overdue", "Show waiting events"],
+      "broken-rules": ["Broken rules", "Show the rule"],
+      backups: ["Backups", "Show backups"], paused: ["Paused", "Show backups"],
+    },
+  },
+  upTo: (count) => `up to ${number(count)}`,
+  notReporting: "There is no current report from this member, so its role, load and disk are unknown.",
+
+  transfers: {
+    none: ["No transfers yet",
+      "Onboard your first partner. Each upload and download then appears here, even if it is refused."],
+    noneIndexed: ["No transfers are indexed yet", "They appear here while the node reads the audit log."],
+    unnamed: "(no name)", namePlaceholder: "Text, or *.csv", anyFailure: "failed or undelivered",
+    times: (count) => `${number(count)} times`,
+    indexing: ({ done, total }) => `This node has indexed ${number(done)} of ${counted(total, "audit record")}, so `
+      + "recent transfers and steps may be missing.",
+    indexingFailed: (error) => `The transfer index of this node cannot be updated: ${error}`,
+    failed: { upload: "The upload failed", download: "The download failed" },
+    nowhere: "no longer stored", timeline: "Timeline",
+    cut: "This timeline is too long to show in full. The audit log has all records.",
+    toTransfer: "Show this transfer", toEvent: "Show the event", toUser: "Other transfers of this user",
+    steps: {
+      uploaded: "Uploaded", refused: "Refused", interrupted: "Interrupted", scanned: "Inspection", renamed: "Renamed",
+      moved: "Moved", copied: "Copied", action: "Rule action", downloaded: "Downloaded", replaced: "Replaced",
+      deleted: "Deleted", expired: "Expired", restored: "Restored",
+    },
+    failedDownload: "Download",
+    queued: "The event is queued for another attempt.", dropped: "The event was dropped and will not be retried.",
+  },
+  events: {
+    none: ["No events", "An event is created each time a rule's trigger and conditions match."],
+    toRules: "Go to Rules", about: (id) => `event ${id}`, attempts: "Attempts",
+    toTransfer: "Show the file's timeline", toTransfers: "Find the file in Transfers",
+    lost: (count) => `${counted(count, "event has", "events have")} been lost so far because a queue was full.`,
+  },
+  pending: {
+    none: ["No files are pending", "Files wait here while a rule inspects them in the background."],
+    gone: "This file is no longer pending. Its timeline shows what happened to it.",
+  },
+};

@@ -1,0 +1,144 @@
+"""The daily work in the panel: finding out what happened to a file, and fixing what needs attention."""
+
+import re
+import socket
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import pytest
+from playwright.sync_api import expect
+
+from tests.panel.steps import FAST_STATUS, MAKES_PICTURES, ONE_NODE, do, picture, row, visit
+from tests.panel.test_for_everybody import faults
+
+PHONE, DESKTOP = {"width": 320, "height": 700}, {"width": 1280, "height": 800}
+
+
+class Receiver(BaseHTTPRequestHandler):
+    def do_POST(self):
+        self.rfile.read(int(self.headers["content-length"]))
+        self.send_response(self.server.status)
+        self.send_header("content-length", "0")
+        self.end_headers()
+
+    def log_message(self, *_):
+        pass
+
+
+@pytest.fixture
+def receiver(cluster):
+    """The receiver of the rule erp, which fails until its `status` is changed. The rule scan has no scanner."""
+    with ThreadingHTTPServer(("127.0.0.1", 0), Receiver) as server, socket.socket() as scanner:
+        server.status = 503
+        threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
+        scanner.bind(("127.0.0.1", 0))  # it never listens
+        erp, icap = (f"127.0.0.1:{one.getsockname()[1]}" for one in (server.socket, scanner))
+        cluster.run("config", "set", "rules.allowed_hosts", f"{erp},{icap}")
+        cluster.run("rule", "add", "erp", "--on", "upload", "--names", "orders-*", "--attempts", "1",
+                    "--do", f"webhook url=http://{erp}/orders", "--do", "move to=done/")
+        cluster.run("rule", "add", "scan", "--on", "inspect", "--names", "*.doc", "--hold",
+                    "--do", f"icap url=icap://{icap}/scan")
+        yield server
+        server.shutdown()
+
+
+def check_layout(page, *state_badges):
+    """Asserts that axe-core finds nothing, and that a phone shows these badges without scrolling sideways."""
+    assert not faults(page)
+    page.set_viewport_size(PHONE)
+    assert page.evaluate("document.documentElement.scrollWidth") <= PHONE["width"], page.url
+    for badge in state_badges:
+        box = badge.bounding_box()
+        assert 0 <= box["x"] and box["x"] + box["width"] <= PHONE["width"], page.url
+    page.set_viewport_size(DESKTOP)
+
+
+def open_from_front_page(page, link):
+    page.locator("#verdict a").click()
+    page.get_by_role("link", name=link).click()
+
+
+@ONE_NODE
+@pytest.mark.timings(FAST_STATUS)
+def test_a_refused_upload_a_failed_delivery_and_a_missed_file(page, cluster, receiver, tmp_path):
+    page.goto("/")
+    expect(page.get_by_role("heading", name="The cluster is healthy")).to_be_visible()
+    expect(page.get_by_text("No transfers yet")).to_be_visible()
+
+    cluster.run("user", "set", "demo", "--names", "!*.exe")
+    cluster.run("expect", "add", "invoices", "--user", "demo", "--names", "invoice-*", "--collect-within", "1s")
+    names = ("invoice-0131.pdf", "orders-29.csv", "orders-30.csv", "orders-31.csv", "orders-32.csv", "contract.doc",
+             "setup.exe")
+    cluster.sftp("n1", "".join(f"-put {__file__} {name}\n" for name in names))
+    problems = page.get_by_role("list", name="Needs attention").get_by_role("listitem")
+    expect(problems).to_contain_text(["invoices", "1 file is stuck in inspection", "4 events of rule erp failed"])
+    expect(page.locator("#verdict")).to_have_text("3 problems")
+    visit(page, "cluster")
+    expect(page.locator(".verdict h2")).to_contain_text("3 other problems need attention")
+
+    # Why was the upload refused?
+    visit(page, "user?name=demo")
+    page.get_by_role("main").get_by_role("link", name="Transfers").click()
+    expect(row(page, "orders-31.csv").locator(".delivery")).to_have_text("failed")
+    expect(row(page, "setup.exe")).to_contain_text("name not allowed")
+    check_layout(page, row(page, "setup.exe").locator(".result .badge"), row(page, "-31").locator(".delivery .badge"))
+    picture(page, "transfers")
+    page.get_by_label("File name").fill("SETUP")
+    page.get_by_label("Result").select_option("failed")
+    page.get_by_label("Time range").select_option("24h")
+    page.get_by_role("button", name="Search").click()
+    expect(page.locator("td.file")).to_have_text(["setup.exe"])
+    row(page, "setup.exe").locator(".reason").click()
+    expect(page.get_by_text("The upload failed: name not allowed")).to_be_visible()
+
+    # A failed delivery is retried from its timeline, from a selection, and with all others of its rule.
+    receiver.status = 200
+    open_from_front_page(page, "Show failed events")
+    check_layout(page, row(page, "orders-31.csv").locator(".state .badge"))
+    row(page, "orders-31.csv").locator(".error").click()
+    expect(page.get_by_role("list", name="Attempts")).to_contain_text("503")
+    check_layout(page)
+    page.get_by_role("link", name="Show the file's timeline").click()
+    timeline = page.get_by_role("list", name="Timeline").get_by_role("listitem")
+    expect(timeline).to_contain_text(["by demo from 127.0.0.1", "503"])
+    check_layout(page)
+    do(page, timeline.last.get_by_role("button").get_attribute("aria-label"))
+    expect(timeline).to_contain_text(["Uploaded", "503", "200", "Moved from /demo/orders-31.csv"])
+    expect(timeline.get_by_role("button")).to_have_count(0)
+    if MAKES_PICTURES:
+        cluster.sftp("n1", f"get done/orders-31.csv {tmp_path}\n")
+        while not timeline.filter(has_text="Downloaded").count():
+            page.get_by_role("button", name="Refresh").click()
+        picture(page, "timeline")
+    page.get_by_role("link", name="/demo/done/orders-31.csv").click()
+    page.locator(".links").get_by_role("link", name="Transfers").click()
+    expect(page.locator("td.delivery").last).to_have_text("done")
+
+    open_from_front_page(page, "Show failed events")
+    row(page, "orders-29.csv").get_by_role("checkbox").check()
+    page.locator(".selection").get_by_role("button", name="Drop").click()
+    page.locator("dialog .primary").click()
+    expect(page.locator("td.what")).to_have_text(["upload /demo/orders-32.csv", "upload /demo/orders-30.csv"])
+    do(page, "Retry all failed")
+    expect(page.get_by_text("No matches")).to_be_visible()
+    visit(page, "transfers?name=orders-29")
+    page.get_by_role("link", name="orders-29.csv").click()
+    expect(page.get_by_text("The event was dropped")).to_be_visible()
+    expect(timeline.get_by_role("button")).to_have_count(0)
+
+    # A pending file is released.
+    open_from_front_page(page, "Show pending files")
+    check_layout(page, row(page, "contract.doc").locator("[data-is=stuck]"))
+    page.get_by_role("link", name="/demo/contract.doc").click()
+    expect(page.get_by_role("heading", name="contract.doc")).to_be_visible()
+    assert not faults(page)
+    do(page, "Release: /demo/contract.doc")
+    page.get_by_role("link", name="Show the file's timeline").click()
+    expect(timeline).to_contain_text([re.compile("Waiting for inspection"), "released"])
+
+    # The missed file is on the front page until it is dismissed.
+    expect(page.locator("#verdict")).to_have_text("1 problem")
+    open_from_front_page(page, "Show missed files")
+    expect(row(page, "invoice-0131.pdf").locator("[data-is=open]")).to_be_visible()
+    do(page, "Dismiss: 1")
+    expect(page.locator("#verdict")).to_have_text("ok")
