@@ -17,6 +17,7 @@ import { File, Files } from "./pages/files.js";
 import { Held, PendingFile } from "./pages/held.js";
 import { Rule, Rules } from "./pages/rules.js";
 import { Onboard } from "./pages/onboard.js";
+import { Reports } from "./pages/reports.js";
 import { Retention } from "./pages/retention.js";
 import { Bans, Sessions } from "./pages/sessions.js";
 import { Certificates, Documents, HostKeys, Options } from "./pages/settings.js";
@@ -38,6 +39,7 @@ const MENU = {
   activity: {
     transfers: [Transfers, "transfers"],
     expectations: [Expectations, "calendar"],
+    reports: [Reports, "chart"],
     sessions: [Sessions, "pulse"],
     uploads: [Uploads, "upload"],
     audit: [Audit, "log"],

@@ -7,6 +7,7 @@ import { action, counted, edit, listed, merged, sentence } from "./phrases.js";
 import { EXPECTATIONS } from "./texts/expectations.js";
 import { FORMS } from "./texts/forms.js";
 import { OVERVIEW } from "./texts/overview.js";
+import { REPORTS } from "./texts/reports.js";
 import { RULES } from "./texts/rules.js";
 import { SHELL } from "./texts/shell.js";
 import { USERS } from "./texts/users.js";
@@ -509,5 +510,6 @@ export const T = merged(
   USERS,
   EXPECTATIONS,
   RULES,
+  REPORTS,
   OVERVIEW,
 );

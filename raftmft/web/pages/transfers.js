@@ -13,6 +13,7 @@ import {
   badge, code, emptyState, errorNotice, facts, Filter, href, icon, Input, link, Loaded, PAGE_ROWS, pager, section,
   Table, text, TimeRange, timeRange, when, word,
 } from "../widgets.js";
+import { receiptButton } from "./reports.js";
 
 const WORDS = T.transfers;
 const MAX_DETAIL_CHARS = 100;
@@ -118,6 +119,7 @@ export function Transfer({ query: { id = "?" } }) {
       client_address: one.address, client: one.client, member: one.member, digest: code(one.digest), id: one.id,
     };
     return html`
+      ${receiptButton(one)}
       <h2 class="subject">
         ${text(one.name || WORDS.unnamed)}
         <span>${word(one.kind)} ${badge(one.result)}</span>

@@ -1,0 +1,29 @@
+"""A receipt and a report are downloaded from the panel, and the receipt verifies against the uploaded file."""
+
+from playwright.sync_api import expect
+
+from tests.panel.steps import ONE_NODE, row, visit
+
+
+def downloaded(page, button, folder):
+    with page.expect_download() as download:
+        page.get_by_role("button", name=button).click()
+    download.value.save_as(file := folder / download.value.suggested_filename)
+    return file
+
+
+@ONE_NODE
+def test_the_receipt_and_the_report_of_a_real_upload_are_downloaded(page, cluster, tmp_path):
+    (content := tmp_path / "orders.csv").write_bytes(bytes(range(256)) * 5000)
+    cluster.sftp("n1", f"put {content} orders.csv.filepart\nrename orders.csv.filepart orders.csv\n")
+    visit(page, "transfers?name=orders")
+    row(page, "orders.csv").get_by_role("link").click()
+    receipt = downloaded(page, "Download receipt", tmp_path)
+    (key := tmp_path / "audit.pub").write_bytes(cluster.run("audit", "key").stdout)
+    verified = cluster.run("transfer", "verify", str(receipt), "--key", str(key), "--file", str(content))
+    assert b"demo uploaded /orders.csv (1280000 bytes)" in verified.stdout
+
+    day = page.locator("main time").first.get_attribute("datetime")[:10]
+    visit(page, f"reports?period=week&zone=UTC&date={day}")
+    expect(row(page, "demo")).to_contain_text("1 file, 1.2 MiB")
+    assert ',1,1280000,' in downloaded(page, "Download CSV", tmp_path).read_text()
