@@ -23,7 +23,7 @@ from raftmft.node.admin.audit import iso
 from raftmft.node.admin.effective import EFFECTIVE, effective
 from raftmft.node.admin.fields import Field, limit_field, sort_fields
 from raftmft.node.admin.terms import body_of, shape_of, tidied
-from raftmft.node.audit.access import account_of
+from raftmft.node.audit.access import account_state
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest, Rejected
 from raftmft.node.host.clock import now_ms
@@ -191,7 +191,7 @@ class UsersApi:
             "has_totp": machine.totp.get(row.name) is not None, "files": row.files, "used_bytes": row.used_bytes,
             "partial_bytes": row.partial_bytes, "sessions": machine.sessions.count_of(row.uid),
             "keys": [_key(key) for key in machine.users.keys(row.name)],
-            "state": account_of(machine, row.name, now_ms()),
+            "state": account_state(row.enabled, fields.get("expires"), now_ms()),
             "last_login": last and iso(last.time_ms), "last_address": last and last.address,
         }
 

@@ -65,5 +65,9 @@ def account_of(machine: Machine, user: str, now_ms: int) -> str:
     """Returns the state of a user's account: "enabled", "disabled", "expired" or "removed"."""
     if (row := machine.users.get(user)) is None:
         return "removed"
-    expires = machine.profiles.of(user).own.get("expires")
-    return "disabled" if not row.enabled else "expired" if expires and moment_ms(expires) <= now_ms else "enabled"
+    return account_state(row.enabled, machine.profiles.of(user).own.get("expires"), now_ms)
+
+
+def account_state(is_enabled: bool, expires: str | None, now_ms: int) -> str:
+    """Returns "enabled", "disabled" or "expired" for an existing account with these settings."""
+    return "disabled" if not is_enabled else "expired" if expires and moment_ms(expires) <= now_ms else "enabled"
