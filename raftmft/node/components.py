@@ -364,7 +364,7 @@ class Components:
         self.audit_service = AuditService(self.state, self.epoch, self.fetcher.read, self.contents, self.vault,
                                           lambda: self.driver.status().role == "leader")
         self.transfers = Transfers(self.data_dir.transfer_index, self.state, self.epoch.barrier,
-                                   AuditReader(self.state.machine.path, self.fetcher.read), self.space.has_space,
+                                   AuditReader(self.state.machine.path, self.fetcher.read), lambda: self.space.disk,
                                    lambda: self._mode() == WITNESS, self.had_crashed)
         self.inviting = Inviting(self.seed, self.data_dir.certificates, self.epoch, self.view, self.keys.present)
         self.faults = Faults(self.me, self.links, self.view.facts, fault_injectors(self), self.not_ready)

@@ -21,7 +21,7 @@ from raftmft.core.audit.log import GENESIS
 from raftmft.errors import RaftmftError
 
 APPLICATION_ID = int.from_bytes(b"rmTi", "big")
-FORMAT = 2
+FORMAT = 3
 """Increase this with every change to the tables or to how records are interpreted. The index is then rebuilt."""
 BUSY_LIMIT_S = 10.0
 NONSENSE = (ValueError, TypeError, LookupError, AttributeError, OverflowError)
@@ -69,7 +69,8 @@ _TABLES = (
         no INTEGER PRIMARY KEY, user TEXT, session INTEGER, path TEXT, location TEXT, mark INTEGER)""",
     "CREATE INDEX pending_by_user ON pending (user, mark)",
     "CREATE TABLE partials (user TEXT, path TEXT, no INTEGER, PRIMARY KEY (user, path)) WITHOUT ROWID",
-    # indexing/actions.py
+    # indexing/actions.py. `reports` has the transfer that each record of a failure is about.
+    "CREATE TABLE reports (idx INTEGER, location TEXT, no INTEGER, PRIMARY KEY (idx, location)) WITHOUT ROWID",
     "CREATE TABLE events (id INTEGER PRIMARY KEY, owner INTEGER, transfer INTEGER, state TEXT)",
     "CREATE INDEX events_by_transfer ON events (transfer, state)",
     # blocks.py and terms.py

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import json
 import logging
+import math
 import os
 import sqlite3
 import subprocess
@@ -26,6 +27,7 @@ from typing import Any, TypeVar
 
 import trio
 
+from raftmft.coordination.swim import Disk
 from raftmft.core.audit.commands import AuditPack
 from raftmft.core.audit.log import AuditLog
 from raftmft.core.audit.packs import PackUnreadable
@@ -52,10 +54,11 @@ MAX_QUERY_BACKLOG = 16_384
 """The largest backlog that a query indexes itself."""
 WAIT_S, READ_WAIT_S = 2.0, 15.0
 """How long a query, and `read`, wait for the child process to reduce a larger backlog."""
+MAX_BACKLOG_IN_RESERVE = 65_536
 MAX_CATCH_UP_S = 8.0
 LINGER_S = 30.0
 """How long the child process waits for more work, so that a busy node does not start one for each batch."""
-AGAIN_S = 60.0
+AGAIN_S, GAPS_AGAIN_S = 10.0, 60.0
 MAX_EXIT_S = 5.0
 MAX_THREADS = 2
 MAX_GAPS_TRIED = 8
@@ -78,16 +81,16 @@ class Transfers:
     """
 
     def __init__(self, path: Path, state: ReplicatedState, barrier: Callable[[], Awaitable[None]], audit: AuditReader,
-                 has_space: Callable[[], bool] = lambda: True, is_witness: Callable[[], bool] = lambda: False,
+                 disk: Callable[[], Disk] = lambda: Disk.FINE, is_witness: Callable[[], bool] = lambda: False,
                  had_crashed: bool = False) -> None:
         self._path, self._machine, self._barrier, self._audit = path, state.machine, barrier, audit
-        self._has_space, self._is_witness, self._had_crashed = has_space, is_witness, had_crashed
+        self._disk, self._is_witness, self._had_crashed = disk, is_witness, had_crashed
         self._done: int | None = None
         """The number of indexed records, or None until the file has been checked against the log."""
         self._problem = ""
         self._generation = 0
         """Counts the times that the file was deleted."""
-        self._gaps_due, self._gaps_tried_s = False, -AGAIN_S
+        self._gaps_due, self._gaps_tried_s = False, -math.inf
         self._writing, self._threads = trio.Lock(), trio.CapacityLimiter(MAX_THREADS)
         self._due, self._advanced, self._child_work = trio.Event(), trio.Event(), trio.CancelScope()
         state.subscribe(self._applied, (AuditPack, Logout))
@@ -95,7 +98,7 @@ class Transfers:
     # --- queries -------------------------------------------------------------------------------------------------
     async def page(self, query: TransferQuery) -> Page:
         """Returns the newest transfers that match a query."""
-        page, completeness = await self._query(lambda db: search.page(db, query))
+        page, completeness = await self._query(lambda db: search.page(db, query), WAIT_S)
         return replace(page, completeness=completeness)
 
     async def get(self, transfer_id: str) -> Transfer | None:
@@ -120,7 +123,7 @@ class Transfers:
             no = search.key_of(db, transfer_id)
             return None if no is None else timeline_of(db, no)
 
-        timeline, completeness = await self._query(find)
+        timeline, completeness = await self._query(find, WAIT_S)
         if timeline is None and completeness.indexing:
             raise Indexing(completeness)
         return timeline and replace(timeline, completeness=completeness)
@@ -145,7 +148,7 @@ class Transfers:
                     known = PackFilter(stack.enter_context(closing(database.open_reader(self._path))))
             yield known
 
-    async def _query(self, work: Callable[[sqlite3.Connection], T], wait_s: float = WAIT_S) -> tuple[T, Completeness]:
+    async def _query(self, work: Callable[[sqlite3.Connection], T], wait_s: float) -> tuple[T, Completeness]:
         def run() -> tuple[T, Position, list[str]]:
             with closing(database.open_reader(self._path)) as db:
                 return work(db), database.position_of(db), warnings_of(db)
@@ -166,7 +169,7 @@ class Transfers:
                 if is_last:
                     raise RaftmftError(f"the transfer index of this node cannot be read: {self._problem or error}; "
                                        "see the node's log, or ask another node") from None
-        if warnings and trio.current_time() - self._gaps_tried_s >= AGAIN_S:
+        if warnings and trio.current_time() - self._gaps_tried_s >= GAPS_AGAIN_S:
             self._gaps_due, self._gaps_tried_s = True, trio.current_time()
             self._due.set()
         if position.records >= total:
@@ -197,7 +200,8 @@ class Transfers:
                     self._report(self._done, NO_SPACE)
                     return
                 try:
-                    self._report(await trio.to_thread.run_sync(self._index, total), "")
+                    done = await trio.to_thread.run_sync(self._index, total)
+                    self._report(done, "" if total or self._done is None else self._problem)
                     return
                 except FAILURES as error:
                     if not await self._failed(error):
@@ -260,26 +264,27 @@ class Transfers:
     def _backlog(self) -> int:
         return self._machine.audit_archive.records - (self._done or 0)
 
+    def _has_space(self) -> bool:
+        """A disk that takes no more content still has a reserve. A little of it is used to show the refused uploads."""
+        disk = self._disk()
+        return disk.has_space or (disk is not Disk.STUCK and self._backlog() <= MAX_BACKLOG_IN_RESERVE)
+
     def _applied(self, *_: object) -> None:
         if self._backlog() >= BACKGROUND_RECORDS and not self._is_witness():
             self._due.set()
 
     async def _index_backlog(self) -> None:
-        if self._done is None:
-            await self._in_thread(0)
+        """Runs the child process. After a failure, it waits and asks for another attempt."""
+        await self._in_thread(0)  # checks the file, after any query that is indexing
         try:
-            if self._done is not None:
+            if self._done is not None and self._backlog() >= BACKGROUND_RECORDS:
                 await self._run_child()
         except (*FAILURES, trio.BrokenResourceError) as error:
             async with self._writing:
-                if await self._failed(error):
-                    self._due.set()
-            await self._in_thread(0)
-            if is_damage(error) and self._generation < 2:
-                return
-            self._report(self._done, self._problem or str(error))
-        if self._problem:
+                await self._failed(error)
+        if self._problem or self._done is None:
             await trio.sleep(AGAIN_S)
+            self._applied()
 
     async def _run_child(self) -> None:
         """Runs a child process until it has had no work for LINGER_S, or a query has taken over."""

@@ -38,6 +38,9 @@ class Actions:
 
     def _cause(self, location: str, cause: int) -> tuple[int, int]:
         """Returns the transfer whose timeline has the file, and the transfer that caused the event. Both may be 0."""
+        report = self._db.execute("SELECT no FROM reports WHERE idx = ? AND location = ?", (cause, location)).fetchone()
+        if report is not None:
+            return report[0], report[0]
         place = self._writer.places.last(location, cause)
         moved: str | None = location
         after = cause

@@ -46,6 +46,8 @@ class Failures:
         recent = self._writer.session(record).failures
         recent.append([kind, record.path, location, no, record.time, failure.reason, [source]])
         del recent[:-MAX_RECENT]
+        if source == REPORT:
+            self.reported(record, no)
         return no
 
     def complete(self, recent: list[Any], record: Record, source: str, location: str, failure: Failure) -> int:
@@ -56,6 +58,7 @@ class Failures:
         no, sources = recent[3], recent[6]
         columns: dict[str, Any] = {}
         if source == REPORT:
+            self.reported(record, no)
             columns |= {"reason": failure.reason, "path": record.path, "label": label_of(location)}
         if source == REFUSAL and REPORT not in sources:
             columns["reason"] = failure.reason
@@ -68,6 +71,10 @@ class Failures:
         recent[5] = columns.get("reason", recent[5])
         sources.append(source)
         return int(no)
+
+    def reported(self, record: Record, no: int) -> None:
+        """Remembers the transfer that a report is about, because the report may trigger rules."""
+        self._writer.db.execute("INSERT OR REPLACE INTO reports VALUES (?,?,?)", (record.idx, record.location, no))
 
     def unexplained(self, record: Record, kind: str) -> Failure | None:
         """Completes the rows that a report describes. Returns the failures in it that have no row yet, or None."""

@@ -11,7 +11,7 @@ from raftmft.core.fs.fresh_uploads import FRESH_MS
 from raftmft.node.transfers.indexing.failures import ENDING, REFUSAL, REPORT, Failures
 from raftmft.node.transfers.indexing.places import Place, mark_of
 from raftmft.node.transfers.indexing.sessions import bounded
-from raftmft.node.transfers.indexing.writer import Record, Writer, label_of, packed
+from raftmft.node.transfers.indexing.writer import Record, Scan, Writer, label_of, packed
 from raftmft.node.transfers.model import FAILED, OK, PENDING, UPLOAD
 from raftmft.text.amounts import size_text
 
@@ -22,7 +22,10 @@ _UPLOAD_COMMANDS = ("BeginUpload", "Publish", "ScreenedPublish", "Checkpoint", "
 
 
 class Opened(NamedTuple):
-    """A file that is open for writing, with the position of its `open` record. `size` is what it had at that time."""
+    """A file that is open for writing, with the position of its `open` record. `size` is what it had at that time.
+
+    With `may_have_failed`, a failure of its path was reported. Reports are delayed, so it may be an earlier one's.
+    """
 
     location: str
     size: int
@@ -30,6 +33,7 @@ class Opened(NamedTuple):
     idx: int
     time: int
     hash: str
+    may_have_failed: bool = False
 
 
 class Uploads:
@@ -71,10 +75,11 @@ class Uploads:
 
     def failed(self, record: Record) -> None:
         """Handles `upload_failed`."""
-        if self._writer.take_note(record, "pending refused"):
-            return  # the `inspect` record before it has already failed the pending file's row
-        if (failure := self._failures.unexplained(record, UPLOAD)) is not None:
-            self._close(record)
+        if no := self._writer.take_note(record, "pending refused"):  # the preceding `inspect` record has failed its row
+            self._failures.reported(record, no)
+        elif (failure := self._failures.unexplained(record, UPLOAD)) is not None:
+            if (opened := self._close(record)) is not None:
+                self._writer.session(record).writes[record.path] = list(opened._replace(may_have_failed=True))
             self._failures.add(record, UPLOAD, REPORT, record.location if record.path else "", failure)
 
     def partial(self, record: Record) -> None:
@@ -133,30 +138,22 @@ class Uploads:
             if arrived is not None and arrived.idx == record.idx:  # a rule's move is recorded before its inspection
                 writer.step(arrived.upload, record, "accepted", location, detail=outcome)
             else:
-                writer.note(record, "scan", [record.no, "accepted", outcome, record.path])
+                writer.note(record, "scan", Scan(record.no, "accepted", outcome, record.path))
         else:
             self._refused(record)
 
     def _refused(self, record: Record) -> None:
         writer, outcome, location = self._writer, record.outcome, record.location
-        quarantine = record.target if outcome.startswith("quarantined") else None
-        if quarantine:
+        scan = _rejection(record)
+        if scan.quarantine:
             location = writer.mounts.label(record.user, record.path) or f"/{record.user}{record.path}"
-        failure, there = Failure("scan result", outcome), self._places.current(location)
-        was_synced = there is not None and writer.columns(there.upload, "session") == (record.session,)
-        if not (record.path in writer.session(record).writes or was_synced
-                or self._failures.find(record, UPLOAD, REFUSAL, location, failure.reason)):
-            writer.note(record, "scan", [record.no, "rejected", outcome, record.path])
-            return
-        no = self._fail(record, REFUSAL, location, failure)
-        writer.change(no, size=record.size, digest=packed(record.digest))
-        writer.step(no, record, "rejected", location, detail=outcome)
-        self._quarantine(record, no, quarantine)
-
-    def _quarantine(self, record: Record, no: int, location: str | None) -> None:
-        if location:
-            self._writer.step(no, record, "quarantined", location)
-            self._writer.arrive(record, location, no, mark_of(record.digest), None)
+        failure = Failure("scan result", outcome)
+        writer.note(record, "scan", scan)
+        if record.path in writer.session(record).writes or self._failures.find(
+                record, UPLOAD, REFUSAL, location, failure.reason):
+            no = self._fail(record, REFUSAL, location, failure)
+            writer.change(no, size=record.size, digest=packed(record.digest))
+            writer.attach_scan(no, record, location)
 
     def _pending(self, record: Record) -> tuple[int, str] | None:
         """Returns the key and location of the pending file that an `inspect` record is about.
@@ -192,9 +189,9 @@ class Uploads:
             writer.note(record, "released", no)
         elif outcome.startswith(_REFUSED):
             writer.change(no, record, result=FAILED, reason="scan result", detail=outcome)
-            writer.step(no, record, "rejected", location, detail=outcome)
-            writer.note(record, "pending refused", True)
-            self._quarantine(record, no, record.target if outcome.startswith("quarantined") else None)
+            writer.note(record, "pending refused", no)
+            writer.note(record, "scan", _rejection(record))
+            writer.attach_scan(no, record, location)
         else:
             reason = "scan result" if outcome.startswith("dropped by") else "error"
             writer.change(no, record, result=FAILED, reason=reason, detail=outcome)
@@ -218,10 +215,8 @@ class Uploads:
 
     def final_rename_refused(self, record: Record, no: int) -> None:
         """Marks an upload as failed whose temporary file is removed because it could not get its final name."""
-        scan = self._writer.take_note(record, "scan")
-        if scan is not None:
-            self._writer.step(no, record._replace(no=scan[0]), "rejected", record.location, detail=scan[2])
-            self._writer.change(no, alias=scan[3])
+        if (scan := self._writer.attach_scan(no, record, record.location)) is not None:
+            self._writer.change(no, alias=scan.path)
         reason = ("scan result" if scan else "retention" if self._writer.take_note(record, "protected")
                   else "exists" if record.outcome.endswith(" exists") else "permission")
         self._writer.change(no, record, result=FAILED, reason=reason, detail=record.outcome,
@@ -277,7 +272,8 @@ class Uploads:
         """Adds or completes the row of a failed upload. A file that is still open has no row yet."""
         if (opened := self._close(record)) is not None:
             location = opened.location
-        elif (recent := self._failures.find(record, UPLOAD, source, location, failure.reason)) is not None:
+        recent = self._failures.find(record, UPLOAD, source, location, failure.reason)
+        if recent is not None and (opened is None or opened.may_have_failed):
             return self._failures.complete(recent, record, source, location, failure)
         return self._failures.add(record, UPLOAD, source, location, failure)
 
@@ -291,3 +287,8 @@ class Uploads:
         began = record._replace(idx=opened.idx, time=opened.time, path=path, size=None, digest=None, no=opened.no,
                                 hash=bytes.fromhex(opened.hash))
         self._failures.add(began, UPLOAD, ENDING, opened.location, failure)
+
+
+def _rejection(record: Record) -> Scan:
+    quarantine = record.target if record.outcome.startswith("quarantined") else None
+    return Scan(record.no, "rejected", record.outcome, record.path, quarantine, mark_of(record.digest))

@@ -50,6 +50,17 @@ class Record(NamedTuple):
         return self.label or f"/{self.user}{self.path}"
 
 
+class Scan(NamedTuple):
+    """The result of an inspection, until a later record shows which file it is about. `what` is its kind of step."""
+
+    no: int
+    what: str
+    outcome: str
+    path: str
+    quarantine: str | None = None
+    mark: int = 0
+
+
 @dataclass
 class State:
     """The indexer's own variables, in JSON's types.
@@ -158,11 +169,16 @@ class Writer:
                 owner, record.no, what, record.idx, record.time, record.user, self.client_of(record), location, source,
                 detail, event, other))
 
-    def attach_scan(self, owner: int, record: Record, location: str) -> None:
-        """Adds the result of an inspection that was recorded earlier in the same Raft entry, if there is one."""
-        if (scan := self.take_note(record, "scan")) is not None:
-            no, what, outcome, _ = scan
-            self.step(owner, record._replace(no=no), what, location, detail=outcome)
+    def attach_scan(self, owner: int, record: Record, location: str) -> Scan | None:
+        """Adds and returns the result of an inspection that was noted in the same Raft entry, if there is one."""
+        if (note := self.take_note(record, "scan")) is None:
+            return None
+        scan = Scan(*note)
+        self.step(owner, record._replace(no=scan.no), scan.what, location, detail=scan.outcome)
+        if scan.quarantine:
+            self.step(owner, record._replace(no=scan.no), "quarantined", scan.quarantine)
+            self.places.put(scan.quarantine, record.idx, owner, scan.mark)
+        return scan
 
     def arrive(self, record: Record, location: str, upload: int, mark: int, there: Place | None) -> None:
         """Puts a file at a location. `there` is the file that is currently at the location, which it replaces."""
