@@ -48,6 +48,7 @@ BENCHMARKS = {
     },
     "admin": {
         "audit-log": "Size, query time and proof time of an audit log with ten million records",
+        "transfer-search": "Build time, size and search times of the transfer index with ten million records",
         "panel": "Response times of the control panel and /metrics with a large state",
         "hardening": "Algorithms, refused requests and login limits, compared with sshd",
     },

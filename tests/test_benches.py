@@ -64,7 +64,8 @@ def test_the_list_names_every_benchmark(capsys: pytest.CaptureFixture[str]) -> N
 
 
 @pytest.mark.parametrize("name, suggestion", [
-    ("failovr", "failover"), ("etcd", "etcd-commits or etcd-reads"), ("admin", "audit-log or panel or hardening")])
+    ("failovr", "failover"), ("etcd", "etcd-commits or etcd-reads"),
+    ("admin", "audit-log or transfer-search or panel or hardening")])
 def test_an_unknown_name_gets_a_suggestion(name: str, suggestion: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main([name]) == 2
     assert f"Did you mean {suggestion}?" in capsys.readouterr().err
@@ -92,6 +93,12 @@ def test_audit_log(tmp_path: Path) -> None:
     unpacked, packed = run("audit-log", "--records", "3000", "--unpacked", "1000", "--keep", "512",
                            "--dir", str(tmp_path))
     assert json.loads(packed)["packs"] > json.loads(unpacked)["packs"] == 0
+
+
+@pytest.mark.soak
+def test_transfer_search(tmp_path: Path) -> None:
+    (line,) = run("transfer-search", "--records", "30000", "--dir", str(tmp_path))
+    assert json.loads(line)["transfer list, ms"]["rare infix"] > 0
 
 
 @pytest.mark.soak

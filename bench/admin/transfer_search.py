@@ -1,0 +1,199 @@
+"""Measures how long the transfer index takes to build, its size, and the time of searches by user and name.
+
+The benchmark runs the admin API and the index's child process without a network. It writes the audit packs directly,
+without the commands that would cause their records, and keeps the last 20,000 records in the state. Reads are served
+from the page cache. Each session belongs to one of 1,000 users, uploads two files and downloads one of them. A third of
+the sessions are those of one user, whose files have their own prefix and suffix. One upload in 200 is refused.
+
+It prints one line of JSON. The searches of the audit log are timed twice, without the index and with it.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import random
+import resource
+import tempfile
+import time
+from collections.abc import Awaitable, Callable, Iterator
+from functools import partial
+from hashlib import sha256
+from itertools import islice
+from pathlib import Path
+from statistics import median
+from typing import Any
+
+import trio
+
+from raftmft.core.audit import packs
+from raftmft.core.audit.log import FIELDS, line_of
+from raftmft.core.audit.query import keys_of
+from raftmft.core.commands import FeatureRaise, MemberBoot
+from raftmft.core.features import LEVELS
+from raftmft.node.admin.audit import AuditApi
+from raftmft.node.admin.transfers import TransfersApi
+from raftmft.node.audit.reading import AuditReader
+from raftmft.node.transfers.service import MAX_QUERY_BACKLOG, Transfers
+from tests.node.api_world import MEMBERS, NOW_MS, Client, World
+
+USERS, FOLDERS, UNPACKED, ROUNDS, ENOUGH_S = 1000, 100, 20_000, 5, 1.0
+RARE_USER, RARE_NAME = "auditor", "Annual Report.pdf"
+SEARCHES: dict[str, dict[str, str]] = {
+    "newest": {},
+    "common user": {"user": "bulk"},
+    "ordinary user": {"user": "partner7"},
+    "rare user": {"user": RARE_USER},
+    "absent user": {"user": "nobody"},
+    "exact name": {"name": RARE_NAME},
+    "rare prefix": {"name": "annual*"},
+    "rare suffix": {"name": "*.pdf"},
+    "rare infix": {"name": "*report*"},
+    "digits": {"name": "*1234567*"},
+    "absent name": {"name": "order-0.csv"},
+    "absent infix": {"name": "*nowhere*"},
+    "absent letter": {"name": "*q*"},
+    "common suffix": {"name": "*.csv"},
+    "common parts that never meet": {"name": "order-*.xml"},
+    "common user and name that never meet": {"user": "bulk", "name": "*.csv"},
+    "absent path": {"name": "/orders/*nowhere*"},
+    "failed": {"failed": "true"},
+    "failed, of a user": {"failed": "true", "user": "partner7"},
+    "failed, absent name": {"failed": "true", "name": "*nowhere*"},
+    "downloads, absent name": {"kind": "download", "name": "*nowhere*"},
+    "folder": {"folder": "folder7"},
+}
+AUDIT_QUERIES = {"ordinary user": {"user": "partner7"}, "rare user": {"user": RARE_USER},
+                 "absent user": {"user": "nobody"}, "rare path": {"path": f"/orders/{RARE_NAME}"}}
+AUDIT_SEARCHES = {"ordinary user": {"user": "partner7"}, "rare user": {"user": RARE_USER},
+                  "rare name": {"contains": "annual report"}, "absent name": {"contains": "nowhere"}}
+Fields = tuple[Any, ...]
+
+
+def sessions(index: int, rare_at: int) -> Iterator[Fields]:
+    """Yields records from a Raft index on. The session that begins at or after `rare_at` has the rare values."""
+    rng, time_ms = random.Random(1), NOW_MS
+    while True:
+        number, is_bulk, is_rare = rng.randrange(USERS), rng.random() < 1 / 3, 0 < rare_at <= index
+        user = RARE_USER if is_rare else "bulk" if is_bulk else f"partner{number}"
+        who = (MEMBERS[number % 3].id, f"10.0.{number >> 8}.{number & 255}:{32768 + rng.getrandbits(14)}", index + 1)
+        steps: list[Fields] = [("login", None, "publickey", None, None, "ok")]
+        for _ in range(2):
+            name = ("invoice-{}.xml" if is_bulk else "order-{}.csv").format(rng.getrandbits(30))
+            path = f"/orders/{RARE_NAME if is_rare else name}"
+            size, digest = rng.getrandbits(22), rng.randbytes(32).hex()
+            label = f"/:folder{number % FOLDERS}{path}" if not is_bulk and number < USERS // 4 else None
+            steps.append(("open", path, label, 0, None, "ok, to write"))
+            steps.append(("publish", path, label, size, digest, "ok") if len(steps) > 2 or rng.random() > 0.01 else (
+                "upload_failed", path, label, size, None, "quota: the quota is used up"))
+        steps += [("open", path, label, size, digest, "ok"), ("read_end", path, None, size, digest, "ok"),
+                  ("logout", None, None, None, None, "closed")]
+        rare_at *= not is_rare
+        for kind, its_path, target, *rest in steps:
+            index, time_ms = index + 1, time_ms + rng.getrandbits(12)
+            yield (index, time_ms, kind, user, its_path, target, *who, *rest)
+
+
+def write_log(world: World, records: int, folder: Path) -> None:
+    """Extends the world's audit log to this many records. Each pack is a file in `folder`, named by its id."""
+    state, db = world.machine._state, world.machine._db
+    earlier = [tuple(record[name] for name in FIELDS) for record in world.machine.audit.query()]
+    new = sessions(state.applied, records // 3)
+    count, head, last = 0, bytes(32), earlier[-1]
+    db.execute("BEGIN")
+    db.execute("DELETE FROM audit")
+    while count < records:
+        is_packed = records - count >= UNPACKED + packs.MAX_RECORDS
+        batch = [*earlier, *islice(new, (packs.MAX_RECORDS if is_packed else records - count) - len(earlier))]
+        lines, previous, earlier, last = [line_of(fields) for fields in batch], head, [], batch[-1]
+        hashes = [head := sha256(head + line).digest() for line in lines]
+        if is_packed:
+            data = packs.encode(lines) or b""
+            (folder / head.hex()).write_bytes(data)
+            keys = {key for fields in batch for key in keys_of(dict(zip(FIELDS[:6], fields, strict=False)))}
+            db.execute("INSERT INTO audit_packs VALUES (?,?,?,?,?,?,?,?,?,?,?,?)", (
+                last[0], count, len(batch), batch[0][0], last[0], batch[0][1], last[1], previous, head, bytes(32),
+                len(data), head))
+            db.execute("INSERT INTO audit_blooms VALUES (?,?)", (last[0], packs.bloom_of(keys)))
+        else:
+            db.executemany("INSERT INTO audit VALUES (?,0,?,?,?,?,?,?,?,?,?,?,?,?)",
+                           [(*fields, chained) for fields, chained in zip(batch, hashes, strict=True)])
+        count += len(batch)
+    state.audit_count, state.audit_head = count, head
+    state.applied, state.now_ms = last[:2]
+    state.save()
+    db.execute("COMMIT")
+
+
+async def usual_ms(work: Callable[[], Awaitable[object]]) -> float:
+    times: list[float] = []
+    while len(times) < ROUNDS and sum(times) < ENOUGH_S:
+        began = time.perf_counter()
+        await work()
+        times.append(time.perf_counter() - began)
+    return round(1000 * median(times), 1)
+
+
+async def search_audit(client: Client, **query: Any) -> None:
+    """Searches like the panel, until it has one page of records."""
+    missing, before = 100, {}
+    while missing > 0:
+        step = await client.get("/api/v1/audit/search", **query, **before, limit=missing)
+        if step["next"] is None:
+            return
+        missing, before = missing - len(step["records"]), {"before": step["next"]}
+
+
+async def time_audit(client: Client) -> dict[str, float]:
+    asked = {**{f"query, {name}": partial(client.get, "/api/v1/audit", newest="true", **query)
+                for name, query in AUDIT_QUERIES.items()},
+             **{f"search, {name}": partial(search_audit, client, **query) for name, query in AUDIT_SEARCHES.items()}}
+    return {name: await usual_ms(work) for name, work in asked.items()}
+
+
+def cpu_s() -> float:
+    return time.process_time() + sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+
+
+async def measure(folder: Path, records: int, compares: bool) -> dict[str, Any]:
+    async def fetch(chunk_id: bytes) -> bytes:
+        return (folder / chunk_id.hex()).read_bytes()
+
+    world = World(folder)
+    for member in MEMBERS:
+        world.ok(MemberBoot(member.id, b"nonce", "1", LEVELS[-1].number))
+    world.ok(FeatureRaise(LEVELS[-1].number))
+    write_log(world, records, folder)
+    reader, path = AuditReader(world.machine.path, fetch), folder / "transfers.db"
+    transfers = Transfers(path, world.state, world.barrier, reader)
+    client = Client([*TransfersApi(world.state, transfers).operations(),
+                     *AuditApi(world.state, world, reader, transfers.pack_filter).operations()])
+    without = await time_audit(client) if compares else None
+    began_s, began_cpu_s = time.perf_counter(), cpu_s()
+    async with trio.open_nursery() as nursery:
+        if records > MAX_QUERY_BACKLOG:
+            nursery.start_soon(transfers.run)
+        while progress := (await client.get("/api/v1/transfers", limit=1))["indexing"]:
+            assert not progress["error"], progress
+        build_s = time.perf_counter() - began_s
+        nursery.cancel_scope.cancel()
+    build_cpu_s, size = cpu_s() - began_cpu_s, sum(file.stat().st_size for file in folder.glob("transfers.db*"))
+    (rare,) = (await client.get("/api/v1/transfers", user=RARE_USER, kind="download"))["transfers"]
+    searches = {**SEARCHES, "absent name, since a time": {"name": "*nowhere*", "since": rare["time"]}}
+    return {"records": records, "build, s": round(build_s, 1), "build, CPU s": round(build_cpu_s, 1),
+            "index, bytes per record": round(size / records),
+            "transfer list, ms": {name: await usual_ms(partial(client.get, "/api/v1/transfers", **query))
+                                  for name, query in searches.items()},
+            "transfer show, ms": await usual_ms(partial(client.get, f"/api/v1/transfers/{rare['id']}")),
+            "audit without the index, ms": without, "audit with the index, ms": await time_audit(client)}
+
+
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--records", type=int, default=10_000_000, help="records in the audit log")
+    parser.add_argument("--no-comparison", action="store_true", help="do not time the audit log without the index")
+    parser.add_argument("--dir", help="directory for the data, on a real disk (default: the temporary directory)")
+
+
+def run(options: argparse.Namespace) -> None:
+    with tempfile.TemporaryDirectory(dir=options.dir) as folder:
+        print(json.dumps(trio.run(measure, Path(folder), options.records, not options.no_comparison)), flush=True)
