@@ -27,8 +27,7 @@ from raftmft.files.write.upload import Upload
 from raftmft.store.errors import StoreFull
 from raftmft.text.display import clipped
 from raftmft.text.wording import reworded
-from raftmft.wire.worker.failures import UPLOAD as UPLOAD
-from raftmft.wire.worker.failures import ConfirmFailures, OperationFailed
+from raftmft.wire.worker.failures import UPLOAD, ConfirmFailures, OperationFailed
 
 MAX_UNCONFIRMED = 256
 """Limits a session's reports that the node may not have read. Notifications have no flow control of their own."""

@@ -116,7 +116,7 @@ class FileSession:
         self._inline = InlineUploads(services.inline, self._lookup, user, self._handles, self._new_upload)
         self._attrs = AttrSetter(self._lookup, user, self._new_upload)
         self._ids = operation_ids.OperationIds()
-        self.failures = FailureReporter(services.link, user)
+        self._failures = FailureReporter(services.link, user)
 
     # --- names ---------------------------------------------------------------------------------------------------
     async def stat(self, path: bytes, *, follow: bool = True) -> FileAttrs:
@@ -153,19 +153,19 @@ class FileSession:
     async def mkdir(self, path: bytes, mode: int | None = None) -> None:
         """Creates a directory."""
         self._begin()
-        async with self.failures.of(MKDIR, path):
+        async with self._failures.of(MKDIR, path):
             await self._ask(MakeDirectory(self.user.id, await self._resolve(path, Slash.IGNORED), _permissions(mode)))
 
     async def rmdir(self, path: bytes) -> None:
         """Removes an empty directory."""
         self._begin()
-        async with self.failures.of("rmdir", path):
+        async with self._failures.of("rmdir", path):
             await self._ask(RemoveDirectory(self.user.id, await self._resolve(path, Slash.IGNORED)))
 
     async def remove(self, path: bytes) -> None:
         """Removes a file or link. The login's uploads to that name continue without a name."""
         self._begin()
-        async with self.failures.of("remove", path):
+        async with self._failures.of("remove", path):
             self.user.removed(await self._ask(Remove(self.user.id, await self._resolve(path, Slash.ITSELF))))
 
     async def rename(self, source: bytes, target: bytes, *, replace: bool) -> None:
@@ -173,27 +173,27 @@ class FileSession:
         self._begin()
         if target.endswith(b"/"):  # this requires the source to be a directory
             source += b"/"
-        async with self.failures.of("rename", source, target):
+        async with self._failures.of("rename", source, target):
             await self._ask(Rename(self.user.id, await self._resolve(source, Slash.ITSELF),
                                    await self._resolve(target, Slash.IGNORED), replace))
 
     async def symlink(self, path: bytes, target: bytes) -> None:
         """Creates a symbolic link at `path`."""
         self._begin()
-        async with self.failures.of("symlink", path):
+        async with self._failures.of("symlink", path):
             await self._ask(Symlink(self.user.id, await self._resolve(path, Slash.ITSELF), target))
 
     async def hard_link(self, source: bytes, target: bytes) -> None:
         """Gives the file at `source` the additional name `target`."""
         self._begin()
-        async with self.failures.of("link", source, target):
+        async with self._failures.of("link", source, target):
             await self._ask(HardLink(self.user.id, await self._resolve(source, Slash.ITSELF),
                                      await self._resolve(target, Slash.ITSELF)))
 
     async def set_attrs(self, path: bytes, attrs: FileAttrs, *, follow: bool = True) -> None:
         """Sets the attributes that are not None. A new size publishes a new version of the file."""
         self._begin()
-        async with self.failures.of("setstat", path):
+        async with self._failures.of("setstat", path):
             resolved = await self._lookup.resolve(path)
             if self._inline.of_login():
                 with suppress(Refused):  # the request below is refused for the same reason, and reports it
@@ -207,7 +207,7 @@ class FileSession:
     async def open_directory(self, path: bytes) -> Directory:
         """Opens a directory for `read_directory`. End it with `commit` or `abort`."""
         self._begin()
-        async with self.failures.of("list", path):
+        async with self._failures.of("list", path):
             resolved = await self._resolve(path, Slash.IGNORED)
             self._handles.check_limit()
             return self._handles.add(await self._lookup.open_directory(resolved))
@@ -220,14 +220,14 @@ class FileSession:
         self._begin()
         if not isinstance(directory, Directory):
             raise FileError(Reason.FAILED)
-        async with self.failures.of("list", directory):
+        async with self._failures.of("list", directory):
             await self._lookup.read_directory(directory, accept)
 
     async def entries(self, where: bytes | Directory) -> AsyncIterator[tuple[bytes, FileAttrs]]:
         """Yields the names and attributes in a directory, without "." and "..". It needs no open handle."""
         self._begin()
         if isinstance(where, bytes):
-            async with self.failures.of("list", where, may_be_missing=True):  # a pattern also matches files
+            async with self._failures.of("list", where, may_be_missing=True):  # a pattern also matches files
                 where = await self._lookup.open_directory(await self._resolve(where))
         batch: list[tuple[bytes, FileAttrs]] = []
 
@@ -238,7 +238,7 @@ class FileSession:
             return True
 
         while True:
-            async with self.failures.of("list", where):
+            async with self._failures.of("list", where):
                 await self._lookup.read_directory(where, accept)
             if not batch:
                 return
@@ -256,6 +256,10 @@ class FileSession:
         """Begins an upload, or joins the one that this session has open at the path. `mode` is that of a new file."""
         return await self._open(self._open_write(path, how, mode), path, is_upload=True)
 
+    async def report_refused_upload(self, path: bytes, error: FileError) -> None:
+        """Reports an upload that the protocol has refused without opening it, for the audit log."""
+        await self._failures.report(UPLOAD, path, error)
+
     async def _open(self, opening: Coroutine[object, None, Handle], path: bytes, *, is_upload: bool) -> Handle:
         self._begin()
         began_s = time.monotonic()
@@ -264,7 +268,7 @@ class FileSession:
         except FILE_ERRORS as error:
             if isinstance(error, RaftmftError):
                 self._traffic.ended(is_upload, REFUSED if isinstance(error, Refused) else FAILED, began_s)
-            await self.failures.report(UPLOAD if is_upload else DOWNLOAD, path, error)
+            await self._failures.report(UPLOAD if is_upload else DOWNLOAD, path, error)
             raise
 
     async def _open_read(self, raw: bytes) -> Handle:
@@ -363,7 +367,7 @@ class FileSession:
                 await writable(await self._ordinary(handle)).write(offset, data)
             except FILE_ERRORS as error:
                 note_refused_write(handle, offset + len(data))
-                await self.failures.report("write", handle, error)
+                await self._failures.report("write", handle, error)
                 raise
 
     async def discard(self, size: int) -> None:
@@ -375,7 +379,7 @@ class FileSession:
     async def sync(self, handle: Handle) -> None:
         """Publishes what was written to an upload, and leaves it open. Does nothing for other handles."""
         self._begin()
-        async with self.failures.of("fsync", handle):
+        async with self._failures.of("fsync", handle):
             if isinstance(handle, InlineHandle) and await self._inline.publish(handle, goes_on=True):
                 return
             if isinstance(handle := await self._ordinary(handle), WriteHandle):
@@ -384,7 +388,7 @@ class FileSession:
     async def copy(self, source: Handle, offset: int, length: int, target: Handle, target_offset: int) -> None:
         """Copies a range into an upload on the server, sharing chunks where it can. `length` 0 is to the end."""
         self._begin()
-        async with self.failures.of("copy", target):
+        async with self._failures.of("copy", target):
             source, upload = readable(await self._ordinary(source)), writable(await self._ordinary(target))
             if isinstance(source, ReadFile) and source.is_checksum_only:
                 raise FileError(Reason.NOT_FOUND)
@@ -400,7 +404,7 @@ class FileSession:
         """Sets attributes of an open file or directory. Those of an upload are published with it."""
         self._begin()
         if not isinstance(handle, InlineHandle) or not self._inline.try_set_attrs(handle, attrs):
-            async with self.failures.of("setstat", handle):
+            async with self._failures.of("setstat", handle):
                 await self._attrs.of_handle(await self._ordinary(handle), attrs)
 
     async def digest_path(self, path: bytes, request: DigestRequest) -> Digests:
@@ -410,7 +414,7 @@ class FileSession:
         if (own := await self._lookup.own_at(resolved)) is not None:
             handle = WriteHandle(own, readable=True, writable=False, is_owner=False)
             return await self._services.digests.compute(self.user.id, handle, request)
-        async with self.failures.of("checksum", path, may_be_missing=True):
+        async with self._failures.of("checksum", path, may_be_missing=True):
             opened = await self._ask(OpenFile(self.user.id, resolved, checksum=True))
         file = ReadFile(self._services.link, self._services.reader, self.user.id, opened)
         try:
@@ -459,13 +463,13 @@ class FileSession:
             if not isinstance(handle, WriteHandle) or not handle.is_owner:
                 _stop_reading(handle, downloads.CLOSED)
             elif others := self._handles.writers_of(handle.upload):
-                async with self.failures.of("close", handle):  # the upload ends with its last handle
+                async with self._failures.of("close", handle):  # the upload ends with its last handle
                     await sharing.publish(handle, others)
             else:
                 try:
                     await closing.publish(self._lookup, self.user, handle.upload)
                 except RaftmftError as error:
-                    await self.failures.send(self.failures.of_upload(handle.upload, error))
+                    await self._failures.send(self._failures.of_upload(handle.upload, error))
                     raise
             result = OK
         finally:
@@ -480,7 +484,7 @@ class FileSession:
             result = OK
             return None
         except RaftmftError as error:
-            await self.failures.send(self.failures.of_upload(handle, error))
+            await self._failures.send(self._failures.of_upload(handle, error))
             raise
         finally:
             if handle.ordinary is None:
@@ -549,10 +553,10 @@ class FileSession:
 
     async def _end_unpublished(self, upload: Upload | InlineHandle, *, is_aborted: bool = False) -> None:
         """Suspends or discards an upload, and reports it. An inline upload gets here only if it has already failed."""
-        report = self.failures.of_upload(upload, is_aborted=is_aborted)  # before the last checkpoint can fail too
+        report = self._failures.of_upload(upload, is_aborted=is_aborted)  # before the last checkpoint can fail too
         if isinstance(upload, Upload):
             await (closing.drop if is_aborted else closing.let_go)(self.user, upload)
-        await self.failures.send(report)
+        await self._failures.send(report)
 
     def _count(self, handle: Handle, result: str) -> None:
         if isinstance(handle, ReadFile):
