@@ -361,7 +361,7 @@ class FileSession:
     async def write(self, handle: Handle, offset: int, data: memoryview) -> None:
         """Copies `data` into the upload, once the bandwidth limit and the memory budget allow it."""
         self._ids.begin()
-        await self.discard(len(data))
+        await self._receive(len(data))
         if not isinstance(handle, InlineHandle) or not self._inline.try_write(handle, offset, data):
             try:
                 await writable(await self._ordinary(handle)).write(offset, data)
@@ -370,8 +370,12 @@ class FileSession:
                 await self._failures.report("write", handle, error)
                 raise
 
-    async def discard(self, size: int) -> None:
+    async def discard(self, handle: Handle, offset: int, size: int) -> None:
         """Paces and counts received bytes without storing them, such as the rest of a file after a failed write."""
+        note_refused_write(handle, offset + size)
+        await self._receive(size)
+
+    async def _receive(self, size: int) -> None:
         if self._up.is_limited and not await self._up.pay(size):
             raise SessionOver("the session ended")
         self._traffic.bytes_in += size

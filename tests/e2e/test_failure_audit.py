@@ -44,7 +44,7 @@ def test_failures_clients_and_last_logins_are_recorded(lone: Cluster, tmp_path: 
         ("operation_failed", "/no", "not found"), ("upload_failed", "/scp.exe", "name not allowed"),
         ("upload_failed", "/scp.csv", "too large"), ("download_failed", "/no.csv", "not found"),
         ("upload_failed", "/cut.csv", "connection lost")]
-    assert (failures[1]["size"], failures[-1]["size"]) == (700_000, 5)
+    assert [failures[at]["size"] for at in (1, 4, 6)] == [700_000, 700_000, 5]
     clients = [record for record in records if record["kind"] == "client"]
     assert clients[-2]["target"].startswith("SSH-2.0-OpenSSH") and clients[-2]["session"] == failures[0]["session"]
 

@@ -162,5 +162,7 @@ def test_an_upload_over_the_quota_leaves_no_partial(cluster: Cluster) -> None:
     wait_for("the end of the read", lambda: cluster.audit("--kind", "read_end", "--path", "/poisoned"))
     (failure,) = wait_for("the failure", lambda: cluster.audit("--kind", "upload_failed", "--path", "/poisoned"))
     assert failure["outcome"].startswith("quota: ")
-    kinds = [record["kind"] for record in cluster.audit("--user", "tight", "--path", "/poisoned") if record != failure]
+    # `checkpoint` works through a refused fsync, which is recorded too. Records of failures have no fixed position.
+    kinds = [record["kind"] for record in cluster.audit("--user", "tight", "--path", "/poisoned")
+             if record != failure and ": fsync: " not in record["outcome"]]
     assert kinds == ["open", "partial", "open", "publish", "open", "read_end"], kinds

@@ -319,7 +319,7 @@ class Scp:
             data = memoryview(await self.stream.some(min(BLOCK_BYTES, size - offset)))
             try:
                 if failure is not None:
-                    await self._files.discard(len(data))
+                    await self._files.discard(handle, offset, len(data))
                 elif not self._files.try_write(handle, offset, data):
                     await self._files.write(handle, offset, data)
             except FILE_ERRORS as error:
