@@ -63,7 +63,7 @@ def issue(key: Ed25519PrivateKey, transfer_id: str, checkpoint: dict[str, Any], 
     name = pages.filename("receipt", transfer_id, transfer["name"], extension="html")
     receipt = {"format": FORMAT, "transfer": transfer, "key": _fingerprint(signing.public_line(key)),
                "checkpoint": checkpoint, "proofs": proofs}
-    page = _page(receipt, name)
+    page = _page(receipt)
     receipt["page_sha256"] = _page_hash(page)
     receipt["signature"] = key.sign(_statement(receipt)).hex()
     data = base64.encodebytes(_canonical(receipt)).decode()
@@ -130,7 +130,7 @@ def _summary(transfer_id: str, records: Sequence[Record]) -> dict[str, Any]:
             "algorithm": ALGORITHM, "time": iso(main["time"]), "user": main["user"], "address": main["address"]}
 
 
-def _page(receipt: Receipt, filename: str) -> str:
+def _page(receipt: Receipt) -> str:
     transfer, checkpoint, last = receipt["transfer"], receipt["checkpoint"], receipt["proofs"][-1]["record"]
     is_upload, digest, size = transfer["kind"] == "upload", transfer["digest"], transfer["size"]
     title = "Upload receipt" if is_upload else "Download receipt"
@@ -142,7 +142,7 @@ def _page(receipt: Receipt, filename: str) -> str:
              ("Completed", _time(transfer["time"])),
              ("Uploaded by" if is_upload else "Downloaded by", transfer["user"]),
              ("Client address", transfer["address"] or "Not recorded"), ("Transfer ID", transfer["id"])]
-    command = f"raftmft transfer verify {filename} --key audit.pub" + " --file YOUR_FILE" * bool(digest)
+    command = "raftmft transfer verify THIS_RECEIPT --key audit.pub" + " --file YOUR_FILE" * bool(digest)
     return pages.page(f"{title}: {transfer['name']}", [
         tag("h1", title),
         tag("p", "The file transfer service ", tag("strong", checkpoint["cluster"]),
@@ -152,9 +152,9 @@ def _page(receipt: Receipt, filename: str) -> str:
         pages.facts([("Issued", _time(checkpoint["time"])), ("Audit key", tag("code", receipt["key"])),
                      ("Cluster ID", tag("code", checkpoint["cluster_id"]))]),
         tag("h2", "How to verify this receipt"),
-        tag("p", "This file contains a signed proof that the transfer is in the service's audit log. Keep the file "
-                 "unchanged, because a printout cannot be verified. Ask the service's operator for the public audit "
-                 "key, and run this command, which needs no network:"),
+        tag("p", "This page contains a signed proof that the transfer is in the service's audit log. Keep the original "
+                 "HTML file, because a printout cannot be verified. Ask the service's operator for the public audit "
+                 "key (audit.pub), and run this command, which needs no network:"),
         tag("p", tag("code", command)),
         *([tag("p", "To compare only the digest, run ", tag("code", "b3sum YOUR_FILE"),
                f". {ALGORITHM} digests differ from SHA-256 digests.")] if digest else []),

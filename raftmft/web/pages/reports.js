@@ -1,7 +1,7 @@
 // The Reports page, and the button that downloads the receipt of a transfer.
 
 import { mayDo } from "../actions.js";
-import { ask, queryText, useAnswer } from "../api.js";
+import { ask, queryText, useLoaded } from "../api.js";
 import { quoted, size } from "../format.js";
 import { Picker } from "../forms/controls.js";
 import { html, Panel, useContext, useState } from "../preact.js";
@@ -40,6 +40,13 @@ export const receiptButton = ({ id, result }) => result === "ok" && pageActions(
     return { filename, content };
   }} />`);
 
+/** The default zone is the browser's. If the node does not know its name, which may be an old one, it is UTC. */
+function loadReport(query) {
+  const load = (zone) => ask("GET", ROUTE, { query: { ...query, zone } });
+  if (query.zone) return load(query.zone);
+  return load(localZone()).catch((error) => (error.message.includes(localZone()) ? load("UTC") : Promise.reject(error)));
+}
+
 async function fetchReport(query) {
   const response = await fetch(`/api/v1${ROUTE}${queryText(query)}`, { headers: { "x-raftmft-panel": "1" } })
     .catch(() => Promise.reject(new Error(T.noAnswer)));
@@ -71,8 +78,9 @@ const details = ({ days, misses }) => html`
 export function Reports({ query }) {
   const { role } = useContext(Panel);
   const { user, group, date } = query;
-  const wanted = { user, group, period: query.period || "day", date, zone: query.zone || localZone() };
-  const state = useAnswer(ROUTE, wanted);
+  const asked = { user, group, period: query.period || "day", date, zone: query.zone };
+  const state = useLoaded(ROUTE + queryText(asked), () => loadReport(asked));
+  const wanted = { ...asked, zone: state.value?.zone ?? (query.zone || localZone()) };
   const options = Object.entries(wanted).map(([key, value]) => (value ? ` --${key} ${quoted(value)}` : ""));
   const downloads = (report) => Object.entries(TYPES).map(([format, type]) => html`
     <${Download} label=${T.reports.downloads[format]} type=${type}
@@ -93,7 +101,8 @@ export function Reports({ query }) {
     <${Filter}>
       <${Picker} key="user ${user}" name="user" of="users" label=${T.reports.partner} hint=${null} value=${user} />
       <${Picker} key="group ${group}" name="group" of="groups" label=${T.reports.group} hint=${null} value=${group} />
-      <${Input} name="period" label=${T.reports.period} hint=${null} choices=${["day", "week"]} value=${wanted.period} />
+      <${Input} name="period" label=${T.reports.period} hint=${null} value=${wanted.period} type="choice"
+        choices=${["day", "week"]} />
       <${Input} name="date" type="date" label=${T.reports.date} hint=${null} value=${date} />
       <${Input} name="zone" label=${T.reports.zone} hint=${null} value=${wanted.zone}
         offers=${["UTC", ...Intl.supportedValuesOf("timeZone")]} />

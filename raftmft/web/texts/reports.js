@@ -1,6 +1,6 @@
 // The text of receipts and of the Reports page.
 
-import { counted, listed } from "../phrases.js";
+import { counted } from "../phrases.js";
 
 export const REPORTS = {
   pages: { reports: "Reports" },
@@ -15,11 +15,11 @@ export const REPORTS = {
       `${period === "day" ? first_day : `${first_day} to ${last_day}`} (${zone})`,
     incomplete: "This period has not ended yet, so the numbers are incomplete.",
     volume: (count, size) => (count ? `${counted(count, "file")}, ${size}` : "None"),
-    failures: (all) => listed(all.map(({ kind, reason, count }) => `${counted(count, kind)}: ${reason}`)),
+    failures: (all) => all.map(({ kind, reason, count }) => `${counted(count, kind)}: ${reason}`).join("; "),
     byDay: "By day", misses: "Missed deadlines",
     downloads: { html: "Download HTML", csv: "Download CSV" },
     nothing: "No transfers or misses in this period",
-    nothingAdvice: "The last complete period is shown unless you choose a day. To see today so far, choose today's date.",
+    nothingAdvice: "By default, the last complete period is shown. To see today so far, choose today's date.",
     mail: "Mail a report regularly",
     mailAdvice: "Add a rule with the trigger schedule and the action “Mail a partner's report”. Each mail is about "
       + "one partner only.",
