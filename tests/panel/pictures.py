@@ -54,3 +54,23 @@ def picture_user(page: Page, admin: Person) -> None:
     assert answer.status == 200, answer.body
     visit(page, "user?name=acme")
     picture(page, "user")
+
+
+def picture_transfers(page: Page) -> None:
+    """Takes the picture of the front page."""
+    visit(page, "transfers")
+    picture(page, "transfers")
+
+
+def picture_timeline(page: Page, cluster: Cluster, download: str) -> None:
+    """Takes the picture of the open timeline, after the sftp command `download` has added a step to it."""
+    def shows_download() -> bool:
+        page.get_by_role("button", name="Refresh").click()
+        return page.locator("[data-step=downloaded]").is_visible()
+
+    cluster.sftp("n1", download)
+    wait_for("the download", shows_download)
+    page.reload()  # removes the message of the last action
+    page.locator("[data-step=downloaded]").wait_for()
+    page.locator("#verdict a").wait_for()
+    picture(page, "timeline")

@@ -44,12 +44,14 @@ def test_a_first_sign_in_and_a_second_by_keyboard_alone(stranger, cluster):
     expect(page.get_by_role("link", name="Administrators")).to_have_count(0)
 
     page.get_by_role("button", name="Sign out").click()
-    page.get_by_label("Name").focus()
+    page.get_by_label("Name", exact=True).focus()
     for text, key in (("zoë", "Tab"), (PASSWORD, "Tab"), (code(seed, 1), "Enter")):
         page.keyboard.insert_text(text)
         page.keyboard.press(key)
     expect(page.get_by_role("heading", name="Transfers", exact=True)).to_be_focused()
-    tab_to(page, page.get_by_role("link", name="Show the cluster"))
+    to_cluster = page.get_by_role("link", name="Show the cluster")
+    expect(to_cluster).to_be_visible()
+    tab_to(page, to_cluster)
     page.keyboard.press("Enter")
     expect(page.get_by_role("heading", name="Cluster", exact=True)).to_be_focused()
     drain = page.get_by_role("button", name="Drain: n1")

@@ -8,7 +8,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 from playwright.sync_api import expect
 
-from tests.panel.steps import FAST_STATUS, MAKES_PICTURES, ONE_NODE, do, picture, row, visit
+from tests.panel.pictures import picture_timeline, picture_transfers
+from tests.panel.steps import FAST_STATUS, MAKES_PICTURES, ONE_NODE, do, row, visit
 from tests.panel.test_for_everybody import faults
 
 PHONE, DESKTOP = {"width": 320, "height": 700}, {"width": 1280, "height": 800}
@@ -75,6 +76,8 @@ def test_a_refused_upload_a_failed_delivery_and_a_missed_file(page, cluster, rec
     expect(page.locator("#verdict")).to_have_text("3 problems")
     visit(page, "cluster")
     expect(page.locator(".verdict h2")).to_contain_text("3 other problems need attention")
+    if MAKES_PICTURES:
+        picture_transfers(page)
 
     # Why was the upload refused?
     visit(page, "user?name=demo")
@@ -82,7 +85,6 @@ def test_a_refused_upload_a_failed_delivery_and_a_missed_file(page, cluster, rec
     expect(row(page, "orders-31.csv").locator(".delivery")).to_have_text("failed")
     expect(row(page, "setup.exe")).to_contain_text("name not allowed")
     check_layout(page, row(page, "setup.exe").locator(".result .badge"), row(page, "-31").locator(".delivery .badge"))
-    picture(page, "transfers")
     page.get_by_label("File name").fill("SETUP")
     page.get_by_label("Result").select_option("failed")
     page.get_by_label("Time range").select_option("24h")
@@ -106,10 +108,7 @@ def test_a_refused_upload_a_failed_delivery_and_a_missed_file(page, cluster, rec
     expect(timeline).to_contain_text(["Uploaded", "503", "200", "Moved from /demo/orders-31.csv"])
     expect(timeline.get_by_role("button")).to_have_count(0)
     if MAKES_PICTURES:
-        cluster.sftp("n1", f"get done/orders-31.csv {tmp_path}\n")
-        while not timeline.filter(has_text="Downloaded").count():
-            page.get_by_role("button", name="Refresh").click()
-        picture(page, "timeline")
+        picture_timeline(page, cluster, f"get done/orders-31.csv {tmp_path}\n")
     page.get_by_role("link", name="/demo/done/orders-31.csv").click()
     page.locator(".links").get_by_role("link", name="Transfers").click()
     expect(page.locator("td.delivery").last).to_have_text("done")
