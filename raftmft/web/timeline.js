@@ -17,22 +17,26 @@ const ICONS = {
 const lastSteps = (steps) => new Map(steps.filter(({ event }) => event).map((step) => [step.event, step]));
 
 /**
- * Returns the present state of the events whose last attempt did not succeed, by ID: "waiting", "failed", "done" or
- * "dropped". The timeline cannot tell, because it has attempts only.
+ * Returns the events of a timeline as they are now, by ID. The timeline has only their attempts, so it cannot tell
+ * whether a failed one was retried or dropped. An event that no longer exists has the state "dropped".
  */
-export async function unfinishedEvents(steps) {
-  const ids = [...lastSteps(steps).values()].filter(({ state }) => state !== "ok").map(({ event }) => event);
-  const stateOf = (id) =>
-    ask("GET", `/events/${id}`).then(({ state }) => state, ({ status }) => (status === 404 ? "dropped" : undefined));
-  return new Map(await Promise.all(ids.slice(-MAX_EVENTS_ASKED).map(async (id) => [id, await stateOf(id)])));
+export async function eventsOf(steps) {
+  const isOk = ({ state }) => state === "ok";
+  const asked = [...lastSteps(steps).values()].sort((a, b) => isOk(a) - isOk(b)).slice(0, MAX_EVENTS_ASKED);
+  const load = (id) => ask("GET", `/events/${id}`).catch(({ status }) => (status === 404 ? { state: "dropped" } : {}));
+  return new Map(await Promise.all(asked.map(async ({ event }) => [event, await load(event)])));
 }
 
-/** `shown` is the ID of the transfer whose page this is. `events` comes from `unfinishedEvents`. */
+/** Returns whether an event is still running, or has completed an action since the timeline was loaded. */
+export const lacksSteps = (steps, events) => [...events].some(([id, { state, actions_done }]) =>
+  state === "waiting" || actions_done > steps.filter((step) => step.event === id && step.state === "ok").length);
+
+/** `shown` is the ID of the transfer whose page this is. `events` comes from `eventsOf`. */
 export function Timeline({ steps, label, shown, events }) {
   const last = lastSteps(steps);
   const entry = (step) => {
     const isLastAttempt = events && last.get(step.event) === step && step.state !== "ok";
-    const now = isLastAttempt && events.get(step.event);
+    const now = isLastAttempt && events.get(step.event)?.state;
     const title = step.step === "downloaded" && step.state !== "ok" ? WORDS.failedDownload : WORDS.steps[step.step];
     const symbol = step.state === "ok" ? ICONS[step.step] : TONES[step.state];
     return html`

@@ -31,6 +31,7 @@ def test_its_node_dies_then_the_majority_and_both_come_back(stranger, cluster):
         page.clock.fast_forward(SILENT_MS)
         expect(page.get_by_role("alert")).to_contain_text(re.compile(r"No response from this node since .* \+05:30"))
         expect(page.get_by_text("The cluster is healthy")).to_have_count(0)
+        expect(page.locator(".table .badge")).to_have_text(["unknown"] * 3)
     finally:
         cluster.kill("n1")
     killed_s = time.time()
@@ -40,6 +41,12 @@ def test_its_node_dies_then_the_majority_and_both_come_back(stranger, cluster):
     expect(row(page, "n1")).to_contain_text("dead")
     page.set_viewport_size({"width": 1280, "height": 635})
     picture(page, "degraded")
+    expect(row(page, "n1").locator(".disk")).to_have_text("–")
+    expect(page.get_by_text("Up to 1 chunk has a copy on n1")).to_be_visible()
+    page.get_by_role("link", name="n1", exact=True).click()
+    expect(page.get_by_text("There is no current report from this member")).to_be_visible()
+    expect(page.locator("dl .badge")).to_have_text(["dead"])
+    page.go_back()
 
     cluster.kill("n3")
     expect(page.get_by_role("heading", name="No quorum")).to_be_visible()

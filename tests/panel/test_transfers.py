@@ -8,6 +8,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 from playwright.sync_api import expect
 
+from tests.e2e.harness import wait_for
 from tests.panel.pictures import picture_timeline, picture_transfers
 from tests.panel.steps import FAST_STATUS, MAKES_PICTURES, ONE_NODE, do, row, visit
 from tests.panel.test_for_everybody import faults
@@ -71,6 +72,7 @@ def test_a_refused_upload_a_failed_delivery_and_a_missed_file(page, cluster, rec
     names = ("invoice-0131.pdf", "orders-29.csv", "orders-30.csv", "orders-31.csv", "orders-32.csv", "contract.doc",
              "setup.exe")
     cluster.sftp("n1", "".join(f"-put {__file__} {name}\n" for name in names))
+    wait_for("the record of the refusal", lambda: cluster.audit("--kind", "upload_failed"))
     problems = page.get_by_role("list", name="Needs attention").get_by_role("listitem")
     expect(problems).to_contain_text(["invoices", "1 file is stuck in inspection", "4 events of rule erp failed"])
     expect(page.locator("#verdict")).to_have_text("3 problems")

@@ -8,7 +8,7 @@ import { quoted, size } from "../format.js";
 import { Picker } from "../forms/controls.js";
 import { html, Panel, useContext } from "../preact.js";
 import { sentence, T } from "../texts.js";
-import { Timeline, unfinishedEvents } from "../timeline.js";
+import { eventsOf, lacksSteps, Timeline } from "../timeline.js";
 import {
   badge, code, emptyState, errorNotice, facts, Filter, href, icon, Input, link, Loaded, PAGE_ROWS, pager, section,
   Table, text, TimeRange, timeRange, when, word,
@@ -97,12 +97,11 @@ export function Transfers({ query }) {
 
 async function loadTransfer(id) {
   const transfer = await ask("GET", `/transfers/${encodeURIComponent(id)}`);
-  return { ...transfer, events: await unfinishedEvents(transfer.timeline) };
+  return { ...transfer, events: await eventsOf(transfer.timeline) };
 }
 
 /** Returns whether a timeline is likely to get another step soon. */
-const isInProgress = (one) => isIndexing(one) || one.result === "pending"
-  || [...one.events.values()].some((state) => state === "waiting" || state === "done");
+const isInProgress = (one) => isIndexing(one) || one.result === "pending" || lacksSteps(one.timeline, one.events);
 
 function whereNow({ locations, timeline, result, more }) {
   if (locations.length) return locations.map((path) => html`<div>${link(path, "file", { path })}</div>`);
