@@ -156,6 +156,20 @@ groups:
         annotations:
           summary: "A rule refers to something that is missing or not allowed"
           runbook: docs/operations/runbook.md#raftmftrulebroken
+      - alert: RaftmftFileMissed
+        expr: max by (job) (raftmft_misses_open) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "An expected file has not arrived, or was not collected in time"
+          runbook: docs/operations/runbook.md#raftmftfilemissed
+      - alert: RaftmftExpectationBroken
+        expr: max by (job) (raftmft_expectations_broken) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "An expectation refers to a user or folder that does not exist"
+          runbook: docs/operations/runbook.md#raftmftexpectationbroken
       - alert: RaftmftBackupFailed
         expr: max by (job, target) (raftmft_backup_failing) > 0
         for: 15m

@@ -215,6 +215,24 @@ tests:
       - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftRuleBroken",alertstate="firing"}[2h]))
         eval_time: 2h
         exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftFileMissed
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_misses_open{job="raftmft-ill"}', values: 1x200}
+      - {series: 'raftmft_misses_open{job="raftmft-well"}', values: 0x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftFileMissed",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftExpectationBroken
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_expectations_broken{job="raftmft-ill"}', values: 1x200}
+      - {series: 'raftmft_expectations_broken{job="raftmft-well"}', values: 1x5 0x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftExpectationBroken",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
   - name: RaftmftBackupFailed
     interval: 1m
     input_series:

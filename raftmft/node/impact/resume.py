@@ -42,6 +42,9 @@ def complete(impact: Impact, machine: Machine, pause: Pause, counts: Counts, dro
     _add_content(impact, machine, counts)
     impact.lines += later_lines
     _add_schedules(impact, machine, pause, drop_events, now_ms)
+    if overdue := machine.expectations.deadlines.passed(now_ms):
+        impact.lines.append(f"Checks the past deadlines of {counted(len(overdue), 'expectation')} "
+                            f"({some_of(overdue)}). Files that arrived after the backup are reported as missed.")
     _add_syslog(impact, machine, pause)
     impact.warnings += [f"Takes over the backup target {target.name} ({target.settings.location}): this cluster will "
                         "write to it and prune it, and the old cluster will be refused."
