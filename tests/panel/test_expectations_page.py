@@ -2,7 +2,8 @@
 
 from playwright.sync_api import expect
 
-from tests.panel.steps import ONE_NODE, do, row, visit
+from tests.e2e.harness import wait_for
+from tests.panel.steps import ONE_NODE, do, picture, row, visit
 
 
 @ONE_NODE
@@ -19,3 +20,16 @@ def test_the_forms_set_every_kind_of_expectation_and_dismiss_a_miss(page, ann):
     do(page, "Edit: orders", {"Cron expression": "* * * * * *", "Minimum file size": "1KiB"})
     stored = ann.ask("GET", "/api/v1/expectations/orders").json
     assert (stored["by"], stored["min_bytes"], stored["holidays"]) == ("", 1024, ["12-25", "easter+1"])
+
+    wait_for("a miss", lambda: ann.ask("GET", "/api/v1/misses").json["misses"])
+    do(page, "Edit: orders", {"Deadline": "06:00", "Days": "Monday\nTuesday\nWednesday\nThursday\nFriday"})
+    visit(page, "expectations")
+    expect(row(page, "by 06:00 mon-fri Europe/Berlin")).to_contain_text("missed")
+    picture(page, "expected-files")
+    newest = ann.ask("GET", "/api/v1/misses").json["misses"][0]
+    do(page, f"Dismiss: {newest['id']}")
+    expect(row(page, "dismissed by")).to_have_count(1)
+    visit(page, "expectation?name=orders")
+    do(page, "Remove: orders", {"Type orders to confirm": "orders"})
+    expect(row(page, "invoices")).to_be_visible()
+    expect(row(page, "orders")).to_have_count(0)

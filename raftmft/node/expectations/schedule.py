@@ -97,7 +97,7 @@ class Schedule:
                              for side in (-1, 1))
             margin = abs(after - before)
             wall = start.replace(tzinfo=None, fold=0) + (margin if back else -margin)
-            times = map(self._moment, CronSim(expression, wall, reverse=back))
+            times = (self._moment(run) for run in CronSim(expression, wall, reverse=back))
         return next((found for found in times if (found < moment_ms if back else found > moment_ms)), 0)
 
     def _moment(self, wall: datetime) -> int:
