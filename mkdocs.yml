@@ -39,6 +39,7 @@ nav:
       - guides/uploads.md
       - guides/transfers.md
       - guides/failures.md
+      - guides/expected-files.md
       - guides/rules.md
       - guides/actions.md
       - guides/inspection.md

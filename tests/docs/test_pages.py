@@ -42,6 +42,7 @@ HERE = (
     "docs/guides/clients.md",
     "docs/guides/configuration.md",
     "docs/guides/evidence.md",
+    "docs/guides/expected-files.md",
     "docs/guides/import.md",
     "docs/guides/limits.md",
     "docs/guides/panel.md",
@@ -245,6 +246,7 @@ def test_partners(hosts: Hosts, page: str) -> None:
 def test_evidence(hosts: Hosts) -> None:
     with_a_file_of_acme(hosts)
     run_all(hosts.terminal("a"), "docs/guides/evidence.md")
+    run_all(hosts.terminal("a"), "docs/guides/expected-files.md")
 
 
 def with_acme(hosts: Hosts) -> None:
