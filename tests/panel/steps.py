@@ -100,7 +100,8 @@ def samples(person: Person, node: str) -> list:
 def picture(page: Page, name: str) -> None:
     """Saves a screenshot for the manual if RAFTMFT_PICTURES is set."""
     if MAKES_PICTURES:
-        page.screenshot(path=PICTURES / f"{name}.png", full_page=name in ("cluster", "user", "onboarding", "rule-editor"))
+        is_tall = name in ("cluster", "user", "onboarding", "rule-editor")
+        page.screenshot(path=PICTURES / f"{name}.png", full_page=is_tall)
 
 
 @contextmanager

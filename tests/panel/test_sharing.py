@@ -217,6 +217,19 @@ def test_a_manager_has_its_users_and_nothing_else(stranger, cluster, ann):
     visit(page, "groups")
     expect(row(page, "")).to_have_count(1)
     visit(page, "sessions")
+    visit(page, "onboard")
+    step = page.locator(".step:not([hidden])")
+    for title, fields in (("Account", {"Name": "carrier"}), ("Login", {"Password": "sesame"}), ("Access", {}),
+                          ("Limits", {}), ("Review", {})):
+        expect(step.locator("h2")).to_have_text(title)
+        for label, value in fields.items():
+            enter(step, label, value)
+        if title == "Access":
+            step.get_by_label("Groups").click()
+            expect(step.get_by_role("option")).to_have_text(["hers"])
+            step.get_by_role("option").click()
+        step.locator(".primary").click()
+    expect(page.get_by_role("group", name="Connection sheet")).to_contain_text("carrier@")
     for path in ("events", "audit.csv", "audit.jsonl", "backup", "export.json", "export.yaml"):
         assert meg.ask("GET", f"/panel/{path}").status == 403
     page.get_by_role("button", name="Sign out").click()

@@ -121,7 +121,8 @@ export function Picker({ name, label = T.labels[name], hint = T.hints[name], of,
           aria-controls="${id}-list" aria-activedescendant=${at >= 0 ? `${id}-${at}` : null}
           onClick=${() => setOpen(true)} onBlur=${close} ...${{ onInput, onKeyDown, onPaste }} />
         <div class=${found ? "suggestions open" : "suggestions"} key="suggestions" onMouseDown=${keepFocus}>
-          <ul ref=${list} id="${id}-list" role="listbox" aria-label=${T.forms.suggestions} hidden=${!names.length}>
+          <ul ref=${list} id="${id}-list" role="listbox" aria-label=${T.forms.suggestions} hidden=${!names.length}
+            tabindex="-1">
             ${names.map((one, index) => html`
               <li id="${id}-${index}" role="option" aria-selected=${index === at} onClick=${() => choose(one)}>
                 <bdi>${plain(one)}</bdi>

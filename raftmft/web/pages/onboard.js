@@ -57,7 +57,8 @@ function Flow({ isFirst, onAgain }) {
 
   const heading = (name) => html`<h2 tabindex="-1">${WORDS.steps[name]}</h2><p class="note">${WORDS.about[name]}</p>`;
   const form = (name, at, content) => html`
-    <form key=${name} class="card step" hidden=${at !== step} onSubmit=${submit}>
+    <form key=${name} class="card step" hidden=${at !== step} onSubmit=${submit}
+      onInput=${() => error && setState({})}>
       ${heading(name)}${content}
       ${at === step && html`
         ${errorNotice(error)}
