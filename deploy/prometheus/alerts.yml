@@ -135,6 +135,41 @@ groups:
         annotations:
           summary: "Rule events have failed permanently or were missed because a queue was full"
           runbook: docs/operations/runbook.md#raftmfteventsundelivered
+      - alert: RaftmftEventsDelayed
+        expr: max by (job) (raftmft_events_retrying + raftmft_events_overdue) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "Rule events keep failing, or have been waiting for a long time"
+          runbook: docs/operations/runbook.md#raftmfteventsdelayed
+      - alert: RaftmftInspectorFailing
+        expr: max by (job) (raftmft_inspectors_failing > 0 or increase(raftmft_inspector_failures_total[3m]) > 0)
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Uploads are being refused because an inspector is failing"
+          runbook: docs/operations/runbook.md#raftmftinspectorfailing
+      - alert: RaftmftInspectionsStuck
+        expr: max by (job) (raftmft_inspections_stuck) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Pending files cannot be inspected"
+          runbook: docs/operations/runbook.md#raftmftinspectionsstuck
+      - alert: RaftmftDirectoryFailing
+        expr: max by (job) (raftmft_directories_failing) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A server of an LDAP directory is unavailable"
+          runbook: docs/operations/runbook.md#raftmftdirectoryfailing
+      - alert: RaftmftSyslogFailing
+        expr: max by (job) (raftmft_syslog_failing) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Audit records cannot be sent to the syslog receiver"
+          runbook: docs/operations/runbook.md#raftmftsyslogfailing
       - alert: RaftmftTooFewCopies
         expr: max by (job) (raftmft_copies_configured - raftmft_copies_kept) > 0
         for: 15m

@@ -184,6 +184,55 @@ tests:
       - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftEventsUndelivered",alertstate="firing"}[2h]))
         eval_time: 2h
         exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftEventsDelayed
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_events_retrying{job="raftmft-ill"}', values: 1x200}
+      - {series: 'raftmft_events_retrying{job="raftmft-well"}', values: 1x2 0x200}
+      - {series: 'raftmft_events_overdue{job="raftmft-ill"}', values: 0x200}
+      - {series: 'raftmft_events_overdue{job="raftmft-well"}', values: 0x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftEventsDelayed",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftInspectorFailing
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_inspectors_failing{job="raftmft-ill"}', values: 0x200}
+      - {series: 'raftmft_inspector_failures_total{job="raftmft-ill"}', values: 0+1x200}
+      - {series: 'raftmft_inspectors_failing{job="raftmft-well"}', values: 1x2 0x200}
+      - {series: 'raftmft_inspector_failures_total{job="raftmft-well"}', values: 0 1x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftInspectorFailing",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftInspectionsStuck
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_inspections_stuck{job="raftmft-ill"}', values: 1x200}
+      - {series: 'raftmft_inspections_stuck{job="raftmft-well"}', values: 1x2 0x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftInspectionsStuck",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftDirectoryFailing
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_directories_failing{job="raftmft-ill"}', values: 1x200}
+      - {series: 'raftmft_directories_failing{job="raftmft-well"}', values: 1x2 0x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftDirectoryFailing",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftSyslogFailing
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_syslog_failing{job="raftmft-ill"}', values: 1x200}
+      - {series: 'raftmft_syslog_failing{job="raftmft-well"}', values: 1x2 0x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftSyslogFailing",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
   - name: RaftmftTooFewCopies
     interval: 1m
     input_series:
