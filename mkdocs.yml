@@ -46,6 +46,7 @@ nav:
       - Retention and legal holds: guides/retention.md
       - Restore files and users: guides/restore.md
       - guides/evidence.md
+      - guides/receipts.md
       - guides/configuration.md
       - guides/panel.md
   - Operations:
