@@ -23,7 +23,7 @@ POLL_S = 0.5
 COLUMNS = ("index", "time", "kind", "user", "path", "target", "member", "address", "size", "outcome")
 
 
-class _Kind(click.Choice):  # type: ignore[type-arg]
+class _Kind(click.Choice):
     """A kind of record, or the panel's word for it. Its value is the stored kind, which older nodes accept too."""
 
     def __init__(self) -> None:

@@ -21,7 +21,7 @@ from raftmft.core.audit.log import GENESIS
 from raftmft.errors import RaftmftError
 
 APPLICATION_ID = int.from_bytes(b"rmTi", "big")
-FORMAT = 3
+FORMAT = 4
 """Increase this with every change to the tables or to how records are interpreted. The index is then rebuilt."""
 BUSY_LIMIT_S = 10.0
 NONSENSE = (ValueError, TypeError, LookupError, AttributeError, OverflowError)
@@ -60,7 +60,7 @@ _TABLES = (
         PRIMARY KEY (directory, name, idx)) WITHOUT ROWID""",
     """CREATE TABLE moves (
         source TEXT, no INTEGER, idx INTEGER, time INTEGER, user TEXT, session INTEGER, target TEXT,
-        PRIMARY KEY (source, no)) WITHOUT ROWID""",
+        PRIMARY KEY (source, idx)) WITHOUT ROWID""",
     # indexing/sessions.py
     "CREATE TABLE live (session INTEGER PRIMARY KEY, ended INTEGER, state TEXT)",
     "CREATE TABLE mounts (user TEXT PRIMARY KEY, mounts TEXT) WITHOUT ROWID",

@@ -21,7 +21,6 @@ import time
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -208,9 +207,12 @@ class Transfers:
                         return
 
     def _index(self, total: int) -> int:
+        def read(chunk_id: bytes) -> bytes | bytearray:
+            return trio.from_thread.run(self._audit.chunk, chunk_id)
+
         deadline_s = time.monotonic() + MAX_CATCH_UP_S
         with closing(database.open_writer(self._path)) as db:
-            builder = Builder(db, self._machine.path, partial(trio.from_thread.run, self._audit.chunk))
+            builder = Builder(db, self._machine.path, read)
             if self._had_crashed and db.execute("SELECT boot FROM position").fetchone() != (database.boot_id(),):
                 raise Unusable("the host may have lost power while it was written")
             self._had_crashed = False
@@ -340,7 +342,7 @@ class Transfers:
             data = await self._audit.chunk(chunk_id)
         except (RaftmftError, OSError):
             return b"-1\n"
-        return b"%d\n%b" % (len(data), data)
+        return b"%d\n%b" % (len(data), bytes(data))
 
     async def _try_gaps(self) -> None:
         """Rebuilds the index if a pack that it has skipped can be read now, since later rows depend on its records."""

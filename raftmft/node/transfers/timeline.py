@@ -41,10 +41,10 @@ def timeline_of(db: sqlite3.Connection, no: int) -> Timeline:
     (upload,) = db.execute("SELECT upload FROM transfers WHERE no = ?", (no,)).fetchone()
     owner = upload or no
     first = transfer_at(db, owner)
-    (origin,) = db.execute("SELECT origin FROM transfers WHERE no = ?", (owner,)).fetchone()
+    origin, index = db.execute("SELECT origin, idx FROM transfers WHERE no = ?", (owner,)).fetchone()
     was_held = db.execute("SELECT 1 FROM steps WHERE owner = ?1 AND no = ?1 AND what = 'held'", (owner,)).fetchone()
     was_stored = first.kind != DOWNLOAD and (first.result == OK or origin is not None) and not was_held
-    trail = _Trail(db, owner, (origin or first.location) if was_stored else None)
+    trail = _Trail(db, owner, index, (origin or first.location) if was_stored else None)
 
     stored = {*trail.moves}
     downloads = {no} - {owner}
@@ -69,36 +69,36 @@ def timeline_of(db: sqlite3.Connection, no: int) -> Timeline:
 class _Trail:
     """Replays the changes of a file's locations, with the moves of the directories above them in between."""
 
-    def __init__(self, db: sqlite3.Connection, owner: int, origin: str | None) -> None:
+    def __init__(self, db: sqlite3.Connection, owner: int, index: int, origin: str | None) -> None:
         self._db = db
         self.locations: dict[str, Move | None] = {}
         """The current locations, each with the next move that affects it."""
         self.moves: list[_Stored] = []
         self.is_cut = False
         if origin is not None:
-            self._arrive(origin, owner)
-        changes = db.execute(f"SELECT no, what, location, source FROM steps WHERE owner = ? AND what IN ({_CHANGES}) "
+            self._arrive(origin, index)
+        changes = db.execute(f"SELECT idx, what, location, source FROM steps WHERE owner = ? AND what IN ({_CHANGES}) "
                              "ORDER BY no LIMIT ?", (owner, MAX_CHANGES)).fetchall()
-        for no, what, location, source in changes:
-            self._move_until(no)
+        for changed_at, what, location, source in changes:
+            self._move_until(changed_at)
             if STEP_KINDS[what].effect & LEAVES:
                 self.locations.pop(source or location, None)
             if STEP_KINDS[what].effect & ARRIVES:
-                self._arrive(location, no)
+                self._arrive(location, changed_at)
         self._move_until(END)
         if len(changes) == MAX_CHANGES or len(self.moves) == MAX_CHANGES:
             self.is_cut = True
             self.locations.clear()  # they are out of date
 
-    def _arrive(self, location: str, no: int) -> None:
+    def _arrive(self, location: str, index: int) -> None:
         if len(self.locations) < MAX_LOCATIONS:
-            self.locations[location] = next_move(self._db, location, no)
+            self.locations[location] = next_move(self._db, location, index)
         else:
             self.is_cut = True
 
-    def _move_until(self, no: int) -> None:
+    def _move_until(self, index: int) -> None:
         while len(self.moves) < MAX_CHANGES:
-            due = [(move.no, location, move) for location, move in self.locations.items() if move and move.no < no]
+            due = [(move.no, location, move) for location, move in self.locations.items() if move and move.idx < index]
             if not due:
                 return
             _, location, move = min(due)
@@ -109,7 +109,7 @@ class _Trail:
                 self.moves.append(_Stored(move.no, "tree removed", *who, location, detail=tree))
             else:
                 self.moves.append(_Stored(move.no, "directory", *who, target, detail=move.source))
-                self._arrive(target, move.no)
+                self._arrive(target, move.idx)
 
 
 def _download(db: sqlite3.Connection, no: int) -> _Stored:

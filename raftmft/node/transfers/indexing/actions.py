@@ -45,7 +45,7 @@ class Actions:
         moved: str | None = location
         after = cause
         for _ in range(MAX_MOVES_FOLLOWED):  # the event has the location that the file had at the time
-            if moved is None or (move := next_move(self._db, moved, after, "idx")) is None:
+            if moved is None or (move := next_move(self._db, moved, after)) is None:
                 break
             moved, after = move.apply(moved), move.idx
         if moved != location:

@@ -50,11 +50,11 @@ class Move(NamedTuple):
         return None if self.target is None else self.target + location[len(self.source):]
 
 
-def next_move(db: sqlite3.Connection, location: str, after: int, column: str = "no") -> Move | None:
-    """Returns the first move of a directory above a location whose `column` ("no" or "idx") is greater than `after`."""
+def next_move(db: sqlite3.Connection, location: str, after_index: int) -> Move | None:
+    """Returns the first move of a directory above a location after a Raft index."""
     names = location.split("/", MAX_DEPTH)[:-1]
-    rows = (db.execute(f"SELECT * FROM moves WHERE source = ? AND {column} > ? ORDER BY no LIMIT 1",
-                       ("/".join(names[:depth]), after)).fetchone() for depth in range(2, len(names) + 1))
+    rows = (db.execute("SELECT * FROM moves WHERE source = ? AND idx > ? ORDER BY idx LIMIT 1",
+                       ("/".join(names[:depth]), after_index)).fetchone() for depth in range(2, len(names) + 1))
     return min((Move(*row) for row in rows if row), key=lambda move: move.no, default=None)
 
 
