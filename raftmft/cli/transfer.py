@@ -26,12 +26,10 @@ def transfer() -> None:
     """Find transfers, and see what happened to a file."""
 
 
-def transfer_id(_: click.Context, __: click.Parameter, text: str | None) -> str | None:
-    """Checks a parameter that is the ID of a transfer."""
+def _check_id(text: str | None) -> None:
     if text is not None and parse_id(text) is None:
-        raise click.BadParameter(f"'{clipped(text, 64)}' is not the ID of a transfer, such as 1234 or 1234.2; find it "
-                                 "with raftmft transfer list --name NAME")
-    return text
+        raise click.UsageError(f"'{clipped(text, 64)}' is not the ID of a transfer, such as 1234 or 1234.2; find it "
+                               "with raftmft transfer list --name NAME")
 
 
 @transfer.command("list", epilog="Example: raftmft transfer list --user acme --name '*.csv' --since yesterday")
@@ -49,7 +47,7 @@ def transfer_id(_: click.Context, __: click.Parameter, text: str | None) -> str 
 @click.option("--until", type=Moment(WHOLE_DAY, back=True), metavar="TIME",
               help="Only transfers before this time (UTC). A day, such as 2026-01-31 or yesterday, is included to its "
                    "end.")
-@click.option("--before", metavar="ID", callback=transfer_id, help="Only transfers that are older than this one.")
+@click.option("--before", metavar="ID", help="Only transfers that are older than this one.")
 @click.option("--limit", type=click.IntRange(1, MAX_LIMIT), default=DEFAULT_LIMIT, show_default=True,
               help="Maximum number of transfers to print.")
 @node_options
@@ -58,6 +56,7 @@ def list_transfers(client: Client, output: str, failed: bool, **filters: Any) ->
 
     A transfer is listed when it has ended. DELIVERY is the worst state of the rule actions that it has caused.
     """
+    _check_id(filters["before"])
     page = _complete(client, "/api/v1/transfers", failed="true" if failed else None, **filters)
     if output == "json":
         print_json(page)
@@ -73,7 +72,7 @@ def list_transfers(client: Client, output: str, failed: bool, **filters: Any) ->
 
 
 @transfer.command(epilog="Example: raftmft transfer show 1234")
-@click.argument("id_", metavar="ID", callback=transfer_id)
+@click.argument("id_", metavar="ID")
 @node_options
 def show(client: Client, output: str, id_: str) -> None:
     """Show a transfer and everything that happened to its file.
@@ -81,6 +80,7 @@ def show(client: Client, output: str, id_: str) -> None:
     ID is from 'raftmft transfer list'. The timeline follows the file across renames and rules. For a download, it is
     the timeline of the upload that was downloaded.
     """
+    _check_id(id_)
     _complete(client, "/api/v1/transfers", warns=False, limit=1)
     one = _complete(client, f"/api/v1/transfers/{quote(id_)}")
     if output == "json":

@@ -5,8 +5,8 @@ text, sorted into *sections* by class (kind and result), folder and user. A sear
 filters, and scans only their part of the text, at the speed of `str.find`. The cost is therefore about the same whether
 the values are rare, absent, or common but never together. A second block of the same range has the paths.
 
-A block is deleted when one of its transfers changes, and stored again at the end of the batch. The block at the end of
-the log is not stored, but built for each search.
+A block is stored again after each batch that has changed one of its transfers. The block at the end of the log is not
+stored, but built for each search.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import sqlite3
 import struct
 from array import array
 from bisect import bisect_left
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import lru_cache
 from itertools import product
 from typing import NamedTuple
@@ -45,13 +45,10 @@ class Block(NamedTuple):
     text: str
 
 
-def invalidate(db: sqlite3.Connection, no: int) -> None:
-    """Deletes the stored blocks that describe a transfer."""
-    db.execute("DELETE FROM blocks WHERE field IN (0, 1) AND block = ?", (no // BLOCK_RECORDS,))
-
-
-def store_missing(db: sqlite3.Connection, records: int) -> None:
-    """Stores the blocks that are complete in an index of this many records."""
+def update(db: sqlite3.Connection, records: int, changed: Iterable[int]) -> None:
+    """Stores the blocks that are complete in an index of this many records, and are new or have a changed transfer."""
+    db.executemany("DELETE FROM blocks WHERE field IN (0, 1) AND block = ?",
+                   {(no // BLOCK_RECORDS,) for no in changed})
     complete = (records + 1) // BLOCK_RECORDS
     if db.execute("SELECT count(*) FROM blocks WHERE field = 0").fetchone() == (complete,):
         return

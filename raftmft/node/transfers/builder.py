@@ -59,8 +59,7 @@ class Builder:
                 indexer.add(records)
                 terms.add(db, records)
             if position != began:
-                indexer.save()
-                blocks.store_missing(db, position.records)
+                blocks.update(db, position.records, indexer.save())
                 db.execute("UPDATE position SET count = ?, idx = ?, head = ?, boot = ?", (*position, boot_id()))
             db.execute("COMMIT")
         finally:

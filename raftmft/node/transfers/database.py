@@ -19,13 +19,12 @@ from urllib.parse import quote
 
 from raftmft.core.audit.log import GENESIS
 from raftmft.errors import RaftmftError
+from raftmft.node.transfers.indexing.indexer import NONSENSE
 
 APPLICATION_ID = int.from_bytes(b"rmTi", "big")
 FORMAT = 4
 """Increase this with every change to the tables or to how records are interpreted. The index is then rebuilt."""
 BUSY_LIMIT_S = 10.0
-NONSENSE = (ValueError, TypeError, LookupError, AttributeError, OverflowError)
-"""What an unexpected value in a record or in the file can cause."""
 FAILURES = (sqlite3.Error, RaftmftError, OSError, *NONSENSE)
 """What indexing can raise."""
 _SUFFIXES = ("", "-wal", "-shm")

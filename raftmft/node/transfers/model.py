@@ -7,10 +7,14 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from raftmft.core.audit.query import END
+from raftmft.node.transfers.indexing.values import DOWNLOAD as DOWNLOAD
+from raftmft.node.transfers.indexing.values import FAILED as FAILED
+from raftmft.node.transfers.indexing.values import KINDS as KINDS
+from raftmft.node.transfers.indexing.values import OK as OK
+from raftmft.node.transfers.indexing.values import PENDING as PENDING
+from raftmft.node.transfers.indexing.values import RESULTS as RESULTS
+from raftmft.node.transfers.indexing.values import UPLOAD as UPLOAD
 
-UPLOAD, DOWNLOAD = KINDS = ("upload", "download")
-OK, FAILED, PENDING = RESULTS = ("ok", "failed", "pending")
-RETRYING, DONE = "retrying", "done"
 DEFAULT_LIMIT, MAX_LIMIT = 100, 10_000
 _ID = re.compile(r"([0-9]{1,18})(?:\.([0-9]{1,9}))?")
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from raftmft.core.audit.kinds import GAVE_UP, SUCCEEDED, ActionResult, ActionStep
 from raftmft.node.transfers.indexing.places import next_move
+from raftmft.node.transfers.indexing.values import DONE, FAILED, RETRYING
 from raftmft.node.transfers.indexing.writer import Record, Writer
-from raftmft.node.transfers.model import DONE, FAILED, RETRYING
 
 MAX_MOVES_FOLLOWED = 16
 _RUNNING = ""

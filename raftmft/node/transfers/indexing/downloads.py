@@ -7,8 +7,8 @@ from typing import NamedTuple
 from raftmft.core.audit.kinds import Failure
 from raftmft.node.transfers.indexing.failures import ENDING, REPORT, Failures
 from raftmft.node.transfers.indexing.sessions import MAX_OPEN, bounded
+from raftmft.node.transfers.indexing.values import DOWNLOAD, OK
 from raftmft.node.transfers.indexing.writer import Record, Writer
-from raftmft.node.transfers.model import DOWNLOAD, OK
 from raftmft.text.amounts import size_text
 
 MAX_SEGMENTS = 64

@@ -11,8 +11,8 @@ from typing import Any
 
 from raftmft.core.audit.kinds import Failure
 from raftmft.node.transfers.indexing.sessions import LINGER_MS
+from raftmft.node.transfers.indexing.values import FAILED
 from raftmft.node.transfers.indexing.writer import Record, Writer, label_of
-from raftmft.node.transfers.model import FAILED
 
 REPORT, REFUSAL, ENDING = "report", "refusal", "ending"
 """The sources of a failure: the record of level 10, a refusal by the state machine, and the end of the transfer."""

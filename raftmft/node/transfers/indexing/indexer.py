@@ -13,7 +13,6 @@ from contextlib import suppress
 
 from raftmft.core.audit.kinds import ACTION, CLIENT, DOWNLOAD_FAILED, LOCATIONS, OPERATION_FAILED, UPLOAD_FAILED
 from raftmft.core.options import TEMPORARY_KEY
-from raftmft.node.transfers.database import NONSENSE
 from raftmft.node.transfers.indexing.actions import Actions
 from raftmft.node.transfers.indexing.changes import Changes
 from raftmft.node.transfers.indexing.downloads import Downloads
@@ -22,6 +21,8 @@ from raftmft.node.transfers.indexing.uploads import Uploads
 from raftmft.node.transfers.indexing.writer import Record, Writer
 from raftmft.text.temporary_names import TemporaryNames
 
+NONSENSE = (ValueError, TypeError, LookupError, AttributeError, OverflowError)
+"""What an unexpected value in a record or in the file can cause."""
 _ADMIN = re.compile(rf"feature level (?P<level>\d+)|config set {re.escape(TEMPORARY_KEY)}=(?P<names>.*)"
                     r"|(?P<tree>user|folder) remove (?P<name>[^:]+)", re.DOTALL)
 
@@ -58,9 +59,12 @@ class Indexer:
             except NONSENSE:  # otherwise, one unexpected record would stop the index for ever
                 self._writer.db.execute("INSERT OR IGNORE INTO skipped VALUES (?)", (record.idx,))
 
-    def save(self) -> None:
-        """Stores what is only in memory. Call this before the transaction is committed."""
+    def save(self) -> set[int]:
+        """Stores what is only in memory, before the caller commits. Returns the keys of the transfers that were
+        changed, or were added out of order.
+        """
         self._writer.save(self._time)
+        return self._writer.changed
 
     def _login(self, record: Record) -> None:
         if record.session is not None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from raftmft.node.transfers.model import FAILED, OK, PENDING, RETRYING
+from raftmft.node.transfers.indexing.values import FAILED, OK, PENDING, RETRYING
 
 ARRIVES, LEAVES = 1, 2
 

@@ -11,8 +11,8 @@ from raftmft.core.fs.fresh_uploads import FRESH_MS
 from raftmft.node.transfers.indexing.failures import ENDING, REFUSAL, REPORT, Failures
 from raftmft.node.transfers.indexing.places import Place, mark_of
 from raftmft.node.transfers.indexing.sessions import bounded
+from raftmft.node.transfers.indexing.values import FAILED, OK, PENDING, UPLOAD
 from raftmft.node.transfers.indexing.writer import Record, Scan, Writer, label_of, packed
-from raftmft.node.transfers.model import FAILED, OK, PENDING, UPLOAD
 from raftmft.text.amounts import size_text
 
 NOT_RECORDED = "the file was opened but never stored; the cause was not recorded"

@@ -9,7 +9,6 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from raftmft.core.names import bytes_of
-from raftmft.node.transfers import blocks
 from raftmft.node.transfers.indexing.places import Place, Places
 from raftmft.node.transfers.indexing.sessions import Mounts, Session, Sessions
 from raftmft.text.temporary_names import DEFAULT, TemporaryNames
@@ -83,6 +82,7 @@ class Writer:
 
     def __init__(self, db: sqlite3.Connection) -> None:
         self.db = db
+        self.changed: set[int] = set()
         self.state = State(**json.loads(db.execute("SELECT state FROM position").fetchone()[0]))
         self.places, self.sessions, self.mounts = Places(db, self.state.last_directory), Sessions(db), Mounts(db)
         self.temporary_names = TemporaryNames.parse(self.state.temporary_names)
@@ -124,7 +124,7 @@ class Writer:
             state.idx = record.idx
         else:  # an upload that never ended is named after its open, which had an entry of its own
             ordinal = 1
-            blocks.invalidate(self.db, record.no)
+            self.changed.add(record.no)
         if path.endswith(_TEMPORARY_SUFFIXES):
             columns["alias"] = _TEMPORARY_SUFFIX.sub("", path)
         names, values = "".join([f", {name}" for name in columns]), ",?" * len(columns)
@@ -142,7 +142,7 @@ class Writer:
             columns |= {"last_idx": result_from.idx, "hash": result_from.hash[:HASH_BYTES]}
         self.db.execute(f"UPDATE transfers SET {', '.join(f'{name} = ?' for name in columns)} WHERE no = ?",
                         (*columns.values(), no))
-        blocks.invalidate(self.db, no)
+        self.changed.add(no)
 
     def columns(self, no: int, names: str) -> tuple[Any, ...]:
         """Returns columns of a transfer, which are all None if it does not exist."""
