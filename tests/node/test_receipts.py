@@ -5,6 +5,7 @@ import codecs
 import io
 import json
 import re
+from pathlib import Path
 
 import pytest
 from blake3 import blake3
@@ -119,3 +120,10 @@ async def test_only_a_successful_transfer_has_a_receipt(w):
     assert status == 409 and "has no receipt, because it has failed (quota)" in line
     for unknown in ("99999", "x"):
         assert (await w.api.refused("GET", f"/api/v1/transfers/{unknown}/receipt"))[0] == 404
+
+
+def test_a_receipt_that_was_issued_in_the_first_format_still_verifies():
+    """Partners keep receipts for years, so this file must never be regenerated."""
+    key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIMvkOutWpcVPhnuQW/bzlBF9ap55hV3TrNyPQtTaXjl0"
+    page = Path(__file__).with_name("receipt_format_1.html").read_bytes()
+    receipts.check_file(receipts.verified(page, key), io.BytesIO(b"content"))

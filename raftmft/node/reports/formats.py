@@ -104,7 +104,7 @@ def _totals(partner: Report) -> Sequence[tuple[str, str]]:
 
 
 def _state(miss: Report) -> str:
-    state = _STATES.get(miss["state"], miss["state"])
+    state = _STATES.get(miss["state"]) or str(miss["state"])
     return f"{state}, at {_time(miss['resolved'])}" if miss["state"] == "resolved" else state
 
 

@@ -177,7 +177,8 @@ class InspectionRunner:
         with trio.move_on_after(limit_s if is_awaited else math.inf):  # A client also waits for the queue.
             async with self._slots_of(rule):
                 with trio.move_on_after(limit_s):
-                    return await kind.perform(options, job)
+                    await kind.perform(options, job)
+                    return
         raise Failed(f"{name} did not finish within {options['timeout']}; find the cause, or increase timeout=")
 
     def _slots_of(self, rule: Rule) -> trio.CapacityLimiter:
