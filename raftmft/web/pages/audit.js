@@ -63,7 +63,8 @@ export function Audit({ query }) {
     ${pageActions(buttons(["checkAudit"]))}
     <${Filter}>
       <${Picker} name="user" of="users" value=${user} />
-      <${Input} name="kind" value=${kind} choices=${["", ...KINDS.toSorted((a, b) => word(a).localeCompare(word(b)))]} />
+      <${Input} name="kind" value=${kind}
+        choices=${["", ...KINDS.toSorted((a, b) => word(a).localeCompare(word(b)))]} />
       <${Input} name="text" value=${contains} label=${T.findRecord} />
       <${TimeRange} query=${query} />
     <//>

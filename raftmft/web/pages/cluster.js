@@ -6,7 +6,9 @@ import { Charts } from "../charts.js";
 import { number, size, time } from "../format.js";
 import { html, Panel, useContext } from "../preact.js";
 import { sentence, T } from "../texts.js";
-import { badge, buttons, command, errorNotice, facts, link, Loaded, Table, text, when, word } from "../widgets.js";
+import {
+  badge, buttons, command, errorNotice, facts, link, Loaded, pageActions, Table, text, when, word,
+} from "../widgets.js";
 import { backupWarnings, lastGood } from "./backups.js";
 
 /** Certificates are renewed 30 days before they expire, so one that expires within this time is overdue. */
@@ -55,7 +57,8 @@ export function Cluster() {
       certificate_end: (end) => (end ? html`<time title=${time(end)}>${time(end).slice(0, 10)}</time>` : T.unknown),
       actions: (_, member) => buttons([isOut(member) ? "undrain" : "drain"], member, member.name),
     }} />
-    <div class="below">${command("status")}${buttons(["doctor", "drill", "join"])}</div>
+    ${command("status")}
+    ${pageActions(buttons(["join", "doctor", "drill"]))}
     <h2>${T.lastHour}</h2>
     <${Charts} live=${live} />`;
 }

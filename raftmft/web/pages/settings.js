@@ -2,7 +2,7 @@
 
 import { useAnswer } from "../api.js";
 import { html, Panel, useContext } from "../preact.js";
-import { T } from "../texts.js";
+import { sentence, T } from "../texts.js";
 import { badge, buttons, code, command, href, List, Loaded, pageActions, Table, text, when } from "../widgets.js";
 
 export const Options = () => html`
@@ -10,7 +10,7 @@ export const Options = () => html`
     option: (_, { key }) => code(key),
     value: null,
     default: null,
-    help: null,
+    help: sentence,
     actions: (_, option) => buttons(["optionSet"], option, option.key),
   }} />`;
 
@@ -23,7 +23,7 @@ function LeftOut() {
 
 export const Documents = () => html`
   <p>${T.documents.what}</p>
-  ${buttons(["apply"])}
+  ${pageActions(buttons(["apply"]))}
   ${useContext(Panel).role === "admin" && html`
     <h2>${T.exports}</h2>
     <p class="buttons">

@@ -42,7 +42,8 @@ export function Group({ query: { name = "?" } }) {
     ${section(T.labels.users, buttons(["groupJoin"], { name }, name))}
     <${PagedTable} label=${T.labels.users} rows=${group.members.map((user) => ({ user }))}
       open=${({ user }) => href("user", { name: user })} empty=${emptyState(...T.empty.members)}
-      select=${{ key: ({ user }) => user, subject: ({ user }) => ({ name, user }), actions: ["groupLeave"] }} columns=${{
+      select=${{ key: ({ user }) => user, subject: ({ user }) => ({ name, user }), actions: ["groupLeave"] }}
+      columns=${{
       user: (user) => link(user, "user", { name: user }),
       actions: (_, { user }) => buttons(["groupLeave"], { name, user }, user),
     }} />`;

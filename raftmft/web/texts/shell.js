@@ -58,7 +58,7 @@ export const SHELL = {
     lacking: ["No missing copies are known", "Use Check all files to ask every member now."],
     trash: {
       on: ["The trash is empty", "Files that are deleted in this directory or below it appear here."],
-      off: ["Deleted files are not kept here", "Set a trash period to be able to restore files that are deleted later."],
+      off: ["Deleted files are not kept here", "Set a trash period so that later deletions can be undone."],
     },
     versions: {
       on: ["No previous versions", "A version is kept each time the file is overwritten."],

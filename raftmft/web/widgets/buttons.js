@@ -7,12 +7,14 @@ import { T } from "../texts.js";
 /** Buttons for the actions on `subject` that the role permits. `about` identifies the row for screen readers. */
 export const buttons = (names, subject = {}, about = "") => html`<${Buttons} ...${{ names, subject, about }} />`;
 
+const isDangerous = ({ confirm, confirmIf }) => confirm && !confirmIf;
+
 function Buttons({ names, subject, about }) {
   const { role, begin } = useContext(Panel);
   return html`
     <div class="buttons">
       ${names.filter((name) => name && mayDo(role, ACTIONS[name].role)).map((name) => html`
-        <button class=${ACTIONS[name].confirm && "danger"} onClick=${() => begin({ name, subject, about })}
+        <button class=${isDangerous(ACTIONS[name]) ? "danger" : null} onClick=${() => begin({ name, subject, about })}
           aria-label=${about ? `${T.actions[name].label}: ${about}` : null}>${T.actions[name].label}</button>`)}
     </div>`;
 }
