@@ -68,6 +68,21 @@ def test_a_temporary_name_gives_way_to_the_final_one(w):
     assert w.story(placeholder) == ["uploaded /:f/a.csv.filepart", "renamed /:f/a.csv", ["/:f/a.csv"]]
 
 
+def test_an_upload_that_cannot_get_its_final_name_has_failed_until_it_does(w):
+    for name in ("a.filepart", "b"):
+        w.send(name)
+        published = w.transfers()[0].record_index
+        w.report(f"/{name}", "exists", "operation_failed", detail="rename to /a: a exists")
+    assert w.rows() == ["upload /ann/a.filepart failed exists", "upload /ann/b ok"]
+    assert w.story(0) == ["uploaded /ann/a.filepart", "refused /ann/a.filepart failed", ["/ann/a.filepart"]]
+    w.ok(w.move("a.filepart", "a"))
+    assert w.rows()[0] == "upload /ann/a ok" and w.transfers()[0].record_index == published
+    w.send("c.filepart")
+    w.ok(c.Remove(w.ann, path("c.filepart")))
+    w.report("/c.filepart", "permission", "operation_failed", detail="rename to /c: no")
+    assert w.rows(failed=True) == ["upload /ann/c.filepart failed permission"], "the client has cleaned up first"
+
+
 def test_the_configured_temporary_names_apply_and_other_prompt_renames_are_found(w):
     w.ok(c.ConfigSet("upload.temporary_names", "*.wip"))
     for name in ("a.wip", "b.tmp"):
@@ -213,6 +228,14 @@ def test_a_download_in_segments_is_one_row_and_a_resume_is_a_second(w):
     w.fetch("a", part=(60, 100))
     assert w.rows(kind="download") == [
         "download /ann/a ok", "download /ann/a failed connection lost", "download /ann/a ok"]
+
+
+def test_a_download_whose_interruption_is_noticed_after_its_resume_is_one_row(w):
+    w.send("a", 100)
+    stalled = w.read("a", ending="stalled", part=(0, 60))
+    w.fetch("a", w.login(), part=(60, 100))
+    w.ok(c.ReadReport((stalled,)))
+    assert [(one.result, one.detail) for one in w.transfers(kind="download")] == [("ok", "interrupted and resumed")]
 
 
 def test_a_copy_on_the_server_is_an_upload_and_no_download(w):

@@ -89,8 +89,8 @@ class Indexed(Ruled):
     def fetch(self, *args, **options):
         self.ok(c.ReadReport((self.read(*args, **options),)))
 
-    def report(self, name, reason, kind="upload_failed", times=1, **fields):
-        failure = FailedOperation(kind, reason, "the detail", times, "ann", "192.0.2.1:5000", self.ann, name, **fields)
+    def report(self, name, reason, kind="upload_failed", times=1, detail="the detail", **fields):
+        failure = FailedOperation(kind, reason, detail, times, "ann", "192.0.2.1:5000", self.ann, name, **fields)
         self.ok(RecordFailures("id-n1", b"%d" % self.index, (failure,)))
 
     def attempt(self, number, error="", delay_ms=0):

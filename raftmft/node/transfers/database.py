@@ -22,7 +22,7 @@ from raftmft.errors import RaftmftError
 from raftmft.node.transfers.indexing.indexer import NONSENSE
 
 APPLICATION_ID = int.from_bytes(b"rmTi", "big")
-FORMAT = 4
+FORMAT = 5
 """Increase this with every change to the tables or to how records are interpreted. The index is then rebuilt."""
 BUSY_LIMIT_S = 10.0
 FAILURES = (sqlite3.Error, RaftmftError, OSError, *NONSENSE)

@@ -81,10 +81,13 @@ class Changes:
             self._writer.leave(record, place, "deleted", location)
 
     def operation_failed(self, record: Record) -> None:
-        """Handles `operation_failed`."""
-        if record.path and (place := self._places.current(record.location)) is not None:
-            self._writer.step(place.upload, record, "refused", record.location,
-                              detail=Failure.parse(record.outcome).text)
+        """Handles `operation_failed`. It is recorded with a delay, so the client may have removed the file since."""
+        if not record.path or (place := self._places.last(record.location)) is None:
+            return
+        failure = Failure.parse(record.outcome)
+        is_rename = failure.detail.startswith("rename to ")
+        if (is_rename and self._uploads.rename_failed(record, place.upload, failure)) or not place.is_gone:
+            self._writer.step(place.upload, record, "refused", record.location, detail=record.outcome)
 
     def retention(self, record: Record) -> None:
         """Handles `retention`, whose paths are locations."""

@@ -67,6 +67,7 @@ class Downloads:
                 record.session, record.path]:
             # The second record of one read: its resume had already been reported, so the download is complete.
             writer.change(interrupted[0], record, result=OK, reason=None, detail="interrupted and resumed")
+            self._join_parts(record, interrupted[0])
             return
         read = self._close(record)
         if not read.is_download or record.outcome == "checksum":
@@ -76,7 +77,8 @@ class Downloads:
         if record.outcome == OK:
             no = writer.add(row, DOWNLOAD, OK, read.location, **columns)
             if record.size is not None and read.size is not None and record.size < read.size:
-                self._join_parts(record, no, read)
+                writer.change(no, detail="resumed, or read in several parts")
+                self._join_parts(record, no)
             return
         part = size_text(record.size or 0) + ("" if read.size is None else f" of {size_text(read.size)}")
         reason, detail, _ = _ENDINGS.get(record.outcome, _OTHER_ENDING)
@@ -104,11 +106,11 @@ class Downloads:
             del reads[record.path]
         return Read(*handles.pop(0))
 
-    def _join_parts(self, record: Record, no: int, read: Read) -> None:
+    def _join_parts(self, record: Record, no: int) -> None:
         """Hides the incomplete reads that were segments of a download. An interrupted read remains a failure."""
         rows = self._writer.db.execute(
             "SELECT no, user, path, reason, time FROM transfers WHERE upload = ? ORDER BY idx DESC LIMIT ?",
-            (read.upload, MAX_SEGMENTS)).fetchall()
+            (*self._writer.columns(no, "upload"), MAX_SEGMENTS)).fetchall()
         for part, user, path, reason, time in rows:
             if (user, path) != (record.user, record.path) or part == no:
                 continue
@@ -116,4 +118,3 @@ class Downloads:
                 break
             if not reason:
                 self._writer.change(part, merged=no)
-        self._writer.change(no, detail="resumed, or read in several parts")

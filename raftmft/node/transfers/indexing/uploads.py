@@ -209,9 +209,20 @@ class Uploads:
         is_prompt = session == record.session and record.time - time <= FRESH_MS
         if self._writer.is_temporary(source):
             self._writer.change(no, path=record.target, label=label_of(target), origin=origin or source, alias=None)
+            if self._writer.columns(no, "result") == (FAILED,):  # an earlier rename had failed
+                self._writer.change(no, result=OK, reason=None, detail=None)
             self._absorb_placeholder(record, no, target)
         elif is_prompt:
             self._writer.change(no, alias=record.target)
+
+    def rename_failed(self, record: Record, no: int, failure: Failure) -> bool:
+        """Marks an upload as failed if its sender could not give it its final name, and returns whether it did."""
+        *facts, origin = self._writer.columns(no, "session, path, result, origin")
+        if facts != [record.session, record.path, OK] or not self._writer.is_temporary(record.path):
+            return False
+        self._writer.change(no, result=FAILED, reason=failure.reason, detail=failure.detail,
+                            origin=origin or record.location)
+        return True
 
     def final_rename_refused(self, record: Record, no: int) -> None:
         """Marks an upload as failed whose temporary file is removed because it could not get its final name."""
