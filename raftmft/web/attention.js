@@ -81,7 +81,9 @@ export function Summary() {
   const { live } = useContext(Panel);
   if (!live.status && !live.blindSince) return html`<p class="summary verdict idle" aria-busy="true">${T.loading}</p>`;
   const { verdict, title, tone } = healthOf(live);
-  const [reason] = verdict === "ok" || verdict === "blind" ? [] : live.status.reasons;
+  // A healthy cluster can have a reason too, such as a disk that is filling up. Its warnings are among the problems.
+  const isShown = (line) => verdict !== "ok" || !live.status.configuration_warnings.includes(line);
+  const reason = verdict !== "blind" && live.status.reasons.find(isShown);
   return html`
     <section class="summary verdict" data-is=${tone}>
       <h2>${icon({ ok: "good", attention: "warn", degraded: "warn" }[tone] ?? "bad")} ${title}</h2>

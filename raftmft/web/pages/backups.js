@@ -25,7 +25,6 @@ function kindOf({ location }) {
 /** The warnings about backups and the key export. They do not affect the verdict, so they are shown apart from it. */
 export const backupWarnings = ({ backups, key_export }) =>
   [...backups.flatMap(({ warnings }) => warnings), key_export.warning].filter(Boolean);
-export const BackupWarnings = ({ status }) => backupWarnings(status).map(warning);
 
 /** The age of each target's last good backup, for the Cluster page. */
 export const lastGood = ({ backups }) => (backups.length
