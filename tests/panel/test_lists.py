@@ -61,6 +61,7 @@ def check_selection(page, ann):
     expect(dialog.locator(".primary")).to_be_disabled()  # confirmed, but one preview is missing
     previews[0].continue_()
     expect(dialog.locator(".primary")).to_be_enabled()
+    expect(dialog.get_by_role("status")).to_contain_text("destructive effects for 2 of 2 rows")
     dialog.get_by_label("Type remove 2 to confirm").fill("remove")
     expect(dialog.locator(".primary")).to_be_disabled()
     assert not faults(page)

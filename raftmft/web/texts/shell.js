@@ -99,6 +99,8 @@ export const SHELL = {
     selection: "Selected rows", selected: (count) => `${number(count)} selected`, clear: "Clear selection",
     bulk: (label, count) => `${label}: ${number(count)} selected`,
     confirmation: (label, count) => `${label.split(" ")[0].toLowerCase()} ${count}`,
+    destructive: (count, all) =>
+      `This has destructive effects for ${number(count)} of ${counted(all, "row")}. The list above describes them.`,
     commands: "Command lines", stop: "Stop",
     progress: (tried, failed, all) =>
       `${number(tried - failed)} of ${number(all)} done${failed ? `, ${number(failed)} failed` : ""}.`,

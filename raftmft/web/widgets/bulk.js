@@ -60,7 +60,8 @@ export function BulkDialog({ items, fields = [], onClose }) {
   const title = T.lists.bulk(words.label, items.length);
   const wanted = action.confirm && T.lists.confirmation(words.label, items.length);
   const mayGo = isPreviewed && (!wanted || typed.confirmed?.trim().toLowerCase() === wanted);
-  const isDangerous = wanted || previews.some(({ impact }) => impact?.needs_confirmation);
+  const destructive = previews.filter(({ impact }) => impact?.needs_confirmation).length;
+  const isDangerous = wanted || destructive > 0;
   const isFinished = results?.length === items.length;
   const failures = results?.filter(({ error }) => error).length;
   const close = () => dialog.current?.close();
@@ -101,7 +102,8 @@ export function BulkDialog({ items, fields = [], onClose }) {
   };
   const control = ({ name, type, choices, required, of, multiple }) => html`
     <${Control} ...${{ name, type, choices, required, of, multiple }} hint=${words.hints?.[name]} />`;
-  const status = results ? T.lists.progress(results.length, failures, items.length) : !isPreviewed && T.impact.pending;
+  const beforehand = isPreviewed ? destructive > 0 && T.lists.destructive(destructive, items.length) : T.impact.pending;
+  const status = results ? T.lists.progress(results.length, failures, items.length) : beforehand;
   const doneIds = results && items.filter((_, at) => results[at] && !results[at].error).map(({ id }) => id);
   return html`
     <dialog ref=${dialog} onClose=${() => onClose(doneIds)} aria-labelledby="action">
