@@ -30,7 +30,7 @@ from raftmft.store.contentkeys import ContentKeys
 from raftmft.store.segments import Location, SegmentReader
 from raftmft.wire import frames
 from raftmft.wire import link as wire
-from raftmft.wire.worker import handover
+from raftmft.wire.worker import failures, handover  # noqa: F401 (importing a message registers it)
 from raftmft.wire.worker.chunks import Place
 from raftmft.wire.worker.control import Greeting, Settings
 from raftmft.wire.worker.logins import LoggedIn, Proof, Verdict
