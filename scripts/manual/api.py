@@ -13,7 +13,7 @@ from raftmft.node.resources.common.model import MAX_WHOLE
 from scripts.manual.markup import bounds, codes, page, paragraph, sentence, table
 
 _TYPES = {"text": "string", "texts": "list of strings", "whole": "integer", "flag": "boolean", "time": "ISO 8601 time",
-          "object": "object"}
+          "object": "object", "objects": "list of objects"}
 
 
 def api_page() -> str:

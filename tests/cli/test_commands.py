@@ -149,7 +149,8 @@ def _unfitting(param: click.Parameter) -> list[str]:
     if isinstance(param.type, click.Choice):
         return ["neither"]
     if isinstance(param.type, (click.types.IntParamType, click.types.FloatParamType)):
-        return ["many", "-5", "", "1e400x"]
+        lowest = min(getattr(param.type, "min", None) or 0, 0)
+        return ["many", str(lowest - 5), "", "1e400x"]
     if param.type.name == "size":
         return ["many", "-5GiB", "5 XiB", "NaN", "9" * 400]
     if isinstance(param.type, click.Path) and param.type.exists or isinstance(param.type, click.File):
