@@ -102,7 +102,8 @@ async def test_invalid_settings_get_one_line(tmp_path):
             ({"by": "", "schedule": "0 6 * * * Asia/Tokyo", "zone": "Europe/Rome"}, "give only one"),
             ({"names": "{{day}}.csv"}, "the placeholders are"), ({"names": "in/*.csv"}, "without a slash"),
             ({"date_offset": -1}, "needs a placeholder"), ({"holidays": ["01-01..12-31"]}, "every deadline"),
-            ({"by": "", "collect_s": 60, "min_count": 2}, "applies only to deadlines"), ({"name": "a:b"}, "name must have")):
+            ({"by": "", "collect_s": 60, "min_count": 2}, "applies only to deadlines"),
+            ({"name": "a:b"}, "name must have")):
         status, line = await cluster.api.refused("POST", f"{V1}/expectations",
                                                  {"name": "e", "user": "ann", "by": "6", **fields})
         assert status == 400 and error in line, fields

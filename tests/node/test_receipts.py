@@ -100,8 +100,15 @@ async def test_the_rename_of_a_temporary_name_is_proven_but_a_later_one_is_not(w
     assert (transfer["name"], transfer["uploaded_as"]) == ("a.csv", "/a.csv.filepart")
 
 
-async def test_without_a_digest_no_file_is_confirmed(w):
-    answer, page, _ = await issued(w, w.upload(w.acme, b"resumed", has_digest=False))
+async def test_a_resumed_upload_gets_the_digest_of_its_stored_version_and_never_that_of_another(w):
+    transfer_id = w.upload(w.acme, b"resumed", has_digest=False)
+    _, page, key = await issued(w, transfer_id)
+    receipt = receipts.verified(page.encode(), key)
+    assert receipt["transfer"]["digest_computed"] and "when this receipt was issued" in page
+    receipts.check_file(receipt, io.BytesIO(b"content"))
+
+    w.upload(w.acme, b"resumed", b"CONTENT", has_digest=False)
+    answer, page, _ = await issued(w, transfer_id)
     assert "Not recorded" in page and "b3sum" not in page
     with pytest.raises(RaftmftError, match="cannot be compared"):
         receipts.check_file(answer["receipt"], io.BytesIO(b"content"))

@@ -38,7 +38,12 @@ class Partners(World):
         self.transfers = Transfers(folder / "transfers.db", self.state, self.barrier, self.reader)
         evidence = EvidenceApi(self.state, self, self.reader, self.vault)
         self.api = Client([*evidence.operations(),
-                           *ReportsApi(self.state, self.transfers, self.reader, evidence.signing_key).operations()])
+                           *ReportsApi(self.state, self.transfers, self.reader, evidence.signing_key,
+                                       self.read).operations()])
+        self.contents = {}
+
+    async def read(self, manifest):
+        yield self.contents[manifest.ids]
 
     def apply(self, command):
         (outcome,) = self.state.apply_batch([Entry(self.machine.applied + 1, self.now_ms, c.Envelope(command))])
@@ -47,7 +52,8 @@ class Partners(World):
     def upload(self, session, name, data=b"content", has_digest=True):
         """Returns the transfer's id."""
         begun = self.ok(c.BeginUpload(session, (name,), truncate=True))
-        self.ok(c.Publish(session, begun["upload"], Manifest(len(data), 0, bytes(32)), begun["placement"],
+        self.contents[chunk_id := blake3(data).digest()] = data
+        self.ok(c.Publish(session, begun["upload"], Manifest(len(data), 0, chunk_id), begun["placement"],
                           blake3(data).hexdigest() * has_digest))
         return str(self.machine.applied)
 

@@ -175,6 +175,12 @@ class Namespace:
                                      "AND nlink > 0", (inode, FILE)).fetchone()
         return None if row is None else (row[0], Manifest(*row[1:4]), row[4])
 
+    def content_of_version(self, version: int) -> Manifest | None:
+        """Returns the content that was published at a Raft index, or None if no file has it any more."""
+        row = self._state.db.execute("SELECT size, depth, ids FROM inodes WHERE version = ? AND version > 0",
+                                     (version,)).fetchone()
+        return None if row is None else Manifest(*row)
+
     def is_current(self, inode: int, version: int) -> bool:
         """Returns whether the file still has this version, regardless of whether it has a name."""
         return self._state.db.execute(

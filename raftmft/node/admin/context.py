@@ -13,6 +13,7 @@ from raftmft.node.admin.tls import AdminTls
 from raftmft.node.attention.outages import Outages
 from raftmft.node.audit.service import AuditService
 from raftmft.node.backup.service import BackupService
+from raftmft.node.chunks.contents import Contents
 from raftmft.node.chunks.health import Placing
 from raftmft.node.chunks.locator import ChunkLocator
 from raftmft.node.chunks.presence import Presence
@@ -78,6 +79,7 @@ class NodeContext(Protocol):
     survey: Survey
     unreferenced: UnreferencedCounter
     presence: Presence
+    contents: Contents
     file_restores: FileRestores
     recreation: Recreation
     local_chunks: LocalChunks

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import aclosing
 from typing import Any
 
 import trio
+from blake3 import blake3
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from starlette.responses import Response
 
@@ -13,6 +15,7 @@ from raftmft.core.audit.formats import iso
 from raftmft.core.audit.log import AuditLog
 from raftmft.core.audit.proofs import prove_records
 from raftmft.core.identity.credentials.saslprep import composed
+from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code
 from raftmft.node.admin.api import V1, Call, Operation
 from raftmft.node.admin.evidence import PROOF
@@ -27,9 +30,12 @@ from raftmft.node.reports.periods import DAY, PERIODS, period_of
 from raftmft.node.reports.records import records_of
 from raftmft.node.reports.totals import report_of
 from raftmft.node.state import ReplicatedState
-from raftmft.node.transfers.model import OK, PENDING, Transfer
+from raftmft.node.transfers.model import OK, PENDING, UPLOAD, Transfer
 from raftmft.node.transfers.service import Transfers
 
+MAX_HASHED_BYTES = 4 << 30
+"""The largest file that is read to compute the digest for a receipt."""
+MAX_HASHING = 2
 _RECEIPT = {"format": str, "transfer": receipts.TRANSFER, "key": str, **PROOF, "page_sha256": str, "signature": str}
 _FILES: dict[str, tuple[Callable[[formats.Report], str], str]] = {
     "csv": (formats.as_csv, "text/csv"), "html": (formats.as_html, "text/html")}
@@ -44,11 +50,16 @@ _REPORT_QUERY = (
 
 
 class ReportsApi:
-    """The operations behind `raftmft transfer receipt` and `report`. `key` returns the audit key for an actor."""
+    """The operations behind `raftmft transfer receipt` and `report`.
+
+    `key` returns the audit key for an actor, and `read` yields the content of a manifest.
+    """
 
     def __init__(self, state: ReplicatedState, transfers: Transfers, reader: AuditReader,
-                 key: Callable[[str], Awaitable[Ed25519PrivateKey]]) -> None:
+                 key: Callable[[str], Awaitable[Ed25519PrivateKey]],
+                 read: Callable[[Manifest], AsyncGenerator[bytes, None]]) -> None:
         self._machine, self._transfers, self._reader, self._key = state.machine, transfers, reader, key
+        self._read, self._hashing = read, trio.Semaphore(MAX_HASHING)
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -63,6 +74,7 @@ class ReportsApi:
         if (transfer := await self._transfers.get(call.path["id"])) is None:
             raise no_such_transfer(call.path["id"])
         _check_success(transfer)
+        computed = await self._compute_digest(transfer)
         timeline, key = await self._transfers.timeline(transfer.id), await self._key(call.actor)
 
         def prove(audit: AuditLog) -> tuple[int, bytes, list[dict[str, Any]]]:
@@ -71,7 +83,20 @@ class ReportsApi:
         (count, root, proofs), settings = await self._reader.read(prove), self._machine.settings
         checkpoint = sign(key, cluster=settings.cluster, cluster_id=settings.cluster_id, time=iso(now_ms()),
                           records=count, root=root.hex())
-        return receipts.issue(key, transfer.id, checkpoint, proofs)._asdict()
+        return receipts.issue(key, transfer.id, checkpoint, proofs, computed)._asdict()
+
+    async def _compute_digest(self, transfer: Transfer) -> str | None:
+        """Returns the digest of an upload that recorded none, if its version is still stored. Raises RaftmftError."""
+        if transfer.kind != UPLOAD or transfer.digest:
+            return None
+        manifest = self._machine.namespace.content_of_version(transfer.record_index)
+        if manifest is None or manifest.size > MAX_HASHED_BYTES:
+            return None
+        digest = blake3()
+        async with self._hashing, aclosing(self._read(manifest)) as content:
+            async for chunk in content:
+                await trio.to_thread.run_sync(digest.update, chunk)
+        return digest.hexdigest()
 
     async def _report(self, call: Call) -> Any:
         query = call.query

@@ -11,6 +11,7 @@ import {
 } from "../widgets.js";
 
 const ROUTE = "/reports/transfers";
+const RECEIPT_LIMIT_MS = 300_000; // the node may have to read the whole file
 const TYPES = { html: "text/html", csv: "text/csv" };
 const localZone = () => Intl.DateTimeFormat().resolvedOptions().timeZone;
 
@@ -36,7 +37,8 @@ function Download({ label, type, load }) {
 /** Puts the button into the page's header. Only a successful transfer has a receipt. */
 export const receiptButton = ({ id, result }) => result === "ok" && pageActions(html`
   <${Download} key=${id} label=${T.reports.receipt} type=${TYPES.html} load=${async () => {
-    const { filename, html: content } = await ask("GET", `/transfers/${encodeURIComponent(id)}/receipt`);
+    const { filename, html: content } = await ask("GET", `/transfers/${encodeURIComponent(id)}/receipt`,
+      { signal: AbortSignal.timeout(RECEIPT_LIMIT_MS) });
     return { filename, content };
   }} />`);
 
