@@ -5,6 +5,7 @@ from __future__ import annotations
 from itertools import pairwise
 
 import trio
+import trio.testing
 from trio.testing import MockClock, wait_all_tasks_blocked
 
 from raftmft.errors import NoQuorum
@@ -103,3 +104,24 @@ async def test_finishing_does_not_wait_for_what_others_go_on_adding() -> None:
     batcher.add(0)
     await batcher.finish()
     assert sent == [0]
+
+
+async def test_finish_waits_for_a_batch_that_is_already_in_progress(nursery: trio.Nursery) -> None:
+    done, may_commit = list[str](), trio.Event()
+
+    async def flush(items: list[str]) -> None:
+        await may_commit.wait()
+        done.extend(items)
+
+    async def log_out() -> None:
+        await batcher.finish()
+        done.append("logout")
+
+    batcher = Batcher(flush, delay_s=0, most_at_once=10, most_waiting=10)
+    batcher.add("read_end")
+    for task in (batcher.finish, log_out):
+        nursery.start_soon(task)
+        await trio.testing.wait_all_tasks_blocked()
+    may_commit.set()
+    await trio.testing.wait_all_tasks_blocked()
+    assert done == ["read_end", "logout"]

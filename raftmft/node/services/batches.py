@@ -29,6 +29,7 @@ class Batcher(Generic[Item]):
         self._items: list[Item] = []
         self._wake = trio.Event()
         self._due = 0.0
+        self._in_progress: set[trio.Event] = set()
         self.dropped = 0
 
     def add(self, item: Item) -> None:
@@ -50,7 +51,21 @@ class Batcher(Generic[Item]):
             await self.finish()
 
     async def finish(self) -> None:
-        """Sends the items that are waiting now, and keeps those that cannot be sent."""
+        """Sends the items that are waiting now, and keeps those that cannot be sent.
+
+        It also waits for earlier calls, so that what the caller commits next cannot overtake their items.
+        """
+        earlier, sent = list(self._in_progress), trio.Event()
+        self._in_progress.add(sent)
+        try:
+            await self._send()
+        finally:
+            self._in_progress.remove(sent)
+            sent.set()
+        for other in earlier:
+            await other.wait()
+
+    async def _send(self) -> None:
         left = len(self._items)
         while left > 0 and self._items:
             batch = self._items[: self._most_at_once]
