@@ -10,7 +10,7 @@ from typing import Any
 from raftmft.core.audit.query import END
 from raftmft.node.transfers.blocks import BlockSearch
 from raftmft.node.transfers.database import first_at, position_of
-from raftmft.node.transfers.model import Page, Transfer, TransferQuery, folder_of, id_text, parse_id
+from raftmft.node.transfers.model import FAILED, Page, Transfer, TransferQuery, folder_of, id_text, parse_id
 
 MAX_MERGES = 8
 _SELECT = """SELECT idx, ordinal, kind, time, user, path, label, size, digest, result, reason, detail, times, delivery,
@@ -53,6 +53,8 @@ def transfer_at(db: sqlite3.Connection, no: int) -> Transfer:
     """Returns the transfer with a key, which must exist."""
     (index, ordinal, kind, time, user, path, label, size, digest, result, reason, detail, times, delivery, address,
      client, member, session, last_index) = db.execute(_SELECT, (no,)).fetchone()
+    if result == FAILED:
+        delivery = ""  # a rule may have reported the failure, but "done" would suggest that the file was delivered
     return Transfer(
         id_text(index, ordinal), kind, time, user, path.rpartition("/")[2], path, label or (path and f"/{user}{path}"),
         size, _hex(digest), result, reason or "", detail or "", times or 1, delivery, address or "", client or "",
