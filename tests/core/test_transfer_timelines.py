@@ -376,4 +376,5 @@ def test_the_delivery_of_a_rule_on_failed_uploads_is_not_that_of_the_file_with_t
     w.send("f/a")
     w.report("/f/a", "quota", label="/:f/a")
     w.attempt(1)
-    assert [(one.result, one.delivery) for one in w.transfers()] == [("ok", ""), ("failed", "done")]
+    assert [(one.result, one.delivery) for one in w.transfers()] == [("ok", ""), ("failed", "")]
+    assert [one.rule for one in w.timeline(1).steps if one.step == "action"]
