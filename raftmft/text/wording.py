@@ -143,7 +143,7 @@ REWORDED = {
     "are one person, since who makes a token knows it; have each keeper make their own":
         "count as one person, because whoever creates a token knows it; each keeper must create their own",
     "only two keepers could ever lift this, and there are fewer: first run":
-        "lifting this requires two keepers, and fewer are set: first run",
+        "only two keepers together could lift this protection later, and fewer are set: first run",
     ": this takes two keepers, and {} is none;": ": this requires two keepers, and {} is not one;",
     "files would come back to {} from there;": "files would be archived back to {} from there;",
     "0 to {} versions are kept, in 0 bytes or more":
