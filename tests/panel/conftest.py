@@ -1,11 +1,9 @@
 """A browser and an administrator for the tests of the panel. The clusters are those of tests/e2e/fixtures.py."""
 
-import shutil
-
 import pytest
 from playwright.sync_api import expect
 
-from tests.panel.people import Person, chromium
+from tests.panel.people import CHROMIUM, Person, chromium
 
 PATIENCE_MS = 90_000
 expect.set_options(timeout=PATIENCE_MS)
@@ -20,7 +18,7 @@ def cluster(request, clusters):
 @pytest.fixture(scope="module")
 def browser():
     """Not per session: while Playwright runs, its event loop occupies this thread, and `asyncio.run` fails."""
-    if shutil.which("chromium") is None:
+    if CHROMIUM is None:
         pytest.skip("chromium is missing")
     with chromium() as browser:
         yield browser

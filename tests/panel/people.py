@@ -19,6 +19,8 @@ from playwright.sync_api import Browser, Page, sync_playwright
 from tests.e2e.harness import Cluster
 
 PASSWORD = "correct horse báttery"
+CHROMIUM = shutil.which("chromium-headless-shell") or shutil.which("chromium")
+"""The shell is the same engine without the browser's own interface, and needs a quarter less CPU time."""
 DISABLED_FEATURES = (
     # Each window would load the address bar's suggestions as two web pages, which takes over a second of CPU time.
     "WebUIOmniboxPopup", "WebUIOmniboxAimPopup",
@@ -105,7 +107,7 @@ class Person:
 @contextmanager
 def chromium() -> Iterator[Browser]:
     """It finds no host but this one: the panel must work offline."""
-    with sync_playwright() as playwright, playwright.chromium.launch(executable_path=shutil.which("chromium"), args=[
+    with sync_playwright() as playwright, playwright.chromium.launch(executable_path=CHROMIUM, args=[
             "--disable-gpu", "--disable-quic", "--no-proxy-server", f"--disable-features={','.join(DISABLED_FEATURES)}",
             "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.*"]) as browser:
         yield browser
