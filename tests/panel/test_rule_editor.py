@@ -100,6 +100,8 @@ def build_a_rule(page, ann, hook, secret):
         f"--user demo --names '*.csv' --do 'webhook secret=@FILE url={hook.url}/orders' --do 'copy to=")
     assert secret not in page.content() and not faults(page)
     picture(page, "rule-editor")
+    page.once("dialog", lambda question: question.dismiss())
+    page.get_by_role("link", name="Events", exact=True).click()  # asks before it discards the draft
     save(page)
     expect(card(page, "1. Call a webhook")).to_contain_text("stored, not shown")
     assert not faults(page)

@@ -76,9 +76,13 @@ function Editor({ schema, rule, onReload }) {
     };
   }, [name, fields, cards]);
   useEffect(() => {
-    const warn = (event) => isEdited && event.preventDefault();
-    addEventListener("beforeunload", warn);
-    return () => removeEventListener("beforeunload", warn);
+    if (!isEdited) return undefined;
+    const end = new AbortController();
+    const leaves = ({ target }) => target.closest("a[href^='#/']") && !form.current.contains(target);
+    const guard = (event) => leaves(event) && !confirm(T.discardDraft) && event.preventDefault();
+    addEventListener("beforeunload", (event) => event.preventDefault(), { signal: end.signal });
+    addEventListener("click", guard, { signal: end.signal });
+    return () => end.abort();
   }, [isEdited]);
   useLayoutEffect(() => {
     const first = refusals && form.current.querySelector("[aria-invalid], .field-error[tabindex]");

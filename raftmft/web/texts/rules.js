@@ -18,6 +18,7 @@ const reworded = (line) => sentence(plainly(line
 
 export const RULES = {
   pages: { "rule-editor": "Rule editor" },
+  discardDraft: "This rule has unsaved changes. Leave the editor and discard them?",
   labels: { steps: "Actions" },
   words: { broken: "broken", failing: "failing" },
   actions: {
