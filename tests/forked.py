@@ -181,6 +181,7 @@ def _serve(name: str) -> None:
     _build_validators()
     if name != "commands":
         _compile_routes()
+        _fill_node_caches()
     gc.collect()
     gc.freeze()
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # nobody waits for the forks here
@@ -218,6 +219,19 @@ def _compile_routes() -> None:
     from raftmft.node.admin.app import admin_api
 
     build(*admin_api(MagicMock()))
+
+
+def _fill_node_caches() -> None:
+    """Reads the panel's files, and the signatures of the methods that handle the messages of workers."""
+    from raftmft.node.panel.pages import static_files
+    from raftmft.wire.worker.routing import _marked_methods
+
+    static_files()
+    for name, module in list(sys.modules.items()):
+        if name.startswith(("raftmft.node.services.", "raftmft.node.chunks.chunks", WORKER_MODULE)):
+            for _, service in inspect.getmembers(module, inspect.isclass):
+                if service.__module__ == name:
+                    _marked_methods(service)
 
 
 def _receive(requests: socket.socket) -> tuple[Request, list[int]] | None:

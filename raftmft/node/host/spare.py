@@ -150,7 +150,9 @@ def _seed_is_damaged(data_dir: DataDir, copy: bytes) -> bool:
 
 
 def _is_flipped(present: bytes, copy: bytes) -> bool:
-    return len(present) == len(copy) and 0 < sum(a != b for a, b in zip(present, copy, strict=True)) <= MAX_FLIPPED
+    if present == copy or len(present) != len(copy):
+        return False
+    return sum(a != b for a, b in zip(present, copy, strict=True)) <= MAX_FLIPPED
 
 
 def _certificates_match(data_dir: DataDir) -> bool:

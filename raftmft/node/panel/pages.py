@@ -6,6 +6,7 @@ They are read at startup, so that after a package upgrade the panel still matche
 from __future__ import annotations
 
 import json
+from functools import cache
 from pathlib import Path
 
 from blake3 import blake3
@@ -22,11 +23,18 @@ KINDS = {".html": "text/html", ".js": "text/javascript", ".css": "text/css", ".s
          ".txt": "text/plain"}
 
 
-def open_routes() -> list[Route]:
-    """Returns the routes for the page and its static files, which need no authentication."""
+@cache
+def static_files() -> dict[str, tuple[bytes, str]]:
+    """Returns the content and the media type of each file, by its name."""
     files = {path.relative_to(FOLDER).as_posix(): (path.read_bytes(), KINDS[path.suffix])
              for path in FOLDER.rglob("*") if path.suffix in KINDS}
     files["definitions.js"] = f"export const DEFINITIONS = {json.dumps(definitions())};\n".encode(), KINDS[".js"]
+    return files
+
+
+def open_routes() -> list[Route]:
+    """Returns the routes for the page and its static files, which need no authentication."""
+    files = static_files()
 
     async def give(request: Request) -> Response:
         found = files.get(request.path_params.get("name", "index.html"))
