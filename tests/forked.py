@@ -29,7 +29,8 @@ import sys
 import threading
 import traceback
 import warnings
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from tempfile import TemporaryFile
@@ -40,7 +41,9 @@ RAFTMFT = [sys.executable, "-m", "raftmft"]
 WORKER_MODULE = "raftmft.worker.main"
 NOT_SHORT = {"node", "dev", "bench"}
 READ_AT_START = ("PYTHON", "LD_", "LC_", "LANG", "TZ", "MALLOC_")
-"""Variables that a running interpreter does not read again. A process that needs other values is not forked."""
+"""Variables that a running interpreter does not read again. A process that needs other values is not forked,
+except within `server_with`.
+"""
 NODE_SERVERS = 3
 """Each server has its own hash seed. Nodes use them in turn, so state that depends on the order of a set diverges."""
 MAX_REQUEST_BYTES = 1 << 17
@@ -50,6 +53,7 @@ PR_SET_CHILD_SUBREAPER = 36
 _ENVIRONMENT = dict(os.environ)
 _adopting = threading.Lock()
 _turns = itertools.cycle(range(NODE_SERVERS))
+_special_servers: dict[frozenset[tuple[str, str]], socket.socket] = {}
 
 
 @dataclass
@@ -76,11 +80,12 @@ def run(words: Sequence[Any], *, env: Mapping[str, str], timeout: float,
     request = Request(arguments, dict(env), os.getcwd(), [0, 1, 2], math.ceil(timeout)).encoded()
     if NOT_SHORT & set(words[:1]) or not _can_fork(env) or len(request) > MAX_REQUEST_BYTES:
         return subprocess.run(arguments, capture_output=True, env=env, timeout=timeout, input=input)
+    server = _special_servers.get(_read_at_start(env)) or _server("commands")
     ours, theirs = socket.socketpair()
     with ours, TemporaryFile() as stdin, TemporaryFile() as stdout, TemporaryFile() as stderr:
         os.pwrite(stdin.fileno(), input or b"", 0)
         with theirs:
-            socket.send_fds(_server("commands"), [request], [file.fileno() for file in (stdin, stdout, stderr, theirs)])
+            socket.send_fds(server, [request], [file.fileno() for file in (stdin, stdout, stderr, theirs)])
         code = ours.recv(2, socket.MSG_WAITALL)  # one byte, and the end of the process
         stdout.seek(0)
         stderr.seek(0)
@@ -101,6 +106,21 @@ def popen(arguments: Sequence[Any], *, prelude: str = "", **options: Any) -> sub
         return _Forked(arguments, prelude, **options)
     program = f"{prelude}\nimport runpy\nrunpy.run_module({arguments[2]!r}, run_name='__main__')"
     return subprocess.Popen([sys.executable, "-c", program, *arguments[3:]] if prelude else arguments, **options)
+
+
+@contextmanager
+def server_with(**variables: str) -> Iterator[None]:
+    """Also forks the processes that need these variables of READ_AT_START, from one additional fork server.
+
+    The server costs about as much as starting one node in a new interpreter. Its forks share one hash seed.
+    """
+    env = _ENVIRONMENT | variables
+    with _start_server("both", env) as server:
+        _special_servers[_read_at_start(env)] = server
+        try:
+            yield
+        finally:
+            del _special_servers[_read_at_start(env)]
 
 
 class _Forked(subprocess.Popen):
@@ -125,7 +145,7 @@ class _Forked(subprocess.Popen):
     def _fork(self, request: Request, fds: list[int]) -> int:
         prctl = ctypes.CDLL(None).prctl
         with _adopting:
-            server = _server(_server_for(request.arguments))
+            server = _special_servers.get(_read_at_start(request.env)) or _server(_server_for(request.arguments))
             prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
             try:
                 return _ask(server, request, fds)
@@ -151,16 +171,24 @@ def _ask(server: socket.socket, request: Request, fds: list[int]) -> int:
 
 
 def _can_fork(env: Mapping[str, str]) -> bool:
-    return all(env.get(name) == _ENVIRONMENT.get(name) for name in {*env, *_ENVIRONMENT}
-               if name.startswith(READ_AT_START))
+    return _read_at_start(env) in (_read_at_start(_ENVIRONMENT), *_special_servers)
+
+
+def _read_at_start(env: Mapping[str, str]) -> frozenset[tuple[str, str]]:
+    return frozenset((name, env[name]) for name in env if name.startswith(READ_AT_START))
 
 
 @functools.cache
 def _server(name: str) -> socket.socket:
     """The connection to a fork server, which ends with this process."""
+    return _start_server(name, _ENVIRONMENT)
+
+
+def _start_server(name: str, env: Mapping[str, str]) -> socket.socket:
+    """The connection to a new fork server, which ends when the connection is closed."""
     ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
     with theirs:
-        os.posix_spawn(sys.executable, [sys.executable, "-P", __file__, name], _ENVIRONMENT, file_actions=[
+        os.posix_spawn(sys.executable, [sys.executable, "-P", __file__, name], env, file_actions=[
             (os.POSIX_SPAWN_DUP2, theirs.fileno(), 0), (os.POSIX_SPAWN_OPEN, 1, os.devnull, os.O_WRONLY, 0),
             (os.POSIX_SPAWN_DUP2, 1, 2)])
     return ours
@@ -172,10 +200,11 @@ def _serve(name: str) -> None:
 
     os.closerange(3, os.sysconf("SC_OPEN_MAX"))  # an inherited pipe would never be closed, and its reader would hang
     warnings.filterwarnings("ignore", "DSA is deprecated")
-    if name == "commands":
-        modules = [COMMANDS[command][0] for command in COMMANDS.keys() - NOT_SHORT]
-    else:
-        modules = ["raftmft.cli.node", "raftmft.node.process", WORKER_MODULE]
+    modules = []
+    if name in ("commands", "both"):
+        modules += [COMMANDS[command][0] for command in COMMANDS.keys() - NOT_SHORT]
+    if name != "commands":
+        modules += ["raftmft.cli.node", "raftmft.node.process", WORKER_MODULE]
     for module in [*modules, "raftmft.node.host.restart", "tests.e2e.injection"]:
         importlib.import_module(module)
     _build_validators()

@@ -11,13 +11,14 @@ import signal
 import sqlite3
 import threading
 import time
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from raftmft.core.machine import database
-from tests import tiers
+from tests import forked, tiers
 from tests.e2e.harness import Cluster, process_is_alive, wait_for
 from tests.e2e.hosts import Hosts, refused
 from tests.e2e.templates import ForkedCluster
@@ -33,12 +34,19 @@ BEFORE = NEXT - 1
 LINE = f"the cluster is at feature level {NEXT} and this program knows level {BEFORE} only"
 
 
+@pytest.fixture(scope="module")
+def newer_path(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    """The PYTHONPATH with which `raftmft` is the next version."""
+    folder = tmp_path_factory.mktemp("newer")
+    (folder / "sitecustomize.py").write_text("from tests.next_level import install\ninstall()\n")
+    with forked.server_with(PYTHONPATH=(path := f"{folder}:{ROOT}")):
+        yield path
+
+
 @pytest.fixture
-def newer(tmp_path: Path) -> dict[str, str]:
+def newer(newer_path: str) -> dict[str, str]:
     """The environment in which `raftmft` is the next version."""
-    (tmp_path / "newer").mkdir()
-    (tmp_path / "newer" / "sitecustomize.py").write_text("from tests.next_level import install\ninstall()\n")
-    return {**os.environ, "PYTHONPATH": f"{tmp_path / 'newer'}:{ROOT}"}
+    return {**os.environ, "PYTHONPATH": newer_path}
 
 
 def stop_node(cluster: Cluster, name: str) -> None:

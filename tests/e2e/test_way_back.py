@@ -8,12 +8,14 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from raftmft.cluster.certificates import NODE_DAYS, expires_at
 from raftmft.node.host.datadir import DataDir
+from tests import forked
 from tests.e2e.harness import wait_for
 from tests.e2e.hosts import Host, Hosts
 from tests.e2e.test_recover import add_user, get, names, put, recover, three
@@ -23,7 +25,7 @@ CONTENT = b"kept through it all" * 100_000
 
 
 @pytest.fixture(scope="module")
-def clock_library(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def clock_library(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """A library to preload that shifts the wall clock by CLOCK_SHIFT_S, also for what is written in C (OpenSSL)."""
     compiler = shutil.which("cc") or shutil.which("gcc")
     if compiler is None:
@@ -31,7 +33,8 @@ def clock_library(tmp_path_factory: pytest.TempPathFactory) -> Path:
     made = tmp_path_factory.mktemp("clock") / "clock_shift.so"
     subprocess.run([compiler, "-shared", "-fPIC", "-O1", "-o", str(made), str(Path(__file__).with_name(
         "clock_shift.c")), "-ldl"], check=True)
-    return made
+    with forked.server_with(LD_PRELOAD=str(made)):  # the library reads CLOCK_SHIFT_S at each call
+        yield made
 
 
 def address(host: Host, at: str) -> None:
@@ -43,7 +46,7 @@ def address(host: Host, at: str) -> None:
 
 
 def use_one_worker(host: Host) -> None:
-    """Processes with a shifted clock cannot be forked, and each costs a whole start-up."""
+    """One worker is enough for these tests, and each additional one costs processor time."""
     file = host.data_dir / "raftmft.toml"
     others = [line for line in file.read_text().splitlines() if not line.startswith("workers ")]
     file.write_text("\n".join([*others, "workers = 1\n"]))
