@@ -47,7 +47,8 @@ def owned() -> Iterator[Hosts]:
     with tempfile.TemporaryDirectory(prefix="raftmft-owned-") as folder:
         os.chmod(folder, 0o755)
         hosts = Hosts(Path(folder), [python, "-m", "raftmft"])
-        hosts.env["PYTHONPATH"] = ":".join(map(str, PROGRAM))
+        if python != sys.executable:  # otherwise root's short commands can be forked
+            hosts.env["PYTHONPATH"] = ":".join(map(str, PROGRAM))
         try:
             yield hosts
         finally:
