@@ -1,4 +1,4 @@
-"""Lets a shell run short raftmft commands as forks (tests/forked.py), through fork_client.py.
+"""Lets a shell run raftmft commands and nodes as forks (tests/forked.py), through fork_client.py.
 
 A fork gets the shell's streams, environment, directory and umask. Signals to the client are not passed on.
 """
@@ -42,9 +42,11 @@ class _Command(socketserver.BaseRequestHandler):
     def handle(self) -> None:
         request, (stdin, stdout, stderr), _, _ = socket.recv_fds(self.request, forked.MAX_REQUEST_BYTES, 3)
         words, env, cwd, umask = json.loads(request)
+        is_node = words[:1] == ["node"]
+        prelude = f"import os; os.umask({umask})" if is_node else _RUN_AND_EXIT.format(umask=umask)
         try:
-            process = forked.popen([*forked.RAFTMFT, *words], prelude=_RUN_AND_EXIT.format(umask=umask), env=env,
-                                   cwd=cwd, stdin=stdin, stdout=stdout, stderr=stderr)
+            process = forked.popen([*forked.RAFTMFT, *words], prelude=prelude, env=env, cwd=cwd, stdin=stdin,
+                                   stdout=stdout, stderr=stderr, start_new_session=is_node)
         finally:
             for fd in (stdin, stdout, stderr):
                 os.close(fd)

@@ -2,8 +2,8 @@
 
 docs/getting-started/install.md is tested on separate hosts by tests/e2e/test_three_hosts.py.
 
-Each test starts its own cluster, with the members that its pages need. For speed, the initial nodes and short commands
-are forked (tests/forked.py), except in soak runs. The README's commands and any nodes that a page starts run in new
+Each test starts its own cluster, with the members that its pages need. For speed, services and short commands
+are forked (tests/forked.py), except in soak runs. The README's commands and any `raftmft node` on a page run in new
 interpreters.
 """
 
@@ -89,7 +89,8 @@ PROGRAMS = ("lftp", "rclone", "curl", "psftp", "sshfs", "restic")
 WRAPPER = """#!/bin/sh
 # All hosts share this machine, so each new member must listen only on its own address and admin port.
 case " $* " in *" --advertise "*) set -- "$@" --listen "$LISTEN" $PORTS ;; esac
-case "$1 $2" in "node "* | "audit tail") FORK_SOCKET= ;; esac  # these may get signals
+# These may get signals. Those for a service go to the process in node.pid, so it can be a fork.
+case "$1 $2" in "node "* | "audit tail") [ -n "$NOTIFY_SOCKET" ] || FORK_SOCKET= ;; esac
 [ -z "$FORK_SOCKET" ] || exec "$INTERPRETER" -IS "$FORK_CLIENT" "$@"
 exec "$INTERPRETER" -m raftmft "$@"
 """
