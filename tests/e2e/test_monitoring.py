@@ -23,7 +23,7 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTrace
 
 from raftmft.cli.dev import free_ports
 from raftmft.cluster.certificates import write_file
-from tests import forked
+from tests import forked, tiers
 from tests.e2e.harness import RAFTMFT, wait_for
 
 ROOT = Path(__file__).parents[2]
@@ -137,8 +137,29 @@ def test_what_is_not_used_is_not_imported():
     assert "trio" in names and not {"opentelemetry", "authlib", "requests", "segno"} & set(names)
 
 
-def test_every_alert_is_tested_and_has_its_page():
-    subprocess.run([program("promtool"), "test", "rules", "alerts_test.yml"], cwd=RULES, check=True)
+def split_alert_tests(folder):
+    """Writes each test of alerts_test.yml to its own file, with the rules that read its series. Yields the files.
+
+    promtool evaluates every loaded rule at every step, which is slow, and a rule without input has no result.
+    """
+    # The tests are copied as text, because PyYAML reads a series such as 0x200 as a hexadecimal number.
+    header, *texts = re.split(r"(?m)^(?=  - name: )", (RULES / "alerts_test.yml").read_text())
+    assert len(texts) == len(ALERTS)
+    (group,) = yaml.safe_load((RULES / "alerts.yml").read_text())["groups"]
+    for text in texts:
+        (test,) = yaml.safe_load(text)
+        metrics = {series["series"].partition("{")[0] for series in test["input_series"]}
+        rules = [rule for rule in group["rules"] if metrics.intersection(re.findall(r"\w+", rule["expr"]))]
+        rule_file, test_file = folder / f"{test['name']}.yml", folder / f"{test['name']}_test.yml"
+        rule_file.write_text(json.dumps({"groups": [group | {"rules": rules}]}))
+        test_file.write_text(header.replace("[alerts.yml]", f"[{rule_file.name}]") + text)
+        yield test_file
+
+
+def test_every_alert_is_tested_and_has_its_page(tmp_path):
+    subprocess.run([program("promtool"), "check", "rules", "alerts.yml"], cwd=RULES, check=True)
+    files = tiers.scaled(list(split_alert_tests(tmp_path)), ["alerts_test.yml"])
+    subprocess.run([program("promtool"), "test", "rules", *files], cwd=RULES, check=True)
     names = [rule["alert"] for rule in ALERTS]
     assert names == [test["name"] for test in yaml.safe_load((RULES / "alerts_test.yml").read_text())["tests"]]
     assert names == re.findall(r"(?m)^## (.*)", (ROOT / "docs/operations/runbook.md").read_text())
