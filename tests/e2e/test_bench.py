@@ -16,8 +16,9 @@ def names(cluster: Cluster) -> bytes:
 
 
 def accounts(cluster: Cluster) -> list[dict]:
-    """Without their sessions, which end a moment after their clients."""
-    return [user | {"sessions": 0} for user in json.loads(cluster.run("user", "list", "-o", "json").stdout)]
+    """Without their logins, and without their sessions, which end a moment after their clients."""
+    return [user | dict.fromkeys(("sessions", "last_login", "last_address"))
+            for user in json.loads(cluster.run("user", "list", "-o", "json").stdout)]
 
 
 def test_a_running_cluster_is_measured_and_left_as_it_was(cluster: ForkedCluster, tmp_path: Path) -> None:
