@@ -33,7 +33,8 @@ _FAILURES = Counter("raftmft_client_failures", "Client operations that were refu
                     "the kind and reason of their audit records", ["kind", "reason"], registry=REGISTRY)
 # All series are created at the start, because Prometheus sees no increase in the first sample of a series.
 LOGINS_OK, LOGINS_REFUSED = _LOGINS.labels("ok"), _LOGINS.labels("refused")
-FAILURES = {(kind, reason): _FAILURES.labels(kind, reason) for kind in FAILURE_KINDS for reason in REASONS}
+FAILURES = {(kind, reason): _FAILURES.labels(kind, reason.replace(" ", "_"))  # scripts split a sample at its space
+            for kind in FAILURE_KINDS for reason in REASONS}
 _TRANSFERS = {(histogram is _UPLOADS, result): histogram.labels(result)
               for histogram in (_UPLOADS, _DOWNLOADS) for result in RESULTS}
 

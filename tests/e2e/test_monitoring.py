@@ -102,6 +102,8 @@ def test_transfers_and_logins_are_counted_by_result_and_outlive_their_worker(nod
               for result in ("ok", "refused", "failed", "interrupted")}
     wanted |= {'download_duration_seconds_count{result="ok"}': 1, 'logins_total{result="ok"}': 2,
                'logins_total{result="refused"}': 1}
+    wanted |= {f'client_failures_total{{kind="upload_failed",reason="{reason}"}}': 1
+               for reason in ("not_found", "quota", "connection_lost")}
     before = wait_for("the counts", lambda: wanted.items() <= (seen := counts(node)).items() and seen)
     assert min(before[name] for name in ("operations_total", "commit_duration_seconds_count")) > 5
     children = Path(f"/proc/{node.pid('n1')}/task/{node.pid('n1')}/children")
