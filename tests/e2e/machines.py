@@ -83,6 +83,11 @@ class Machine:
         _ip("-n", self._namespace, "link", "set", "eth0", "up" if up else "down")
 
     @property
+    def root(self) -> Path:
+        """Its root directory as seen from outside, by a path that is short enough for a Unix socket."""
+        return Path(f"/proc/{self._first}/root")
+
+    @property
     def log(self) -> str:
         """What the service wrote."""
         file = self.home.parent / "var/lib/raftmft.log"

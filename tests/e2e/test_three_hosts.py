@@ -7,18 +7,21 @@ import re
 import secrets
 import shutil
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from raftmft.cli.client import Client
+from raftmft.errors import RaftmftError
 from tests import tiers
 from tests.docs.fences import labelled_blocks
 from tests.e2e.harness import wait_for
 from tests.e2e.machines import CHECKOUT, Machine, Machines, why_not
 
 pytestmark = pytest.mark.skipif(bool(why_not()), reason=why_not() or "-")
+Status = dict[str, Any]
 CUT_OFF_LIMIT_S = 2.0
 """What was removed is shut out everywhere within this time."""
 THIEF = """
@@ -91,9 +94,24 @@ def sftp(client: Machine, host: Machine, batch: str, connect_s: int = 60) -> boo
                       check=False).returncode == 0
 
 
-def is_whole(host: Machine, names: list[str]) -> bool:
+def api_status(host: Machine) -> Status:
+    """The status from the admin API; empty if the node does not answer. Polling this starts no interpreter."""
+    try:
+        return Client(str(host.root / "var/lib/raftmft"), None).get("/api/v1/status")
+    except RaftmftError:
+        return {}
+
+
+def status_if(host: Machine, condition: Callable[[Status], bool]) -> Status | None:
+    """What `raftmft status` prints, if it meets the condition. The command runs only if the API's answer meets it."""
+    if not (document := api_status(host)) or not condition(document):
+        return None
     document = host.json("raftmft status")
-    return (document.get("verdict") == "ok" and sorted(m["name"] for m in document["members"]) == names
+    return document if document and condition(document) else None
+
+
+def is_whole(document: Status) -> bool:
+    return (document.get("verdict") == "ok" and sorted(m["name"] for m in document["members"]) == ["a", "b", "c"]
             and all(m["state"] == "alive" and m["role"] in ("leader", "follower") for m in document["members"]))
 
 
@@ -102,13 +120,9 @@ def test_three_hosts_by_the_page(machines: Machines, tmp_path: Path) -> None:
     a, b, c, client = follow_the_page(machines, tmp_path)
     hosts = {host.name: host for host in (a, b, c)}
     for host in hosts.values():
-        wait_for(f"all three as {host.name} sees it", lambda host=host: is_whole(host, ["a", "b", "c"]))
-
-    def status_with_all_copies() -> dict[str, Any] | None:
-        document = a.json("raftmft status")
-        return document if document["verdict"] == "ok" and document["under_replicated"] == 0 else None
-
-    document = wait_for("all copies", status_with_all_copies)
+        wait_for(f"all three as {host.name} sees it", lambda host=host: status_if(host, is_whole))
+    document = wait_for("all copies", lambda: status_if(
+        a, lambda status: status["verdict"] == "ok" and status["under_replicated"] == 0))
     assert document["cluster"] == "files" and document["can_lose"]["members"] == 1 and document["leader"] in hosts
 
     # The leader's cable is drawn: the two others serve on, it says that it is alone, and it comes back.
@@ -121,11 +135,13 @@ def test_three_hosts_by_the_page(machines: Machines, tmp_path: Path) -> None:
     assert sftp(client, others[1], "get while.csv while.csv")
     assert (client.home / "while.csv").read_bytes() == (client.home / "report.csv").read_bytes()
     wait_for("the others to call it dead", lambda: all(
-        {m["name"]: m["state"] for m in host.json("raftmft status")["members"]}[cut.name] == "dead" for host in others))
+        status_if(host, lambda status: {m["name"]: m["state"] for m in status["members"]}[cut.name] == "dead")
+        for host in others))
     assert others[0].json("raftmft status")["verdict"] == "degraded"
     wait_for("the lonely one to say so", lambda: cut.run("raftmft status", check=False).returncode == 4)
     cut.plug(True)
-    wait_for("all three again", lambda: all(is_whole(host, ["a", "b", "c"]) for host in hosts.values()))
+    wait_for("all three again", lambda: all(is_whole(api_status(host)) for host in hosts.values())
+             and all(status_if(host, is_whole) for host in hosts.values()))
     cut.run("raftmft status --wait ready")
     assert sftp(client, cut, "get while.csv back.csv")
     assert (client.home / "back.csv").read_bytes() == (client.home / "report.csv").read_bytes()
@@ -148,7 +164,8 @@ def test_three_hosts_by_the_page(machines: Machines, tmp_path: Path) -> None:
     refused_s = time.monotonic() - since
     assert not sftp(client, c, "ls"), "it serves nobody"
     tiers.assert_within(refused_s, CUT_OFF_LIMIT_S + 2 * dialling_s, "refusing the removed member's certificate")
-    wait_for("its end, for good", lambda: c.run("systemctl is-active raftmft", check=False).stdout == b"failed\n")
+    wait_for("its end, for good", lambda: not api_status(c)
+             and c.run("systemctl is-active raftmft", check=False).stdout == b"failed\n")
     print(f"c was removed: no link {links_s:.1f} s after, certificate refused everywhere by {refused_s:.1f} s, "
           f"node ended by {time.monotonic() - since:.1f} s")
     assert "was removed from its cluster" in c.log
@@ -163,7 +180,7 @@ def test_three_hosts_by_the_page(machines: Machines, tmp_path: Path) -> None:
     c.run("cd /; setsid runuser -u raftmft -- raftmft node >/var/lib/stolen.log 2>&1 </dev/null &")
     log = c.home.parent / "var/lib/stolen.log"
     wait_for("it to hear that it was removed, and to end", lambda: "was removed from its cluster" in log.read_text())
-    wait_for("its end", lambda: c.run("raftmft status", check=False).returncode == 5)
+    wait_for("its end", lambda: not api_status(c) and c.run("raftmft status", check=False).returncode == 5)
     assert not sftp(client, c, "ls")
     for host in (a, b):
         document = host.json("raftmft status")
