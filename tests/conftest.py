@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import fcntl
 import gc
 import os
 import signal
+import sys
 from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 
 import hypothesis
@@ -74,6 +78,16 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     items[:] = [item for item in items if selected[item]]
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """Nearly all objects that are created now live until the end, so garbage collections would find nothing."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.enable()
+
+
 def pytest_collection_finish() -> None:
     gc.freeze()  # else each full collection walks through thousands of tests, and stops the clients in this process
 
@@ -99,9 +113,19 @@ def pytest_runtest_makereport():
     return _failed_if_skipped_in_ci((yield))
 
 
+@contextmanager
+def _compiled_once(module: Path) -> Iterator[None]:
+    """The first process rewrites the module's assertions and caches the bytecode. The others wait and then load it."""
+    with module.open() as file, pytest.MonkeyPatch.context() as patch:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        patch.setattr(sys, "dont_write_bytecode", False)
+        yield
+
+
 @pytest.hookimpl(wrapper=True, tryfirst=True)
-def pytest_make_collect_report():
-    return _failed_if_skipped_in_ci((yield))
+def pytest_make_collect_report(collector: pytest.Collector):
+    with _compiled_once(collector.path) if isinstance(collector, pytest.Module) else nullcontext():
+        return _failed_if_skipped_in_ci((yield))
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
