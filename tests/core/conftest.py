@@ -19,18 +19,28 @@ def world(tmp_path: Path) -> Iterator[World]:
     world.machine.close()
 
 
+@pytest.fixture(scope="session")
+def tenants_template() -> Tenants:
+    return Tenants(":memory:")
+
+
+@pytest.fixture(scope="session")
+def ruled_template() -> Ruled:
+    return Ruled(":memory:")
+
+
 @pytest.fixture
-def w(tmp_path: Path) -> Iterator[Tenants]:
+def w(tmp_path: Path, tenants_template: Tenants) -> Iterator[Tenants]:
     """The same with two users, a group and two folders."""
-    world = Tenants(tmp_path / "state.db")
+    world = tenants_template.copied(tmp_path / "state.db")
     yield world
     world.machine.close()
 
 
 @pytest.fixture
-def r() -> Iterator[Ruled]:
+def r(ruled_template: Ruled) -> Iterator[Ruled]:
     """The same with rules. Afterwards, a member that replays the log must reach the same state."""
-    world = Ruled(":memory:")
+    world = ruled_template.copied(":memory:")
     yield world
     other = open_machine(":memory:")
     other.apply_batch(world.entries)

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import base64
+import copy
+import sqlite3
 import struct
+from contextlib import closing
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
 from raftmft.core import commands as c
 from raftmft.core.features import LEVELS
@@ -57,6 +60,21 @@ class World:
         self.entries: list[Entry] = []
         if bootstrap:
             self.ok(BOOTSTRAP)
+
+    def copied(self, file: Path | str) -> Self:
+        """An independent world with the same state and log. This is much faster than applying the log again."""
+        other = copy.copy(self)
+        other.file, other.entries = str(file), list(self.entries)
+        if other.file != ":memory:":
+            with closing(sqlite3.connect(file)) as db:
+                db.execute("PRAGMA synchronous=OFF")
+                self.machine._db.backup(db)
+            other.machine = open_machine(file)
+        else:
+            other.machine = open_machine(file)
+            self.machine._db.backup(other.machine._db)
+            other.machine._reload()
+        return other
 
     def apply(self, command: c.Command, *, identity: c.CommandId | None = None, acked_below: int = 0) -> Outcome:
         """One entry in its own batch."""

@@ -25,9 +25,14 @@ protections = pytest.mark.parametrize(
     "protection", [r.RetentionSet("/:f", write_once_s=9 * HOUR), r.HoldAdd("h", "/:f/d")], ids=["once", "hold"])
 
 
+@pytest.fixture(scope="module")
+def template():
+    return Keeps(":memory:")
+
+
 @pytest.fixture
-def w(tmp_path):
-    world = Keeps(tmp_path / "state.db")
+def w(tmp_path, template):
+    world = template.copied(tmp_path / "state.db")
     yield world
     world.machine.close()
 
