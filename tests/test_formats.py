@@ -41,6 +41,7 @@ from raftmft.store import format
 from raftmft.store.index import ChunkIndex
 from raftmft.store.writer import SegmentWriter
 from tests import forked
+from tests.host_keys import shared_rsa_key  # noqa: F401
 from tests.repository import memory
 
 PASSPHRASE = "correct horse battery"

@@ -18,6 +18,7 @@ from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
 from raftmft.node.offline.bootstrap import FirstMember, make_cluster
 from tests.cli import test_commands
+from tests.host_keys import shared_rsa_key  # noqa: F401
 
 PASSPHRASE = "correct horse battery"
 K1, K2 = b"1" * 32, b"2" * 32

@@ -15,6 +15,7 @@ from raftmft.errors import ConfigError
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings, load
 from raftmft.node.offline.bootstrap import FirstMember, bootstrap_command, make_cluster
+from tests.host_keys import shared_rsa_key  # noqa: F401
 
 
 def make(path: Path) -> DataDir:

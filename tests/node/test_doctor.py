@@ -13,6 +13,7 @@ from raftmft.node.doctor import doctor, host
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
 from raftmft.node.offline.bootstrap import FirstMember, make_cluster
+from tests.host_keys import shared_rsa_key  # noqa: F401
 
 
 @pytest.mark.parametrize(("ahead_s", "clock"), [(0, "ok"), (-20, "warning"), (90, "problem")])
