@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-import fcntl
 import gc
 import os
 import signal
-import sys
 from collections import Counter
-from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext
 from pathlib import Path
 
 import hypothesis
@@ -113,19 +109,9 @@ def pytest_runtest_makereport():
     return _failed_if_skipped_in_ci((yield))
 
 
-@contextmanager
-def _compiled_once(module: Path) -> Iterator[None]:
-    """The first process rewrites the module's assertions and caches the bytecode. The others wait and then load it."""
-    with module.open() as file, pytest.MonkeyPatch.context() as patch:
-        fcntl.flock(file, fcntl.LOCK_EX)
-        patch.setattr(sys, "dont_write_bytecode", False)
-        yield
-
-
 @pytest.hookimpl(wrapper=True, tryfirst=True)
-def pytest_make_collect_report(collector: pytest.Collector):
-    with _compiled_once(collector.path) if isinstance(collector, pytest.Module) else nullcontext():
-        return _failed_if_skipped_in_ci((yield))
+def pytest_make_collect_report():
+    return _failed_if_skipped_in_ci((yield))
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
