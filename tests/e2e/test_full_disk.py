@@ -20,12 +20,15 @@ from tests.e2e.power import ForkedPoweredCluster, PowerDisk, PoweredCluster, why
 
 pytestmark = [pytest.mark.skipif(bool(why_not()), reason=why_not()), pytest.mark.timings(FAST_REPAIR)]
 MIB = 1 << 20
+DISK_MIB = tiers.scaled(150, 300)
+FILE_MIB = tiers.scaled(8, 16)
+"""The size of each file with which clients fill the disks."""
 
 
 class SmallDisk(PowerDisk):
-    """300 MB, and a way to fill them."""
+    """A small disk that a test can fill."""
 
-    size_bytes = 300 * MIB
+    size_bytes = DISK_MIB * MIB
 
     @property
     def free_bytes(self) -> int:
@@ -84,10 +87,11 @@ class Uploads(threading.Thread):
         self.join(60)
         assert not self.is_alive()
 
-    def more(self, count: int) -> None:
-        """Returns when so many more uploads were acknowledged."""
-        wanted = len(self.done) + count
-        wait_for(f"{count} uploads through {self.node}", lambda: len(self.done) >= wanted, 60)
+
+def wait_for_uploads(loads: list[Uploads], count: int) -> None:
+    """Returns when each of these has had `count` more uploads acknowledged."""
+    for load, wanted in [(load, len(load.done) + count) for load in loads]:
+        wait_for(f"{count} uploads through {load.node}", lambda load=load, wanted=wanted: len(load.done) >= wanted, 60)
 
 
 @pytest.fixture
@@ -116,25 +120,22 @@ def test_a_disk_is_filled_by_somebody_else_and_freed_again(
 ) -> None:
     one, two, three = cluster.names
     disk = disk_of(cluster, three)
-    for load in uploads:
-        load.more(2)
+    wait_for_uploads(uploads, 2)
 
-    disk.fill(leave_bytes=20 * MIB)  # below the reserve, and the journal still has room
+    disk.fill(leave_bytes=DISK_MIB * MIB // 15)  # below the reserve, and the journal still has room
     wait_for("a full disk to be told", lambda: all(state_of(cluster, three, asked) == "full" for asked in (one, two)))
     document = cluster.status(two)
     assert document["verdict"] == "degraded" and f"{three}: disk full, accepts no new content" in document["reasons"]
-    for load in uploads:
-        load.more(3)
+    wait_for_uploads(uploads, 3)
 
     disk.fill(leave_bytes=0)
     wait_for("a disk without any room to be told", lambda: state_of(cluster, three, one) == "stuck")
-    for load in uploads[:2]:
-        load.more(8)
+    wait_for_uploads(uploads[:2], 8)
     assert cluster.nodes[three].poll() is None, cluster.log(three)[-2000:]
 
     disk.free()
     wait_for("room", lambda: all(state_of(cluster, three, asked) in ("fine", "filling") for asked in cluster.names))
-    uploads[2].more(2)
+    wait_for_uploads(uploads[2:], 2)
     for load in uploads:
         load.stop()
     cluster.wait_ready()
@@ -157,7 +158,7 @@ def test_clients_fill_all_disks_and_make_room_again(cluster: PoweredCluster, tmp
     files: dict[str, str] = {}
     refused = ""
     for number in range(40):
-        content = os.urandom(16 * MIB)
+        content = os.urandom(FILE_MIB * MIB)
         (tmp_path / "new").write_bytes(content)
         done = cluster.sftp(cluster.names[number % 3], f"put {tmp_path / 'new'} f{number}\n", check=False)
         if done.returncode:
@@ -165,7 +166,7 @@ def test_clients_fill_all_disks_and_make_room_again(cluster: PoweredCluster, tmp
             break
         files[f"f{number}"] = sha256(content).hexdigest()
     print(len(files), "files;", refused)
-    assert len(files) * 16 >= 150, "the disks were put to use"
+    assert len(files) * FILE_MIB >= DISK_MIB / 2, "the disks were put to use"
     assert "Failure" in refused, "as OpenSSH's server tells of a full disk"
     wait_for("the reason in a log", lambda: any("No space left" in cluster.log(name) for name in cluster.names))
     wait_for("a full disk to be told", lambda: (document := cluster.status(two))["verdict"] == "degraded"
