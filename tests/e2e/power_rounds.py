@@ -25,6 +25,7 @@ from typing import Any
 
 from blake3 import blake3
 
+from tests import tiers
 from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.power import SMALL_SNAPSHOTS, SWEEPING, PoweredCluster, forgetting, why_not
 
@@ -33,6 +34,8 @@ CLIENTS_PER_NODE = 2
 OPERATIONS = 250
 LEAST_OPERATIONS = 20
 """So many are acknowledged before any cut: there is something to lose."""
+MOST_OPERATIONS, MOST_SNAPSHOTS, MOST_SWEEPS = tiers.scaled((80, 1, 2), (200, 3, 5))
+"""Upper limits of the random numbers of these that a round waits for before the cut."""
 WITHIN_S = 0.03
 """The cut comes at a random moment of this length after the awaited thing happened."""
 SPARE_ENTRIES = 150
@@ -181,7 +184,7 @@ class Rounds:
             client.start()
         try:
             wait_for("every client's first operation", lambda: all(client.acknowledged for client in clients), 60)
-            target = rng.randrange(LEAST_OPERATIONS, 200) if when is None else LEAST_OPERATIONS
+            target = rng.randrange(LEAST_OPERATIONS, MOST_OPERATIONS) if when is None else LEAST_OPERATIONS
             wait_for("some operations", partial(_have_done, clients, target), 60)
             if when is not None:
                 when(self, rng)
@@ -201,7 +204,7 @@ class Rounds:
 
     def _lost(self, clients: list[Client]) -> list[str]:
         cluster, lost = self.cluster, []
-        trees = {node: {client.folder: self._tree(node, client.folder) for client in clients} for node in cluster.names}
+        trees = {node: self._trees(node, [client.folder for client in clients]) for node in cluster.names}
         for client in clients:
             seen = [trees[node][client.folder] for node in cluster.names]
             if any(tree != seen[0] for tree in seen):
@@ -225,14 +228,16 @@ class Rounds:
         self._seen_index = chains[0][-1]["index"] if chains[0] else self._seen_index
         return lost
 
-    def _tree(self, node: str, folder: str) -> Tree:
+    def _trees(self, node: str, folders: list[str]) -> dict[str, Tree]:
+        """Downloads the folders in one session. If that fails, each tree contains only the error message."""
         target = self._work / "back"
         shutil.rmtree(target, ignore_errors=True)
-        done = self.cluster.sftp(node, f"get -R {folder} {target}\n", check=False, timeout_s=120)
+        target.mkdir()
+        batch = "".join(f"get -R {folder} {target / folder}\n" for folder in folders)
+        done = self.cluster.sftp(node, batch, check=False, timeout_s=120 * len(folders))
         if done.returncode:
-            return {"": done.stderr.decode(errors="replace")[:200]}
-        return {str(path.relative_to(target)): blake3(path.read_bytes()).hexdigest() if path.is_file() else None
-                for path in target.rglob("*")}
+            return {folder: {"": done.stderr.decode(errors="replace")[:200]} for folder in folders}
+        return {folder: _tree(target / folder) for folder in folders}
 
     def _audit(self, node: str) -> list[dict[str, Any]]:
         checked = json.loads(self.cluster.run("audit", "verify", "-o", "json", node=node).stdout)
@@ -240,6 +245,11 @@ class Rounds:
         records = self.cluster.audit("--after", str(self._seen_index), "--limit", "10000", "--user", "demo", node=node)
         assert len(records) < 10_000, "more records than one query gives"
         return [record for record in records if record["kind"] in ("publish", "rename", "remove", "mkdir", "rmdir")]
+
+
+def _tree(top: Path) -> Tree:
+    return {str(path.relative_to(top)): blake3(path.read_bytes()).hexdigest() if path.is_file() else None
+            for path in top.rglob("*")}
 
 
 def _have_done(clients: list[Client], target: int) -> bool:
@@ -254,7 +264,7 @@ def _record(record: dict[str, Any]) -> Record:
 def while_a_snapshot_is_made(rounds: Rounds, rng: random.Random) -> None:
     """For a cluster with SMALL_SNAPSHOTS: some node is about to finish one."""
     folders = [rounds.cluster.folder / name / "raft" for name in rounds.cluster.names]
-    skip = rng.randrange(1, 4)
+    skip = rng.randint(1, MOST_SNAPSHOTS)
     for _ in range(skip):
         before = {folder: _newest(folder) for folder in folders}
         wait_for("a snapshot", lambda before=before: any(  # type: ignore[misc]
@@ -297,7 +307,7 @@ def while_space_is_reclaimed(rounds: Rounds, rng: random.Random) -> None:
     """For a cluster with SWEEPING: some node has just dropped copies, whose space it gives back now."""
     cluster, dropped = rounds.cluster, "nobody needs any more were deleted"
     refuse = cluster.folder / "refuse"
-    for _ in range(rng.randrange(1, 6)):
+    for _ in range(rng.randint(1, MOST_SWEEPS)):
         before = [cluster.log(name).count(dropped) for name in cluster.names]
         # The clients share their contents, so that soon each is named by some file for good.
         refuse.write_bytes(os.urandom(1 << 20))
