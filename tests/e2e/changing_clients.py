@@ -15,9 +15,12 @@ from dataclasses import dataclass, field
 
 import paramiko
 
+from tests import tiers
 from tests.e2e.harness import wait_for
 
-PAUSE_S = 0.1
+PAUSE_S = tiers.scaled(0.4, 0.1)
+"""Between two changes of a session. Each change costs CPU time again when it is restored and verified."""
+RECONNECT_S = 0.5
 SIZES = (300, 70_000, 1_100_000, *(5000, 1, 100_000, 40_000) * 5)
 """Some are uploaded inline, and some in one or two chunks."""
 Login = Callable[[], AbstractContextManager[paramiko.SFTPClient]]
@@ -81,7 +84,7 @@ class ChangingClients:
                 sftp.mkdir(history.directory)
                 self.histories.append(history)
                 self._change(sftp, history)
-            if self._over.wait(5 * PAUSE_S):
+            if self._over.wait(RECONNECT_S):
                 return
 
     def _change(self, sftp: paramiko.SFTPClient, history: History) -> None:

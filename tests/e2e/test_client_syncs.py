@@ -20,6 +20,7 @@ from pathlib import Path
 
 import pytest
 
+from tests import tiers
 from tests.e2e.clients.base import Door, run
 from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.test_client_mounts import git, needs_fuse, needs_git, needs_sshfs
@@ -109,7 +110,7 @@ class Broken:
             yield self.folder / "there"
 
 
-def break_mount(cluster: Cluster, folder: Path, what: str, program: str, *words: str) -> Broken:
+def break_mount(cluster: Cluster, folder: Path, what: str, program: str, *words: str, least: int = SAID) -> Broken:
     """Runs the program on a mount, and kills sshfs (`what`: client) or the member that serves it (node)."""
     all_doors, remote = doors(cluster, folder), f"/synced {folder.name[:60]}"
     judge.make(all_doors[0], remote)
@@ -118,7 +119,7 @@ def break_mount(cluster: Cluster, folder: Path, what: str, program: str, *words:
                               stderr=subprocess.DEVNULL, env={**os.environ, "HOME": str(folder)},
                               start_new_session=True) as process:
             assert process.stdout is not None
-            said = [process.stdout.readline() for _ in range(SAID)]
+            said = [process.stdout.readline() for _ in range(least)]
             assert all(said), "the program ended by itself"
             if what == "client":
                 sshfs.kill()
@@ -176,7 +177,7 @@ def test_a_mail_box_has_every_mail_that_was_delivered(cluster: Cluster, tmp_path
 
 @needs_git
 def test_a_repository_has_every_commit(cluster: Cluster, tmp_path: Path) -> None:
-    left = break_mount(cluster, tmp_path, "node", GIT)
+    left = break_mount(cluster, tmp_path, "node", GIT, least=tiers.scaled(2, SAID))  # a commit is many requests
     with left.elsewhere() as there:
         for lock in (there / ".git").rglob("*.lock"):
             lock.unlink()

@@ -26,7 +26,7 @@ from tests.e2e.timeouts import run_with
 FLIPS = 20
 WITHIN_S = 60
 ONLY_SNAPSHOT = "raft/snapshot.*[0-9]"
-CONTENT = random.Random(1).randbytes(5_000_000)
+CONTENT = random.Random(1).randbytes(tiers.scaled(2_500_000, 5_000_000))
 """Distinct chunks, so that each has to be there."""
 
 

@@ -1,7 +1,7 @@
 """Snapshots on real nodes: a member that was away while its log was dropped, one that is killed, all that are killed.
 
-The bounds are lowered in the processes themselves: a snapshot after a few hundred entries, of which hardly any log is
-kept.
+The bounds are lowered in the processes themselves: a snapshot after at most a few hundred entries, of which hardly any
+log is kept.
 """
 
 from __future__ import annotations
@@ -12,14 +12,16 @@ from pathlib import Path
 
 import pytest
 
+from tests import tiers
 from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.hosts import Host, Hosts
 from tests.e2e.test_recover import get, put, three
 from tests.e2e.timeouts import STEADY_LEADER
 
 pytestmark = pytest.mark.timings({
-    "raft.compaction.SNAPSHOT_ENTRIES": 300, "raft.compaction.KEEP_BYTES": 0,
+    "raft.compaction.SNAPSHOT_ENTRIES": tiers.scaled(100, 300), "raft.compaction.KEEP_BYTES": 0,
     "raft.journal.SEGMENT_BYTES": 16 << 10, "raft.journal.MEMORY_BYTES": 64 << 10})
+FILES_PER_SESSION = tiers.scaled(40, 100)
 
 
 def segments(cluster: Cluster, name: str) -> list[int]:
@@ -51,8 +53,8 @@ def test_the_log_is_dropped_and_nobody_loses_anything(cluster: Cluster, tmp_path
     cluster.kill(away)
     last, count = max(segments(cluster, away)), 20
     while min(segments(cluster, leader)) <= last or min(segments(cluster, serving)) <= last:
-        put_many(cluster, serving, source, count, 100)
-        count += 100
+        put_many(cluster, serving, source, count, FILES_PER_SESSION)
+        count += FILES_PER_SESSION
         assert count < 5000, "no log is dropped"
     wanted = {f"f{number}" for number in range(count)}
 
