@@ -95,7 +95,7 @@ class Jsch(Library):
 @functools.cache
 def _compiled() -> tempfile.TemporaryDirectory[str]:
     folder = tempfile.TemporaryDirectory()
-    run("javac", "-cp", JSCH, "-d", folder.name, VERBS / "JschClient.java")
+    run("javac", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", JSCH, "-d", folder.name, VERBS / "JschClient.java")
     return folder
 
 
