@@ -29,7 +29,7 @@ MAX_FAILURES = 100
 """Limits the records of one RecordFailures."""
 MAX_DETAIL_CHARS = 1024
 MAX_LISTED_UPLOADS = 16
-"""Of the uploads that end with one session, this many get their own records. The others share one."""
+"""How many of the uploads that end with one session get their own records. The others share one."""
 MAX_REMEMBERED_UPLOADS = 10_000
 
 
