@@ -24,6 +24,7 @@ from dataclasses import dataclass, field
 from raftmft.core.audit import tables as audit
 from raftmft.core.backup import tables as backup
 from raftmft.core.command import EIGHTH as EIGHTH
+from raftmft.core.command import ELEVENTH as ELEVENTH
 from raftmft.core.command import FIFTH as FIFTH
 from raftmft.core.command import FIRST as FIRST
 from raftmft.core.command import FOURTH as FOURTH
@@ -109,6 +110,7 @@ LEVELS: tuple[Level, ...] = (
     _collect(EIGHTH, "small uploads in one log entry, read leases"),
     _collect(NINTH, "backups with content, restores to a point in time"),
     _collect(TENTH, "audit records of failures and deliveries, expected files, last logins"),
+    _collect(ELEVENTH, "HTTPS for users: protocols, API keys, resumable uploads, share links"),
 )
 CURRENT = Features(LEVELS)
 """The levels that this program supports."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import FIRST, FOURTH, NINTH, SEVENTH, TENTH, Command, command
+from raftmft.core.command import ELEVENTH, FIRST, FOURTH, NINTH, SEVENTH, TENTH, Command, command
 
 
 @command(10, FIRST)
@@ -96,6 +96,17 @@ class ClientLogin(Login):
     """A Login that also names the client's software, such as its SSH version string."""
 
     client: str = ""
+
+
+@command(260, ELEVENTH)
+class ProtocolLogin(ClientLogin):
+    """A Login through another protocol than SSH.
+
+    `source` names the revocable credential that the client presented, as KIND:ID, and is "" for a password.
+    """
+
+    protocol: str = ""
+    source: str = ""
 
 
 @command(21, FIRST)

@@ -7,6 +7,7 @@ durable prefixes as partial uploads. Its open reads remain until their ends are 
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
@@ -19,7 +20,7 @@ from raftmft.core.fs.uploads import Uploads
 from raftmft.core.identity.access.permissions import Principal, session_of
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.brute_force import BruteForceProtection
-from raftmft.core.identity.commands import ClientLogin, Login, LoginRefused, Logout, SessionKill
+from raftmft.core.identity.commands import ClientLogin, Login, LoginRefused, Logout, ProtocolLogin, SessionKill
 from raftmft.core.identity.credentials.bans import Bans, covers, parse_host
 from raftmft.core.identity.credentials.commands import BanAdd, TotpTry
 from raftmft.core.identity.credentials.key_authorization import KeyAuthorization
@@ -70,7 +71,9 @@ class Sessions:
         self._totp, self.proofs = totp, KeyAuthorization(state)
         self.handlers: Handlers = {
             TotpTry: self.attempt, Login: self.login, LoginRefused: self.login_refused, Logout: self.logout,
-            ClientLogin: self.login, SessionKill: self.kill, BanAdd: self.ban}
+            ClientLogin: self.login, ProtocolLogin: self.login, SessionKill: self.kill, BanAdd: self.ban}
+        self.source_checks: dict[str, Callable[[int, str], None]] = {}
+        """For each kind of a login's `source`: given the uid and the ID, raises Refuse unless it is still valid."""
 
     @property
     def _is_level_10(self) -> bool:
@@ -142,6 +145,11 @@ class Sessions:
         uid, read_only = self._admitted(command)
         address, method = clipped(command.address), clipped(command.method, 64)
         description = method
+        if isinstance(command, ProtocolLogin) and command.source:
+            kind, _, source_id = command.source.partition(":")
+            if kind not in self.source_checks:
+                raise Refuse(Code.INVALID, "the kind of credential is unknown")
+            self.source_checks[kind](uid, source_id)
         if command.key is not None:
             decision = self.proofs.judge(uid, command.user, command.key, command.address)
             if decision.problem:
@@ -161,6 +169,9 @@ class Sessions:
             state.db.execute("UPDATE sessions SET client = ? WHERE id = ?", (client, state.index))
             self._audit.record(CLIENT, user=command.user, member=command.member, address=address, session=state.index,
                                target=client)
+        if isinstance(command, ProtocolLogin):
+            state.db.execute("UPDATE sessions SET protocol = ?, source = ? WHERE id = ?",
+                             (command.protocol, command.source, state.index))
         return {"session": state.index, "read_only": read_only, "uid": uid}
 
     def attempt(self, command: TotpTry) -> dict[str, Any]:
@@ -243,6 +254,14 @@ class Sessions:
     def end_all_of(self, uid: int, why: str) -> Ids:
         """Ends all sessions of a user, and returns their ids."""
         rows = self._state.db.execute("SELECT id FROM sessions WHERE uid = ? ORDER BY id", (uid,)).fetchall()
+        for (session,) in rows:
+            self._leave(session_of(self._state, session), "session_killed", why)
+        return [row[0] for row in rows]
+
+    def end_by_source(self, source: str, why: str) -> Ids:
+        """Ends the sessions that began with a credential that is being revoked, and returns their ids."""
+        rows = self._state.db.execute(
+            "SELECT id FROM sessions WHERE source = +? AND source != '' ORDER BY id", (source,)).fetchall()
         for (session,) in rows:
             self._leave(session_of(self._state, session), "session_killed", why)
         return [row[0] for row in rows]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import FIRST, FOURTH, NINTH, SEVENTH, TENTH, THIRD
+from raftmft.core.command import ELEVENTH, FIRST, FOURTH, NINTH, SEVENTH, TENTH, THIRD
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_1 = (
@@ -103,6 +103,12 @@ _LEVEL_10 = (
     "CREATE TABLE last_logins (uid INTEGER PRIMARY KEY, time_ms INTEGER NOT NULL, address TEXT NOT NULL)",
 )
 
+_LEVEL_11 = (
+    "ALTER TABLE sessions ADD COLUMN protocol TEXT NOT NULL DEFAULT 'sftp'",
+    "ALTER TABLE sessions ADD COLUMN source TEXT NOT NULL DEFAULT ''",
+    "CREATE INDEX sessions_by_source ON sessions (source) WHERE source != ''",
+)
+
 LAYOUTS = {
     FIRST: Layout(_LEVEL_1, [
         Table("host_keys", "line", 3), Table("bans", "network", 4), Table("admin_tokens", "name", 5),
@@ -117,4 +123,5 @@ LAYOUTS = {
     SEVENTH: Layout(_LEVEL_7, [Table("plans", "plan", 1), Table("plan_steps", "step", 2)]),
     NINTH: Layout(_LEVEL_9, [Table("restored_trees", "tree")]),
     TENTH: Layout(_LEVEL_10, [Table("last_logins", "uid")]),
+    ELEVENTH: Layout(_LEVEL_11, []),
 }

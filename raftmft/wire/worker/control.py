@@ -23,6 +23,8 @@ class Settings(Request[None]):
     """The keys of stored content, the newest last."""
     encrypts: bool
     has_inline_uploads: bool = False
+    https_certificate: bytes = field(default=b"", repr=False)
+    """The certificate chain and private key of the HTTPS port in PEM format, or b"" if this node has none."""
 
 
 @dataclass(slots=True)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import msgpack
 
+from raftmft.core.protocols import SFTP
 from raftmft.wire.frames import unpack
 from raftmft.wire.worker.codec import Malformed
 from raftmft.wire.worker.message import Notification, message
@@ -19,6 +20,7 @@ class NewConnection(Notification):
     address: str
     connection: int
     limit_s: float
+    protocol: str = SFTP
 
 
 @message("handover.log")
