@@ -20,6 +20,7 @@ import click
 
 from raftmft.cli.client import Client, NotFound
 from raftmft.cluster.certificates import write_file
+from raftmft.core.command import ELEVENTH
 from raftmft.core.identity.credentials.host_keys import CURRENT, ED25519, PREVIOUS
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.interpreter import python_command
@@ -151,7 +152,11 @@ class DevCluster:
             first.get(f"/api/v1/users/{USER}")
         except NotFound:
             public = (self.folder / f"{USER}.key.pub").read_text().strip()
-            first.call("POST", "/api/v1/users", {"name": USER, "password": self._plan["password"], "keys": [public]})
+            self._wait(lambda: first.get("/api/v1/status")["feature_level"] >= ELEVENTH, stop)  # for `protocols`
+            if stop.wanted:
+                return
+            first.call("POST", "/api/v1/users",
+                       {"name": USER, "password": self._plan["password"], "keys": [public], "protocols": "all"})
         for client in clients.values():
             self._wait(partial(client.get, f"/api/v1/users/{USER}"), stop)
             self._wait(partial(_all_alive, client), stop)

@@ -31,6 +31,13 @@ class _Limit(Read):
         return self._read(text.strip())
 
 
+class _Protocols(Read):
+    def read(self, text: str) -> str:
+        if not text.strip():
+            raise ValueError("the value is empty; write default to remove the setting")
+        return spelling.protocols_of(text.strip())
+
+
 _COUNT = click.IntRange(min=0)
 _OPTIONS: dict[str, tuple[str, str, click.ParamType, str]] = {
     "groups": ("--group", "GROUP", click.STRING,
@@ -55,6 +62,9 @@ _OPTIONS: dict[str, tuple[str, str, click.ParamType, str]] = {
                  "Networks from which logins are allowed, such as 192.0.2.0/24,!192.0.2.7; 'none' for no limit."),
     "hours": ("--hours", "HOURS", _Limit(spelling.hours_of),
               "When sessions are allowed, such as 'Mon-Fri 08:00-18:00 Europe/Berlin'; 'none' for no limit."),
+    "protocols": ("--protocols", "PROTOCOLS", _Protocols(),
+                  "Allowed protocols: sftp, https, sftp,https or all; 'default' removes the setting. If neither a user "
+                  "nor their groups set any, the option login.protocols applies."),
     "expires": ("--expires", "TIME", _Limit(spelling.expiry_of),
                 "When the account expires, such as 2027-03-01 or 2027-03-01T18:00:00Z; 'none' for never."),
     "note": ("--note", "TEXT", click.STRING, "A note for other administrators."),

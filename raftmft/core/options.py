@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.features import EIGHTH, FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, TENTH, THIRD
+from raftmft.core.features import EIGHTH, ELEVENTH, FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, TENTH, THIRD
 from raftmft.core.identity.credentials.host_keys import (
     ALGORITHMS_KEY,
     MODERN,
@@ -24,6 +24,7 @@ from raftmft.core.identity.credentials.host_keys import (
 )
 from raftmft.core.machine.commands import ConfigSet
 from raftmft.core.outcome import Code
+from raftmft.core.protocols import SFTP, parse_protocols
 from raftmft.core.settings import MAX_REPLICAS, Settings
 from raftmft.core.state import Refuse, State
 from raftmft.text import temporary_names
@@ -133,6 +134,7 @@ BAN_AFTER_KEY, WINDOW_KEY, BAN_KEY, ALWAYS_KEY = "guess.ban_after", "guess.windo
 ENCRYPTION_KEY, ON, OFF = "content.encryption", "on", "off"
 OPENS_KEY, RELAXED, OPENS_SINCE = "audit.opens", "relaxed", "opens_since"
 INLINE_KEY = "upload.inline"
+PROTOCOLS_KEY = "login.protocols"
 READS_KEY, LEASED = "reads.mode", "leased"
 PUBLIC_ADDRESS_KEY = "sftp.public_address"
 
@@ -228,6 +230,9 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
     Option(PUBLIC_ADDRESS_KEY, "hosts", "", "HOST or HOST:PORT with commas between, or nothing",
            "the address that connection sheets give to partners, such as that of a load balancer; the default port is "
            "22; if this is empty, a sheet lists the members' own addresses", hosts_of, ",".join, TENTH),
+    Option(PROTOCOLS_KEY, "protocols", SFTP, "a list of protocols like sftp,https or all",
+           "the protocols that a user may log in with, if neither the user nor any of their groups sets `protocols`",
+           parse_protocols, ",".join, ELEVENTH),
 )}
 
 

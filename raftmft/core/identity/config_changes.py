@@ -170,7 +170,7 @@ class ConfigChanges:
     def _set(self, kind: str, name: str, fields: Fields, *, is_new: bool = False) -> None:
         db, rest = self._state.db, dict(fields)
         if kind != DIRECTORY:
-            check(kind, fields)
+            check(kind, fields, self._catalog.level)
             if self._catalog.level < SEVENTH and needs_level_7(fields):
                 raise Refuse(Code.CONFLICT, not_yet(SEVENTH, self._catalog.level))
             if "groups" in rest:

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from raftmft.core.audit.kinds import CLIENT
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import TENTH, Handlers
+from raftmft.core.command import ELEVENTH, TENTH, Handlers
 from raftmft.core.fs.failures import FailureRecords
 from raftmft.core.fs.opens import Opens
 from raftmft.core.fs.uploads import Uploads
@@ -27,13 +27,14 @@ from raftmft.core.identity.credentials.key_authorization import KeyAuthorization
 from raftmft.core.identity.credentials.totp import Totp
 from raftmft.core.options import SESSIONS_KEY, Options
 from raftmft.core.outcome import Code
+from raftmft.core.protocols import NOT_ALLOWED, SFTP
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
 MAX_REFUSALS = 1000
 MAX_CLIENT_CHARS = 128
 WORKER_DIED = "worker died"
-_ROW = """SELECT s.id, s.member, s.epoch, u.name, s.address, s.method, s.started_ms, {client}
+_ROW = """SELECT s.id, s.member, s.epoch, u.name, s.address, s.method, s.started_ms, {client}, {protocol}
     FROM sessions s JOIN users u ON u.uid = s.uid"""
 _OF_GROUP = "CROSS JOIN users USING (uid) CROSS JOIN memberships ON user = name WHERE of_group = ?"
 Ids = list[int]
@@ -51,6 +52,7 @@ class SessionRow:
     method: str
     started_ms: int
     client: str = ""
+    protocol: str = SFTP
 
 
 class LastLogin(NamedTuple):
@@ -81,7 +83,8 @@ class Sessions:
 
     @property
     def _select(self) -> str:
-        return _ROW.format(client="s.client" if self._is_level_10 else "''")
+        return _ROW.format(client="s.client" if self._is_level_10 else "''",
+                           protocol="s.protocol" if self._profiles.catalog.level >= ELEVENTH else f"'{SFTP}'")
 
     def last_login(self, uid: int) -> LastLogin | None:
         """Returns the user's last login, or None if there was none since the cluster reached feature level 10."""
@@ -143,6 +146,9 @@ class Sessions:
         """Starts a session for an authenticated user, subject to the cluster-wide limits."""
         state = self._state
         uid, read_only = self._admitted(command)
+        protocol = command.protocol if isinstance(command, ProtocolLogin) else SFTP
+        if not self._profiles.allows_protocol(command.user, protocol):
+            raise Refuse(Code.PERMISSION, NOT_ALLOWED)
         address, method = clipped(command.address), clipped(command.method, 64)
         description = method
         if isinstance(command, ProtocolLogin) and command.source:

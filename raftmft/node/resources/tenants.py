@@ -110,6 +110,7 @@ _TYPES: dict[str, Any] = {
     "names": Annotated[values.Patterns, ADVANCED],
     "networks": Annotated[values.Networks, ADVANCED],
     "hours": Annotated[values.Hours, ADVANCED],
+    "protocols": values.Protocols,
     "grants": Annotated[list[Grant], HIDDEN],  # each grant has a form of its own
 }
 

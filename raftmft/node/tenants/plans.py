@@ -24,7 +24,7 @@ from raftmft.errors import NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected, value_of
 from raftmft.node.state import ReplicatedState
-from raftmft.node.tenants.proposing import arrange
+from raftmft.node.tenants.proposing import arrange, for_level
 from raftmft.wire.commands import decode_outcome, encode_outcome
 
 log = logging.getLogger(__name__)
@@ -53,6 +53,7 @@ async def run_plan(epoch: Epoch, state: ReplicatedState, steps: Sequence[plans.S
             raise Rejected(Code.CONFLICT, not_yet(SEVENTH, level))
         return [] if dry_run else list((await arrange(epoch, changes, actor))["sessions"])
     await epoch.barrier()
+    steps = [for_level(step, state.machine.settings.level) if isinstance(step, Change) else step for step in steps]
     sizes = {change[:3]: state.machine.config_changes.names_removed(change)
              for change in changes if change.verb == "remove"}
     lines = await trio.to_thread.run_sync(plans.encode, steps, lambda change: sizes.get(change[:3], 0))

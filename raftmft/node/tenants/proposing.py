@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Any
 
 from raftmft.core.features import SEVENTH, not_yet
-from raftmft.core.identity.access.fields import Change, Fields, encode, needs_level_7
+from raftmft.core.identity.access.fields import TERMS, Change, Fields, encode, needs_level_7
 from raftmft.core.identity.commands import Arrange, Stage
 from raftmft.core.identity.staging import PART_BYTES
 from raftmft.core.outcome import Code
@@ -24,9 +24,7 @@ async def arrange(epoch: Epoch, changes: Sequence[Change], actor: str) -> dict[s
 
     If this is cancelled, the parts that it has staged are cleaned up later.
     """
-    if epoch.level < SEVENTH:
-        changes = [change._replace(fields=_for_older_members(change.fields, epoch.level)) for change in changes]
-    data = encode(changes)
+    data = encode([for_level(change, epoch.level) for change in changes])
     *parts, rest = (data[at : at + PART_BYTES] for at in range(0, len(data), PART_BYTES))
     if not parts:
         return await epoch.value(Arrange(rest, actor))
@@ -44,9 +42,24 @@ async def arrange(epoch: Epoch, changes: Sequence[Change], actor: str) -> dict[s
         raise
 
 
+def for_level(change: Change, level: int) -> Change:
+    """Returns the change without the fields that members at this feature level may not know.
+
+    Such a field must not reach the log, because members would apply the entry differently. Raises Rejected unless it
+    has its default value.
+    """
+    return change._replace(fields=_for_older_members(change.fields, level))
+
+
 def _for_older_members(fields: Fields, level: int) -> Fields:
-    """A field that older members do not know must not reach the log: they would apply the entry differently."""
-    if needs_level_7(fields):
+    if level < SEVENTH and needs_level_7(fields):
         raise Rejected(Code.CONFLICT, not_yet(SEVENTH, level))
-    return {name: _for_older_members(value, level) if name == "template" else value
-            for name, value in fields.items() if name != "max_directories"}
+    known: Fields = {}
+    for name, value in fields.items():
+        term = TERMS.get(name)
+        if term is not None and term.level > max(level, SEVENTH):
+            if value != term.default:
+                raise Rejected(Code.CONFLICT, not_yet(term.level, level))
+        elif name != "max_directories" or level >= SEVENTH:
+            known[name] = _for_older_members(value, level) if name == "template" else value
+    return known

@@ -1,4 +1,4 @@
-"""Ends this node's sessions whose account has expired, or whose login hours or networks do not allow them any more."""
+"""Ends this node's sessions whose account has expired, or whose hours, network or protocol are no longer allowed."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from zoneinfo import ZoneInfo
 
 from raftmft.core.identity.access.hours import parse_hours
 from raftmft.core.machine.state_machine import Machine
+from raftmft.core.protocols import NOT_ALLOWED
 from raftmft.logs.lines import fields
 from raftmft.node.host.clock import now_ms
 from raftmft.node.workers.workers import Workers
@@ -19,25 +20,38 @@ log = logging.getLogger(__name__)
 LOOK_EVERY_S = 1.0
 
 
-def denial_reason(machine: Machine, user: str, address: str) -> str:
-    """Returns why the user may not have a session now, by this host's clock, or "" if a session is allowed."""
+def denial_reason(machine: Machine, user: str, address: str, protocol: str | None = None) -> str:
+    """Returns why the user may not have a session now, by this host's clock, or "" if a session is allowed.
+
+    The protocol is checked only if one is given.
+    """
     profile, now = machine.profiles.get(user), now_ms()
     if profile is None:
         return ""
+    if protocol is not None and not machine.profiles.allows_protocol(user, protocol):
+        return NOT_ALLOWED
     is_time = all(_is_within_hours(hours, now // 60_000) for hours in profile.each("hours"))
     return profile.denial_reason(address, now) if is_time else "outside the allowed hours"
 
 
 async def enforce_session_policy(machine: Machine, workers: Workers) -> None:
     """Checks all sessions every second until cancelled."""
+    protocols: dict[int, str | None] = {}  # by session, so that the state is queried only once for each
     while True:
         await beat(LOOK_EVERY_S)
+        protocols = {session: protocols.get(session) or _protocol_of(machine, session)
+                     for worker in workers.live.values() for session in worker.sessions}
         due = [(session, why, worker.about(session))
                for worker in workers.live.values() for session, user in worker.sessions.items()
-               if (why := denial_reason(machine, user, worker.addresses[session]))]
+               if (why := denial_reason(machine, user, worker.addresses[session], protocols[session]))]
         for session, why, about in due:
             log.info("ending session %d: %s", session, why, extra=fields(reason=why, **about))
             await workers.kill_session(session, why)
+
+
+def _protocol_of(machine: Machine, session: int) -> str | None:
+    row = machine.sessions.get(session)
+    return None if row is None else row.protocol
 
 
 @lru_cache(1024)

@@ -12,12 +12,13 @@ from collections.abc import Callable, Sequence
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from raftmft.core.command import Path
+from raftmft.core.command import ELEVENTH, FOURTH, Path
 from raftmft.core.identity.access.hours import parse_hours
 from raftmft.core.identity.access.rights import rights_of
 from raftmft.core.identity.credentials.key_restrictions import parse_sources
 from raftmft.core.names import check_path
 from raftmft.core.outcome import Code
+from raftmft.core.protocols import parse_protocols
 from raftmft.core.state import Refuse
 from raftmft.text.display import clipped
 
@@ -49,12 +50,16 @@ class Change(NamedTuple):
 
 
 class Term(NamedTuple):
-    """A field's definition: the kinds that have it, its default and its description. `check` raises Refuse."""
+    """A field's definition: the kinds that have it, its default and its description. `check` raises Refuse.
+
+    Below the feature level `level`, `apply` does not know the field, and nodes do not propose it.
+    """
 
     kinds: tuple[str, ...]
     default: Any
     help: str
     check: Callable[[Any], object] | None = None
+    level: int = FOURTH
 
 
 def path_of(text: str) -> Path:
@@ -73,6 +78,13 @@ def moment_ms(text: str) -> int:
         return int(datetime.fromisoformat(text if is_plain else "").timestamp()) * 1000
     except ValueError:
         raise Refuse(Code.INVALID, f"'{clipped(text, 32)}' is no time like 2027-03-01T18:00:00Z") from None
+
+
+def _check_protocols(text: str) -> None:
+    try:
+        parse_protocols(text)
+    except ValueError:
+        raise Refuse(Code.INVALID, f"'{clipped(text, 64)}' is not a list of protocols like sftp,https or all") from None
 
 
 def _check_grants(grants: list[Fields]) -> None:
@@ -119,22 +131,31 @@ TERMS = {
     "names": Term(_PEOPLE, "", "the allowed file names, like *.csv,!tmp*"),
     "networks": Term(_PEOPLE, "", "the allowed client networks, like 192.0.2.0/24,!192.0.2.7", parse_sources),
     "hours": Term(_PEOPLE, "", "the allowed login hours, like Mon-Fri 08:00-18:00 Europe/Berlin", parse_hours),
+    "protocols": Term(_PEOPLE, "", "the allowed protocols, like sftp,https or all", _check_protocols, ELEVENTH),
     "grants": Term(_PEOPLE, [], "the mounted folders, with their paths and rights", _check_grants),
 }
 DEFAULTS: dict[str, Fields] = {kind: {name: term.default for name, term in TERMS.items() if kind in term.kinds}
                                for kind in SECTIONS}
 
 
-def check(kind: str, fields: Fields) -> None:
-    """Raises Refuse unless all fields exist for this kind and have valid values in canonical form."""
+def check(kind: str, fields: Fields, level: int | None = None) -> None:
+    """Raises Refuse unless all fields exist for this kind and have valid values in canonical form.
+
+    With `level`, a field of a higher feature level gets the same rejection as from a program that does not know it.
+    """
     for name, value in fields.items():
-        if name not in DEFAULTS[kind]:
-            raise Refuse(Code.INVALID, f"a {kind} has no '{clipped(name, 64)}'; known are {', '.join(DEFAULTS[kind])}")
+        if not _is_known(kind, name, level):
+            known = ", ".join(other for other in DEFAULTS[kind] if _is_known(kind, other, level))
+            raise Refuse(Code.INVALID, f"a {kind} has no '{clipped(name, 64)}'; known are {known}")
         term = TERMS[name]
         if requirement := _unmet_requirement(name, type(term.default), value):
             raise Refuse(Code.INVALID, f"{name} must be {requirement}")
         if value and term.check is not None:
             term.check(value)
+
+
+def _is_known(kind: str, name: str, level: int | None) -> bool:
+    return name in DEFAULTS[kind] and (level is None or TERMS[name].level <= max(level, FOURTH))
 
 
 def needs_level_7(fields: Fields) -> bool:

@@ -19,8 +19,9 @@ from raftmft.core.identity.access.views import Mount, Rule, View
 from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.identity.credentials.key_restrictions import admits, parse_sources
 from raftmft.core.names import text_of
-from raftmft.core.options import DOWNLOAD_KEY, UPLOAD_KEY, Options
+from raftmft.core.options import DOWNLOAD_KEY, PROTOCOLS_KEY, UPLOAD_KEY, Options
 from raftmft.core.outcome import Code
+from raftmft.core.protocols import ALL, parse_protocols
 from raftmft.core.state import Refuse, State
 
 MAX_KEPT_RULES = 200_000
@@ -42,6 +43,7 @@ class Profile:
         self.max_upload_bytes: int = min(self.each("max_upload_bytes"), default=0)
         self._names = self.each("names")
         self._networks = [parse_sources(text) for text in self.each("networks")]
+        self.protocol_lists = [parse_protocols(text) for text in self.each("protocols")]
 
     def each(self, field: str) -> list[Any]:
         """Returns all values that the user and their groups set for one limit."""
@@ -113,6 +115,12 @@ class Profiles:
             yield
         finally:
             self._replaced = before
+
+    def allows_protocol(self, user: str, protocol: str) -> bool:
+        """Returns whether the user and all of their groups allow a protocol. If none sets any, the option decides."""
+        profile = self.get(user)
+        lists = (profile and profile.protocol_lists) or [self._options.get(PROTOCOLS_KEY)]
+        return all(ALL in names or protocol in names for names in lists)
 
     def rates(self, user: str) -> tuple[Rate, ...]:
         """Returns the bandwidth limits that apply to a user."""

@@ -15,6 +15,7 @@ from raftmft.core.identity.access.hours import parse_hours
 from raftmft.core.identity.credentials.key_restrictions import parse_sources
 from raftmft.core.identity.credentials.saslprep import composed, login_name
 from raftmft.core.names import user_name_problem
+from raftmft.core.protocols import ALL, PROTOCOLS, parse_protocols
 from raftmft.core.retention.enforcement.policies import FOREVER_S
 from raftmft.core.state import Refuse
 from raftmft.text.addresses import networks_text
@@ -111,6 +112,17 @@ def networks_of(text: str) -> str:
         return ",".join(parse_sources(",".join(patterns)))
     except Refuse as refusal:
         raise ValueError(str(refusal).removeprefix("from: ")) from None
+
+
+def protocols_of(text: str) -> str:
+    """Reads a list of protocols. "default" gives "". "none" is refused, because it could be read as "no protocol"."""
+    if text.lower() in ("", "default"):
+        return ""
+    try:
+        return ",".join(parse_protocols(",".join(re.findall(r"[^\s,;]+", text.lower()))))
+    except ValueError:
+        raise ValueError(f"give a list of {' and '.join(PROTOCOLS)}, or {ALL}, or default to remove the setting; not "
+                         f"'{clipped(text, 64)}'") from None
 
 
 def or_no_limit(read: Callable[[str], T], no_limit: T) -> Callable[[str], T]:

@@ -93,5 +93,6 @@ Names = Annotated[list[str], from_texts(lambda texts: sorted({composed(text) for
 Patterns = Annotated[Text, limit_text(spelling.patterns_of), _LIMIT]
 Networks = Annotated[Text, limit_text(spelling.networks_of), _LIMIT]
 Hours = Annotated[Text, limit_text(spelling.hours_of), _LIMIT]
+Protocols = Annotated[Text, from_text(spelling.protocols_of, STRINGS), Form(emptied="default")]
 Expiry = Annotated[Text, limit_text(spelling.expiry_of), _LIMIT, Form("time")]
 Secret = Annotated[Any, PlainValidator(reference_of), WithJsonSchema(REFERENCE)]
