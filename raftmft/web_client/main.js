@@ -1,0 +1,123 @@
+// The entry point: shows a link's page, the sign-in page, or the page that the address names after "#/".
+
+import { api, useEvent } from "./api.js";
+import { FormDialog } from "./dialog.js";
+import { useAttempt } from "./fields.js";
+import { FilesPage } from "./files/page.js";
+import { html, render, useEffect, useRef, useState } from "./preact.js";
+import { Card, Frame } from "./site.js";
+import { UploadPanel } from "./uploads/panel.js";
+import { uploads } from "./uploads/queue.js";
+import { errorNotice, icon, lazy, text, Toast } from "./widgets.js";
+
+const SignIn = lazy(() => import("./account/signin.js"), "SignIn");
+const VisitorPage = lazy(() => import("./links/visitor.js"), "VisitorPage");
+
+/** A page gets `me` (the answer of /api/me), `onChanged` (loads `me` again), and `rest` (the address after its name). */
+const PAGES = {
+  files: { label: "Files", icon: "dir", Page: FilesPage, setsTitle: true },
+  links: { label: "Links", icon: "share", Page: lazy(() => import("./links/page.js"), "LinksPage"),
+           isOffered: (me) => me.links?.length > 0 },
+  trash: { label: "Trash", icon: "trash", Page: lazy(() => import("./files/trash.js"), "TrashPage") },
+  account: { label: "Account", icon: "user", Page: lazy(() => import("./account/page.js"), "AccountPage") },
+};
+
+/** All tabs share one cookie, so each tab tells the others who is signed in. */
+const otherTabs = new BroadcastChannel("user");
+
+function useRoute() {
+  const [hash, setHash] = useState(location.hash);
+  useEvent("hashchange", () => setHash(location.hash));
+  const [, name, rest] = hash.match(/^#\/(\w+)(.*)$/) ?? [];
+  return Object.hasOwn(PAGES, name) ? { name, rest } : { name: "files", rest: "" };
+}
+
+function SignedIn({ me, onChanged, signOut }) {
+  const { name, rest } = useRoute();
+  const { label, Page, setsTitle } = PAGES[name];
+  const { error, attempt } = useAttempt();
+  const [isAsking, setAsking] = useState(false);
+  useEffect(() => {
+    scrollTo(0, 0);
+    document.querySelector("h1")?.focus();
+  }, [name, rest]);
+  const bar = html`
+    <nav aria-label="Main">
+      ${Object.entries(PAGES).filter(([, page]) => page.isOffered?.(me) ?? true).map(([key, page]) => html`
+        <a href="#/${key}" aria-current=${key === name ? "page" : null}>${icon(page.icon)}${page.label}</a>`)}
+    </nav>
+    <div class="who">
+      ${text(me.user)}
+      <button onClick=${attempt(() => (uploads.isUnfinished() ? setAsking(true) : signOut()))}>Sign out</button>
+    </div>`;
+  return html`
+    <${Frame} title=${!setsTitle && label} bar=${bar}>
+      ${errorNotice(error)}
+      <${Page} me=${me} rest=${rest} onChanged=${onChanged} />
+    <//>
+    ${isAsking && html`
+      <${FormDialog} title="Sign out?" submit="Cancel uploads and sign out" danger onSubmit=${signOut}
+        onClose=${() => setAsking(false)}>
+        <p>Some files have not been uploaded yet.</p>
+      <//>`}`;
+}
+
+function Client() {
+  const [{ me, error, hasEnded }, setState] = useState({});
+  const latest = useRef(0);
+
+  async function refresh() {
+    const request = ++latest.current;
+    const answer = await api("GET", "/api/me").then((me) => ({ me }), (error) => ({ error }));
+    if (request !== latest.current) return;
+    if (answer.me) {
+      uploads.setUser(answer.me.user);
+      otherTabs.postMessage(answer.me.user);
+      setState(answer);
+    } else if (answer.error.status === 401) {
+      uploads.hold();
+      setState((last) => ({ me: null, hasEnded: Boolean(last.me || last.hasEnded) }));
+    } else {
+      setState((last) => (last.me === undefined ? answer : last));
+    }
+  }
+
+  async function signOut() {
+    await uploads.cancelAll();
+    await api("POST", "/api/sign-out").catch((error) => error.status === 401 || Promise.reject(error));
+    uploads.setUser(null);
+    otherTabs.postMessage(null);
+    history.replaceState(null, "", "/");
+    setState({ me: null });
+  }
+
+  useEffect(() => void refresh(), []);
+  useEvent("unauthorized", () => me && refresh());
+  otherTabs.onmessage = ({ data: user }) => {
+    if (user === (me?.user ?? null)) return;
+    uploads.hold(); // the next file must not arrive in another user's folder
+    refresh();
+  };
+
+  if (me) return html`<${SignedIn} key=${me.user} me=${me} onChanged=${refresh} signOut=${signOut} /><${UploadPanel} />`;
+  if (error) {
+    return html`
+      <${Card} title="Not available">${errorNotice(error)}<button onClick=${refresh}>Try again</button><//>`;
+  }
+  if (me === undefined) return null;
+  return html`
+    ${hasEnded && html`
+      <aside class="ended" aria-label="Notice"><p role="status" class="notice">
+        You have been signed out. ${uploads.isUnfinished() && "Your uploads will continue when you sign in again."}
+      </p></aside>`}
+    <${SignIn} onSignedIn=${refresh} />`;
+}
+
+// Without this, a file that is dropped outside an upload area would replace the page.
+for (const name of ["dragover", "drop"]) {
+  addEventListener(name, (event) => event.dataTransfer.types.includes("Files") && event.preventDefault());
+}
+
+const link = location.pathname.match(/^\/s\/[\w-]+/)?.[0];
+render(html`${link ? html`<${VisitorPage} base=${link} />` : html`<${Client} />`}<${Toast} />`,
+       document.getElementById("client"));

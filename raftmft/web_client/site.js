@@ -1,0 +1,45 @@
+// The operator's name and logo, and the two layouts that show them.
+
+import { api } from "./api.js";
+import { plain } from "./format.js";
+import { html, useEffect, useState } from "./preact.js";
+import { text } from "./widgets.js";
+
+const DEFAULT_LOGO = "/static/icon.svg";
+let site = { name: "", logo: null };
+const loaded = api("GET", "/api/site").catch(() => ({ name: "File transfer" })).then((answer) => {
+  site = { name: answer.name, logo: answer.logo ?? DEFAULT_LOGO };
+  document.querySelector("link[rel=icon]").href = site.logo;
+});
+
+/** Returns `{name, logo}`. Both are empty until the server has answered. */
+export function useSite() {
+  const [, update] = useState(site);
+  useEffect(() => void loaded.then(() => update(site)), []);
+  return site;
+}
+
+/** Sets the window's title to `title` and the operator's name. */
+export function useTitle(title) {
+  const { name } = useSite();
+  useEffect(() => {
+    if (title) document.title = plain([title, name].filter(Boolean).join(" – "));
+  }, [title, name]);
+}
+
+export function Brand() {
+  const { name, logo } = useSite();
+  return html`<div class="brand">${logo && html`<img src=${logo} alt="" />`}${text(name)}</div>`;
+}
+
+/** A whole page that consists of one centered card, such as the sign-in page. */
+export function Card({ title, children }) {
+  useTitle(title);
+  return html`<main class="sign-in"><${Brand} /><h1 tabindex="-1">${text(title)}</h1>${children}</main>`;
+}
+
+/** A whole page with the top bar. `bar` follows the operator's name there, and `title` is the window's title. */
+export function Frame({ title, bar, children }) {
+  useTitle(title);
+  return html`<header class="top"><${Brand} />${bar}</header><main class="page">${children}</main>`;
+}
