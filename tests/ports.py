@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from raftmft.cli.dev import PORTS, PORTS_VARIABLE
 
 BLOCK = 1000
-RESERVED = 400
+RESERVED = 500
 """The start of a block is for template clusters, whose ports must stay free while they are stopped."""
 
 _claims: list[socket.socket] = []

@@ -44,6 +44,8 @@ PORTS_VARIABLE = "RAFTMFT_DEV_PORTS"
 """Overrides PORTS with LOW-HIGH, so that clusters created at the same time do not choose the same ports."""
 PLAN, PLAN_KIND, PLAN_FORMAT = "dev.json", "dev plan", 1
 USER = "demo"
+PORTS_PER_NODE = 5
+CA_FILE = "https-ca.crt"
 
 
 @click.command(epilog="Example: raftmft dev --nodes 3 --dir /tmp/cluster")
@@ -67,7 +69,7 @@ def dev(nodes: int, folder: str, workers: int, replicas: int) -> int:
 
     The nodes are real processes that listen on free loopback ports, and the user 'demo' can log in to each. When the
     cluster is ready, its addresses and credentials are written to cluster.json in its directory, along with an
-    ssh_config for 'sftp -F'.
+    ssh_config for 'sftp -F' and https-ca.crt for 'curl --cacert'.
 
     A node that exits is not restarted automatically. Ctrl-C stops all nodes.
     """
@@ -169,12 +171,16 @@ class DevCluster:
         write_file(self.folder / "known_hosts", "".join(
             f"[{LOOPBACK}]:{node['sftp'].split(':')[1]} {key['line']}\n" for node in about["nodes"] for key in keys
         ).encode())
+        if about["ca"]:
+            write_file(self.folder / CA_FILE, first.get("/api/v1/https")["ca"].encode(), mode=0o644)
         write_file(self.folder / "ssh_config", _ssh_config(about).encode())
         write_file(self.folder / "cluster.json", json.dumps(about, indent=1).encode())
         click.echo(f"{counted(len(clients), 'node')} ready after {time.monotonic() - started:.1f} s: "
                    f"{self.folder}/cluster.json")
         click.echo(f"control panel: {about['nodes'][0]['admin']}; to sign in, run: raftmft admin invite me --role "
                    f"admin --data-dir {shlex.quote(about['nodes'][0]['data_dir'])}")
+        if url := about["nodes"][0]["https"]:
+            click.echo(f"web client: {url}; sign in as {USER} with the password in cluster.json")
         click.echo(f"try: sftp -F {shlex.quote(str(self.folder / 'ssh_config'))} {about['nodes'][0]['name']}")
 
     def reap(self) -> None:
@@ -229,7 +235,7 @@ class DevCluster:
     def _make(self, nodes: int, workers: int, replicas: int) -> None:
         names = [f"n{number}" for number in range(1, nodes + 1)]
         token = secrets.token_urlsafe(32)
-        ports = iter(free_ports(4 * nodes))
+        ports = iter(free_ports(PORTS_PER_NODE * nodes))
         members = [
             FirstMember(
                 self.folder / name,
@@ -240,6 +246,7 @@ class DevCluster:
                     peer_port=next(ports),
                     gossip_port=next(ports),
                     admin_port=next(ports),
+                    https_port=next(ports),
                     workers=workers,
                 ),
             )
@@ -269,6 +276,7 @@ class DevCluster:
                     "peer": f"{LOOPBACK}:{settings.peer_port}",
                     "gossip": f"{LOOPBACK}:{settings.gossip_port}",
                     "admin": f"http://{LOOPBACK}:{settings.admin_port}",
+                    "https": f"https://{LOOPBACK}:{settings.https_port}" if settings.https_port else None,
                 }
             )
         return {
@@ -277,6 +285,7 @@ class DevCluster:
             "nodes": nodes,
             "host_key": host_key,
             "known_hosts": str(self.folder / "known_hosts"),
+            "ca": str(self.folder / CA_FILE) if any(node["https"] for node in nodes) else None,
             "admin_token_file": str(self.folder / "admin.token"),
             "users": [{"name": USER, "password": self._plan["password"], "key": str(self.folder / f"{USER}.key")}],
         }

@@ -69,25 +69,25 @@ class CertificateFiles:
 def make_authority(cluster: str, *, now: datetime | None = None) -> Issued:
     """Creates a self-signed CA for the named cluster."""
     key = ec.generate_private_key(ec.SECP256R1())
-    name = _name(f"raftmft CA {cluster}".encode()[:MAX_COMMON_NAME_BYTES].decode(errors="ignore"))
+    name = common_name(f"raftmft CA {cluster}".encode()[:MAX_COMMON_NAME_BYTES].decode(errors="ignore"))
     begin = (now or datetime.now(timezone.utc)) - BACKDATED
     certificate = (
-        _builder(name, name, key.public_key(), begin, AUTHORITY_DAYS, key.public_key())
+        certificate_builder(name, name, key.public_key(), begin, AUTHORITY_DAYS, key.public_key())
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
-        .add_extension(_usage(signs_certificates=True), critical=True)
+        .add_extension(key_usage(signs_certificates=True), critical=True)
         .sign(key, hashes.SHA256())
     )
-    return Issued(_certificate_pem(certificate), _key_pem(key))
+    return Issued(certificate_pem(certificate), key_pem(key))
 
 
 def make_key() -> bytes:
     """Generates a private key for a member, in PEM format."""
-    return _key_pem(ec.generate_private_key(ec.SECP256R1()))
+    return key_pem(ec.generate_private_key(ec.SECP256R1()))
 
 
 def public_key_of(key: bytes) -> bytes:
     """Returns the public key of a private key, both in PEM format. A joining host submits it for signing."""
-    return _load_key(key).public_key().public_bytes(
+    return load_key(key).public_key().public_bytes(
         serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo)
 
 
@@ -102,34 +102,34 @@ def sign_member(authority: Issued, member: str, public_key: bytes, *, now: datet
         raise ConfigError("the key to be signed is not a PEM public key; generate it with make_key") from None
     if not isinstance(subject_key, ec.EllipticCurvePublicKey) or subject_key.curve.name != "secp256r1":
         raise ConfigError("the key to be signed is not a P-256 key; generate it with make_key")
-    signer = _load_key(authority.key)
+    signer = load_key(authority.key)
     issuer = x509.load_pem_x509_certificate(authority.certificate)
     begin = (now or datetime.now(timezone.utc)) - BACKDATED
     days = NODE_DAYS + BACKDATED.days
     certificate = (
-        _builder(_name(member), issuer.subject, subject_key, begin, days, signer.public_key())
+        certificate_builder(common_name(member), issuer.subject, subject_key, begin, days, signer.public_key())
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
-        .add_extension(_usage(signs_certificates=False), critical=True)
+        .add_extension(key_usage(signs_certificates=False), critical=True)
         .add_extension(
             x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]), critical=False)
         .sign(signer, hashes.SHA256())
     )
-    return _certificate_pem(certificate)
+    return certificate_pem(certificate)
 
 
 def sign_server(authority: Issued, key: bytes, names: list[x509.GeneralName]) -> bytes:
     """Issues a PEM certificate for a web server with this private key and these names, valid for NODE_DAYS."""
-    signer, issuer = _load_key(authority.key), x509.load_pem_x509_certificate(authority.certificate)
+    signer, issuer = load_key(authority.key), x509.load_pem_x509_certificate(authority.certificate)
     certificate = (
-        _builder(_name("raftmft admin port"), issuer.subject, _load_key(key).public_key(),
-                 datetime.now(timezone.utc) - BACKDATED, NODE_DAYS + BACKDATED.days, signer.public_key())
+        certificate_builder(common_name("raftmft admin port"), issuer.subject, load_key(key).public_key(),
+                            datetime.now(timezone.utc) - BACKDATED, NODE_DAYS + BACKDATED.days, signer.public_key())
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
-        .add_extension(_usage(signs_certificates=False), critical=True)
+        .add_extension(key_usage(signs_certificates=False), critical=True)
         .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
         .add_extension(x509.SubjectAlternativeName(names), critical=False)
         .sign(signer, hashes.SHA256())
     )
-    return _certificate_pem(certificate)
+    return certificate_pem(certificate)
 
 
 def issue_member(authority: Issued, member: str, *, now: datetime | None = None) -> Issued:
@@ -205,7 +205,7 @@ def load_member(files: CertificateFiles) -> Issued:
         raise ConfigError(f"{files.key} can be read by others (mode {mode & 0o777:o}): chmod 600 it and renew the key")
     try:
         certificate = x509.load_pem_x509_certificate(issued.certificate)
-        matches = certificate.public_key() == _load_key(issued.key).public_key()
+        matches = certificate.public_key() == load_key(issued.key).public_key()
     except ValueError:
         raise CorruptFile(f"{files.certificate} or {files.key} is not a PEM file: restore both, or rejoin with raftmft "
                           "join --replace") from None
@@ -232,7 +232,7 @@ def client_context(files: CertificateFiles) -> ssl.SSLContext:
 
 def sign(key: bytes, data: bytes) -> bytes:
     """Signs `data` with a member's PEM private key, and returns the DER signature (ECDSA with SHA-256)."""
-    return _load_key(key).sign(data, ec.ECDSA(hashes.SHA256()))
+    return load_key(key).sign(data, ec.ECDSA(hashes.SHA256()))
 
 
 def is_signed_by(certificate: bytes, authority: bytes, data: bytes, signature: bytes) -> bool:
@@ -287,18 +287,20 @@ def _harden(context: ssl.SSLContext, files: CertificateFiles) -> ssl.SSLContext:
     return context
 
 
-def _name(common_name: str) -> x509.Name:
-    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
+def common_name(text: str) -> x509.Name:
+    """Returns a distinguished name that consists of a common name."""
+    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, text)])
 
 
-def _builder(subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePublicKey, begin: datetime, days: int,
-             signer: ec.EllipticCurvePublicKey) -> x509.CertificateBuilder:
+def certificate_builder(subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePublicKey, begin: datetime,
+                        days: int, signer: ec.EllipticCurvePublicKey, serial: int = 0) -> x509.CertificateBuilder:
+    """Returns a builder with the fields that all certificates have. The serial number is random by default."""
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
         .issuer_name(issuer)
         .public_key(key)
-        .serial_number(x509.random_serial_number())
+        .serial_number(serial or x509.random_serial_number())
         .not_valid_before(begin)
         .not_valid_after(begin + timedelta(days=days))
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
@@ -306,23 +308,27 @@ def _builder(subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePublicK
     )
 
 
-def _usage(*, signs_certificates: bool) -> x509.KeyUsage:
+def key_usage(*, signs_certificates: bool) -> x509.KeyUsage:
+    """Returns the key usage of a CA, or that of a TLS endpoint."""
     return x509.KeyUsage(
         digital_signature=not signs_certificates, content_commitment=False, key_encipherment=False,
         data_encipherment=False, key_agreement=False, key_cert_sign=signs_certificates, crl_sign=signs_certificates,
         encipher_only=False, decipher_only=False)
 
 
-def _certificate_pem(certificate: x509.Certificate) -> bytes:
+def certificate_pem(certificate: x509.Certificate) -> bytes:
+    """Returns a certificate in PEM format."""
     return certificate.public_bytes(serialization.Encoding.PEM)
 
 
-def _key_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
+def key_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
+    """Returns a private key in PEM format, without a passphrase."""
     return key.private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
 
 
-def _load_key(pem: bytes) -> ec.EllipticCurvePrivateKey:
+def load_key(pem: bytes) -> ec.EllipticCurvePrivateKey:
+    """Parses a PEM private key. Raises ConfigError unless it is an elliptic-curve key."""
     key = serialization.load_pem_private_key(pem, password=None)
     if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise ConfigError("the private key is not a P-256 key; generate it with make_key")

@@ -1,10 +1,13 @@
-"""Relays a client's SFTP connection to the member that will serve it.
+"""Relays a client's connection to the member that will serve it.
 
 The member that accepted the connection dials the target's peer port and identifies the client in a signed preface. It
 then moves bytes in both directions inside the kernel (os.splice through pipes), or copies them where splice is
-unavailable. SSH encrypts end to end, so TLS would only add cost.
+unavailable. SSH and HTTPS encrypt end to end, so another layer of TLS would only add cost.
 
 The target checks that the preface is signed with the cluster key, is addressed to it, is recent, and is not a replay.
+
+An HTTPS server and its client infer from the way a connection ends whether a transfer was complete. A relayed HTTPS
+connection that fails or is canceled is therefore reset at both ends.
 """
 
 from __future__ import annotations
@@ -15,15 +18,18 @@ import logging
 import os
 import secrets
 import socket
+import struct
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 from typing import Any
 
 import trio
 
 from raftmft.cluster.accepting import keep_alive
 from raftmft.cluster.limited_log import LimitedLog
+from raftmft.core.protocols import SFTP
 from raftmft.logs.lines import fields
 from raftmft.store import descriptors
 from raftmft.text.addresses import address_text
@@ -43,7 +49,8 @@ HALF_CLOSED_S = 60.0
 SERVER_CLOSED_S = 2.0
 """How long the client may continue to send after the server has closed. An SSH server closes both directions."""
 FIRST_WORD_S = 3.0
-"""The target must begin to send its SSH banner within this time, or another member is tried."""
+"""The target must send its SSH banner or its acknowledgment within this time, or another member is tried."""
+_RESET_ON_CLOSE = struct.pack("ii", 1, 0)
 
 log = logging.getLogger(__name__)
 
@@ -60,14 +67,15 @@ class PrefaceGuard:
         """Switches to a new cluster key. Prefaces that were signed with any other key are refused."""
         self._key = wire.preface_key(cluster_key)
 
-    def make(self, target: str, address: str, port: int, limit_s: float) -> bytes:
+    def make(self, target: str, address: str, port: int, limit_s: float, protocol: str = SFTP,
+             audience: int = 0) -> bytes:
         """Returns the signed preface for relaying the client at address:port to `target`.
 
         `limit_s` is the time that the client has left to log in.
         """
         limit_ms = min(LIMIT_MOST_MS, max(0, int(limit_s * 1000)))
         return wire.encode_preface(self._key, Preface(address, port, self._member, target, self._clock_ms(),
-                                                      secrets.token_bytes(NONCE_SIZE), limit_ms))
+                                                      secrets.token_bytes(NONCE_SIZE), limit_ms, protocol, audience))
 
     def check(self, data: bytes | bytearray) -> Preface:
         """Verifies and returns a preface. Raises FrameError if it is forged, stale, replayed or for another member."""
@@ -120,7 +128,7 @@ class RelayServer:
 
 
 async def relay(client: socket.socket, host: str, port: int, make_preface: Callable[[], bytes],
-                about: Mapping[str, Any] | None = None) -> None:
+                about: Mapping[str, Any] | None = None, protocol: str = SFTP) -> None:
     """Takes ownership of `client` and relays it to the member at host:port.
 
     The relay ends when both directions have ended, one of them fails, or one has outlasted the other for too long. Both
@@ -131,18 +139,22 @@ async def relay(client: socket.socket, host: str, port: int, make_preface: Calla
     the caller again.
     """
     try:
-        target = await _greeted(await _connect(host, port), make_preface())
+        target = await _greeted(await _connect(host, port), make_preface(), protocol)
     except trio.Cancelled:
         client.close()
         raise
+    is_complete = False
     try:
         client.setblocking(False)
-        await _both_ways(client, target)
+        is_complete = await _both_ways(client, target)
     except OSError as error:
         log.info("a relayed connection broke: %s", error, extra=about)
     finally:
-        client.close()
-        target.close()
+        for sock in (client, target):
+            if protocol != SFTP and not is_complete:
+                with suppress(OSError):
+                    sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
+            sock.close()
 
 
 async def _connect(host: str, port: int) -> socket.socket:
@@ -161,14 +173,17 @@ async def _connect(host: str, port: int) -> socket.socket:
     return sock
 
 
-async def _greeted(target: socket.socket, preface: bytes) -> socket.socket:
+async def _greeted(target: socket.socket, preface: bytes, protocol: str) -> socket.socket:
     """Sends the preface and returns `target` once the member has begun to send. Closes the socket if this raises."""
     try:
         with trio.move_on_after(FIRST_WORD_S):
             await _send_all(target, memoryview(preface))
             await trio.lowlevel.wait_readable(target)
-            if not target.recv(1, socket.MSG_PEEK):
+            first = target.recv(1, socket.MSG_PEEK if protocol == SFTP else 0)
+            if not first:
                 raise ConnectionError("it closed the connection without sending data")
+            if protocol != SFTP and first != wire.ACCEPTED:
+                raise ConnectionError("it refused the connection")
             return target
         raise TimeoutError(f"it sent nothing for {FIRST_WORD_S:g} s")
     except BaseException:
@@ -176,17 +191,20 @@ async def _greeted(target: socket.socket, preface: bytes) -> socket.socket:
         raise
 
 
-async def _both_ways(client: socket.socket, target: socket.socket) -> None:
+async def _both_ways(client: socket.socket, target: socket.socket) -> bool:
+    """Moves data in both directions. Returns whether the connection ended without a failure."""
     async with trio.open_nursery() as nursery:
-        ended = 0
+        ended, has_failed, has_server_closed = 0, False, False
 
         async def one_way(source: socket.socket, sink: socket.socket, other_may_last_s: float) -> None:
-            nonlocal ended
+            nonlocal ended, has_failed, has_server_closed
             try:
                 await _move(source, sink)
                 sink.shutdown(socket.SHUT_WR)
+                has_server_closed |= source is target
             except OSError:
                 # The connection was reset or lost, so neither direction can continue.
+                has_failed = True
                 nursery.cancel_scope.cancel()
             ended += 1
             if ended == 1:
@@ -194,6 +212,7 @@ async def _both_ways(client: socket.socket, target: socket.socket) -> None:
 
         nursery.start_soon(one_way, client, target, HALF_CLOSED_S)
         nursery.start_soon(one_way, target, client, SERVER_CLOSED_S)
+    return has_server_closed and not has_failed
 
 
 async def _move(source: socket.socket, sink: socket.socket) -> None:

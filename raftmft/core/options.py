@@ -28,7 +28,7 @@ from raftmft.core.protocols import SFTP, parse_protocols
 from raftmft.core.settings import MAX_REPLICAS, Settings
 from raftmft.core.state import Refuse, State
 from raftmft.text import temporary_names
-from raftmft.text.addresses import hosts_of
+from raftmft.text.addresses import hosts_of, https_origin_of
 from raftmft.text.amounts import size_of
 from raftmft.text.display import clipped
 
@@ -137,6 +137,7 @@ INLINE_KEY = "upload.inline"
 PROTOCOLS_KEY = "login.protocols"
 READS_KEY, LEASED = "reads.mode", "leased"
 PUBLIC_ADDRESS_KEY = "sftp.public_address"
+PUBLIC_URL_KEY = "https.public_url"
 
 OPTIONS: dict[str, Option] = {option.key: option for option in (
     Option("replicas", "int", "", f"a whole number, 1 to {MAX_REPLICAS}",
@@ -230,6 +231,10 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
     Option(PUBLIC_ADDRESS_KEY, "hosts", "", "HOST or HOST:PORT with commas between, or nothing",
            "the address that connection sheets give to partners, such as that of a load balancer; the default port is "
            "22; if this is empty, a sheet lists the members' own addresses", hosts_of, ",".join, TENTH),
+    Option(PUBLIC_URL_KEY, "url", "", "https://HOST or https://HOST:PORT, or nothing",
+           "the address at which users reach the HTTPS port, such as that of a load balancer; it is used in links, "
+           "connection sheets, single sign-on and the cluster's own certificate",
+           lambda text: text and https_origin_of(text), level=ELEVENTH),
     Option(PROTOCOLS_KEY, "protocols", SFTP, "a list of protocols like sftp,https or all",
            "the protocols that a user may log in with, if neither the user nor any of their groups sets `protocols`",
            parse_protocols, ",".join, ELEVENTH),

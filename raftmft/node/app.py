@@ -48,7 +48,7 @@ class Node(Components):
             nursery.start_soon(self.listener.serve, self.listeners.peer)
             nursery.start_soon(self._serve_clients)
             # Until this node serves clients, the listener relays them or reports that there is no quorum.
-            nursery.start_soon(self.client_listener.run, trio.socket.from_stdlib_socket(self.listeners.sftp))
+            nursery.start_soon(self.ports.run)
             nursery.start_soon(self._watch_removal)
             nursery.start_soon(report_start, self.serving)
             nursery.start_soon(self._abandon_disk_wait)
@@ -104,7 +104,7 @@ class Node(Components):
             self.serving.set()
 
     async def _drain(self) -> None:
-        """Directs new clients to other members, closes the SFTP port, and then lets the open sessions finish."""
+        """Directs new clients to other members, closes the client ports, and then lets the open sessions finish."""
         log.info("stopping: sessions have %.0f s to finish", self.drain_s)
         self.gossip.announce(self._load())
         async with trio.open_nursery() as meanwhile:
@@ -112,11 +112,11 @@ class Node(Components):
                 meanwhile.start_soon(report_stop, self.settings.stop_notice_s + self.drain_s)
             meanwhile.start_soon(self._hand_over)
             await trio.sleep(self.settings.stop_notice_s)
-            await self.client_listener.close()
+            await self.ports.close()
             deadline = trio.current_time() + self.drain_s
             await self.workers.drain(self.drain_s)
             with trio.move_on_at(deadline):
-                await self.client_listener.emptied()
+                await self.ports.emptied()
             with trio.move_on_after(2):
                 await self.files.finish()
                 await self.logins.finish()

@@ -16,7 +16,7 @@ import logging
 import secrets
 import socket
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -37,7 +37,7 @@ from raftmft.cluster.keyring import KeyRing
 from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.listener import PeerListener
 from raftmft.cluster.local_chunks import LocalChunks
-from raftmft.cluster.relay import PrefaceGuard, RelayServer, relay
+from raftmft.cluster.relay import PrefaceGuard, RelayServer
 from raftmft.cluster.renewing import settle
 from raftmft.cluster.repairer import Marker, Repairer
 from raftmft.cluster.replicator import Replicator
@@ -97,8 +97,7 @@ from raftmft.node.host.spare import SpareUpdater
 from raftmft.node.keys.clusterkeys import ClusterKeys
 from raftmft.node.keys.hostkeys import HostKeys
 from raftmft.node.keys.vault import Vault
-from raftmft.node.listener.client_listener import ClientListener
-from raftmft.node.listener.policy import ReplicatedPolicy
+from raftmft.node.listener.ports import ClientPorts
 from raftmft.node.members.address import Address
 from raftmft.node.members.admitting import Admitting
 from raftmft.node.members.copies import WITNESS
@@ -337,13 +336,13 @@ class Components:
                                lambda start: f"worker{self.run_name}x{start}",
                                ("--log-level", self.settings.log_level, "--log-format", self.settings.log_format),
                                self._log_fd, (self.board.descriptor,), self.poller)
-        self.client_listener = ClientListener(self.me, self.workers, ReplicatedPolicy(self.state), self.view.choose,
-                                              self._relay, can_serve=lambda: self.epoch.is_valid)
+        self.worker_settings = WorkerSettings(self.state, self.keys.host_keys, self.vault.content_keys, self.workers)
+        self.ports = ClientPorts(self)
+        self.client_listener = self.ports.sftp
         self.limit_waiter = SessionLimitWaiter(self.me, self.state.machine, self.links, self.epoch, self.workers,
                                                self.client_listener.origins.of, self._is_dead)
         self.redundancy = RedundancyCheck(self.me, self.links, self.view.facts, self.client_listener.lasting_relays)
-        self.evictions = Evictions(self.workers, self.client_listener.cut)
-        self.worker_settings = WorkerSettings(self.state, self.keys.host_keys, self.vault.content_keys, self.workers)
+        self.evictions = Evictions(self.workers, self.ports.cut)
         self.host_keys = HostKeys(self.state, self.epoch, self.keys, self.driver, now_ms)
         self.state.subscribe(self.evictions.applied, Evictions.COMMANDS)
         self.state.on_installed(self._installed)
@@ -392,6 +391,7 @@ class Components:
             self.measured, sessions=sum(w.load for w in self.workers.live.values()), applied_index=self.state.applied,
             missing_chunks=self.repairer.lacking + self.replicator.owed,
             mode="draining" if self.stop.is_set() else self.measured.mode,
+            https_port=self.settings.https_port, https_audience=self.ports.audience,
             has_quorum=self.serving.is_set() and bool(self.workers.live) and self.view.has_quorum()
             and self.epoch.is_valid and self._is_joined())
 
@@ -445,6 +445,7 @@ class Components:
         self.links.refresh()
         self.listener.recheck()
         self.spare.kick()
+        self.ports.check_names()
         for member in gone:
             self.pool.cut_off(member)
         self.repairer.kick()
@@ -495,16 +496,8 @@ class Components:
             log.error("the segments of worker %d could not be finalized: %s", worker.number, error,
                       extra=fields(worker=worker.number))
 
-    async def _relay(self, connection: socket.socket, address: str, target: str,
-                     left_s: Callable[[], float]) -> None:
-        host, port = self.roster.peer_addresses()[target]
-        client_host, client_port = address.rsplit(":", 1)
-        await relay(connection, host, port, lambda: self.prefaces.make(
-            target, client_host.strip("[]"), int(client_port), left_s()), fields(member=target, address=address))
-
     async def _relayed(self, sock: socket.socket, preface: Preface) -> None:
-        await self.client_listener.arrived(sock, (preface.address, preface.port), preface.limit_ms / 1000,
-                                           preface.source)
+        await self.ports.arrived(sock, preface)
 
     def not_wanted(self) -> str | None:
         """Returns why load balancers should not send clients here, or None if they should.

@@ -85,6 +85,20 @@ def address_text(host: str, port: int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
+def https_url(host: str, port: int) -> str:
+    """Returns the URL of an HTTPS port, without a slash at the end."""
+    return f"https://{address_text(host, port)}".removesuffix(":443")
+
+
+def https_origin_of(text: str) -> str:
+    """Normalizes `https://HOST[:PORT][/]` to the form in which browsers send an origin. Raises ValueError."""
+    scheme, _, rest = text.strip().removesuffix("/").partition("://")
+    if scheme.lower() != "https" or "," in rest or not rest.strip() or not text.isascii():
+        raise ValueError(text)
+    (address,) = hosts_of(rest)
+    return https_url(address, 443) if is_ipv6(address) else f"https://{address}".removesuffix(":443")
+
+
 def is_web_address(text: str, *, has_path: bool = True) -> bool:
     """Returns whether the text is an http or https URL without credentials, a query or a fragment."""
     try:

@@ -249,7 +249,8 @@ def _rumour_out(rumour: Rumour) -> list[Any]:
         _clamp(load.disk_free), load.mode[:MAX_MODE], _clamp(load.applied_index), _clamp(load.missing_chunks),
         load.version[:MAX_VERSION_TEXT], bool(load.has_quorum), int(load.disk), *(
             min(_clamp(number), _SMALL) for number in (load.disk_mib, load.room_mib, load.live_mib,
-                                                       load.reclaimable_mib, load.copied_per_min))]]
+                                                       load.reclaimable_mib, load.copied_per_min, load.https_port,
+                                                       load.https_audience))]]
 
 
 def _rumour_in(value: Any) -> Rumour:
@@ -272,7 +273,7 @@ def _load_in(value: Any) -> Load:
             and isinstance(cpu, int | float) and math.isfinite(cpu)
         ):
             return Load(sessions, rate, float(cpu), disk_free, mode, applied, missing, version, has_quorum, *_space_in(
-                more[:_SPACE_FIELDS]))
+                more[:_SPACE_FIELDS]), *_https_in(more[_SPACE_FIELDS:]))
     raise FrameError("a malformed load report")
 
 
@@ -282,6 +283,14 @@ def _space_in(more: list[Any]) -> tuple[Disk, int, int, int, int, int]:
         case [disk, size, room, live, reclaimable, copied] if all(map(_count, more)):
             return Disk(min(disk, max(Disk))), size, room, live, reclaimable, copied
     return Disk.FINE, 0, 0, 0, 0, 0
+
+
+def _https_in(more: list[Any]) -> tuple[int, int]:
+    """Decodes the HTTPS fields of a load report. Returns zeros if they are missing or invalid."""
+    match more:
+        case [port, audience, *_] if _count(port) and _count(audience):
+            return port, audience
+    return 0, 0
 
 
 def _clamp(number: float) -> int:

@@ -1,8 +1,12 @@
-"""The preface of a relayed SFTP connection, in which a member identifies the client in a way that cannot be forged.
+"""The preface of a relayed connection, in which a member identifies the client in a way that cannot be forged.
 
-It precedes the SSH stream on the peer port, in plain TCP, because SSH provides its own encryption:
+It precedes the client's stream on the peer port, in plain TCP, because SSH and TLS provide their own encryption:
 
     magic (8) | version u8 | body length u16 | body (msgpack, at most MAX_BODY) | BLAKE3 MAC over all before it (32)
+
+Version 1 is for SFTP, and the target's SSH banner shows that it has accepted the connection. Version 2 appends the
+protocol and the audience of the HTTPS certificate to the body. A TLS server does not speak first, so the target answers
+version 2 with the single byte ACCEPTED, which is not passed on to the client.
 
 The MAC key is derived from the cluster key. The first byte of the magic cannot start a TLS record or a text. The length
 is known after HEAD_SIZE bytes, so a reader can consume exactly the preface and nothing after it. This module has no
@@ -18,11 +22,13 @@ from hmac import compare_digest
 import msgpack
 from blake3 import blake3
 
+from raftmft.core.protocols import HTTPS, SFTP
 from raftmft.wire import frames
 from raftmft.wire.frames import FrameError
 
 MAGIC = b"\x89RMFTRLY"
-VERSION = 1
+VERSION, VERSION_WITH_PROTOCOL = 1, 2
+ACCEPTED = b"\x06"
 NONCE_SIZE = 16
 MAC_SIZE = 32
 MAX_BODY = 512
@@ -37,7 +43,8 @@ KEY_CONTEXT = "raftmft 2026-01 relay preface v1"
 @dataclass(frozen=True, slots=True)
 class Preface:
     """The client's address and port, the ids of the relaying and receiving members, the time in ms since 1970, 16
-    random bytes, and the time that the client has left to log in (at most LIMIT_MOST_MS).
+    random bytes, and the time that the client has left to log in (at most LIMIT_MOST_MS). For HTTPS, `audience` is the
+    relaying member's `Load.https_audience`.
     """
 
     address: str
@@ -47,6 +54,8 @@ class Preface:
     stamp_ms: int
     nonce: bytes
     limit_ms: int
+    protocol: str = SFTP
+    audience: int = 0
 
 
 def preface_key(cluster_key: bytes) -> bytes:
@@ -56,21 +65,23 @@ def preface_key(cluster_key: bytes) -> bytes:
 
 def encode_preface(key: bytes, preface: Preface) -> bytes:
     """Returns the encoded preface with its MAC. `key` comes from `preface_key`."""
+    version, more = (VERSION, []) if preface.protocol == SFTP else (
+        VERSION_WITH_PROTOCOL, [preface.protocol, preface.audience])
     body = msgpack.packb([preface.address, preface.port, preface.source, preface.target, preface.stamp_ms,
-                          preface.nonce, preface.limit_ms], use_bin_type=True)
+                          preface.nonce, preface.limit_ms, *more], use_bin_type=True)
     if len(body) > MAX_BODY:
         raise ValueError(f"a relay preface of {len(body)} bytes is over {MAX_BODY}")
-    signed = _HEAD.pack(MAGIC, VERSION, len(body)) + body
+    signed = _HEAD.pack(MAGIC, version, len(body)) + body
     return signed + _mac(key, signed)
 
 
 def rest_length(head: bytes | bytearray) -> int:
-    """Returns how many bytes follow the head. Raises FrameError unless it begins a preface of this version."""
+    """Returns how many bytes follow the head. Raises FrameError unless it begins a preface of a known version."""
     magic, version, length = _HEAD.unpack(head)
     if magic != MAGIC:
         raise FrameError("not a relay preface")
-    if version != VERSION:
-        raise FrameError(f"a relay preface of version {version}; this member speaks {VERSION}")
+    if version not in (VERSION, VERSION_WITH_PROTOCOL):
+        raise FrameError(f"a relay preface of version {version}; this member speaks up to {VERSION_WITH_PROTOCOL}")
     if not 0 < length <= MAX_BODY:
         raise FrameError("a relay preface with an invalid length")
     return int(length) + MAC_SIZE
@@ -84,9 +95,10 @@ def decode_preface(key: bytes, data: bytes | bytearray) -> Preface:
     if not compare_digest(_mac(key, signed), mac):
         raise FrameError("a forged relay preface")
     value = frames.unpack(signed[HEAD_SIZE:])
-    if type(value) is not list or len(value) != 7:
+    has_protocol = _HEAD.unpack_from(signed)[1] == VERSION_WITH_PROTOCOL
+    if type(value) is not list or len(value) != (9 if has_protocol else 7):
         raise FrameError("a malformed relay preface")
-    address, port, source, target, stamp_ms, nonce, limit_ms = value
+    address, port, source, target, stamp_ms, nonce, limit_ms, *more = value
     if not (
         all(type(name) is str and 0 < len(name) <= MAX_NAME for name in (address, source, target))
         and type(port) is int
@@ -97,9 +109,10 @@ def decode_preface(key: bytes, data: bytes | bytearray) -> Preface:
         and len(nonce) == NONCE_SIZE
         and type(limit_ms) is int
         and 0 <= limit_ms <= LIMIT_MOST_MS
+        and (not has_protocol or more[0] == HTTPS and type(more[1]) is int)
     ):
         raise FrameError("a malformed relay preface")
-    return Preface(address, port, source, target, stamp_ms, nonce, limit_ms)
+    return Preface(address, port, source, target, stamp_ms, nonce, limit_ms, *more)
 
 
 def _mac(key: bytes, signed: bytes) -> bytes:

@@ -100,6 +100,15 @@ class Cluster:
         """A node's entry of cluster.json."""
         return next(node for node in self.about["nodes"] if node["name"] == name)
 
+    def https_url(self, name: str | None = None) -> str:
+        """The URL of a node's HTTPS port (by default the first node's), without a slash at the end."""
+        return str(self.node(name or self.names[0])["https"])
+
+    @property
+    def ca(self) -> str:
+        """The path of the certificate that HTTPS clients must trust."""
+        return str(self.about["ca"])
+
     def pid(self, name: str) -> int:
         """The node's present process id."""
         return int((Path(self.node(name)["data_dir"]) / "node.pid").read_text())

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from unittest.mock import patch
 
-from raftmft.cli.dev import DevCluster
+from raftmft.cli.dev import PORTS_PER_NODE, DevCluster
 from raftmft.core.features import LEVELS
 from tests import forked, ports
 from tests.e2e import injection
@@ -100,8 +100,8 @@ class Templates:
 
     def _make(self, shape: tuple[int, int, int]) -> _Template:
         folder = self._new_folder() / "c"
-        own = list(itertools.islice(ports.claim(), 4 * shape[0]))
-        assert len(own) == 4 * shape[0], "no reserved ports are left for another template (tests/ports.py)"
+        own = list(itertools.islice(ports.claim(), PORTS_PER_NODE * shape[0]))
+        assert len(own) == PORTS_PER_NODE * shape[0], "no reserved ports are left for another template (tests/ports.py)"
         with patch("raftmft.cli.dev.free_ports", return_value=own):  # it would reject ports in TIME_WAIT
             DevCluster(folder).prepare(*shape)
         cluster = ForkedCluster(folder, {})

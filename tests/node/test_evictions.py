@@ -19,7 +19,8 @@ class FakeWorkers:
     """One worker with sessions; remembers whom it was told to end."""
 
     def __init__(self) -> None:
-        self.worker = SimpleNamespace(sessions={1: "ann", 2: "bob", 3: "ann"}, half_open={}, about=self.about)
+        self.worker = SimpleNamespace(sessions={1: "ann", 2: "bob", 3: "ann"}, half_open={}, https_half_open={},
+                                      about=self.about)
         self.live = {0: self.worker}
         self.killed: list[int] = []
 

@@ -36,6 +36,7 @@ from raftmft.node.admin.expectations import ExpectationsApi
 from raftmft.node.admin.file_restores import FileRestoresApi
 from raftmft.node.admin.files import FilesApi
 from raftmft.node.admin.hostkeys import HostKeysApi
+from raftmft.node.admin.https import HttpsApi
 from raftmft.node.admin.impact import ImpactApi
 from raftmft.node.admin.inspection import InspectionApi
 from raftmft.node.admin.join_tokens import JoiningApi
@@ -90,6 +91,7 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
         *BansApi(state, epoch).operations(),
         *ConfigApi(state, epoch).operations(),
         *HostKeysApi(epoch, node.host_keys, node.worker_settings.settled).operations(),
+        *HttpsApi(node).operations(),
         *FilesApi(state, epoch, node.placing, node.locator.who_holds, node.fetcher.read).operations(),
         *RetentionApi(state, epoch, reuse).operations(),
         *FileRestoresApi(node.file_restores).operations(),

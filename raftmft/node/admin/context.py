@@ -32,6 +32,7 @@ from raftmft.node.keys.clusterkeys import ClusterKeys
 from raftmft.node.keys.hostkeys import HostKeys
 from raftmft.node.keys.vault import Vault
 from raftmft.node.listener.client_listener import ClientListener
+from raftmft.node.listener.ports import ClientPorts
 from raftmft.node.members.faults import Faults
 from raftmft.node.members.handover import Handover
 from raftmft.node.members.inviting import Inviting
@@ -91,6 +92,7 @@ class NodeContext(Protocol):
     logins: Logins
     workers: Workers
     client_listener: ClientListener
+    ports: ClientPorts
     dispatch: Dispatch
     settings: Settings
     admin_tls: AdminTls

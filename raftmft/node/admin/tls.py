@@ -14,30 +14,24 @@ import ssl
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
-from pathlib import Path
 from urllib.parse import urlsplit
 
 import ifaddr
 import trio
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization as pem
 
 from raftmft.cluster.certificates import Issued, expires_at, sign_server, write_file
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.host.datadir import DataDir
-from raftmft.node.host.memory_file import memory_file
 from raftmft.node.host.settings import Settings
+from raftmft.node.host.tls_files import UNUSABLE, alternative_names, as_pem, read_file, read_pair, server_context
 from raftmft.text.addresses import address_text
-from raftmft.text.encodings import text_of_bytes
 
 log = logging.getLogger(__name__)
 
 LOOK_EVERY_S = 5.0
 RENEW_BEFORE = timedelta(days=30)
-MAX_FILE_BYTES = 1 << 20
-_UNUSABLE = (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm, x509.InvalidVersion, x509.ExtensionNotFound)
-"""What cryptography raises for a damaged certificate."""
 
 
 def needs_tls(host: str) -> bool:
@@ -64,7 +58,7 @@ class AdminTls:
         self._installed: Issued | None = None
         self._uses_site_certificate, self._last_problem = False, ""
         if self.is_on:  # a host that has just joined cannot sign yet
-            self._install(Issued(_read(data_dir.certificates.certificate), _read(data_dir.certificates.key)))
+            self._install(Issued(read_file(data_dir.certificates.certificate), read_file(data_dir.certificates.key)))
             self._refresh(self._signer())
 
     async def run(self) -> None:
@@ -83,15 +77,14 @@ class AdminTls:
         settings, folder, problem = self._settings, self._data_dir.path, ""
         if settings.admin_certificate:
             try:
-                self._install(Issued(_read(folder / settings.admin_certificate),
-                                     _read(folder / (settings.admin_key or settings.admin_certificate))))
+                self._install(read_pair(folder, settings.admin_certificate, settings.admin_key))
                 self._uses_site_certificate = True
-            except (ConfigError, *_UNUSABLE) as error:
+            except (ConfigError, *UNUSABLE) as error:
                 problem = f"admin_certificate or admin_key: {error}"
         if not self._uses_site_certificate and signer is not None:
             try:
                 self._install(self._own(signer))
-            except (ConfigError, OSError, *_UNUSABLE) as error:
+            except (ConfigError, OSError, *UNUSABLE) as error:
                 problem = problem or f"cannot issue a certificate for this host: {error}"
         if problem and problem != self._last_problem:
             log.warning("the admin port keeps its current certificate; %s", problem)
@@ -100,9 +93,9 @@ class AdminTls:
     def _own(self, signer: bytes) -> Issued:
         """Returns this host's certificate. The stored one is reused while it is valid, since browsers remember it."""
         files, names = self._data_dir.certificates, _names(self._settings)
-        key, authority = _read(files.key), _read(files.authority)
-        with suppress(ConfigError, *_UNUSABLE):
-            kept = _read(self._data_dir.admin_certificate)
+        key, authority = read_file(files.key), read_file(files.authority)
+        with suppress(ConfigError, *UNUSABLE):
+            kept = read_file(self._data_dir.admin_certificate)
             found = x509.load_pem_x509_certificate(kept)
             found.verify_directly_issued_by(x509.load_pem_x509_certificate(authority))
             if (found.public_key() == pem.load_pem_private_key(key, None).public_key()
@@ -117,47 +110,11 @@ class AdminTls:
         """Starts using a certificate and its key. Raises ConfigError, and changes nothing, if they are unusable."""
         if files == self._installed:
             return
-        context, both = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), _as_pem(files)
+        both = as_pem(files)
+        context = server_context(both)
         context.minimum_version = ssl.TLSVersion.TLSv1_3
         context.set_alpn_protocols(["http/1.1"])
-        try:
-            with memory_file(both) as path:
-                context.load_cert_chain(path)
-        except OSError as error:
-            raise ConfigError(f"OpenSSL rejects the certificate or key ({error.strerror})") from None
         self.context, self._installed, self.end_s = context, files, expires_at(both).timestamp()
-
-
-def _read(path: Path) -> bytes:
-    try:
-        with open(path, "rb") as file:
-            return file.read(MAX_FILE_BYTES)
-    except OSError as error:
-        raise ConfigError(f"{path} cannot be read: {error.strerror}") from None
-
-
-def _as_pem(files: Issued) -> bytes:
-    """Converts DER, or PEM in any order and encoding, into the PEM that OpenSSL expects. Raises ConfigError."""
-    def is_der(data: bytes) -> bool:
-        return data.startswith(b"\x30") and b"-----" not in data
-
-    def text(data: bytes) -> bytes:
-        return text_of_bytes(data, other="cp1252").encode()
-
-    try:
-        chain = ([x509.load_der_x509_certificate(files.certificate)] if is_der(files.certificate)
-                 else x509.load_pem_x509_certificates(text(files.certificate)))
-        key = (pem.load_der_private_key(files.key, None) if is_der(files.key)
-               else pem.load_pem_private_key(text(files.key), None))
-        chain.sort(key=lambda one: one.public_key() != key.public_key())
-    except TypeError:
-        raise ConfigError("the key has a passphrase; remove it with openssl pkey -in FILE") from None
-    except _UNUSABLE:
-        raise ConfigError("the files do not contain a certificate and key in PEM or DER format") from None
-    if chain[0].public_key() != key.public_key():
-        raise ConfigError("the key does not match the certificate")
-    return b"".join(one.public_bytes(pem.Encoding.PEM) for one in chain) + key.private_bytes(
-        pem.Encoding.PEM, pem.PrivateFormat.PKCS8, pem.NoEncryption())
 
 
 def _names(settings: Settings) -> list[x509.GeneralName]:
@@ -165,14 +122,4 @@ def _names(settings: Settings) -> list[x509.GeneralName]:
     hosts = [settings.advertise, urlsplit(settings.admin_url).hostname, settings.admin_listen, socket.gethostname(),
              "localhost", *(ip.ip if isinstance(ip.ip, str) else ip.ip[0]
                             for adapter in ifaddr.get_adapters() for ip in adapter.ips)]
-    names: list[x509.GeneralName] = []
-    for host in dict.fromkeys(filter(None, hosts)):
-        try:
-            address = ipaddress.ip_address(host)
-        except ValueError:
-            with suppress(UnicodeError):
-                names.append(x509.DNSName(host.rstrip(".").encode("idna").decode()))
-        else:
-            if not address.is_unspecified and not address.is_link_local:
-                names.append(x509.IPAddress(address))
-    return names
+    return alternative_names(filter(None, hosts))

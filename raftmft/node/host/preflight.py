@@ -28,7 +28,10 @@ def check_host(settings: Settings, data_dir: DataDir) -> None:
         for what, host, port, kind in (("sftp-port", settings.listen, settings.sftp_port, socket.SOCK_STREAM),
                                        ("peer-port", settings.listen, settings.peer_port, socket.SOCK_STREAM),
                                        ("admin-port", settings.admin_listen, settings.admin_port, socket.SOCK_STREAM),
+                                       ("https-port", settings.listen, settings.https_port, socket.SOCK_STREAM),
                                        ("gossip-port", settings.listen, settings.gossip_port, socket.SOCK_DGRAM)):
+            if not port:
+                continue
             try:
                 opened.enter_context(open_port(host, port, kind))
             except OSError as error:

@@ -65,7 +65,7 @@ class Settings:
     advertise: str = _setting(
         "The IP address or DNS name at which the other members reach this host.", min_length=1)
     listen: str = _setting(
-        "The local address to which the SFTP, peer and gossip ports are bound. If the key is absent, it is "
+        "The local address to which the SFTP, HTTPS, peer and gossip ports are bound. If the key is absent, it is "
         "`127.0.0.1`. Unless `--listen` is given, `raftmft init` and `raftmft join` write `0.0.0.0`, or `::` if "
         "`advertise` is an IPv6 address.", "127.0.0.1")
     sftp_port: int = _integer("The TCP port for SFTP and scp clients.", 2222, 1, MAX_PORT)
@@ -114,14 +114,24 @@ class Settings:
         "The URL of an OpenTelemetry collector (OTLP over HTTP), for example `http://127.0.0.1:4318`. It requires the "
         "`traces` extra. If empty, tracing is off.", "", is_web_address, 'a URL like "http://127.0.0.1:4318"')
     stop_notice_s: int = _integer(
-        "How many seconds a stopping node keeps its SFTP port open while `/servingz` already fails, so that load "
-        "balancers can notice the stop. `drain_timeout_s` starts afterwards.", 0, 0, 600)
+        "How many seconds a stopping node keeps its SFTP and HTTPS ports open while `/servingz` already fails, so "
+        "that load balancers can notice the stop. `drain_timeout_s` starts afterwards.", 0, 0, 600)
     commands: tuple[str, ...] = _setting(
         "The absolute paths of the programs that rules may run on this host. A path that ends with `/` allows every "
         "program directly in that directory.", (), read=_full_paths)
     command_user: str = _text(
         "The name or numeric ID of the system user that runs the programs in `commands`.", COMMAND_USER,
         lambda text: not user_name_problem(text), "the name or number of a system user")
+    https_port: int = _integer(
+        "The TCP port for the web client, links and the file API. With 0, this host does not serve HTTPS.",
+        0, 0, MAX_PORT)
+    https_certificate: str = _setting(
+        "A PEM or DER file with your own TLS certificate for the HTTPS port, and its intermediate certificates. A "
+        "relative path starts at the data directory. Changes to the file take effect within 5 seconds. If empty, the "
+        "cluster issues the certificate.", "")
+    https_key: str = _setting(
+        "A PEM or DER file with the private key of `https_certificate`. A relative path starts at the data directory. "
+        "If empty, the key is read from the certificate file.", "")
 
     @property
     def worker_count(self) -> int:
@@ -135,7 +145,7 @@ class Settings:
 
 
 _LATER = ("zone", "heal", "admin_url", "admin_certificate", "admin_key", "traces_endpoint", "stop_notice_s",
-          "commands", "command_user")
+          "commands", "command_user", "https_port", "https_certificate", "https_key")
 """These keys are omitted from the file while they have their defaults, because the first release rejects unknown keys.
 """
 
@@ -169,8 +179,10 @@ def _model() -> type[Resource]:
 def _check_together(settings: Settings) -> None:
     if settings.admin_key and not settings.admin_certificate:
         raise ValueError('admin_key is set without a certificate; add admin_certificate = "..."')
+    if settings.https_key and not settings.https_certificate:
+        raise ValueError('https_key is set without a certificate; add https_certificate = "..."')
     taken: dict[int, str] = {}
-    for key in ("sftp_port", "peer_port", "admin_port"):  # the gossip port is UDP and may equal the peer port
+    for key in ("sftp_port", "peer_port", "admin_port", "https_port"):  # the gossip port is UDP and may equal another
         port = getattr(settings, key)
         if port in taken:
             raise ValueError(f"{key} and {taken[port]} are both {port}; choose different ports")

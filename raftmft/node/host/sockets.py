@@ -24,10 +24,11 @@ class Listeners:
     peer: socket.socket
     admin: socket.socket
     admin_unix: socket.socket
+    https: socket.socket | None = None
 
     def close(self) -> None:
         """Closes all sockets. It may be called more than once."""
-        for listener in (self.sftp, self.peer, self.admin, self.admin_unix):
+        for listener in filter(None, (self.sftp, self.peer, self.admin, self.admin_unix, self.https)):
             listener.close()
 
 
@@ -41,10 +42,11 @@ def open_listeners(settings: Settings, data_dir: DataDir) -> Listeners:
                               f"another port in {data_dir.path}/raftmft.toml, or stop the program that uses it"
                               ) from None
 
+    https = tcp("https_port", settings.listen, settings.https_port) if settings.https_port else None
     return Listeners(tcp("sftp_port", settings.listen, settings.sftp_port),
                      tcp("peer_port", settings.listen, settings.peer_port),
                      tcp("admin_port", settings.admin_listen, settings.admin_port),
-                     listen_unix(data_dir.admin_socket))
+                     listen_unix(data_dir.admin_socket), https)
 
 
 def listen_unix(path: Path) -> socket.socket:

@@ -1,1 +1,1 @@
-"""The SFTP port: which connections are accepted, and which member serves each one."""
+"""The SFTP and HTTPS ports: which connections are accepted, and which member serves each one."""

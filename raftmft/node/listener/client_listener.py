@@ -10,7 +10,7 @@ The steps are bounded, run in this order, and all count toward the client's time
 
 If this node has no quorum or no valid boot epoch, the connection is relayed to a member that has both. If there is none
 within PATIENCE_S, it is refused before authentication with SSH_MSG_DISCONNECT, SERVICE_NOT_AVAILABLE (docs/contract.md,
-promise 7).
+promise 7). https_listener.py adapts these steps to the HTTPS port.
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ import trio
 from raftmft.cluster.accepting import accept
 from raftmft.cluster.limited_log import LimitedLog
 from raftmft.core.identity.credentials.bans import Address, Network, covers, parse_host
+from raftmft.core.protocols import SFTP
 from raftmft.logs.lines import fields
 from raftmft.node.host import filters
 from raftmft.node.listener import early_drop
@@ -81,6 +82,10 @@ class ClientListener:
     it calls `left_s` once and passes on the seconds that the client has left to log in. If the member does not answer,
     it raises OSError and leaves the connection open and unread.
     """
+
+    PROTOCOL = SFTP
+    RATE_FACTOR = 1
+    """The multiple of `login.rate_per_address` that applies to this port."""
 
     def __init__(self, me: str, workers: Workers, rules: ListenerPolicy,
                  choose: Callable[[Collection[str]], str | None],
@@ -153,10 +158,10 @@ class ClientListener:
             listener.close()
 
     async def _accept(self, listener: trio.socket.SocketType, nursery: trio.Nursery) -> None:
-        slots = trio.Semaphore(MAX_CONNECTIONS)
+        slots = trio.Semaphore(self._max_connections())
         while True:
             await slots.acquire()
-            connection, address = await accept(listener, self._unaccepted, "the SFTP port")
+            connection, address = await accept(listener, self._unaccepted, f"the {self.PROTOCOL.upper()} port")
             self.accepted += 1
             if descriptors.are_few(connection.fileno()):
                 slots.release()
@@ -231,7 +236,7 @@ class ClientListener:
                 del self._relayed_at[scope]
         with self._decide():
             if target is None:
-                await self.refuse(connection)
+                await self._serve_without_member(connection, client, deadline)
             else:
                 await self._serve_locally(connection, client, deadline)
 
@@ -255,7 +260,7 @@ class ClientListener:
         address = parse_host(client)
         if address is None or self._rules.is_banned(address):
             return True
-        wait_s = self._rates.take(address, self._rules.rate_per_address(), trio.current_time())
+        wait_s = self._rates.take(address, self.RATE_FACTOR * self._rules.rate_per_address(), trio.current_time())
         if wait_s == 0:
             return True
         if wait_s is None or self._delayed >= MAX_DELAYED:
@@ -273,7 +278,7 @@ class ClientListener:
         if await self._has_capacity() or await self._has_capacity(early_drop.FRESH_S):
             return True
         self._record_close("dropped", client)
-        _refuse_without_waiting(connection, TOO_MANY)
+        _refuse_without_waiting(connection, self._refusal(TOO_MANY))
         return False
 
     async def _has_capacity(self, wait_s: float = 0) -> bool:
@@ -286,18 +291,20 @@ class ClientListener:
         chance = drop_chance(self.half_open, self._rules.startups())
         if chance == 0 or self._draw() >= chance:
             return True
-        found = early_drop.longest(self._workers.live.values(), self._rules.limit_s(), trio.current_time())
+        found = early_drop.longest(self._workers.live.values(), self._rules.limit_s(), trio.current_time(),
+                                   self.PROTOCOL)
         if found is None:
             return False
         worker, number = found
-        address, _ = worker.half_open.pop(number)
+        address, _ = self._half_open_of(worker).pop(number)
         self._record_close("dropped", address)
         await worker.kill_half_open([number], TOO_MANY)
         return True
 
     def _record_close(self, why: str, address: str, *values: object) -> None:
         self.counts[why] += 1
-        self._logs[why].say(_CLOSE_MESSAGES[why], address, *values, extra=fields(address=address, reason=why))
+        port = "" if self.PROTOCOL == SFTP else f"{self.PROTOCOL.upper()} port: "
+        self._logs[why].say(port + _CLOSE_MESSAGES[why], address, *values, extra=fields(address=address, reason=why))
 
     @contextmanager
     def _delay(self) -> Iterator[None]:
@@ -328,14 +335,13 @@ class ClientListener:
         return self._workers.least_loaded() if self._open else None
 
     async def _serve_locally(self, connection: socket.socket, client: str, deadline: float, by: str = "") -> None:
-        self.origins.note(client, by)
         worker = self._worker()
         if worker is None:
             await self.refuse(connection)
             return
         try:
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            await worker.hand_over(connection, client, deadline)
+            await self._hand_over(worker, connection, client, deadline, by)
         except OSError as error:
             log.warning("worker %d did not accept a connection: %s", worker.number, error,
                         extra=fields(worker=worker.number, address=client))
@@ -350,7 +356,7 @@ class ClientListener:
             finally:
                 self._lingering -= 1
         else:
-            _refuse_without_waiting(connection, text)
+            _refuse_without_waiting(connection, self._refusal(text))
             connection.close()
 
     async def refuse(self, connection: socket.socket, text: str = NO_QUORUM) -> None:
@@ -359,13 +365,31 @@ class ClientListener:
         with trio.move_on_after(REFUSAL_LIMIT_S):
             try:
                 stream = trio.SocketStream(trio.socket.from_stdlib_socket(connection))
-                await stream.send_all(refusal(text))
+                await stream.send_all(self._refusal(text))
                 await stream.send_eof()
                 while await stream.receive_some(4096):
                     pass  # Unread input would turn the close into a reset, which discards the message.
             except (trio.BrokenResourceError, trio.ClosedResourceError, OSError):
                 pass
         connection.close()
+
+    # --- what depends on the protocol -------------------------------------------------------------
+    def _max_connections(self) -> int:
+        return MAX_CONNECTIONS
+
+    def _refusal(self, text: str) -> bytes:
+        return refusal(text)
+
+    def _half_open_of(self, worker: Worker) -> dict[int, tuple[str, float]]:
+        return worker.half_open
+
+    async def _hand_over(self, worker: Worker, connection: socket.socket, client: str, deadline: float,
+                         by: str) -> None:
+        self.origins.note(client, by)
+        await worker.hand_over(connection, client, deadline)
+
+    async def _serve_without_member(self, connection: socket.socket, client: str, deadline: float) -> None:
+        await self.refuse(connection)
 
 
 def format_address(address: tuple[str, int]) -> str:
@@ -392,10 +416,10 @@ async def _read_proxy_header(connection: socket.socket) -> tuple[str, int] | Non
     return reader.header.client
 
 
-def _refuse_without_waiting(connection: socket.socket, text: str) -> None:
+def _refuse_without_waiting(connection: socket.socket, reason: bytes) -> None:
     """Sends the reason if that is possible without blocking, because there may be very many such connections."""
     try:
-        connection.send(refusal(text), socket.MSG_DONTWAIT)
+        connection.send(reason, socket.MSG_DONTWAIT)
         connection.shutdown(socket.SHUT_WR)
         # Discard the client's banner. If it stayed unread, a reset would discard the message.
         connection.recv(4096, socket.MSG_DONTWAIT)

@@ -91,7 +91,7 @@ class Evictions:
         for network in networks:
             self._cut(network)
         for worker in list(self._workers.live.values()):
-            numbers = [number for number, (address, _) in worker.half_open.items()
+            numbers = [number for number, (address, _) in (worker.half_open | worker.https_half_open).items()
                        if any(covers(network, parse_host(address)) for network in networks)]
             if numbers:
                 await worker.kill_half_open(numbers, "address banned")

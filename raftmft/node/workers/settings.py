@@ -41,6 +41,7 @@ class WorkerSettings:
                  content_keys: Callable[[], Sequence[bytes]], workers: Workers) -> None:
         self._state, self._private, self._content_keys, self._workers = state, private, content_keys, workers
         self._settings: Settings | None = None
+        self._https_certificate = b""
         self._read = -1  # the version of _settings
         self._version = 0
         self._changed = trio.Event()
@@ -55,6 +56,11 @@ class WorkerSettings:
             raise RaftmftError("this node does not have the cluster key yet")
         worker.worker_settings = self._read
         return self._settings
+
+    def set_https_certificate(self, chain_and_key: bytes) -> None:
+        """Replaces the certificate of the HTTPS port. `settled` waits until the workers use it."""
+        self._https_certificate = chain_and_key
+        self._change()
 
     def outdated(self) -> int:
         """Returns how many live workers have not yet received the current settings."""
@@ -105,7 +111,8 @@ class WorkerSettings:
             host_keys=[key for line, key in private.items() if line not in following],
             next_host_keys=[key for line, key in private.items() if line in following],
             keepalive_s=machine.options.get(KEEPALIVE_KEY), content_keys=list(content_keys),
-            encrypts=machine.options.get(ENCRYPTION_KEY) == ON, has_inline_uploads=machine.options.uploads_are_inline)
+            encrypts=machine.options.get(ENCRYPTION_KEY) == ON, has_inline_uploads=machine.options.uploads_are_inline,
+            https_certificate=self._https_certificate)
         self._read = self._version
 
     async def _send(self, worker: Worker, version: int, settings: Settings) -> None:

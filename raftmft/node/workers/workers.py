@@ -17,6 +17,7 @@ from typing import Any
 
 import trio
 
+from raftmft.core.protocols import SFTP
 from raftmft.errors import RaftmftError
 from raftmft.interpreter import python_command
 from raftmft.logs.lines import fields
@@ -51,7 +52,8 @@ class Worker:
     """One worker process, with its link and hand-over socket.
 
     `sessions` maps the id of each session to its user. `half_open` maps the number of each connection that has not
-    logged in yet to the client's address and the login deadline.
+    logged in yet to the client's address and the login deadline. `https_half_open` does the same for HTTPS connections
+    whose first request has not arrived. They are counted separately, so that they cannot crowd out SSH logins.
     """
 
     def __init__(self, number: int, name: str, process: subprocess.Popen[bytes], link: Link,
@@ -61,6 +63,7 @@ class Worker:
         self.sessions: dict[int, str] = {}
         self.addresses: dict[int, str] = {}  # the client's address, by session id
         self.half_open: dict[int, tuple[str, float]] = {}
+        self.https_half_open: dict[int, tuple[str, float]] = {}
         self._handed_over = 0
         self._handover_lock = trio.Lock()  # trio allows only one task at a time to wait on a socket
         self.bytes_in = self.bytes_out = 0
@@ -77,17 +80,19 @@ class Worker:
 
         The worker ends each one at its deadline and reports that. One that is not reported is eventually forgotten.
         """
-        late = trio.current_time() - FORGOTTEN_AFTER_S
-        while self.half_open and next(iter(self.half_open.values()))[1] < late:
-            del self.half_open[next(iter(self.half_open))]
-        return len(self.half_open)
+        return _count_current(self.half_open)
+
+    @property
+    def https_waiting(self) -> int:
+        """The number of HTTPS connections whose first request has not arrived."""
+        return _count_current(self.https_half_open)
 
     @property
     def load(self) -> int:
         """The number of sessions, plus the connections that have not logged in yet."""
-        return len(self.sessions) + self.waiting
+        return len(self.sessions) + self.waiting + self.https_waiting
 
-    async def hand_over(self, connection: socket.socket, address: str, deadline: float) -> None:
+    async def hand_over(self, connection: socket.socket, address: str, deadline: float, protocol: str = SFTP) -> None:
         """Passes an accepted connection to the worker, and closes this process's copy.
 
         The worker ends the connection if it has not logged in by `deadline`. Raises OSError if the worker is gone.
@@ -95,15 +100,16 @@ class Worker:
         self._handed_over += 1
         number = self._handed_over
         limit_s = max(LEAST_LIMIT_S, deadline - trio.current_time())
-        message = handover.NewConnection(address, number, limit_s)
-        self.half_open[number] = (address, deadline)
+        message = handover.NewConnection(address, number, limit_s, protocol)
+        half_open = self.half_open if protocol == SFTP else self.https_half_open
+        half_open[number] = (address, deadline)
         is_taken = False
         try:
             await self.pass_file(message, connection.fileno())
             is_taken = True
         finally:
             if not is_taken:
-                self.half_open.pop(number, None)
+                half_open.pop(number, None)
             connection.close()
 
     async def write_to(self, log_fd: int) -> None:
@@ -283,6 +289,13 @@ class Workers:
                 await trio.to_thread.run_sync(process.wait)
                 if not self._stopping:
                     await self._on_gone(worker)
+
+
+def _count_current(half_open: dict[int, tuple[str, float]]) -> int:
+    late = trio.current_time() - FORGOTTEN_AFTER_S
+    while half_open and next(iter(half_open.values()))[1] < late:
+        del half_open[next(iter(half_open))]
+    return len(half_open)
 
 
 def _end(process: subprocess.Popen[bytes]) -> None:

@@ -1,0 +1,90 @@
+"""The default certificate of the HTTPS port, and the certificate authority (CA) that issues it.
+
+Workers face the internet and get this certificate's private key. It therefore has a CA of its own, which no member
+trusts: the certificate is useless on a link between members, to a joining host, and to a client of the admin port.
+
+Nothing is stored. Both keys are derived from the key of the cluster's CA, and signatures are deterministic (RFC 6979),
+so every member computes the same bytes. A client sees one certificate whichever member serves it, and an exception that
+a browser has stored survives restarts. The server's key and certificate are replaced every PERIOD.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import UTC, datetime, timedelta
+
+from blake3 import blake3
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.x509.oid import ExtendedKeyUsageOID
+
+from raftmft.cluster.certificates import (
+    BACKDATED,
+    NODE_DAYS,
+    Issued,
+    certificate_builder,
+    certificate_pem,
+    common_name,
+    key_pem,
+    key_usage,
+    load_key,
+)
+
+PERIOD = timedelta(days=30)
+_EPOCH = datetime.fromtimestamp(0, UTC)
+_KEY_CONTEXT = "raftmft 2026-12 https key v1"
+_SERIAL_BYTES = 16
+_P256_ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
+
+
+def https_authority(cluster_authority: Issued) -> Issued:
+    """Returns the CA of the HTTPS port. It is valid for the same period as the cluster's CA."""
+    parent = x509.load_pem_x509_certificate(cluster_authority.certificate)
+    key = _derive(cluster_authority.key, b"authority")
+    serial = _serial(key, [])
+    name = common_name(f"raftmft HTTPS CA {serial:x}"[:25])  # Trust stores need distinct names for distinct clusters.
+    begin = parent.not_valid_before_utc
+    certificate = (
+        certificate_builder(name, name, key.public_key(), begin, (parent.not_valid_after_utc - begin).days,
+                            key.public_key(), serial)
+        .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
+        .add_extension(key_usage(signs_certificates=True), critical=True)
+        .sign(key, hashes.SHA256(), ecdsa_deterministic=True)
+    )
+    return Issued(certificate_pem(certificate), key_pem(key))
+
+
+def period_start(now: datetime) -> datetime:
+    """Returns the beginning of the PERIOD that contains `now`."""
+    return now - (now - _EPOCH) % PERIOD
+
+
+def issue_https(authority: Issued, names: Sequence[x509.GeneralName], now: datetime) -> Issued:
+    """Returns the certificate for these names, which is valid for NODE_DAYS from the start of the current period."""
+    begin, signer = period_start(now), load_key(authority.key)
+    key = _derive(authority.key, f"server {int(begin.timestamp())}".encode())
+    issuer = x509.load_pem_x509_certificate(authority.certificate).subject
+    certificate = (
+        certificate_builder(common_name("raftmft HTTPS port"), issuer, key.public_key(), begin - BACKDATED,
+                            NODE_DAYS + BACKDATED.days, signer.public_key(), _serial(key, names))
+        .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
+        .add_extension(key_usage(signs_certificates=False), critical=True)
+        .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
+        .add_extension(x509.SubjectAlternativeName(names), critical=False)
+        .sign(signer, hashes.SHA256(), ecdsa_deterministic=True)
+    )
+    return Issued(certificate_pem(certificate), key_pem(key))
+
+
+def _derive(parent_key: bytes, purpose: bytes) -> ec.EllipticCurvePrivateKey:
+    """Derives a P-256 key. The 128 extra bits make the bias of the reduction negligible (FIPS 186-5, A.2.1)."""
+    secret = load_key(parent_key).private_numbers().private_value.to_bytes(32)
+    number = int.from_bytes(blake3(secret + purpose, derive_key_context=_KEY_CONTEXT).digest(48))
+    return ec.derive_private_key(number % (_P256_ORDER - 1) + 1, ec.SECP256R1())
+
+
+def _serial(key: ec.EllipticCurvePrivateKey, names: Sequence[x509.GeneralName]) -> int:
+    """Firefox rejects two different certificates of one issuer that have the same serial number."""
+    public = key.public_key().public_bytes(serialization.Encoding.X962, serialization.PublicFormat.CompressedPoint)
+    return int.from_bytes(blake3(public + ",".join(str(name.value) for name in names).encode()).digest(_SERIAL_BYTES))

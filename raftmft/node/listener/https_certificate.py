@@ -1,0 +1,140 @@
+"""The certificate of the HTTPS port: the site's own, or the cluster's (cluster/https_certificates.py).
+
+TLS ends at the member that serves a connection, which may not be the one that the client dialed. The client must accept
+the certificate all the same. Each certificate therefore has an *audience*, a hash of its names and its root CA, and
+connections are relayed only between members with the same audience. The cluster's certificate contains the hosts of all
+members and of `https.public_url`, so all members that use it have the same audience.
+
+A problem is logged once and the port keeps its current certificate, so that a failed renewal stops no transfer.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+
+from blake3 import blake3
+from cryptography import x509
+
+from raftmft.cluster.certificates import Issued
+from raftmft.cluster.https_certificates import https_authority, issue_https, period_start
+from raftmft.errors import ConfigError, RaftmftError
+from raftmft.node.host.datadir import DataDir
+from raftmft.node.host.settings import Settings
+from raftmft.node.host.tls_files import UNUSABLE, alternative_names, as_pem, read_file, read_pair, server_context
+
+log = logging.getLogger(__name__)
+
+LOOPBACK = ("localhost", "127.0.0.1", "::1")
+AUDIENCE_BYTES = 4
+
+
+@dataclass(frozen=True, slots=True)
+class Certificate:
+    """A usable certificate. `chain_and_key` is PEM, and `begin_s` and `end_s` are Unix times."""
+
+    chain_and_key: bytes
+    names: tuple[str, ...]
+    audience: int
+    begin_s: float
+    end_s: float
+    is_from_site: bool
+
+    def __repr__(self) -> str:
+        return f"Certificate(names={self.names})"
+
+    @property
+    def is_valid(self) -> bool:
+        """Whether the current time is within its validity period."""
+        return self.begin_s <= time.time() < self.end_s
+
+    def covers(self, host: str) -> bool:
+        """Whether a client that dialed this host name or address would accept the certificate's names."""
+        return any(name.lower() in self.names or isinstance(one, x509.DNSName)
+                   and f"*.{name.lower().partition('.')[2]}" in self.names
+                   for one in alternative_names([host]) for name in [str(one.value)])
+
+
+class CertificateSource:
+    """Loads or issues the certificate. `problem` says why `current` is missing or is not the configured one."""
+
+    def __init__(self, settings: Settings, data_dir: DataDir) -> None:
+        self._settings, self._data_dir = settings, data_dir
+        self.current: Certificate | None = None
+        self.problem = ""
+        self._files: Issued | None = None
+        self._issued_for: tuple[list[str], datetime] | None = None
+
+    def authority(self, cluster_authority_key: bytes) -> Issued:
+        """Returns the CA that issues the cluster's certificate."""
+        return https_authority(Issued(read_file(self._data_dir.certificates.authority), cluster_authority_key))
+
+    def refresh(self, hosts: Iterable[str], cluster_authority_key: bytes | None) -> None:
+        """Brings `current` up to date. `hosts` are those that the cluster's certificate must contain.
+
+        It reads files, and may run in a thread.
+        """
+        problem = ""
+        if self._settings.https_certificate:
+            problem = _attempt("https_certificate or https_key", self._load)
+        if cluster_authority_key is not None and not (self.current and self.current.is_from_site):
+            failure = _attempt("cannot issue a certificate", lambda: self._issue(hosts, cluster_authority_key))
+            problem = problem or failure
+        if problem and problem != self.problem:
+            log.warning("the HTTPS port keeps its current certificate; %s", problem)
+        self.problem = problem
+
+    def _load(self) -> None:
+        files = read_pair(self._data_dir.path, self._settings.https_certificate, self._settings.https_key)
+        if files != self._files:
+            chain_and_key = as_pem(files)
+            server_context(chain_and_key)  # so that workers never get a certificate that OpenSSL rejects
+            self.current, self._files = _describe(chain_and_key, is_from_site=True), files
+
+    def _issue(self, hosts: Iterable[str], cluster_authority_key: bytes) -> None:
+        names, now = sorted({host.lower().rstrip(".") for host in (*hosts, *LOOPBACK)}), datetime.now(UTC)
+        if (names, period_start(now)) != self._issued_for:
+            issued = issue_https(self.authority(cluster_authority_key), alternative_names(names), now)
+            self.current = _describe(issued.certificate + issued.key, is_from_site=False)
+            self._issued_for = names, period_start(now)
+
+
+def _attempt(what: str, action: Callable[[], None]) -> str:
+    """Runs the action. Returns the reason why it failed, or ""."""
+    try:
+        action()
+    except (RaftmftError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType, *UNUSABLE) as error:
+        return f"{what}: {error}"
+    return ""
+
+
+def _describe(chain_and_key: bytes, *, is_from_site: bool) -> Certificate:
+    chain = x509.load_pem_x509_certificates(chain_and_key)
+    try:
+        alternatives = chain[0].extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    except x509.ExtensionNotFound:
+        raise ConfigError("the certificate has no subject alternative name, which browsers require") from None
+    names = tuple(sorted({str(name.value).lower() for name in alternatives
+                          if isinstance(name, x509.DNSName | x509.IPAddress)}))
+    audience = int.from_bytes(blake3(",".join(names).encode() + b"\0" + _root_of(chain)).digest(AUDIENCE_BYTES))
+    return Certificate(chain_and_key, names, audience or 1, chain[0].not_valid_before_utc.timestamp(),
+                       chain[0].not_valid_after_utc.timestamp(), is_from_site)
+
+
+def _root_of(chain: Sequence[x509.Certificate]) -> bytes:
+    """Identifies what a client must trust to accept the chain, whether or not the chain includes its root.
+
+    Public CAs alternate between intermediate certificates, so the issuer of the first certificate would be too strict.
+    """
+    intermediates = {one.subject: one for one in chain[1:] if one.subject != one.issuer}
+    top = chain[0]
+    while top.issuer in intermediates:
+        top = intermediates.pop(top.issuer)
+    key_ids = [extension.value.key_identifier for extension in top.extensions
+               if isinstance(extension.value, x509.AuthorityKeyIdentifier) and extension.value.key_identifier]
+    if top.subject == top.issuer or not key_ids:
+        return top.signature  # Only this very certificate is known to be accepted.
+    return top.issuer.public_bytes() + key_ids[0]

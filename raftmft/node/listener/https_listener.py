@@ -1,0 +1,76 @@
+"""Accepts HTTPS connections. It takes the steps of client_listener.py, with these differences:
+
+- Its counters and limits are separate from those of the SFTP port, so that a flood here cannot prevent SSH logins.
+- A refused client gets a TLS alert, because only a worker could send it an HTTP response.
+- Without a quorum, a local worker gets the connection and answers its requests with status 503.
+- A relayed connection is acknowledged (wire/preface.py).
+"""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Awaitable, Callable, Collection
+
+from raftmft.core.protocols import HTTPS
+from raftmft.node.listener import client_listener
+from raftmft.node.listener.client_listener import ClientListener
+from raftmft.node.listener.policy import ListenerPolicy
+from raftmft.node.workers.workers import Worker, Workers
+from raftmft.store import descriptors
+from raftmft.wire.preface import ACCEPTED
+
+TLS_ALERT = bytes([21, 3, 3, 0, 2, 2, 80])
+"""A record with the fatal alert internal_error, which is the one for an overloaded server (RFC 8446, 6.2)."""
+
+
+class HttpsListener(ClientListener):
+    """Serves the HTTPS port.
+
+    `choose(excluded, may_relay)` is like that of ClientListener, but returns no other member unless `may_relay` is set.
+    `is_last_resort` returns whether a local worker should get a connection for which no member was chosen.
+    """
+
+    PROTOCOL = HTTPS
+    RATE_FACTOR = 4
+    """Browsers open several connections at once, and scripts open one for each request."""
+
+    def __init__(self, me: str, workers: Workers, rules: ListenerPolicy,
+                 choose: Callable[[Collection[str], bool], str | None],
+                 relay: Callable[[socket.socket, str, str, Callable[[], float]], Awaitable[None]],
+                 can_serve: Callable[[], bool], is_last_resort: Callable[[], bool]) -> None:
+        super().__init__(me, workers, rules, lambda excluded: choose(excluded, self._may_relay()), relay,
+                         can_serve=can_serve)
+        self._is_last_resort = is_last_resort
+
+    @property
+    def half_open(self) -> int:
+        """The number of connections whose first request has not arrived, in this listener and this node's workers."""
+        return self._deciding + sum(worker.https_waiting for worker in self._workers.live.values())
+
+    def _may_relay(self) -> bool:
+        """A relay needs six descriptors. With this limit, the port leaves half of all descriptors to the node."""
+        return len(self._relayed_at) < self._max_connections() // 2
+
+    def _max_connections(self) -> int:
+        return descriptors.share(client_listener.MAX_CONNECTIONS)
+
+    def _refusal(self, text: str) -> bytes:
+        return TLS_ALERT
+
+    def _half_open_of(self, worker: Worker) -> dict[int, tuple[str, float]]:
+        return worker.https_half_open
+
+    async def _hand_over(self, worker: Worker, connection: socket.socket, client: str, deadline: float,
+                         by: str) -> None:
+        if by:
+            try:
+                connection.send(ACCEPTED, socket.MSG_DONTWAIT)
+            except OSError:  # The relaying member has given up.
+                return
+        await worker.hand_over(connection, client, deadline, HTTPS)
+
+    async def _serve_without_member(self, connection: socket.socket, client: str, deadline: float) -> None:
+        if self._is_last_resort():
+            await self._serve_locally(connection, client, deadline)
+        else:
+            await self.refuse(connection)

@@ -1,0 +1,179 @@
+"""The ports for clients, SFTP and HTTPS, as one component: their listeners, relaying, and the HTTPS certificate."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Callable, Collection
+from functools import partial
+from typing import Protocol
+from urllib.parse import urlsplit
+
+import trio
+
+from raftmft.cluster.relay import PrefaceGuard, relay
+from raftmft.core.commands import ConfigSet
+from raftmft.core.identity.commands import Arrange, PlanStep
+from raftmft.core.identity.credentials.bans import Network
+from raftmft.core.options import PUBLIC_URL_KEY
+from raftmft.core.protocols import HTTPS, SFTP
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
+from raftmft.node.epoch import Epoch
+from raftmft.node.host.datadir import DataDir
+from raftmft.node.host.settings import Settings
+from raftmft.node.host.sockets import Listeners
+from raftmft.node.keys.clusterkeys import ClusterKeys
+from raftmft.node.listener.client_listener import ClientListener
+from raftmft.node.listener.https_certificate import Certificate, CertificateSource
+from raftmft.node.listener.https_listener import HttpsListener
+from raftmft.node.listener.policy import ReplicatedPolicy
+from raftmft.node.members.copies import WITNESS
+from raftmft.node.members.roster import Roster
+from raftmft.node.members.view import ClusterView
+from raftmft.node.state import ReplicatedState
+from raftmft.node.workers.settings import WorkerSettings
+from raftmft.node.workers.workers import Workers
+from raftmft.wakeups import next_beat
+from raftmft.wire.preface import Preface
+
+CHECK_FILES_S = 5.0
+CHECK_PERIOD_S = 3600.0
+"""The cluster's certificate changes with the date. The previous one remains valid for two more months."""
+AWAIT_KEY_S = 0.25
+
+
+class Parts(Protocol):
+    """The parts of a node (node/components.py) that its client ports use."""
+
+    me: str
+    settings: Settings
+    data_dir: DataDir
+    listeners: Listeners
+    state: ReplicatedState
+    epoch: Epoch
+    view: ClusterView
+    roster: Roster
+    keys: ClusterKeys
+    prefaces: PrefaceGuard
+    workers: Workers
+    worker_settings: WorkerSettings
+
+
+class ClientPorts:
+    """Serves both ports. `certificate` is the one that the workers use, or None if the HTTPS port has none."""
+
+    def __init__(self, node: Parts) -> None:
+        self._node = node
+        policy = ReplicatedPolicy(node.state)
+        self.sftp = ClientListener(node.me, node.workers, policy, node.view.choose, partial(self._relay, SFTP),
+                                   can_serve=lambda: node.epoch.is_valid)
+        self.https = HttpsListener(node.me, node.workers, policy, self._choose_for_https, partial(self._relay, HTTPS),
+                                   lambda: node.epoch.is_valid, self._is_last_resort)
+        self.certificates = CertificateSource(node.settings, node.data_dir)
+        self.certificate: Certificate | None = None
+        self._names_changed = trio.Event()
+        if node.settings.https_port:
+            node.state.subscribe(lambda *_: self.check_names(), (Arrange, ConfigSet, PlanStep))
+            node.state.on_installed(self.check_names)
+            self.certificates.refresh(self._hosts(), self._authority_key())
+            if (first := self.certificates.current) is not None:  # No worker has started yet.
+                node.worker_settings.set_https_certificate(first.chain_and_key)
+                self.certificate = first
+
+    @property
+    def audience(self) -> int:
+        """The audience of the certificate (https_certificate.py), or 0 if this node has no valid one."""
+        return self.certificate.audience if self.certificate is not None and self.certificate.is_valid else 0
+
+    def authority(self) -> bytes:
+        """Returns the PEM certificate of the CA that issues the cluster's HTTPS certificate. Raises RaftmftError."""
+        return self.certificates.authority(self._node.keys.authority_key()).certificate
+
+    def check_names(self) -> None:
+        """Reissues the cluster's certificate if the members' hosts or the public URL have changed."""
+        self._names_changed.set()
+
+    async def run(self) -> None:
+        """Accepts connections until `close` is called, and keeps the certificate up to date until canceled."""
+        listeners = self._node.listeners
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self.sftp.run, trio.socket.from_stdlib_socket(listeners.sftp))
+            if listeners.https is not None:
+                nursery.start_soon(self.https.run, trio.socket.from_stdlib_socket(listeners.https))
+                nursery.start_soon(self._renew)
+
+    async def close(self) -> None:
+        """Closes both ports without resetting any connection."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self.sftp.close)
+            nursery.start_soon(self.https.close)
+
+    async def emptied(self) -> None:
+        """Waits until neither listener handles or relays a connection."""
+        await self.sftp.emptied()
+        await self.https.emptied()
+
+    def cut(self, network: Network) -> None:
+        """Closes the connections from a newly banned network that the listeners are handling or relaying."""
+        self.sftp.cut(network)
+        self.https.cut(network)
+
+    async def arrived(self, connection: socket.socket, preface: Preface) -> None:
+        """Takes ownership of a connection that another member has relayed to this node."""
+        if preface.protocol == HTTPS and (not self.audience or preface.audience != self.audience):
+            connection.close()  # The other member acted on an outdated load report, and will try the next member.
+            return
+        listener = self.https if preface.protocol == HTTPS else self.sftp
+        await listener.arrived(connection, (preface.address, preface.port), preface.limit_ms / 1000, preface.source)
+
+    async def _relay(self, protocol: str, connection: socket.socket, address: str, target: str,
+                     left_s: Callable[[], float]) -> None:
+        host, port = self._node.roster.peer_addresses()[target]
+        client_host, client_port = address.rsplit(":", 1)
+        await relay(connection, host, port, lambda: self._node.prefaces.make(
+            target, client_host.strip("[]"), int(client_port), left_s(), protocol, self.audience),
+            fields(member=target, address=address), protocol)
+
+    def _choose_for_https(self, excluded: Collection[str], may_relay: bool) -> str | None:
+        node = self._node
+        if self.certificate is None:
+            return None
+        if not may_relay or not self.audience:
+            excluded = [member.id for member in node.view.members() if member.id != node.me]
+        return node.view.choose(excluded, self.audience)
+
+    def _is_last_resort(self) -> bool:
+        """A drained member or a witness must not begin to serve merely because no other member can."""
+        node = self._node
+        mine = node.roster.mine()
+        is_witness = mine is not None and mine.mode == WITNESS
+        return self.certificate is not None and not is_witness and not (node.view.has_quorum() and node.epoch.is_valid)
+
+    # --- the certificate --------------------------------------------------------------------------
+    async def _renew(self) -> None:
+        node = self._node
+        while True:
+            self._names_changed = trio.Event()
+            key = self._authority_key()
+            await trio.to_thread.run_sync(self.certificates.refresh, self._hosts(), key, abandon_on_cancel=True)
+            latest = self.certificates.current
+            if latest is not None and latest != self.certificate:
+                node.worker_settings.set_https_certificate(latest.chain_and_key)
+                await node.worker_settings.settled()
+                self.certificate = latest
+            pause_s = CHECK_FILES_S if node.settings.https_certificate or self.certificates.problem else CHECK_PERIOD_S
+            if key is None and latest is None:
+                pause_s = AWAIT_KEY_S
+            with trio.move_on_at(next_beat(pause_s)):
+                await self._names_changed.wait()
+
+    def _hosts(self) -> list[str]:
+        node = self._node
+        public = urlsplit(node.state.machine.options.get(PUBLIC_URL_KEY)).hostname
+        return [node.settings.advertise, *(member.host for member in node.view.members()), *filter(None, [public])]
+
+    def _authority_key(self) -> bytes | None:
+        try:
+            return self._node.keys.authority_key()
+        except RaftmftError:  # A host that has just joined does not have the cluster key yet.
+            return None
