@@ -20,7 +20,7 @@ from raftmft.errors import NoQuorum
 from raftmft.text.display import counted
 
 POLL_S = 0.5
-COLUMNS = ("index", "time", "kind", "user", "path", "target", "member", "address", "size", "outcome")
+COLUMNS = ("index", "time", "kind", "user", "path", "target", "member", "address", "size", "outcome", "protocol")
 
 
 class _Kind(click.Choice):
@@ -102,7 +102,7 @@ def query(
         for record in records:
             print_json(record)
     else:
-        print_table(COLUMNS, [[record[column] for column in COLUMNS] for record in records])
+        print_table(COLUMNS, [[record.get(column) for column in COLUMNS] for record in records])
     if page.get("more"):
         click.echo(f"there are older records: continue with --before {records[0]['index']}" if after is None else
                    f"there are more records: continue with --after {records[-1]['index']}", err=True)
@@ -160,7 +160,7 @@ def _print_line(record: dict[str, Any], output: str) -> None:
     if output == "json":
         print_json(record)
     else:
-        click.echo("  ".join(str(record[column]) for column in COLUMNS if record[column] is not None))
+        click.echo("  ".join(str(record[column]) for column in COLUMNS if record.get(column) is not None))
 
 
 @audit.command(epilog="Example: raftmft audit export --file audit.jsonl")

@@ -11,6 +11,7 @@ import json
 import os
 import sys
 from collections.abc import Callable
+from itertools import zip_longest
 from typing import IO, Any
 from urllib.parse import urlencode
 
@@ -18,7 +19,7 @@ from raftmft import __version__
 from raftmft.cli.client import Client
 from raftmft.cli.output import progress
 from raftmft.core.audit.formats import BOM, cef_line, csv_text, iso, json_line
-from raftmft.core.audit.log import FIELDS, GENESIS, chain, line_of
+from raftmft.core.audit.log import CSV_COLUMNS, FIELDS, GENESIS, chain, line_of
 from raftmft.core.audit.query import Record
 from raftmft.errors import RaftmftError
 
@@ -27,7 +28,7 @@ MAX_LINE_BYTES = 1 << 20
 READ_LIMIT_S = 3600.0
 FORMATS: dict[str, Callable[[Record], str]] = {
     "jsonl": lambda record: json_line(record) + "\n",
-    "csv": lambda record: csv_text([[iso(record[name]) if name == "time" else record[name] for name in FIELDS]]),
+    "csv": lambda record: csv_text([[iso(record[name]) if name == "time" else record[name] for name in CSV_COLUMNS]]),
     "cef": lambda record: cef_line(record, __version__) + "\n"}
 
 
@@ -65,9 +66,11 @@ def _write(client: Client, stream: IO[bytes], after: int, form: str, filters: di
     while True:
         page = client.get("/api/v1/audit/chain", after=at, limit=PAGE, **filters)
         if form == "csv" and through < 0:
-            stream.write((BOM + csv_text([FIELDS])).encode())  # without a BOM, Excel assumes a code page
+            stream.write((BOM + csv_text([CSV_COLUMNS])).encode())  # without a BOM, Excel assumes a code page
         through = page["through"] if through < 0 else through
-        records = [record for record in page["records"] if record["index"] <= through]
+        protocols = page.get("protocols", ())  # older nodes do not send them
+        records = [{**record, "protocol": protocol} for record, protocol in zip_longest(page["records"], protocols)
+                   if record["index"] <= through]
         for record in records:
             stream.write(FORMATS[form](record).encode())
         count += len(records)

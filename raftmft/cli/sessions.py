@@ -26,7 +26,7 @@ def list_sessions(client: Client, output: str, user: str | None) -> None:
     if output == "json":
         print_json(found)
         return
-    columns = ("id", "user", "address", "member", "since", "method", "client")
+    columns = ("id", "user", "address", "member", "since", "method", "protocol", "client")
     print_table(columns, [[session.get(column, "") for column in columns] for session in found])
 
 

@@ -61,9 +61,10 @@ def list_transfers(client: Client, output: str, failed: bool, **filters: Any) ->
     if output == "json":
         print_json(page)
         return
-    print_table(("id", "time", "kind", "user", "path", "size", "result", "delivery", "reason"), [
-        [one["id"], one["time"], one["kind"], one["user"] or None, one["path"] or None, _size(one), _result(one),
-         one["delivery"] or None, clipped(_reason(one), MAX_REASON_CHARS) or None] for one in page["transfers"]])
+    print_table(("id", "time", "kind", "protocol", "user", "path", "size", "result", "delivery", "reason"), [
+        [one["id"], one["time"], one["kind"], one.get("protocol") or None, one["user"] or None, one["path"] or None,
+         _size(one), _result(one), one["delivery"] or None, clipped(_reason(one), MAX_REASON_CHARS) or None]
+        for one in page["transfers"]])
     if page["next"]:
         click.echo(f"there are older transfers: continue with --before {page['next']}", err=True)
     elif not page["transfers"] and filters["name"] and not set("*?[") & set(filters["name"]):
@@ -90,8 +91,8 @@ def show(client: Client, output: str, id_: str) -> None:
     facts = {
         "transfer": f"{one['id']} ({one['kind']})", "result": ": ".join(filter(None, (_result(one), _reason(one)))),
         "delivery": one["delivery"], "time": one["time"], "user": one["user"], "path": one["path"], "size": _size(one),
-        "digest": one["digest"], "from": one["address"], "client": one["client"], "member": one["member"],
-        "upload": first if first != one["id"] else None,
+        "digest": one["digest"], "from": one["address"], "protocol": one.get("protocol"), "client": one["client"],
+        "member": one["member"], "upload": first if first != one["id"] else None,
         "now at": ", ".join(one["locations"]) or (
             "nowhere" if one["timeline"][0]["step"] == "uploaded" and one["result"] == OK and not one["more"] else "")}
     for label, value in facts.items():

@@ -233,7 +233,7 @@ const COMMON = {
     managers: "Managers", max_directories: "Directory limit", max_files: "File limit", max_sessions: "Session limit",
     max_upload_bytes: "Maximum upload size", names: "File name patterns", networks: "Networks", of: "Source",
     quota_bytes: "Quota", rights: "Rights", subdirectory: "Subdirectory", upload_rate: "Upload rate",
-    used_bytes: "Used", with_files: "Also delete its files", protocols: "Protocols",
+    used_bytes: "Used", with_files: "Also delete its files", protocol: "Protocol", protocols: "Protocols",
     // LDAP directories
     base: "Search base", bind_dn: "Bind DN", bind_password: "Bind password", bind_pattern: "Bind pattern",
     ca_certificate: "CA certificate", cache_seconds: "Cache lifetime (seconds)", directory: "LDAP directory",

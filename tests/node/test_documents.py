@@ -36,7 +36,7 @@ SEED = "JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP"
 HOOK = "rules: {hook: {on: upload, actions: ['webhook url=https://example.com/%s secret=@%s']}}"
 NOT_CONFIGURATION = {
     "clock", "certificates", "tokens", "outcomes", "sessions", "opens", "inodes", "dentries", "uploads", "sources",
-    "last_logins", "failure_batches", "failed_uploads",
+    "last_logins", "ended_sessions", "failure_batches", "failed_uploads",
     "partials", "audit", "sign_ins", "staged", "guesses", "offenders", "retention", "ages", "kept", "keeper_requests",
     "audit_packs", "audit_blooms", "rule_marks", "events", "unclosed", "writers", "held", "fresh", "tombstones",
     "downloads", "event_results", "plans", "plan_steps", "expiry_grace", "directory_counts", "directory_scan",

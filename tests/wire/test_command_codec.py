@@ -74,6 +74,7 @@ FULL: dict[type[c.Command], c.Command] = {type(x): x for x in (
     c.Guessed((("192.0.2.1:5", "ann"),)),
     c.ClientLogin("m", 1, "u", "a", "password", 2, b"k", 3, "SSH-2.0-x"),
     c.ProtocolLogin("m", 1, "u", "a", "api-key", 2, None, 0, "curl/8", "https", "api-key:7"),
+    c.ProtocolLoginRefused("m", (("a", "u", "wrong password", 2),), "https"),
     c.RecordFailures("m", b"b", (c.FailedOperation("upload_failed", "quota", "d", 2, "u", "a", 3, "/p", None, 4, 5),)),
     c.RetentionSet("/:f", 1, "/:g", None, 2, 3, 4, "root"), c.RetentionTick(), c.RetentionStep(-5),
     c.HoldAdd("h", "/:f", "why", "root"), c.HoldRelease("h", "root"), c.KeepersSet(("a", "b"), "root"),

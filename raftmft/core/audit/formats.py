@@ -15,6 +15,7 @@ from typing import Any
 
 from raftmft.core.audit.kinds import FAILURE_KINDS
 from raftmft.core.audit.query import Record
+from raftmft.core.protocols import SFTP
 
 BOM = "\ufeff"
 _LAST_MS = 253_402_300_799_000  # the end of the year 9999, which is the limit of datetime
@@ -34,8 +35,11 @@ def iso(time_ms: int) -> str:
 
 
 def json_line(record: Record) -> str:
-    """Formats a record as one line of JSON, which is the format that `raftmft audit verify` reads."""
-    return json.dumps(record, separators=(",", ":"))
+    """Formats a record as one line of JSON, which is the format that `raftmft audit verify` reads.
+
+    The derived key "protocol" is omitted, because the line must contain nothing that its hash does not cover.
+    """
+    return json.dumps({key: value for key, value in record.items() if key != "protocol"}, separators=(",", ":"))
 
 
 def csv_text(rows: Iterable[Sequence[Any]]) -> str:
@@ -54,6 +58,8 @@ def cef_line(record: Record, version: str) -> str:
     for field, key in _CEF_LABELLED.items():
         if record[field] is not None:
             pairs[f"{key}Label"], pairs[key] = field, record[field]
+    if record.get("protocol"):
+        pairs["app"] = record["protocol"]
     extension = " ".join(f"{key}={str(value).translate(_CEF_ESCAPES)}" for key, value in pairs.items())
     kind = record["kind"]
     return f"CEF:0|raftmft|raftmft|{version}|{kind}|{kind.replace('_', ' ')}|{5 if _warns(record) else 1}|{extension}"
@@ -63,7 +69,8 @@ def syslog_frame(record: Record, cluster: str, text: str) -> bytes:
     """Returns an RFC 5424 message with the length prefix that RFC 5425 requires."""
     priority = 8 * _LOG_AUDIT + (_WARNING if _warns(record) else _INFORMATIONAL)
     host = re.sub("[^!-~]", "_", cluster)[:255] or "-"
-    message = f"<{priority}>1 {iso(record['time'])} {host} raftmft - {record['kind']} - {text}".encode()
+    process = "-" if record.get("protocol") in (None, SFTP) else record["protocol"]
+    message = f"<{priority}>1 {iso(record['time'])} {host} raftmft {process} {record['kind']} - {text}".encode()
     return b"%d %s" % (len(message), message)
 
 

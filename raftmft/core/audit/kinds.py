@@ -1,4 +1,4 @@
-"""The kinds of audit records that feature level 10 adds, and the structured texts in their fields.
+"""The kinds of audit records that feature levels 10 and 11 add, and the structured texts in their fields.
 
 A record has a fixed set of fields, which are hashed. These kinds therefore put their further details into `target` and
 `outcome`. Each format is defined here once, for the handler that writes it and for the readers that parse it. The texts
@@ -13,6 +13,7 @@ are part of the hash chain, so they must not change.
 | `action`           | rule:NAME   | the file's location  | an `ActionStep`      | an `ActionResult`         |
 | `expectation`      | its sender  | the file, if any     | the name             | "missed: ...", and others |
 | `locations`        | the user    | the source location  | the target location  | ok                        |
+| `protocol`         | the user    |                      | the protocol         | ok                        |
 
 A *location* is a path that does not depend on a user's view: /USER/path or /:FOLDER/path. The record of a client's
 rename or link has two paths as the user sees them. If either is in a shared folder, `locations` precedes it.
@@ -26,6 +27,8 @@ from typing import NamedTuple
 UPLOAD_FAILED, DOWNLOAD_FAILED, OPERATION_FAILED = "upload_failed", "download_failed", "operation_failed"
 CLIENT, ACTION, EXPECTATION = "client", "action", "expectation"
 LOCATIONS = "locations"
+PROTOCOL = "protocol"
+"""Follows a login through another protocol than SSH; see protocols.py."""
 FAILURE_KINDS = (UPLOAD_FAILED, DOWNLOAD_FAILED, OPERATION_FAILED)
 LEVEL_10_KINDS = (UPLOAD_FAILED, DOWNLOAD_FAILED, OPERATION_FAILED, CLIENT, ACTION, EXPECTATION, LOCATIONS)
 

@@ -18,9 +18,10 @@ from bisect import bisect_left
 from collections.abc import Callable, Container, Iterator, Sequence
 from typing import Any, NamedTuple
 
-from raftmft.core.audit.kinds import LEVEL_10_KINDS
+from raftmft.core.audit.kinds import LEVEL_10_KINDS, PROTOCOL
 from raftmft.core.audit.merkle import root_of
 from raftmft.core.audit.packs import Pack, PackUnreadable, ReadChunk, listed, may_hold, unpack
+from raftmft.core.audit.protocols import RecordProtocols
 from raftmft.core.audit.query import END, AuditQuery, Record
 from raftmft.core.state import State
 from raftmft.errors import RaftmftError
@@ -30,7 +31,7 @@ FIELDS = ("index", "time", "kind", "user", "path", "target", "member", "address"
           "outcome")
 KINDS = ("login", "login_refused", "logout", "open", "read_end", "publish", "partial", "rename", "remove", "mkdir",
          "rmdir", "setstat", "symlink", "link", "copy", "session_expired", "session_killed", "inspect", "retention",
-         "admin", *LEVEL_10_KINDS)
+         "admin", *LEVEL_10_KINDS, PROTOCOL)
 KIND_WORDS = {"upload": "publish", "download": "read_end", "partial-upload": "partial", "inspection": "inspect",
               "directory-created": "mkdir", "directory-removed": "rmdir", "attributes-changed": "setstat",
               "session-terminated": "session_killed",
@@ -38,6 +39,7 @@ KIND_WORDS = {"upload": "publish", "download": "read_end", "partial-upload": "pa
                   "read_end", "session_killed")}}
 """The words that the panel shows for kinds, with hyphens for spaces. Queries accept them too."""
 KIND_CHOICES = tuple(dict.fromkeys((*KINDS, *KIND_WORDS, *(word.replace("-", " ") for word in KIND_WORDS))))
+CSV_COLUMNS = (*FIELDS, "protocol")
 GENESIS = bytes(32)
 MAX_QUERY_RECORDS = 10_000
 SEARCH_ENTRIES = 200_000
@@ -67,6 +69,7 @@ class AuditLog:
 
     def __init__(self, db: sqlite3.Connection, read: ReadChunk = _no_chunks) -> None:
         self._db, self._read = db, read
+        self.protocols = RecordProtocols(db, read)
         self.may_match: Callable[[Pack, AuditQuery], bool] = lambda pack, wanted: True
         """Lets queries skip the packs that are known to have no matching record."""
 
@@ -176,6 +179,10 @@ class AuditLog:
         found, more = self._take(wanted, limit, backward=True, whole=True)
         return found, found[-1]["index"] if more else start if start > low else None
 
+    def with_protocols(self, records: Sequence[Record]) -> list[Record]:
+        """Returns the records with the further key "protocol", which is derived and not hashed (protocols.py)."""
+        return [{**record, "protocol": self.protocols.of(record)} for record in records]
+
     def verify(self, after_index: int = 0, absent: Container[Pack] = ()) -> int | None:
         """Verifies the hash chain from the first record after `after_index` to the head.
 
@@ -219,7 +226,9 @@ class AuditLog:
         for pack in listed(self._db, "last > ? AND first < ? AND last_ms >= ? AND first_ms < ?", wanted.after,
                            wanted.before, wanted.since, wanted.until, backward=backward):
             if may_hold(self._db, pack, wanted.keys()) and self.may_match(pack, wanted):
-                lines = wanted.sift(self.lines_of(pack))
+                lines = self.lines_of(pack)
+                self.protocols.learn(pack, lines)
+                lines = wanted.sift(lines)
                 yield from filter(wanted.fits, (_record(json.loads(line.decode()), chained)
                                                 for line, chained in (reversed(lines) if backward else lines)))
 

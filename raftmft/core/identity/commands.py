@@ -117,6 +117,13 @@ class LoginRefused(Command):
     refusals: tuple[tuple[str, str, str, int], ...]
 
 
+@command(315, ELEVENTH)
+class ProtocolLoginRefused(LoginRefused):
+    """A LoginRefused for another protocol than SSH, which becomes the `target` of the records."""
+
+    protocol: str = ""
+
+
 @command(22, FIRST)
 class Logout(Command):
     """Ends a session, with a reason such as "closed", "killed" or "worker died".

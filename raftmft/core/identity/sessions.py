@@ -11,7 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from raftmft.core.audit.kinds import CLIENT
+from raftmft.core.audit.kinds import CLIENT, PROTOCOL
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import ELEVENTH, TENTH, Handlers
 from raftmft.core.fs.failures import FailureRecords
@@ -20,14 +20,23 @@ from raftmft.core.fs.uploads import Uploads
 from raftmft.core.identity.access.permissions import Principal, session_of
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.brute_force import BruteForceProtection
-from raftmft.core.identity.commands import ClientLogin, Login, LoginRefused, Logout, ProtocolLogin, SessionKill
+from raftmft.core.identity.commands import (
+    ClientLogin,
+    Login,
+    LoginRefused,
+    Logout,
+    ProtocolLogin,
+    ProtocolLoginRefused,
+    SessionKill,
+)
 from raftmft.core.identity.credentials.bans import Bans, covers, parse_host
 from raftmft.core.identity.credentials.commands import BanAdd, TotpTry
 from raftmft.core.identity.credentials.key_authorization import KeyAuthorization
 from raftmft.core.identity.credentials.totp import Totp
+from raftmft.core.identity.session_protocols import remember_ending
 from raftmft.core.options import SESSIONS_KEY, Options
 from raftmft.core.outcome import Code
-from raftmft.core.protocols import NOT_ALLOWED, SFTP
+from raftmft.core.protocols import NOT_ALLOWED, PROTOCOLS, SFTP
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
@@ -73,7 +82,8 @@ class Sessions:
         self._totp, self.proofs = totp, KeyAuthorization(state)
         self.handlers: Handlers = {
             TotpTry: self.attempt, Login: self.login, LoginRefused: self.login_refused, Logout: self.logout,
-            ClientLogin: self.login, ProtocolLogin: self.login, SessionKill: self.kill, BanAdd: self.ban}
+            ClientLogin: self.login, ProtocolLogin: self.login, SessionKill: self.kill, BanAdd: self.ban,
+            ProtocolLoginRefused: self.login_refused}
         self.source_checks: dict[str, Callable[[int, str], None]] = {}
         """For each kind of a login's `source`: given the uid and the ID, raises Refuse unless it is still valid."""
 
@@ -147,7 +157,7 @@ class Sessions:
         state = self._state
         uid, read_only = self._admitted(command)
         protocol = command.protocol if isinstance(command, ProtocolLogin) else SFTP
-        if not self._profiles.allows_protocol(command.user, protocol):
+        if protocol not in PROTOCOLS or not self._profiles.allows_protocol(command.user, protocol):
             raise Refuse(Code.PERMISSION, NOT_ALLOWED)
         address, method = clipped(command.address), clipped(command.method, 64)
         description = method
@@ -166,6 +176,9 @@ class Sessions:
         state.db.execute("INSERT INTO sessions (id, member, epoch, uid, address, method, started_ms) "
                          "VALUES (?,?,?,?,?,?,?)",
                          (state.index, command.member, command.epoch, uid, address, method, state.now_ms))
+        if isinstance(command, ProtocolLogin):  # before the record, whose events name the protocol
+            state.db.execute("UPDATE sessions SET protocol = ?, source = ? WHERE id = ?",
+                             (protocol, command.source, state.index))
         self._audit.record("login", user=command.user, member=command.member, address=address, session=state.index,
                            target=description)
         if self._is_level_10:
@@ -175,9 +188,9 @@ class Sessions:
             state.db.execute("UPDATE sessions SET client = ? WHERE id = ?", (client, state.index))
             self._audit.record(CLIENT, user=command.user, member=command.member, address=address, session=state.index,
                                target=client)
-        if isinstance(command, ProtocolLogin):
-            state.db.execute("UPDATE sessions SET protocol = ?, source = ? WHERE id = ?",
-                             (command.protocol, command.source, state.index))
+        if protocol != SFTP:
+            self._audit.record(PROTOCOL, user=command.user, member=command.member, address=address, session=state.index,
+                               target=protocol)
         return {"session": state.index, "read_only": read_only, "uid": uid}
 
     def attempt(self, command: TotpTry) -> dict[str, Any]:
@@ -211,10 +224,11 @@ class Sessions:
         """Audits refused logins, which the member has already aggregated."""
         if len(command.refusals) > MAX_REFUSALS:
             raise Refuse(Code.INVALID, f"at most {MAX_REFUSALS} refused logins at once")
+        protocol = clipped(command.protocol, 16) if isinstance(command, ProtocolLoginRefused) else None
         for address, user, reason, count in command.refusals:
             outcome = clipped(reason) if count <= 1 else f"{clipped(reason)}, {count} times"
             self._audit.record("login_refused", user=clipped(user), member=command.member, address=clipped(address),
-                               outcome=outcome)
+                               target=protocol, outcome=outcome)
         return {}
 
     def logout(self, command: Logout) -> dict[str, Any]:
@@ -283,6 +297,8 @@ class Sessions:
 
     def _end(self, who: Principal, kind: str, outcome: str) -> None:
         self._uploads.end_session(who)
+        if self._profiles.catalog.level >= ELEVENTH:
+            remember_ending(self._state, who.session)
         self._state.db.execute("DELETE FROM sessions WHERE id = ?", (who.session,))
         self._audit.record(kind, user=who.user, member=who.member, address=who.address, session=who.session,
                            outcome=outcome)

@@ -107,6 +107,7 @@ _LEVEL_11 = (
     "ALTER TABLE sessions ADD COLUMN protocol TEXT NOT NULL DEFAULT 'sftp'",
     "ALTER TABLE sessions ADD COLUMN source TEXT NOT NULL DEFAULT ''",
     "CREATE INDEX sessions_by_source ON sessions (source) WHERE source != ''",
+    "CREATE TABLE ended_sessions (number INTEGER PRIMARY KEY, session INTEGER NOT NULL UNIQUE, protocol TEXT NOT NULL)",
 )
 
 LAYOUTS = {
@@ -123,5 +124,5 @@ LAYOUTS = {
     SEVENTH: Layout(_LEVEL_7, [Table("plans", "plan", 1), Table("plan_steps", "step", 2)]),
     NINTH: Layout(_LEVEL_9, [Table("restored_trees", "tree")]),
     TENTH: Layout(_LEVEL_10, [Table("last_logins", "uid")]),
-    ELEVENTH: Layout(_LEVEL_11, []),
+    ELEVENTH: Layout(_LEVEL_11, [Table("ended_sessions", "number")]),
 }

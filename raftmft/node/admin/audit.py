@@ -24,6 +24,7 @@ SEARCH_S = 0.5
 _TEXT = (str, None)
 RECORD = {"index": int, "time": str, "kind": str, "user": _TEXT, "path": _TEXT, "target": _TEXT, "member": _TEXT,
           "address": _TEXT, "session": (int, None), "size": (int, None), "digest": _TEXT, "outcome": str, "hash": str}
+SHOWN = {**RECORD, "protocol": _TEXT}
 TIMES = (Field("since", "time", "only records at or after this time"),
          Field("until", "time", "only records before this time"))
 _FILTERS = (
@@ -57,16 +58,16 @@ class AuditApi:
         limit = Field("limit", "whole", "the maximum number of records; default: 1000", low=1, high=MAX_QUERY_RECORDS)
         return [
             Operation("GET", f"{V1}/audit", "Query the audit log, oldest first", self._query,
-                      {"records": [RECORD], "more": bool}, query=_FILTERS),
+                      {"records": [SHOWN], "more": bool}, query=_FILTERS),
             Operation("GET", f"{V1}/audit/search",
                       "Search the audit log, newest first; repeat the request until `next` is null",
-                      self._search, {"records": [RECORD], "next": (int, None)}, query=(
+                      self._search, {"records": [SHOWN], "next": (int, None)}, query=(
                           *(field for field in _FILTERS if field.name in ("user", "kind", "since", "until", "limit")),
                           Field("contains", "text", "only records with this text in path, target, address or digest"),
                           Field("before", "whole", "the value of `next` in the previous response"))),
             Operation("GET", f"{V1}/audit/chain",
                       "List audit records in the form that is hashed, with times in milliseconds and member ids",
-                      self._chain, {"through": int, "records": [{**RECORD, "time": int}]},
+                      self._chain, {"through": int, "records": [{**RECORD, "time": int}], "protocols": [_TEXT]},
                       query=(after, limit, *TIMES, *(field for field in _FILTERS if field.name in _SELECTING))),
             Operation("GET", f"{V1}/audit/verify", "Verify the hash chain of this node's entire audit log",
                       self._verify, {"ok": bool, "bad_index": (int, None), "count": int, "head": str}),
@@ -76,22 +77,23 @@ class AuditApi:
         query = _filters(call)
         limit, newest = query.pop("limit", 1000), query.pop("newest", False)
         await self._epoch.barrier()
-        records, more = await self._read(lambda audit, _: audit.page(AuditQuery(**query), limit, newest=newest))
+        records, more = await self._find(lambda audit, _: audit.page(AuditQuery(**query), limit, newest=newest))
         return {"records": self._shown(records), "more": more}
 
     async def _search(self, call: Call) -> Any:
         await self._epoch.barrier()
         query = {**call.query, "kind": stored_kind(call.query.get("kind"))}
-        records, before = await self._read(lambda audit, skips: search_steps(audit, SEARCH_S * skips, **query))
+        records, before = await self._find(lambda audit, skips: search_steps(audit, SEARCH_S * skips, **query))
         return {"records": self._shown(records), "next": before}
 
-    async def _read(self, work: Callable[[AuditLog, bool], T]) -> T:
-        """Calls `work` in a thread with the log, and with whether it can skip packs."""
-        def filtered(audit: AuditLog) -> T:
+    async def _find(self, work: Callable[[AuditLog, bool], tuple[list[Record], T]]) -> tuple[list[Record], T]:
+        """Calls `work` in a thread with the log, and with whether it can skip packs. Adds each record's protocol."""
+        def filtered(audit: AuditLog) -> tuple[list[Record], T]:
             with self._pack_filter() as known:
                 if known is not None:
                     audit.may_match = known.may_match
-                return work(audit, known is not None)
+                records, continuation = work(audit, known is not None)
+            return audit.with_protocols(records), continuation
 
         return await self._reader.read(filtered)
 
@@ -105,8 +107,9 @@ class AuditApi:
         through = self._state.applied
         query = _filters(call)
         limit = query.pop("limit", 1000)
-        records, _ = await self._read(lambda audit, _: audit.page(AuditQuery(**query), limit))
-        return {"through": through, "records": records}
+        records, _ = await self._find(lambda audit, _: audit.page(AuditQuery(**query), limit))
+        protocols = [record.pop("protocol") for record in records]  # a record has only what its hash covers
+        return {"through": through, "records": records, "protocols": protocols}
 
     async def _verify(self, _: Call) -> Any:
         await self._epoch.barrier()

@@ -14,7 +14,8 @@ from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
 from raftmft.node.state import ReplicatedState
 
-SESSION = {"id": int, "user": str, "address": str, "member": str, "since": str, "method": str, "client": str}
+SESSION = {"id": int, "user": str, "address": str, "member": str, "since": str, "method": str, "client": str,
+           "protocol": str}
 
 
 class SessionsApi:
@@ -45,7 +46,7 @@ class SessionsApi:
         most = call.query.pop("limit", None) if part is not None or sort or first else None
         found: list[dict[str, Any]] = [
             {"id": s.id, "user": s.user, "address": s.address, "member": names.get(s.member, s.member),
-             "since": iso(s.started_ms), "method": s.method, "client": s.client}
+             "since": iso(s.started_ms), "method": s.method, "client": s.client, "protocol": s.protocol}
             for s in machine.sessions.page(**call.query) if machine.managers.has(part, s.user)]
         if sort:
             found.sort(key=itemgetter(sort.removeprefix("-")), reverse=sort.startswith("-"))

@@ -140,7 +140,7 @@ class Sender:
 
 
 def _frames(receiver: Receiver, cluster: str, after: int, audit: AuditLog) -> tuple[bytes, int]:
-    records = audit.query(after_index=after, limit=PAGE)
+    records = audit.with_protocols(audit.query(after_index=after, limit=PAGE))
     frames = [syslog_frame(one, cluster, cef_line(one, __version__) if receiver.format == "cef" else json_line(one))
               for one in records]
     return b"".join(frames), records[-1]["index"] if records else after

@@ -82,7 +82,7 @@ ASK_LIMIT_S = 10.0
 SLICE = 256
 """The number of chunks that are condemned or dropped before yielding to other tasks."""
 _FREES_NOTHING = (c.NoOp, c.Login, c.LoginRefused, c.OpenRead, c.RecordOpens, c.Mkdir, c.TotpTry, RetentionTick,
-                  SyslogSent, c.SetStat, c.BackupBegin, c.BackupAssign, c.ClientLogin,
+                  SyslogSent, c.SetStat, c.BackupBegin, c.BackupAssign, c.ClientLogin, c.ProtocolLoginRefused,
                   c.RecordFailures, c.ExpectationSet, c.ExpectationDue, c.ExpectationsTick, c.MissDismiss)
 _ENDS_READS = (c.Logout, c.ReadEnd, c.ReadReport, c.BackupEnd)
 _RARELY_FREES = (c.PutFile, *_ENDS_READS)

@@ -15,7 +15,7 @@ import trio
 from starlette.responses import Response, StreamingResponse
 
 from raftmft.core.audit.formats import BOM, csv_text, json_line
-from raftmft.core.audit.log import FIELDS
+from raftmft.core.audit.log import CSV_COLUMNS
 from raftmft.node.admin.api import ADMIN, V1, Call, Operation
 from raftmft.node.resources.yaml_file import export_text
 from raftmft.raft.snapshots import frame_of
@@ -55,9 +55,9 @@ class Downloads:
 
     async def _found(self, call: Call) -> Response:
         async def lines(page: dict[str, Any]) -> AsyncIterator[str]:
-            yield BOM + csv_text([FIELDS])  # without the BOM, Excel assumes a legacy code page
+            yield BOM + csv_text([CSV_COLUMNS])  # without the BOM, Excel assumes a legacy code page
             while True:
-                yield csv_text([record[field] for field in FIELDS] for record in page["records"])
+                yield csv_text([record[field] for field in CSV_COLUMNS] for record in page["records"])
                 if page["next"] is None:
                     return
                 page = await self._ask(call, "GET", "/audit/search", limit=PAGE, before=page["next"])

@@ -60,6 +60,7 @@ class Transfer:
     """An upload or download. `member` is a member id, and `times` counts the failures that share the row.
 
     `record_index` and `record_hash` name the audit record with the result. Only `Transfers.get` provides the hash.
+    `protocol` is empty for a row that sums up the failures of several sessions.
     """
 
     id: str
@@ -82,6 +83,7 @@ class Transfer:
     session: int | None
     record_index: int
     record_hash: str = ""
+    protocol: str = ""
 
 
 class Step(NamedTuple):

@@ -8,13 +8,15 @@ from itertools import islice
 from typing import Any
 
 from raftmft.core.audit.query import END
+from raftmft.core.protocols import SFTP
 from raftmft.node.transfers.blocks import BlockSearch
 from raftmft.node.transfers.database import first_at, position_of
 from raftmft.node.transfers.model import FAILED, Page, Transfer, TransferQuery, folder_of, id_text, parse_id
 
 MAX_MERGES = 8
 _SELECT = """SELECT idx, ordinal, kind, time, user, path, label, size, digest, result, reason, detail, times, delivery,
-    address, client, member, session, last_idx FROM transfers LEFT JOIN sessions ON id = session WHERE no = ?"""
+    address, client, member, session, last_idx, protocol
+    FROM transfers LEFT JOIN sessions ON id = session WHERE no = ?"""
 
 
 def matching(db: sqlite3.Connection, query: TransferQuery) -> Iterator[Transfer]:
@@ -52,13 +54,14 @@ def key_of(db: sqlite3.Connection, transfer_id: str) -> int | None:
 def transfer_at(db: sqlite3.Connection, no: int) -> Transfer:
     """Returns the transfer with a key, which must exist."""
     (index, ordinal, kind, time, user, path, label, size, digest, result, reason, detail, times, delivery, address,
-     client, member, session, last_index) = db.execute(_SELECT, (no,)).fetchone()
+     client, member, session, last_index, protocol) = db.execute(_SELECT, (no,)).fetchone()
     if result == FAILED:
         delivery = ""  # a rule may have reported the failure, but "done" would suggest that the file was delivered
+    session = session if session and session > 0 else None
     return Transfer(
         id_text(index, ordinal), kind, time, user, path.rpartition("/")[2], path, label or (path and f"/{user}{path}"),
         size, _hex(digest), result, reason or "", detail or "", times or 1, delivery, address or "", client or "",
-        member or "", session if session and session > 0 else None, last_index or index)
+        member or "", session, last_index or index, protocol=(protocol or SFTP) if session else "")
 
 
 def _hex(digest: Any) -> str | None:

@@ -12,7 +12,8 @@ import {
 
 export const KINDS = ["login", "login_refused", "logout", "open", "read_end", "publish", "partial", "rename", "remove",
   "mkdir", "rmdir", "setstat", "symlink", "link", "copy", "session_expired", "session_killed", "inspect", "retention",
-  "admin", "upload_failed", "download_failed", "operation_failed", "client", "action", "expectation", "locations"];
+  "admin", "upload_failed", "download_failed", "operation_failed", "client", "action", "expectation", "locations",
+  "protocol"];
 
 /** Returns "bad" for a record of a failure, and "warn" for one of something that is tried again. */
 function toneOf({ kind, outcome }) {
@@ -54,6 +55,7 @@ export function Audit({ query }) {
         what: (_, { path, target }) => (path && target ? html`${text(path)} → ${text(target)}` : path ?? target),
         size: (bytes) => (bytes === null ? "" : size(bytes)),
         address: null,
+        protocol: null,
         member: null,
         outcome: null,
       }} />`}

@@ -9,7 +9,7 @@ const aboutSession = ({ user, id }) => `${user} (${id})`;
 export const Sessions = ({ query: { text: contains, after } }) => html`
   <${Filter}><${Input} name="text" label=${T.findSession} value=${contains} /><//>
   <${List} path="/sessions" of="sessions" query=${{ contains, after }} pagedBy="id" label=${T.pages.sessions}
-    words="sessions list" sorts=${["id", "user", "address", "client", "member", "since", "method"]}
+    words="sessions list" sorts=${["id", "user", "address", "client", "member", "since", "method", "protocol"]}
     open=${({ user }) => href("user", { name: user })} primary=${["user", "address"]}
     select=${{ key: ({ id }) => id, about: aboutSession, actions: ["sessionEnd"] }}
     empty=${emptyState(...T.empty.sessions, html`<a class="button" href=${href("users")}>${T.showUsers}</a>`)}
@@ -21,6 +21,7 @@ export const Sessions = ({ query: { text: contains, after } }) => html`
       member: null,
       since: (since) => when(since),
       method: null,
+      protocol: null,
       actions: (_, session) => buttons(["sessionEnd"], session, aboutSession(session)),
     }} />`;
 

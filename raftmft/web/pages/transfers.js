@@ -73,6 +73,7 @@ export function Transfers({ query }) {
         time: (time) => when(time),
         user: null,
         kind: (kind) => html`${icon(kind)}${word(kind)}`,
+        protocol: null,
         size: (bytes) => (bytes === null ? "" : size(bytes)),
         result: badge,
         delivery: (delivery) => delivery && badge(delivery),
@@ -115,7 +116,8 @@ export function Transfer({ query: { id = "?" } }) {
     const values = {
       time: when(one.time), user: one.user && link(one.user, "user", { name: one.user }), path: one.path,
       size: one.size !== null && T.exactly(size(one.size), one.size), locations: whereNow(one),
-      client_address: one.address, client: one.client, member: one.member, digest: code(one.digest), id: one.id,
+      client_address: one.address, protocol: one.protocol, client: one.client, member: one.member,
+      digest: code(one.digest), id: one.id,
     };
     return html`
       ${receiptButton(one)}

@@ -11,7 +11,15 @@ import sqlite3
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 
-from raftmft.core.audit.kinds import ACTION, CLIENT, DOWNLOAD_FAILED, LOCATIONS, OPERATION_FAILED, UPLOAD_FAILED
+from raftmft.core.audit.kinds import (
+    ACTION,
+    CLIENT,
+    DOWNLOAD_FAILED,
+    LOCATIONS,
+    OPERATION_FAILED,
+    PROTOCOL,
+    UPLOAD_FAILED,
+)
 from raftmft.core.options import TEMPORARY_KEY
 from raftmft.node.transfers.indexing.actions import Actions
 from raftmft.node.transfers.indexing.changes import Changes
@@ -38,7 +46,8 @@ class Indexer:
         uploads, downloads, changes = self._uploads, self._downloads, self._changes
         self._time = 0
         self._handlers: dict[str, Callable[[Record], None]] = {
-            "login": self._login, CLIENT: self._client, "admin": self._admin, "open": self._open,
+            "login": self._login, CLIENT: self._client, PROTOCOL: self._protocol,
+            "admin": self._admin, "open": self._open,
             **dict.fromkeys(("logout", "session_expired", "session_killed"), uploads.session_ended),
             **dict.fromkeys(("mkdir", "rmdir", "setstat"), self._learn_mount), LOCATIONS: self._locations,
             "publish": uploads.published, "partial": uploads.partial, "inspect": uploads.inspected,
@@ -72,6 +81,10 @@ class Indexer:
 
     def _client(self, record: Record) -> None:
         self._writer.session(record).client = record.target or ""
+
+    def _protocol(self, record: Record) -> None:
+        self._writer.db.execute("UPDATE sessions SET protocol = ? WHERE id = ?",
+                                (record.target, self._writer.client_of(record)))
 
     def _open(self, record: Record) -> None:
         self._learn_mount(record)

@@ -156,7 +156,7 @@ class Writer:
         number, session = record.session or -record.no, self.session(record)
         if not session.is_stored:
             session.is_stored = True
-            self.db.execute("INSERT OR IGNORE INTO sessions VALUES (?,?,?,?)",
+            self.db.execute("INSERT OR IGNORE INTO sessions VALUES (?,?,?,?,NULL)",
                             (number, record.address, record.member, session.client))
         return number
 
