@@ -44,6 +44,8 @@ _OPTIONS = (
     click.option("--max-size", "max_bytes", type=Size(), metavar="SIZE", help="Match only files of at most this size."),
     click.option("--networks", metavar="NETWORKS",
                  help="Match only clients from these networks; 'none' removes the condition."),
+    click.option("--protocols", metavar="PROTOCOLS",
+                 help="Match only clients that use these protocols, such as https; 'none' removes the condition."),
     click.option("--attempts", type=click.IntRange(1, 10_000), metavar="N",
                  help="Maximum number of attempts for an action.  [default: 100, which takes about 17 hours]"),
     click.option("--parallel", type=click.IntRange(1, 64), metavar="N",
@@ -250,7 +252,7 @@ def _route(name: str) -> str:
 
 
 def _body(fields: dict[str, Any]) -> dict[str, Any]:
-    if "" in (fields["names"], fields["networks"]):
+    if "" in (fields["names"], fields["networks"], fields["protocols"]):
         raise click.UsageError("a condition is empty; write none to remove it.")
     secrets: dict[str, str] = {}
     actions = tuple(_resolved(line, secrets) for line in fields["actions"])

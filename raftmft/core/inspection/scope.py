@@ -115,4 +115,4 @@ class Scope:
 
     def _facts(self, principal: Principal, path: str, size: int, label: str | None = None) -> Facts:
         return self._registry.facts(user=principal.user, address=principal.address, path=path, size=size,
-                                    file=label or "")
+                                    file=label or "") | self._registry.protocol_facts(principal.session)

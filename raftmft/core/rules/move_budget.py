@@ -69,6 +69,7 @@ class MoveBudget:
         lists, rules, is_kept = self._namespace.profiles.of(principal.user).each("names"), [], False
         if source.tree != target.tree:
             facts = self._registry.facts(user=principal.user, address=principal.address, path=path_text(target.path))
+            facts |= self._registry.protocol_facts(principal.session)
             rules = [rule for trigger in (UPLOAD, INSPECT) for rule in self._registry.on(trigger)
                      if not self._registry.unmet(for_any_file(rule), facts)]
             lists += [rule.spec["names"] for rule in rules if rule.spec["names"]]

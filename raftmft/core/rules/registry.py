@@ -12,12 +12,13 @@ from functools import cached_property
 from typing import Any, NamedTuple
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import FIFTH, SEVENTH, Handlers
+from raftmft.core.command import ELEVENTH, FIFTH, SEVENTH, Handlers
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.patterns import name_fits
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.identity.credentials.key_restrictions import admits, parse_sources
+from raftmft.core.identity.session_protocols import protocol_of
 from raftmft.core.names import NAME_RULE, bytes_of, user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.core.rules.changes import audit_records
@@ -84,6 +85,9 @@ class RuleRegistry:
         for condition, holds in conditions:
             if spec[condition] and not holds(spec[condition]):
                 return condition
+        # Rules from before feature level 11 have no such condition, and only a client's operation has a protocol.
+        if (protocols := spec.get("protocols")) and facts.get("protocol") not in protocols.split(","):
+            return "protocols"
         return ""
 
     def facts(self, *, user: str = "", address: str = "", path: str = "", size: int = 0, file: str = "") -> Facts:
@@ -97,6 +101,14 @@ class RuleRegistry:
             file = (profile and profile.view.label(tuple(bytes_of(path).split(b"/")[1:]))) or f"/{user}{path}"
         return {"user": user, "address": address, "path": path, "file": file, "name": path.rpartition("/")[2],
                 "folder": file.split("/")[1][1:] if file.startswith("/:") else "", "size": size}
+
+    def protocol_facts(self, session: int | None, protocol: str | None = None) -> Facts:
+        """Returns the fact "protocol" of a session, or with the given value. Below feature level 11, returns no facts,
+        because facts are stored in the state.
+        """
+        if self._settings.level < ELEVENTH:
+            return {}
+        return {"protocol": protocol or (protocol_of(self._state, session) if session else "")}
 
     def counts(self, name: str | None = None) -> dict[str, int]:
         """Returns the counters of one rule, or their totals over all rules."""
@@ -161,7 +173,7 @@ def _check(text: str) -> None:
     try:
         spec = json.loads(text)
         is_sound = spec["actions"] and all(type(spec[field]) is type(value) for field, value in READ_HERE.items())
-        ",".join([*spec["groups"], spec["names"]]).encode()
+        ",".join([*spec["groups"], spec["names"], spec.get("protocols", "")]).encode()
     except (ValueError, TypeError, KeyError):
         is_sound = False
     if not is_sound or (spec["networks"] and ",".join(parse_sources(spec["networks"])) != spec["networks"]):

@@ -16,6 +16,7 @@ from typing import Any, Protocol
 
 from raftmft.core.audit import kinds
 from raftmft.core.audit.log import FIELDS, Subject
+from raftmft.core.audit.protocols import protocol_of_refusal
 from raftmft.core.command import Handler, Handlers
 from raftmft.core.fs.commands import BeginUpload, EndUpload, Publish
 from raftmft.core.fs.namespace import Namespace
@@ -101,7 +102,11 @@ class Triggers:
         facts = self._registry.facts(user=record["user"] or "", address=record["address"], path=path,
                                      size=record["size"] or 0,
                                      file="" if before or not path else record["target"] or "")
-        detail = record["outcome"] if is_failure else "" if path else record["target"] or record["outcome"]
+        is_refusal = kind == "login_refused"
+        detail = record["outcome"] if is_failure or is_refusal else "" if path else (
+            record["target"] or record["outcome"])
+        protocol = protocol_of_refusal(record) if is_refusal else record.get("protocol")  # `rule test` provides it
+        facts |= self._registry.protocol_facts(record["session"], protocol)
         return trigger, {**facts, "before": before, "digest": record["digest"] or "", "member": record["member"] or "",
                          "detail": detail}
 

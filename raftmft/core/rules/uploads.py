@@ -160,8 +160,9 @@ class UploadEvents:
         return files
 
     def _before(self, facts: Facts) -> Facts:
-        return self._registry.facts(user=facts["user"], address=facts["address"], path=facts["before"],
-                                    size=facts["size"])
+        before = self._registry.facts(user=facts["user"], address=facts["address"], path=facts["before"],
+                                      size=facts["size"])
+        return before | self._registry.protocol_facts(None, facts.get("protocol"))
 
     def _is_temporary(self, facts: Facts) -> bool:
         return self._fresh.is_temporary(bytes_of(facts["name"]))

@@ -178,8 +178,8 @@ class RulesApi:
         if index is None:
             past = [event.facts] if (event := machine.events.get(call.query["event"])) else []
         else:
-            records, _ = await self._reader.read(lambda audit: audit.page(AuditQuery(after=index - 1, before=index + 1),
-                                                                          1))
+            wanted = AuditQuery(after=index - 1, before=index + 1)
+            records = await self._reader.read(lambda audit: audit.with_protocols(audit.page(wanted, 1)[0]))
             past = [{**facts, "event": trigger, "time": record["time"], "index": index, "key": "test"}
                     for record in records for trigger, facts in [machine.triggers.read(record)] if trigger]
         if not past:
@@ -221,7 +221,8 @@ class RulesApi:
 
     def _shown(self, rule: Rule, checker: RuleChecker) -> dict[str, Any]:
         due = rule.spec["schedule"] and rule.spec["enabled"] and resources.runs(rule.spec["schedule"], now_ms())
-        return {"name": rule.name, **rule.spec, "actions": [action["line"] for action in rule.spec["actions"]],
+        return {"name": rule.name, "protocols": "", **rule.spec,
+                "actions": [action["line"] for action in rule.spec["actions"]],
                 "inputs": _inputs(rule.spec), "warnings": specs.warnings_of(rule.spec, self._vault),
                 "problems": checker.diagnose(rule.spec).problems,
                 "next_run": iso(due) if due else None, "steps": steps.shown(rule.spec), "version": rule.version,

@@ -91,4 +91,4 @@ def _inspects(spec: specs.Spec) -> bool:
 
 
 def _shown(spec: specs.Spec) -> Fields:
-    return spec | {"actions": [action["line"] for action in spec["actions"]]}
+    return {"protocols": ""} | spec | {"actions": [action["line"] for action in spec["actions"]]}

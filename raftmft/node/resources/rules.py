@@ -15,11 +15,12 @@ from cronsim import CronSim, CronSimError
 from pydantic import AfterValidator, Field
 
 from raftmft.core.identity.credentials.saslprep import composed
+from raftmft.core.protocols import ALL
 from raftmft.core.rules.triggers import BACKUP_FAILED, FILE_LATE, FILE_MISSED, INSPECT, SCHEDULE, TRIGGERS, WITH_FILE
 from raftmft.node.actions.base import Invalid, Kind, check_template
 from raftmft.node.actions.inspectors import INSPECTORS
 from raftmft.node.actions.kinds import KINDS as ACTIONS
-from raftmft.node.resources.common import values
+from raftmft.node.resources.common import spelling, values
 from raftmft.node.resources.common.form import ADVANCED, REQUIRED, Form, picker
 from raftmft.node.resources.common.model import MAX_TEXTS, Fields, Resource
 from raftmft.node.resources.common.values import Flag, Size, Text
@@ -29,15 +30,24 @@ from raftmft.text.display import clipped
 KINDS = {**INSPECTORS, **ACTIONS}
 MAX_ACTIONS, MAX_TIMEOUT_S = 16, 86_400
 MAX_RULE_BYTES = 128 << 10
-_CONDITIONS = ("users", "groups", "folders", "names", "min_bytes", "max_bytes", "networks")
+_CONDITIONS = ("users", "groups", "folders", "names", "min_bytes", "max_bytes", "networks", "protocols")
 _KNOWN_TO = {SCHEDULE: (), "member-down": (), BACKUP_FAILED: (), "expiry": ("users", "groups"),
              **dict.fromkeys((FILE_MISSED, FILE_LATE), ("users", "groups", "folders")),
-             **dict.fromkeys(("login", "login-refused"), ("users", "groups", "networks"))}
-"""The conditions that can apply to each trigger that has no file."""
+             **dict.fromkeys(("login", "login-refused"), ("users", "groups", "networks", "protocols")),
+             INSPECT: _CONDITIONS[:-1]}
+"""The conditions that can apply to each trigger that has no file, and to inspection, which does not depend on the
+protocol so that a user cannot avoid it by choosing another.
+"""
 
 
 def _schedule(text: str) -> str:
     return "" if text == "none" else " ".join(text.split())
+
+
+def _protocols(text: str) -> str:
+    """A rule matches every protocol unless it lists some."""
+    protocols = spelling.or_no_limit(spelling.protocols_of, "")(text)
+    return "" if protocols == ALL else protocols
 
 
 # Unlike in other lists of names, an empty name is kept: dropping it could empty the condition, which then matches all.
@@ -67,6 +77,8 @@ class Rule(Resource):
         0, description="apply the rule only to files of at most this size; 0 means no limit")
     networks: Annotated[values.Networks, ADVANCED] = Field(
         "", description="apply the rule only to clients from these networks")
+    protocols: Annotated[Text, values.from_text(_protocols, values.STRINGS), Form(emptied="none"), ADVANCED] = Field(
+        "", description="apply the rule only to clients that use one of these protocols, like https")
     actions: Annotated[list[Annotated[str, Field(max_length=MAX_RULE_BYTES)]], values.from_texts(list),
                        Form(option="--do {}"), REQUIRED] = Field(
         [], description="the actions in the order in which they run, each like: webhook url=https://example.com/in")

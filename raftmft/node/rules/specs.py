@@ -9,12 +9,13 @@ its events wait, and an inspection lets no file pass.
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple, Protocol
 
 from raftmft.cluster.certificates import SealBroken
-from raftmft.core.features import NINTH, SIXTH, TENTH, not_yet
+from raftmft.core.features import ELEVENTH, NINTH, SIXTH, TENTH, not_yet
 from raftmft.core.rules.triggers import BACKUP_FAILED, FILE_LATE, FILE_MISSED, SCHEDULE, UPLOAD_FAILED
 from raftmft.errors import RaftmftError
 from raftmft.node.actions.base import Invalid, Kind
@@ -29,6 +30,7 @@ HIDDEN = "HIDDEN"
 NO_SECRETS = "its secrets were not available when the rule was applied; give them with raftmft apply or rule set"
 _SEALED_AS = "secrets of an action"
 _LEVEL_OF_TRIGGER = {BACKUP_FAILED: NINTH, UPLOAD_FAILED: TENTH, FILE_MISSED: TENTH, FILE_LATE: TENTH}
+_PROTOCOL_PLACEHOLDER = re.compile(r"\{\{\s*protocol\s*\}\}")
 _LEVEL_6_OPTIONS = {"file", "exists", "temporary", "ssh_rsa", "mdc", "proxy"}
 """A member that knows only feature level 5 could not run an action that has one of these."""
 
@@ -86,7 +88,11 @@ async def assembled(before: Spec, fields: Spec, wanted: Sequence[Wanted] | None,
     for trigger, needed in _LEVEL_OF_TRIGGER.items():
         if level < needed and trigger in spec["on"]:
             raise ValueError(f"the trigger {trigger}: {not_yet(needed, level)}")
+    if level < ELEVENTH and spec["protocols"]:
+        raise ValueError(f"the condition protocols: {not_yet(ELEVENTH, level)}")
     check_rule(spec, actions)
+    if not spec["protocols"]:  # so that a rule without it is stored as by earlier versions, and is not seen as changed
+        del spec["protocols"]
     inputs_of(spec)
     if len(json.dumps(spec)) > MAX_RULE_BYTES:
         raise ValueError(f"a rule can have at most {MAX_RULE_BYTES} bytes; split it into two rules")
@@ -97,6 +103,8 @@ def check_level(action: Action, level: int) -> None:
     """Raises ValueError if the action, or one of its options, needs a higher feature level."""
     if level < TENTH and action.name == "report":
         raise ValueError(f"the action report: {not_yet(TENTH, level)}")
+    if level < ELEVENTH and any(_PROTOCOL_PLACEHOLDER.search(value) for value in action.given.values()):
+        raise ValueError(f"the placeholder protocol: {not_yet(ELEVENTH, level)}")
     if level < SIXTH and (newer := sorted(_LEVEL_6_OPTIONS & action.given.keys())):
         raise ValueError(f"{action.name} {newer[0]}=: {not_yet(SIXTH, level)}")
 

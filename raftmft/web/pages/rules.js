@@ -11,7 +11,7 @@ import {
 
 const W = T.rules;
 const TONES = { enabled: "good", disabled: "idle", broken: "bad", failing: "bad" };
-const CONDITIONS = ["folders", "names", "users", "groups", "min_bytes", "max_bytes", "networks"];
+const CONDITIONS = ["folders", "names", "users", "groups", "min_bytes", "max_bytes", "networks", "protocols"];
 
 const stateOf = ({ enabled, problems, failed }) =>
   (!enabled ? "disabled" : problems.length ? "broken" : failed ? "failing" : "enabled");

@@ -14,7 +14,7 @@ import {
 
 const W = T.ruleEditor;
 const CHECK_PAUSE_MS = 300;
-const CONDITIONS = ["folders", "names", "users", "groups", "min_bytes", "max_bytes", "networks"];
+const CONDITIONS = ["folders", "names", "users", "groups", "min_bytes", "max_bytes", "networks", "protocols"];
 const PLACED = ["note", "enabled", "on", SCHEDULE, "quarantine", "hold", ...CONDITIONS];
 /** The last section has every field that no other section has. */
 const OTHERS = FIELDS.filter(({ name }) => !PLACED.includes(name));
