@@ -1,0 +1,157 @@
+// A folder: its breadcrumbs, filter, entries and selection. The users' Files page and shared links both show it.
+
+import { useEvent, useLoaded } from "../api.js";
+import { Menu } from "../dialog.js";
+import { number } from "../format.js";
+import { nameOf, normalized, pathFrom, segmentsOf } from "../paths.js";
+import { counted } from "../phrases.js";
+import { html, useEffect, useLayoutEffect, useMemo, useRef, useState } from "../preact.js";
+import { emptyState, errorNotice, icon, iconButton, loading, text } from "../widgets.js";
+import { downloadEntries } from "./download.js";
+import { fileUrl, filtered, loadFolder, sorted, stat } from "./listing.js";
+import { FileTable } from "./table.js";
+
+export const folderHref = (path) => `#/files${path === "/" ? "" : path}`;
+
+/** Returns the folder that the address names: its `path`, `reload`, and its `error` or the result of `loadFolder`. */
+export function useFolder(base) {
+  const [hash, setHash] = useState(location.hash);
+  useEvent("hashchange", () => setHash(location.hash));
+  const path = normalized(hash.match(/^#\/files(\/.*)/)?.[1] ?? "/");
+  const { value, error, reload } = useLoaded(base + path, (report, signal) => loadFolder(base, path, report, signal));
+  return { base, path, error, reload, ...value, may: (right) => value?.rights.includes(right) ?? false };
+}
+
+/** The folder's name as the page's heading, below links to the folders above it, and beside the children. */
+export function FolderHead({ path, rootName, children }) {
+  const segments = segmentsOf(path);
+  const names = [rootName, ...segments.map(nameOf)];
+  const heading = useRef();
+  useEffect(() => {
+    scrollTo(0, 0);
+    heading.current.focus();
+  }, [path]);
+  return html`
+    <div class="page-head">
+      <div class="place">
+        ${segments.length > 0 && html`
+          <nav aria-label="Folders above"><ol class="crumbs">
+            ${segments.map((_, depth) => html`
+              <li><a href=${folderHref(pathFrom(segments.slice(0, depth)))}>${text(names[depth])}</a></li>`)}
+          </ol></nav>`}
+        <h1 ref=${heading} tabindex="-1">${text(names.at(-1))}</h1>
+      </div>
+      <div class="buttons">${children}</div>
+    </div>`;
+}
+
+function countText({ entries, isLoading, isComplete }, shown, filter) {
+  const all = counted(entries.length, "item");
+  const count = filter ? `${number(shown.length)} of ${all}` : all;
+  if (isLoading) return `${count}, loading more…`;
+  return isComplete ? count : `${count}. The folder contains more than this page can show.`;
+}
+
+let lastOrder = { key: "name", isDescending: false };
+
+/**
+ * The entries of a `useFolder`. `actionsFor(entries)` returns the items of a `Menu` that follow Download, and
+ * `whenEmpty` is shown in a folder without entries. `onDownload` is called when a download has been started.
+ */
+export function FolderEntries({ folder, actionsFor = () => [], whenEmpty, onDownload }) {
+  const { base, path, entries, may } = folder;
+  const [order, setOrder] = useState(lastOrder);
+  const [filter, setFilter] = useState("");
+  const [marked, setMarked] = useState(new Set());
+  const [menu, setMenu] = useState();
+  const [error, setError] = useState();
+  useLayoutEffect(() => void (lastOrder = order), [order]);
+  const all = useMemo(() => sorted(entries, order), [entries, order]);
+  const shown = useMemo(() => filtered(all, filter), [all, filter]);
+  // An action never applies to an entry that the filter hides.
+  const chosen = useMemo(() => (marked.size ? shown.filter((entry) => marked.has(entry.path)) : []), [shown, marked]);
+  const selected = useMemo(() => new Set(chosen.map((entry) => entry.path)), [chosen]);
+
+  function select(some, isSelected) {
+    const next = new Set(marked);
+    for (const entry of some) next[isSelected ? "add" : "delete"](entry.path);
+    setMarked(next);
+  }
+  function save(some) {
+    const isWhole = some.length > 1 && some.length === entries.length && folder.isComplete;
+    downloadEntries(base, path, isWhole ? [] : some);
+    onDownload?.();
+  }
+  const follow = (entry) => (event) => {
+    event.preventDefault();
+    stat(base, entry.path).then(({ type }) =>
+      (type === "directory" ? location.assign(folderHref(entry.path)) : save([{ ...entry, type }])), setError);
+  };
+  function linkOf(entry) {
+    if (entry.type === "directory") return { href: folderHref(entry.path) };
+    if (entry.type === "link") return { href: folderHref(entry.path), onClick: follow(entry) };
+    return may("read") ? { href: fileUrl(base, entry.path), download: "", onClick: onDownload } : null;
+  }
+  function itemsFor(some) {
+    const label = some.length === 1 && some[0].type === "file" ? "Download" : "Download as zip";
+    const saving = may("read") ? [{ icon: "download", label, run: () => save(some) }] : [];
+    return [...saving, ...actionsFor(some)];
+  }
+
+  if (!entries.length) return whenEmpty ?? emptyState("dir", "This folder is empty");
+  const hasMenus = ["read", "rename", "delete"].some(may);
+  return html`
+    ${errorNotice(error)}
+    <div class="toolbar">
+      <div class="search">
+        ${icon("search")}
+        <input type="search" aria-label="Filter by name" placeholder="Filter by name" value=${filter}
+          onInput=${(event) => setFilter(event.target.value)} />
+      </div>
+      <p role="status" class="note">
+        ${chosen.length ? `${number(chosen.length)} selected` : countText(folder, shown, filter)}
+      </p>
+      ${chosen.length > 0 && html`
+        <div class="buttons selection" role="group" aria-label="Actions for the selection">
+          ${itemsFor(chosen).filter((item) => !item.isOnlyInMenu).map((item) => html`
+            <button key=${item.icon} class=${item.danger ? "danger" : ""} onClick=${item.run}>
+              ${icon(item.icon)}<span>${item.label}</span>
+            </button>`)}
+          ${iconButton("bad", "Clear the selection", () => setMarked(new Set()))}
+        </div>`}
+    </div>
+    ${shown.length ? html`
+      <${FileTable} entries=${shown} order=${order} onOrder=${setOrder} selected=${selected} onSelect=${select}
+        linkOf=${linkOf} onMenu=${hasMenus && ((entry, anchor) => setMenu({ entry, anchor }))} />`
+      : emptyState("search", "No name matches the filter")}
+    ${menu && html`
+      <${Menu} title=${menu.entry.name} anchor=${menu.anchor} items=${itemsFor([menu.entry])}
+        onClose=${() => setMenu()} />`}`;
+}
+
+/** What a folder shows while it has no entries to show: progress, or why it could not be loaded. */
+export function folderProblem({ path, error, reload }) {
+  if (!error) return loading();
+  if (error.status === 404 && path !== "/") {
+    return emptyState("dir", "This folder does not exist", "It may have been moved, renamed or deleted.");
+  }
+  return html`${errorNotice(error)}<button onClick=${reload}>Try again</button>`;
+}
+
+/** A folder that can only be browsed and downloaded. It renders the page's heading. The children follow that. */
+export function FileList({ base = "", rootName = "Files", onDownload, children }) {
+  const folder = useFolder(base);
+  const saveAll = () => {
+    downloadEntries(base, folder.path);
+    onDownload?.();
+  };
+  return html`
+    <${FolderHead} path=${folder.path} rootName=${rootName}>
+      ${folder.may("read") && folder.entries?.length > 0 && html`
+        <button class="primary" onClick=${saveAll}>${icon("download")}Download all</button>`}
+    <//>
+    ${children}
+    ${folder.entries && html`<${FolderEntries} key=${folder.path} folder=${folder} onDownload=${onDownload} />`}
+    ${folder.entries === null && emptyState("lock", "You cannot see what this folder contains")}
+    ${folder.entries === undefined && folderProblem(folder)}`;
+}

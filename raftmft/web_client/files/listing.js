@@ -1,0 +1,67 @@
+// Loads, sorts and filters the entries of a folder.
+
+import { api } from "../api.js";
+import { child, lastSegment, normalized } from "../paths.js";
+
+const PAGE_ENTRIES = 10_000;
+/** Browsers limit the height of a page, to about 370,000 rows in Firefox. */
+export const MAX_ENTRIES = 250_000;
+
+const byName = new Intl.Collator(undefined, { numeric: true, sensitivity: "base" }).compare;
+const ORDERS = {
+  name: () => 0,
+  size: (a, b) => (a.type === "directory" ? 0 : a.size - b.size),
+  modified: (a, b) => (a.modified > b.modified) - (a.modified < b.modified),
+};
+
+export const fileUrl = (base, path) => `${base}/files${path}`;
+export const stat = (base, path) => api("GET", `${fileUrl(base, path)}?stat`);
+
+function entryOf(directory, { name, href, type, size, modified }) {
+  const segment = lastSegment(href);
+  const path = /^[\w.~-]+$/.test(segment) ? child(directory, segment) : normalized(child(directory, segment));
+  return { name, href, path, type, size, modified };
+}
+
+/**
+ * Returns `{rights, entries, isComplete}`. `entries` is null for a folder that the user may not list.
+ * While more pages are being loaded, it calls `report` with the same object and `isLoading`.
+ */
+export async function loadFolder(base, path, report, signal) {
+  const url = `${fileUrl(base, child(path, ""))}?limit=${PAGE_ENTRIES}`;
+  let page;
+  try {
+    page = await api("GET", url);
+  } catch (error) {
+    const found = error.status === 403 && await stat(base, path).catch(() => null);
+    if (!found || found.rights.includes("list")) throw error;
+    return { rights: found.rights, entries: null };
+  }
+  const { rights } = page;
+  let [entries, reported] = [[], 0];
+  for (;;) {
+    entries = entries.concat(page.entries.map((entry) => entryOf(path, entry)));
+    if (!page.next || entries.length >= MAX_ENTRIES || signal.aborted) return { rights, entries, isComplete: !page.next };
+    if (entries.length >= 2 * reported) { // each report costs a sort
+      reported = entries.length;
+      report({ rights, entries, isLoading: true });
+    }
+    page = await api("GET", `${url}&after=${encodeURIComponent(page.next)}`);
+  }
+}
+
+/** Returns the entries in the given order, with folders first. */
+export function sorted(entries, { key, isDescending }) {
+  const [compare, sign] = [ORDERS[key], isDescending ? -1 : 1];
+  return [...entries].sort((a, b) =>
+    (b.type === "directory") - (a.type === "directory") || sign * (compare(a, b) || byName(a.name, b.name)));
+}
+
+const folded = (name) => name.normalize().toLowerCase();
+
+/** Returns the entries whose names contain every word of `filter`, in any case. */
+export function filtered(entries, filter) {
+  const words = folded(filter).split(/\s+/).filter(Boolean);
+  if (!words.length) return entries;
+  return entries.filter((entry) => words.every((word) => (entry.folded ??= folded(entry.name)).includes(word)));
+}

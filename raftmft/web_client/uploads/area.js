@@ -1,0 +1,98 @@
+// The ways to choose files: buttons, dropping them on the page, and the upload area of a drop box.
+//
+// A `target` is `{base, directory, mayReplace, mayCreateFolders}`, with a percent-encoded directory.
+
+import { useEvent } from "../api.js";
+import { html, useEffect, useRef, useState } from "../preact.js";
+import { icon, text, toast } from "../widgets.js";
+import { UploadList } from "./panel.js";
+import { MAX_ITEMS, uploads, useUploads } from "./queue.js";
+
+const NO_FOLDERS = "Folders cannot be uploaded here. Choose the files in them instead.";
+
+/** Adds the files and empty folders below a dropped FileSystemEntry to `found`. */
+async function walk(entry, found) {
+  if (found.length > MAX_ITEMS) return;
+  if (entry.isFile) {
+    found.push({ file: await new Promise((resolve, reject) => entry.file(resolve, reject)), path: entry.fullPath });
+    return;
+  }
+  const reader = entry.createReader();
+  const nextEntries = () => new Promise((resolve, reject) => reader.readEntries(resolve, reject));
+  let entries = await nextEntries();
+  if (!entries.length) found.push({ path: entry.fullPath });
+  for (; entries.length; entries = await nextEntries()) await Promise.all(entries.map((each) => walk(each, found)));
+}
+
+async function droppedFiles(dataTransfer, { mayCreateFolders }) {
+  // The items are valid only during the event, so all are read before the first await.
+  const dropped = [...dataTransfer.items].filter(({ kind }) => kind === "file")
+    .map((item) => ({ entry: item.webkitGetAsEntry(), file: item.getAsFile() }));
+  const found = [];
+  for (const { entry, file } of dropped) {
+    if (!entry?.isDirectory) found.push({ file, path: file.name });
+    else if (!mayCreateFolders) throw new Error(NO_FOLDERS);
+    else await walk(entry, found).catch(() => Promise.reject(new Error(`The folder “${entry.name}” cannot be read.`)));
+  }
+  return found;
+}
+
+const enqueue = (target, files) =>
+  Promise.resolve(files).then((found) => uploads.add(target, found)).catch((error) => toast(error.message));
+
+/** Uploads what is dropped anywhere on the page. Returns whether files are being dragged over it. */
+function useDrop(target) {
+  const [isOver, setOver] = useState(false);
+  const depth = useRef(0); // each element on the way has its own dragenter and dragleave
+  const onFiles = (name, handler) => useEvent(name, (event) => {
+    if (!event.dataTransfer.types.includes("Files") || document.querySelector("dialog[open]")) return;
+    handler(event);
+    setOver(depth.current > 0);
+  });
+  onFiles("dragenter", () => depth.current++);
+  onFiles("dragleave", () => (depth.current = Math.max(0, depth.current - 1)));
+  onFiles("drop", (event) => {
+    depth.current = 0;
+    enqueue(target, droppedFiles(event.dataTransfer, target));
+  });
+  return isOver;
+}
+
+export function UploadButtons({ target, verb = "Upload" }) {
+  const [files, folder] = [useRef(), useRef()];
+  function onChange({ target: input }) {
+    enqueue(target, [...input.files].map((file) => ({ file, path: file.webkitRelativePath || file.name })));
+    input.value = ""; // so that the same file can be chosen again
+  }
+  return html`
+    <button class="primary" onClick=${() => files.current.click()}>${icon("upload")}${verb} files</button>
+    <input ref=${files} type="file" multiple hidden onChange=${onChange} />
+    ${target.mayCreateFolders && html`
+      <button onClick=${() => folder.current.click()}>${verb} folder</button>
+      <input ref=${folder} type="file" webkitdirectory hidden onChange=${onChange} />`}`;
+}
+
+export function DropOverlay({ target, name }) {
+  return useDrop(target) && html`
+    <div class="drop-overlay"><p>${icon("upload")} Drop to upload to <strong>${text(name)}</strong></p></div>`;
+}
+
+/** A drop zone, and the files that were sent through it. Showing it continues uploads that a 401 has stopped. */
+export function UploadArea({ base = "", directory = "/", mayReplace = false, mayCreateFolders = true }) {
+  const target = { base, directory, mayReplace, mayCreateFolders };
+  const isOver = useDrop(target);
+  const items = useUploads().filter((item) => item.base === base && item.directory === directory);
+  useEffect(() => {
+    if (base) uploads.release();
+    const show = (detail) => dispatchEvent(new CustomEvent("uploadarea", { detail }));
+    show(directory);
+    return () => show(null);
+  }, [base, directory]);
+  return html`
+    <div class="drop-zone ${isOver ? "over" : ""}">
+      ${icon("upload")}
+      <strong>Drop ${mayCreateFolders ? "files or folders" : "files"} here</strong>
+      <div class="buttons"><${UploadButtons} target=${target} verb="Choose" /></div>
+    </div>
+    <${UploadList} items=${items} />`;
+}

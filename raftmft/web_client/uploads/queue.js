@@ -1,0 +1,265 @@
+// The upload queue of this tab. It outlives pages and sign-ins, but not a change of user.
+//
+// The states of an item:
+//   waiting    for one of the MAX_PARALLEL places
+//   sending
+//   retrying   after a failure of the network or the cluster. It keeps its place, so an outage causes few requests.
+//   paused     by the user
+//   conflict   the name exists, and the user decides: replace, keep both, or skip
+//   failed     with `error`; the user can try again
+//   done
+
+import { child, encoded, encodedPath, nameOf, parentOf, pathFrom, segmentsOf } from "../paths.js";
+import { useEffect, useState } from "../preact.js";
+import { forget, forgetAll, keyOf, recall, remember } from "./resume.js";
+import { createFolder, terminate, transfer } from "./transfer.js";
+
+/** A browser opens six connections to a host. The others stay free for browsing and downloads. */
+const MAX_PARALLEL = 4;
+export const MAX_ITEMS = 100_000;
+const RETRY_DELAYS_MS = [250, 500, 1000, 2000, 2000, 4000, 4000, 8000, 15_000];
+const MAX_OUTAGE_MS = 30 * 60_000;
+const MAX_RESTARTS = 3;
+const MAX_COPY_NUMBER = 100;
+const MAX_SIGN_OUT_WAIT_MS = 3000;
+const RENDER_MS = 150;
+const TEMPORARY_STATUSES = new Set([0, 408, 423, 429, 500, 502, 503, 504, 520, 521, 522, 523, 524]);
+
+const UNREADABLE = "The file cannot be read. It may have been changed or moved since you chose it.";
+const GAVE_UP = "The server could not be reached for 30 minutes.";
+
+let items = [];
+let user = null;
+let isHeld = false;
+let lastNumber = 0;
+let renderTimer = null;
+const waiting = new Set();
+const running = new Set();
+const listeners = new Set();
+
+function changed() {
+  renderTimer ??= setTimeout(() => {
+    renderTimer = null;
+    for (const listener of listeners) listener({});
+  }, RENDER_MS);
+}
+
+/** Stops what the item is doing, and gives it another state. */
+function setState(item, state, error = null) {
+  item.stop?.abort();
+  Object.assign(item, { state, error, stop: null });
+  running.delete(item);
+  waiting[state === "waiting" ? "add" : "delete"](item);
+  changed();
+}
+
+function startWaiting() {
+  for (const item of waiting) {
+    if (isHeld || running.size >= MAX_PARALLEL) return;
+    setState(item, "sending");
+    running.add(item);
+    item.stop = new AbortController();
+    run(item, item.stop.signal);
+  }
+}
+
+/** Drops the server's upload, so that the next attempt starts from the first byte. */
+function discard(item) {
+  const { id } = item;
+  forget(item.key);
+  Object.assign(item, { id: null, sent: 0 });
+  return id && terminate(item, id);
+}
+
+/** Waits for the delay, the return of the network, or the signal. */
+function delay(ms, signal) {
+  return new Promise((resolve) => {
+    const over = AbortSignal.timeout(ms);
+    for (const [source, name] of [[window, "online"], [signal, "abort"]]) {
+      source.addEventListener(name, resolve, { signal: over });
+    }
+    setTimeout(resolve, ms);
+  });
+}
+
+/** Creates a folder of a dropped tree, with one request for all the files in it. */
+function ensureFolder({ base, directory, folders }, path) {
+  if (path === directory) return null;
+  if (!folders.has(path)) {
+    folders.set(path, createFolder(base, path).catch((error) => {
+      folders.delete(path);
+      throw error;
+    }));
+  }
+  return folders.get(path);
+}
+
+async function attempt(item, signal, onAdvance) {
+  await ensureFolder(item, item.file ? parentOf(item.path) : item.path);
+  if (!item.file) return;
+  try {
+    await item.file.slice(0, 1).arrayBuffer(); // a request with an unreadable body would fail like the network
+    item.key = await keyOf(item.base || user, item.path, item.file);
+  } catch {
+    throw new Error(UNREADABLE);
+  }
+  item.id ??= recall(item.key);
+  await transfer(item, {
+    signal,
+    onCreated(id) {
+      item.id = id;
+      remember(item.key, id);
+    },
+    onProgress(bytes) {
+      if (bytes > item.mostSent) onAdvance();
+      Object.assign(item, { state: "sending", error: null, sent: bytes, mostSent: Math.max(bytes, item.mostSent) });
+      changed();
+    },
+  });
+}
+
+/** Gives the item the next name of the series "report (2).pdf", "report (3).pdf". */
+function renumber(item) {
+  const [, stem, extension] = item.originalName.match(/^(.+?)((?:\.tar)?\.[^.]*)?$/s);
+  item.copyNumber += 1;
+  item.path = child(parentOf(item.path), encoded(`${stem} (${item.copyNumber})${extension ?? ""}`));
+}
+
+const isNameTaken = (error) => error.method && error.code === "exists";
+const isUploadGone = (error) => [404, 410].includes(error.status) && ["HEAD", "PATCH"].includes(error.method);
+const isTemporary = (error) => TEMPORARY_STATUSES.has(error.status) || (error.method === "PATCH" && error.code === "wrong-offset");
+
+/** Sends an item until it is done, needs the user, or the signal stops it. */
+async function run(item, signal) {
+  let [failures, restarts, lastAdvance] = [0, 0, Date.now()];
+  const onAdvance = () => ([failures, lastAdvance] = [0, Date.now()]);
+  while (!signal.aborted) {
+    const error = await attempt(item, signal, onAdvance).then(() => null, (error) => error);
+    if (signal.aborted) return;
+    if (!error) {
+      forget(item.key);
+      Object.assign(item, { id: null, sent: item.size, finished: new Date().toISOString() });
+      setState(item, "done");
+      dispatchEvent(new CustomEvent("uploaded", { detail: item.path }));
+    } else if (error.status === 401) {
+      uploads.hold();
+      dispatchEvent(new Event("unauthorized"));
+    } else if (isNameTaken(error) && !item.replaces) {
+      discard(item);
+      if (item.copyNumber > 1 && item.copyNumber < MAX_COPY_NUMBER) renumber(item);
+      else setState(item, "conflict");
+    } else if (isUploadGone(error) && restarts++ < MAX_RESTARTS) {
+      discard(item);
+    } else if (!isTemporary(error)) {
+      discard(item);
+      setState(item, "failed", error.message);
+    } else if (Date.now() - lastAdvance > MAX_OUTAGE_MS) {
+      setState(item, "failed", error.status ? error.message : GAVE_UP);
+    } else {
+      Object.assign(item, { state: "retrying", error: error.status ? error.message : null });
+      changed();
+      await delay(RETRY_DELAYS_MS[failures++] ?? RETRY_DELAYS_MS.at(-1), signal);
+    }
+  }
+  startWaiting();
+}
+
+/** Returns an action on a list of items, which applies `change` to those in one of `states`. */
+const action = (states, change) => (some) => {
+  some.filter((item) => states.includes(item.state)).forEach(change);
+  startWaiting();
+};
+
+export const uploads = {
+  /**
+   * Adds `files`, a list of `{file, path}` with paths relative to `directory`. An empty folder has no `file`.
+   * Throws an Error if the queue would become too long.
+   */
+  add({ base, directory, mayReplace }, files) {
+    if (items.length + files.length > MAX_ITEMS) items = items.filter((item) => item.state !== "done");
+    if (items.length + files.length > MAX_ITEMS) {
+      throw new Error(`At most ${MAX_ITEMS.toLocaleString()} files can be uploaded at a time. Choose fewer files.`);
+    }
+    const folders = new Map();
+    const unfinished = new Map(items.filter((item) => item.state !== "done").map((item) => [item.base + item.path, item]));
+    const superseded = [];
+    for (const { file, path: label } of files) {
+      const path = pathFrom([...segmentsOf(directory), ...segmentsOf(encodedPath(label))]);
+      const earlier = unfinished.get(base + path);
+      const isSame = earlier?.size === (file?.size ?? 0) && earlier.file?.lastModified === file?.lastModified;
+      if (isSame && earlier.state !== "failed") {
+        uploads.resume([earlier]);
+        continue;
+      }
+      if (earlier) superseded.push(earlier);
+      const item = { number: ++lastNumber, base, directory, path, file, folders, mayReplace, size: file?.size ?? 0,
+                     originalName: nameOf(path), copyNumber: 1, replaces: false, id: null, sent: 0, mostSent: 0 };
+      items.push(item);
+      setState(item, "waiting");
+    }
+    uploads.remove(superseded);
+  },
+
+  pause: action(["waiting", "sending", "retrying"], (item) => setState(item, "paused")),
+  resume: action(["paused"], (item) => setState(item, "waiting")),
+  retry: action(["failed"], (item) => setState(item, "waiting")),
+  replace: action(["conflict"], (item) => item.mayReplace && setState(Object.assign(item, { replaces: true }), "waiting")),
+  keepBoth: action(["conflict"], (item) => {
+    renumber(item);
+    setState(item, "waiting");
+  }),
+
+  /** Removes items from the queue, and cancels those that are unfinished. Resolves when the server has been told. */
+  remove(some) {
+    const told = some.map((item) => {
+      setState(item, "removed");
+      return discard(item);
+    });
+    items = items.filter((item) => item.state !== "removed");
+    startWaiting();
+    return Promise.all(told);
+  },
+
+  cancelAll: () => Promise.race([uploads.remove(items), new Promise((resolve) => setTimeout(resolve, MAX_SIGN_OUT_WAIT_MS))]),
+
+  /** Stops sending until `release`, because the sign-in has ended or may have changed. */
+  hold() {
+    isHeld = true;
+    const others = [...waiting];
+    waiting.clear();
+    for (const item of [...running, ...others]) setState(item, "waiting");
+  },
+
+  release() {
+    isHeld = false;
+    startWaiting();
+  },
+
+  /** Continues the uploads of the same user, and drops those of another. Null means that the user has signed out. */
+  setUser(name) {
+    if (name !== user) {
+      for (const item of items) setState(item, "removed");
+      items = [];
+    }
+    if (name === null) forgetAll();
+    user = name;
+    uploads.release();
+  },
+
+  isUnfinished: () => items.some((item) => !["done", "failed"].includes(item.state)),
+};
+
+/** Returns the items of the queue, and renders again when they change. */
+export function useUploads() {
+  const [, update] = useState();
+  useEffect(() => {
+    listeners.add(update);
+    return () => listeners.delete(update);
+  }, []);
+  return items;
+}
+
+/** The item's path below the folder into which it was dropped. */
+export const relativePath = ({ path, directory }) => path.slice(child(directory, "").length);
+
+addEventListener("beforeunload", (event) => uploads.isUnfinished() && event.preventDefault());

@@ -1,0 +1,74 @@
+// One attempt to send one file, with tus-js-client. queue.js decides what follows a failure.
+//
+// The library's own retries are off. After any failed HEAD, such as a 503 during an election or a 401, they would
+// discard the upload and start again from its first byte.
+
+import { api, CLIENT_HEADER, errorOf } from "../api.js";
+import { bytesOf, lastSegment } from "../paths.js";
+
+/** Some CDNs reject a request body of 100 MB. */
+const CHUNK_BYTES = 64 << 20;
+/** A host that loses power closes no connection, so only silence shows that it is gone. */
+const MAX_SILENCE_MS = 60_000;
+
+const noConnection = () => Object.assign(new Error("The server cannot be reached."), { status: 0 });
+const uploadUrl = ({ base }, id) => `${base}/uploads/${id}`;
+
+/** The library would encode the path as UTF-8, but the name of a folder may contain any bytes. */
+function metadataOf({ path, file, replaces }) {
+  const values = { path: bytesOf(path), overwrite: String(replaces), mtime: String(Math.floor(file.lastModified / 1000)) };
+  return Object.entries(values).map(([key, value]) => `${key} ${btoa(value)}`).join(",");
+}
+
+/**
+ * Sends `item.file`, and continues the upload `item.id` if there is one. Calls `onCreated(id)` and `onProgress(bytes)`.
+ * Rejects with an Error as `api` does, which also has the `method` of the failed request, or with the signal's reason.
+ */
+export function transfer(item, { signal, onCreated, onProgress }) {
+  return new Promise((resolve, reject) => {
+    let watchdog;
+    function end(error) {
+      clearTimeout(watchdog);
+      signal.removeEventListener("abort", onAbort);
+      if (!error) return resolve();
+      upload.abort();
+      reject(error);
+    }
+    function expectProgress() {
+      clearTimeout(watchdog);
+      watchdog = setTimeout(() => end(noConnection()), MAX_SILENCE_MS);
+    }
+    const onAbort = () => end(signal.reason);
+    const upload = new globalThis.tus.Upload(item.file, {
+      ...(item.id ? { uploadUrl: uploadUrl(item, item.id) } : { endpoint: `${location.origin}${item.base}/uploads` }),
+      headers: CLIENT_HEADER,
+      chunkSize: CHUNK_BYTES,
+      retryDelays: null,
+      storeFingerprintForResuming: false,
+      onBeforeRequest(request) {
+        signal.throwIfAborted(); // the library's abort() misses a request that it has prepared but not sent
+        expectProgress();
+        if (request.getMethod() === "POST") request.setHeader("Upload-Metadata", metadataOf(item));
+      },
+      onUploadUrlAvailable: () => onCreated(lastSegment(upload.url)),
+      onProgress(bytes) {
+        expectProgress();
+        onProgress(bytes);
+      },
+      onSuccess: () => end(),
+      onError({ originalRequest: request, originalResponse: response }) {
+        const error = response ? errorOf(response.getStatus(), response.getBody()) : noConnection();
+        end(Object.assign(error, { method: request?.getMethod() }));
+      },
+    });
+    signal.throwIfAborted();
+    signal.addEventListener("abort", onAbort);
+    upload.start();
+  });
+}
+
+/** Frees what the server has received of an upload. If that fails, the upload expires there by itself. */
+export const terminate = (item, id) =>
+  globalThis.tus.Upload.terminate(uploadUrl(item, id), { headers: CLIENT_HEADER, retryDelays: null }).catch(() => {});
+
+export const createFolder = (base, path) => api("POST", `${base}/files${path}?action=mkdir&parents`);
