@@ -15,7 +15,7 @@ import raftmft
 ROOT = Path(raftmft.__file__).parent
 MAX_LINES = 600
 STDLIB = set(sys.stdlib_module_names)
-BASE = {"errors", "text", "interpreter", "__version__"}
+BASE = {"errors", "text", "interpreter", "memory_file", "__version__"}
 """Every package may import these."""
 STORAGE = {"core", "coordination", "wire", "store", "logs"}
 # package -> (the packages that it may import, the libraries that it may import besides the standard library)
@@ -38,7 +38,7 @@ ALLOWED: dict[str, tuple[set[str], set[str]]] = {
               "pydantic", "pydantic_core", "yaml"}),
     "files": (STORAGE, {"blake3"}),
     # A protocol reaches chunks only through files/.
-    "protocols": ({"core", "wire", "logs", "traces", "files"}, {"asyncssh", "cryptography"}),
+    "protocols": ({"core", "wire", "logs", "traces", "files"}, {"asyncssh", "cryptography", "h11"}),
     "worker": (STORAGE | {"traces", "files", "protocols"}, {"uvloop"}),
     "bench": ({"core", "files", "protocols"}, set()),
     "drill": ({"core", "files", "protocols", "bench"}, {"jinja2", "blake3"}),
@@ -190,13 +190,13 @@ def test_folders_import_each_other_in_no_circle() -> None:
 def test_no_protocol_imports_another() -> None:
     assert_no_violations((path, line, f"imports {name}") for path in (ROOT / "protocols").glob("*/**/*.py")
                          for line, name in imports(path) if name.startswith("raftmft.protocols.")
-                         and name.split(".")[2] not in ("host", path.relative_to(ROOT).parts[1]))
+                         and name.split(".")[2] not in ("host", "tls", path.relative_to(ROOT).parts[1]))
 
 
 def test_protocols_reach_files_only_through_a_file_session() -> None:
     """Everything else in files/ would let them bypass pacing and counting. `buffers` also budgets SSH's windows."""
     public = ("session", "user_session", "handles", "attrs", "paths", "errors", "limits", "digests.DigestRequest",
-              "operation_ids", "write.buffers")
+              "operation_ids", "write.buffers", "failures.LOST", "failures.message_of", "failures.reason_of")
     assert_no_violations((path, line, f"imports {name}") for path in (ROOT / "protocols").rglob("*.py")
                          for line, name in imports(path) if name.startswith("raftmft.files.")
                          and not name.removeprefix("raftmft.files.").startswith(public))

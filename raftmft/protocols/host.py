@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-from typing import NamedTuple, Protocol
+from collections.abc import Coroutine
+from typing import NamedTuple, Protocol, TypeVar
 
 from raftmft.files.session import FileSession
 from raftmft.files.user_session import UserSession
 from raftmft.files.write.buffers import WorkerBudget
 from raftmft.wire.worker.logins import Proof, Verdict
+from raftmft.wire.worker.message import Request
+
+_Result = TypeVar("_Result")
 
 
 class Client(NamedTuple):
@@ -60,6 +64,12 @@ class Host(Protocol):
 
     def file_session(self, session: UserSession) -> FileSession:
         """Returns the file operations for a new channel."""
+
+    async def ask(self, message: Request[_Result]) -> _Result:
+        """Returns the node's reply to a request that does not concern files. Raises RaftmftError."""
+
+    def spawn(self, work: Coroutine[object, object, _Result]) -> asyncio.Task[_Result]:
+        """Runs work in a task that is independent of the caller."""
 
 
 class Authenticator(Protocol):

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from typing import TypeVar
 
 from raftmft.core.outcome import Code
@@ -29,6 +29,7 @@ from raftmft.files.write.chunk_writer import ChunkWriter
 from raftmft.logs.lines import fields
 from raftmft.protocols.host import Client, ClientConnection
 from raftmft.wire.worker.logins import ConnectionEnded, EndSession
+from raftmft.wire.worker.message import Request
 
 log = logging.getLogger(__name__)
 
@@ -56,6 +57,8 @@ class Connections:
         self.memory = WorkerBudget()
         self.handed_over = 0
         """The number of connections that the node has handed over. A change triggers a load report."""
+        self.busy_requests: Callable[[], int] = lambda: 0
+        """Returns the number of HTTPS requests in progress. Their connections are not registered here."""
 
     # --- connections -----------------------------------------------------------------------------
     def has_capacity(self) -> bool:
@@ -88,6 +91,10 @@ class Connections:
     def file_session(self, session: UserSession) -> FileSession:
         """Returns the file operations for a new channel."""
         return FileSession(self._services, session)
+
+    async def ask(self, message: Request[_Result]) -> _Result:
+        """Returns the node's reply to a request that does not concern files."""
+        return await self.link.request(message)
 
     def spawn(self, work: Coroutine[object, object, _Result]) -> asyncio.Task[_Result]:
         """Runs work in a task that is independent of the caller."""
@@ -159,8 +166,8 @@ class Connections:
                 if connection.session is not None:
                     for upload in connection.session.uploads():
                         upload.checkpoints.tick()
-            load = [len(self._connections), self.handed_over, traffic.bytes_in, traffic.bytes_out, traffic.operations,
-                    traffic.transfers]
+            load = [len(self._connections) + self.busy_requests(), self.handed_over, traffic.bytes_in,
+                    traffic.bytes_out, traffic.operations, traffic.transfers]
             if load != last_load and loop.time() - reported >= LOAD_EVERY_S:
                 reported, last_load = loop.time(), load
                 self.link.notify(traffic.report(load[0]))

@@ -22,10 +22,13 @@ import socket
 import struct
 import sys
 import time
+from functools import cached_property
+from typing import TYPE_CHECKING
 
 import uvloop
 
 from raftmft import traces
+from raftmft.core.protocols import HTTPS
 from raftmft.errors import RaftmftError
 from raftmft.files.board import BoardReader
 from raftmft.files.node_link import NodeLink
@@ -53,6 +56,9 @@ from raftmft.worker.link import Link
 from raftmft.worker.local_reads import LocalReads
 from raftmft.worker.login import NodeAuthenticator
 
+if TYPE_CHECKING:
+    from raftmft.protocols.https.server import HttpsServer
+
 log = logging.getLogger("raftmft.worker.main")
 
 PR_SET_PDEATHSIG = 1
@@ -76,7 +82,7 @@ class Worker:
         self._writer: ChunkWriter | None = None
         self._local_reads: LocalReads | None = None
         self._keys = ContentKeys()
-        self._banner = ""
+        self._banner, self._https_certificate = "", b""
         self._options: ServerOptions | None = None
         self._routes = Routes(self)
         self._full_logged_s = float("-inf")
@@ -115,8 +121,20 @@ class Worker:
         assert connections is not None
         self._keys.go_by(settings.content_keys, encrypts=settings.encrypts)
         connections.inline.is_on = settings.has_inline_uploads
+        self._https_certificate = settings.https_certificate
         authenticator = NodeAuthenticator(self._link, connections)
         self._options = server_options(settings, self._banner, lambda: Server(connections, authenticator))
+
+    @cached_property
+    def _https(self) -> HttpsServer:
+        """Created for the first HTTPS connection, so that a worker without any does not import it."""
+        from raftmft.protocols.https.app import App
+        from raftmft.protocols.https.server import HttpsServer
+
+        assert self._connections is not None
+        server = HttpsServer(self._connections, App(self._connections).handle)
+        self._connections.busy_requests = lambda: server.busy_connections
+        return server
 
     def _arrivals(self) -> None:
         for _ in range(MAX_ARRIVALS_A_TURN):
@@ -161,15 +179,18 @@ class Worker:
             connection.close()
             return
         client = Client(message.address, message.connection, message.limit_s)
-        if self._is_full(connection, client):
+        if self._is_full(connection, client, message.protocol):
             self._connections.ended_without_login(client)
+        elif message.protocol == HTTPS:
+            connection.setblocking(False)
+            self._connections.spawn(self._https.serve(connection, client, self._https_certificate))
         elif self._connections.has_capacity():
             self._connections.spawn(self._serve(connection, client))
         else:
             connection.close()
             self._connections.ended_without_login(client)
 
-    def _is_full(self, connection: socket.socket, client: Client) -> bool:
+    def _is_full(self, connection: socket.socket, client: Client, protocol: str) -> bool:
         """Refuses the client and returns True if the remaining file descriptors are needed for the store."""
         assert self._connections is not None
         if not descriptors.are_few(connection.fileno()):
@@ -179,7 +200,10 @@ class Worker:
             self._full_logged_s = now
             log.warning("refused %s: this worker is running out of file descriptors (raise ulimit -n or LimitNOFILE=)",
                         client.address, extra=fields(address=client.address))
-        self._connections.spawn(self._turn_away(connection))
+        if protocol == HTTPS:
+            connection.close()
+        else:
+            self._connections.spawn(self._turn_away(connection))
         return True
 
     async def _turn_away(self, connection: socket.socket) -> None:
@@ -249,6 +273,8 @@ class Worker:
             await asyncio.sleep(LAST_ARRIVALS_S)
             asyncio.get_running_loop().remove_reader(self._handover.fileno())
             self._handover.close()
+        if "_https" in vars(self):
+            self._https.drain()
         await connections.drain(request.timeout_s)
 
     def _disk_failed(self, text: str) -> None:

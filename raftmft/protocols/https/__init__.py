@@ -1,0 +1,1 @@
+"""The HTTPS server for users: the file API, resumable uploads, share links and the web client. See DESIGN.md."""

@@ -1,0 +1,41 @@
+"""The table of all routes of the HTTPS port. None of them is administrative."""
+
+from __future__ import annotations
+
+from functools import cached_property
+
+from raftmft.files.errors import FILE_ERRORS
+from raftmft.protocols.host import Host
+from raftmft.protocols.https import openapi
+from raftmft.protocols.https.errors import http_error
+from raftmft.protocols.https.http.messages import Request, Response, json_response
+from raftmft.protocols.https.http.routing import Route, Router
+from raftmft.protocols.https.site import Site
+
+
+def all_routes(site: Site) -> list[Route]:
+    """Returns the routes of all areas."""
+    return [
+    ]
+
+
+class App:
+    """Answers requests."""
+
+    def __init__(self, host: Host) -> None:
+        self._routes = all_routes(Site(host))
+        self._router = Router([*self._routes, Route("GET", "/openapi.json", self._describe)])
+
+    async def handle(self, request: Request) -> Response | None:
+        """Runs the handler of a request. Raises HttpError or ConnectionLost."""
+        try:
+            return await self._router.handler_of(request)(request)
+        except FILE_ERRORS as error:
+            raise http_error(error) from None
+
+    async def _describe(self, _: Request) -> Response:
+        return self._description
+
+    @cached_property
+    def _description(self) -> Response:
+        return json_response(openapi.document(self._routes))

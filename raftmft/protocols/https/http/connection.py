@@ -1,0 +1,146 @@
+"""Serves the requests of one connection, one after another."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+import traceback
+from collections.abc import Callable
+from contextlib import suppress
+
+from raftmft.logs.lines import fields
+from raftmft.logs.rate_limit import LimitedLog
+from raftmft.protocols.host import Client
+from raftmft.protocols.https.http import limits
+from raftmft.protocols.https.http.bodies import BodyCut, Input
+from raftmft.protocols.https.http.heads import parse_head
+from raftmft.protocols.https.http.messages import HttpError, Request, Response
+from raftmft.protocols.https.http.responses import encode_head
+from raftmft.protocols.https.http.routing import Handler
+from raftmft.protocols.tls import ConnectionLost, NotTls, TlsStream
+
+log = logging.getLogger(__name__)
+_bugs = LimitedLog(log, logging.ERROR)
+
+_USE_TLS = HttpError(400, "this port speaks HTTPS; use an address that begins with https://")
+
+
+class Connection:
+    """One client's connection. `on_first_request` is called once, at the latest when the connection ends."""
+
+    def __init__(self, stream: TlsStream, client: Client, handle: Handler,
+                 on_first_request: Callable[[], None]) -> None:
+        self._stream, self._input, self._handle = stream, Input(stream), handle
+        self.client = client
+        self._on_first_request: Callable[[], None] | None = on_first_request
+        self._request: Request | None = None
+        self._is_closing = False
+        self.idle_since: float | None = time.monotonic()
+        """When it began to wait for a request or for its end, or None while it serves a request."""
+        stream.on_lost = self._lost
+
+    async def serve(self) -> None:
+        """Serves requests until the connection has ended."""
+        try:
+            try:
+                await self._serve_requests()
+            except NotTls:
+                self._stream.write_plain(_last_response(_USE_TLS.response()))
+            except HttpError as error:
+                with suppress(ConnectionLost):
+                    self._stream.write(_last_response(error.response()))
+            except ConnectionLost as error:
+                log.debug("the HTTPS connection from %s ended: %s", self.client.address, error,
+                          extra=fields(address=self.client.address))
+            self._report_first_request()
+            await self._stream.close(limits.LINGER_S)
+        finally:
+            self._report_first_request()
+            self._stream.abort()
+
+    def close_when_idle(self) -> None:
+        """Ends the connection after the current request. A new connection may still send its first request."""
+        self._is_closing = True
+        if self._request is not None:
+            self._request.is_last = True
+        elif self._on_first_request is None:
+            self._stream.abort()
+
+    def abort(self) -> None:
+        """Ends the connection now."""
+        self._stream.abort()
+
+    async def _serve_requests(self) -> None:
+        deadline = time.monotonic() + min(self.client.limit_s, limits.HEAD_LIMIT_S)
+        await self._stream.handshake(deadline)
+        while True:
+            request = Request(self._input, parse_head(await self._input.read_head(deadline)), self.client)
+            request.is_last |= self._is_closing
+            self._report_first_request()
+            self._request, self.idle_since = request, None
+            try:
+                await self._answer(request)
+            finally:
+                self._request, self.idle_since = None, time.monotonic()
+            if request.is_last:
+                return
+            await request.skip_body()
+            if self._input.buffered:
+                await asyncio.sleep(0)  # a client that sends many requests at once must not keep others waiting
+            else:
+                await self._input.fill(time.monotonic() + limits.IDLE_LIMIT_S)
+            deadline = time.monotonic() + limits.HEAD_LIMIT_S
+
+    async def _answer(self, request: Request) -> None:
+        try:
+            error = await self._run_handler(request)
+            if error is not None and request.reply is None:
+                await _send(request, error.response())
+            if request.reply is None or not request.reply.is_finished:
+                raise ConnectionLost("the response could not be completed")
+            if request.is_last:
+                await self._stream.wait_until_acknowledged(limits.STALL_LIMIT_S, limits.LEAST_BYTES_PER_S)
+        except ConnectionLost:
+            self._stream.abort()  # without close_notify, which could make a truncated body look complete
+            raise
+
+    async def _run_handler(self, request: Request) -> HttpError | None:
+        """Sends the handler's response, or returns the error to send instead."""
+        try:
+            response = await self._handle(request)
+            if request.reply is None:
+                assert response is not None, "the handler did not respond"
+                await _send(request, response)
+            return None
+        except HttpError as error:
+            return error
+        except BodyCut as cut:
+            return cut.error
+        except ConnectionLost:
+            raise
+        except Exception:
+            _bugs.say("could not serve %s %s: %s", request.method, request.route, traceback.format_exc(),
+                      extra=fields(address=self.client.address))
+            request.is_last = True
+            return HttpError(500, "an internal error occurred; the server's log has the details", "internal")
+
+    def _report_first_request(self) -> None:
+        report, self._on_first_request = self._on_first_request, None
+        if report is not None:
+            report()
+
+    def _lost(self) -> None:
+        if self._request is not None:
+            self._request.connection_lost()
+
+
+async def _send(request: Request, response: Response) -> None:
+    reply = await request.respond(response.status, response.headers, len(response.body))
+    await reply.write(response.body)
+    await reply.finish()
+
+
+def _last_response(response: Response) -> bytes:
+    framing = ["connection: close", f"content-length: {len(response.body)}"]
+    return encode_head(response.status, response.headers, framing) + response.body

@@ -1,0 +1,24 @@
+"""The limits that protect the HTTPS port. docs/operations/https.md lists them."""
+
+MAX_CONNECTIONS = 2048
+"""For each worker, and at most half of its file descriptors. One more closes the one that has been idle longest."""
+MAX_TARGET_BYTES = 16 << 10
+"""The path and the query, percent-encoded."""
+MAX_HEAD_BYTES = 32 << 10
+MAX_HEADERS = 100
+MAX_QUERY_FIELDS = 1000
+MAX_JSON_BYTES = 64 << 10
+MAX_CHUNK_HEAD_BYTES = 4 << 10
+"""The size line of a chunk in a chunked body, or the trailers."""
+
+HEAD_LIMIT_S = 10.0
+"""For the TLS handshake with the first request's head, for each later head, and for a body that is read as a whole."""
+IDLE_LIMIT_S = 65.0
+"""Between requests. Load balancers commonly reuse a connection for 60 seconds, and must be the first to close it."""
+STALL_LIMIT_S = 60.0
+LEAST_BYTES_PER_S = 256
+"""A transfer is cut once it has fallen STALL_LIMIT_S behind this rate."""
+LINGER_S = 5.0
+"""How long input is discarded after the last reply, so that a client that is still sending can read it."""
+MAX_SKIPPED_BYTES = 64 << 10
+"""An unread body up to this size is skipped. A longer one ends the connection."""

@@ -1,0 +1,171 @@
+"""What a handler works with: the request, and the types of its answer.
+
+A handler returns a Response, raises HttpError, or streams a body through `Request.respond` and returns None. It is
+never cancelled. If the connection ends, reading and writing raise ConnectionLost.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from functools import cached_property
+
+from raftmft.protocols.host import Client
+from raftmft.protocols.https.http import limits
+from raftmft.protocols.https.http.bodies import Body, BodyCut, Input
+from raftmft.protocols.https.http.fields import Record, read_record
+from raftmft.protocols.https.http.heads import Head, checked_path, parse_query
+from raftmft.protocols.https.http.replies import Reply
+from raftmft.protocols.https.http.responses import Headers, HttpError, Response, encode_head, has_body, json_response
+from raftmft.protocols.tls import ConnectionLost
+
+__all__ = ["CLIENT_HEADER", "BodyCut", "ConnectionLost", "Headers", "HttpError", "Reply", "Request", "Response",
+           "json_response"]
+
+CLIENT_HEADER = "x-raftmft-client"
+"""The web client sends this with each request. Another origin cannot, because this port allows no CORS requests."""
+
+
+class Request:
+    """One request. Header names are in lower case, and their values are decoded as Latin-1."""
+
+    def __init__(self, source: Input, head: Head, client: Client) -> None:
+        self._input, self._head, self._body = source, head, Body(source, head)
+        self.method, self.path, self.headers = head.method, head.path, head.headers
+        self.content_length = head.content_length
+        """None for a chunked body, and 0 if there is no body."""
+        self.client = client._replace(software=head.headers.get("user-agent", ""))
+        self.params: dict[str, str] = {}
+        """The values of the route's {name} segments."""
+        self.rest = b"/"
+        """The decoded value of the route's final {path}."""
+        self.route = ""
+        """The pattern of the route. Log this instead of the path, which may contain a token."""
+        self.is_safe = head.method in ("GET", "HEAD", "OPTIONS")
+        """Whether the request changes nothing, for `check_same_origin`."""
+        self.reply: Reply | None = None
+        self.is_last = head.is_http_1_0 or "close" in head.headers.get("connection", "").lower()
+        """Whether the connection ends after the response."""
+        self._awaits_continue = head.headers.get("expect", "").lower() == "100-continue" and not head.is_http_1_0
+        self._has_read = False
+        self._on_abort: list[Callable[[], None]] = []
+
+    # --- the head ------------------------------------------------------------------------------------------------
+    @cached_property
+    def query_fields(self) -> list[tuple[str, str]]:
+        """All fields of the query, in order. Bytes that are not UTF-8 are lone surrogates. Raises HttpError."""
+        return parse_query(self._head.query)
+
+    @cached_property
+    def query(self) -> dict[str, str]:
+        """The last value of each field of the query."""
+        return dict(self.query_fields)
+
+    def query_path(self, name: str) -> bytes:
+        """Returns a required field of the query as a path, with the checks of `rest`. Raises HttpError."""
+        if name not in self.query:
+            raise HttpError(400, f"the parameter {name} is required", "invalid")
+        return checked_path(self.query[name].encode("utf-8", "surrogateescape"))
+
+    def cookie(self, name: str) -> str:
+        """Returns the value of a cookie, or ""."""
+        pairs = (pair.strip().partition("=") for pair in self.headers.get("cookie", "").split(";"))
+        return next((value for key, _, value in pairs if key == name), "")
+
+    @property
+    def origin(self) -> str:
+        """The scheme, host and port that the client asked for. The client chooses it, so never send it to others."""
+        return "https://" + self.headers.get("host", "localhost")
+
+    def check_same_origin(self) -> None:
+        """Raises HttpError if another site could have made a browser send this request with its cookies."""
+        headers = self.headers
+        if "sec-fetch-site" in headers:
+            is_foreign = headers["sec-fetch-site"] not in ("same-origin", "none")
+        else:
+            is_foreign = headers.get("origin", self.origin) != self.origin
+        if is_foreign or not (self.is_safe or CLIENT_HEADER in headers):
+            raise HttpError(403, "this request is accepted only from the web client; programs use Basic "
+                                 "authentication or an API key", "permission")
+
+    # --- the body ------------------------------------------------------------------------------------------------
+    async def read(self) -> memoryview:
+        """Returns the next piece of the body, at most MAX_DATA bytes. It is valid until the next call.
+
+        It is empty only when the whole body has arrived. Raises BodyCut.
+        """
+        self._has_read = True
+        try:
+            if self._awaits_continue and self.reply is None:
+                self._awaits_continue = False
+                await self._send_continue()
+            return await self._body.read()
+        except BodyCut:
+            self.is_last = True
+            raise
+
+    async def read_all(self, most_bytes: int = limits.MAX_JSON_BYTES) -> bytes:
+        """Returns a small body, which must arrive within HEAD_LIMIT_S. Raises HttpError or BodyCut."""
+        self._body.deadline = time.monotonic() + limits.HEAD_LIMIT_S
+        body = bytearray()
+        while max(len(body), self.content_length or 0) <= most_bytes:
+            if not (piece := await self.read()):
+                return bytes(body)
+            body += piece
+        raise HttpError(413, f"the body of this request may have at most {most_bytes} bytes", "limit")
+
+    async def json(self, record: type[Record]) -> Record:
+        """Reads the body into a dataclass (fields.py). Raises HttpError or BodyCut."""
+        return read_record(record, await self.read_all())
+
+    async def skip_body(self) -> None:
+        """Reads what the handler has left of the body, so that the next request can be read. Raises BodyCut."""
+        self._body.deadline = time.monotonic() + limits.HEAD_LIMIT_S
+        while await self._body.read():
+            pass
+
+    async def _send_continue(self) -> None:
+        try:
+            self._input.stream.write(b"HTTP/1.1 100 Continue\r\n\r\n")
+            await self._input.stream.drain(limits.HEAD_LIMIT_S, 1)
+        except ConnectionLost:
+            raise BodyCut(400, "the connection ended before the body of the request was sent") from None
+
+    # --- the response --------------------------------------------------------------------------------------------
+    @property
+    def is_untouched(self) -> bool:
+        """Whether nothing of the body was read and no response has begun, so that the handler can run again."""
+        return not self._has_read and self.reply is None
+
+    async def respond(self, status: int, headers: Headers, length: int | None = None) -> Reply:
+        """Begins a response with a body of this length, or of an unknown one. For HEAD, the body is dropped."""
+        assert self.reply is None, "the response has already begun"
+        unread = self._body.left
+        if unread is None or unread > limits.MAX_SKIPPED_BYTES or (unread and self._awaits_continue):
+            self.is_last = True
+        is_chunked = length is None and not self._head.is_http_1_0
+        framing = ["connection: close"] if self.is_last else []
+        if has_body(status) and (is_chunked or length is not None):
+            framing.append("transfer-encoding: chunked" if is_chunked else f"content-length: {length}")
+        self.reply = Reply(self._input, encode_head(status, headers, framing), length, is_chunked=is_chunked,
+                           has_body=has_body(status) and self._head.method != "HEAD",
+                           is_for_browser="sec-fetch-dest" in self.headers)
+        return self.reply
+
+    # --- ending --------------------------------------------------------------------------------------------------
+    def abort(self) -> None:
+        """Closes the connection."""
+        self._input.stream.abort()
+
+    def on_abort(self, callback: Callable[[], None]) -> None:
+        """Calls `callback` once if the connection is lost or aborted during this request, or at once if it was."""
+        if self._input.stream.is_lost:
+            callback()
+        else:
+            self._on_abort.append(callback)
+
+    def connection_lost(self) -> None:
+        """Runs the callbacks of `on_abort`. Only the connection calls this."""
+        callbacks, self._on_abort = self._on_abort, []
+        for callback in callbacks:
+            callback()

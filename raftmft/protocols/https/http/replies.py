@@ -1,0 +1,99 @@
+"""Sends the body of a response, and finds out whether the client has received it.
+
+HTTP has no acknowledgement of a download, but a rule may delete a file once it was downloaded. The server therefore
+infers delivery from what the client does after the last byte:
+
+- It sends another request. It must have read this response first.
+- It closes the connection, and no reset follows. The client's kernel sends a reset if data is left unread.
+- It keeps the connection open, and its TCP has acknowledged everything. The rest may still be in its receive buffer, so
+  the server first waits as long as a slow program needs to read that. A browser reads without delay.
+"""
+
+from __future__ import annotations
+
+import time
+from contextlib import suppress
+
+from raftmft.protocols.https.http import limits
+from raftmft.protocols.https.http.bodies import Input
+from raftmft.protocols.tls import RECORD_BYTES, ConnectionLost, TooSlow
+
+LEAST_QUIET_S, MOST_QUIET_S, BROWSER_QUIET_S = 0.2, 10.0, 1.0
+SLOW_READER_BYTES_PER_S = 16 << 10
+_PATIENCE = limits.STALL_LIMIT_S, int(limits.STALL_LIMIT_S * limits.LEAST_BYTES_PER_S)
+
+
+class Reply:
+    """A response whose body is being sent. All methods but `is_delivered` raise ConnectionLost.
+
+    `length` is None if it is not known. The head is sent together with the first bytes of the body.
+    """
+
+    def __init__(self, source: Input, head: bytes, length: int | None, *, is_chunked: bool, has_body: bool,
+                 is_for_browser: bool) -> None:
+        self._input, self._stream, self._head, self._length = source, source.stream, head, length
+        self._is_chunked, self._has_body, self._is_for_browser = is_chunked, has_body, is_for_browser
+        self._sent = 0
+        self._is_pipelined = False
+        self.is_finished = False
+
+    async def write(self, data: bytes | bytearray | memoryview) -> None:
+        """Sends a part of the body. The caller may reuse its buffer afterwards."""
+        if not data or not self._has_body:
+            return
+        self._sent += len(data)
+        assert self._length is None or self._sent <= self._length, "the body is longer than its Content-Length"
+        before, after = (self._head + b"%x\r\n" % len(data), b"\r\n") if self._is_chunked else (self._head, b"")
+        self._head = b""
+        if self._sent == self._length:
+            self._note_pipelining()
+        if len(data) < RECORD_BYTES:
+            self._stream.write(b"".join((before, data, after)))
+        else:
+            self._stream.write(before)
+            self._stream.write(memoryview(data))
+            self._stream.write(after)
+        await self._stream.drain(*_PATIENCE)
+
+    async def finish(self) -> None:
+        """Ends the body. If a handler returns without this, the connection is cut, so that the client sees an error."""
+        if self.is_finished:
+            return
+        assert self._length in (None, self._sent) or not self._has_body, "the body is shorter than its Content-Length"
+        if rest := self._head + (b"0\r\n\r\n" if self._is_chunked and self._has_body else b""):
+            self._note_pipelining()
+            self._stream.write(rest)
+        self._head, self.is_finished = b"", True
+        await self._stream.drain(*_PATIENCE)
+
+    async def is_delivered(self) -> bool:
+        """Waits for evidence that the client has read the finished response, and returns whether there is any."""
+        if not self.is_finished:
+            return False
+        quiet_s = min(BROWSER_QUIET_S if self._is_for_browser else MOST_QUIET_S,
+                      LEAST_QUIET_S + self._sent / SLOW_READER_BYTES_PER_S)
+        try:
+            while True:
+                was_acknowledged = not self._stream.unacknowledged_bytes()
+                with suppress(TooSlow):
+                    if await self._has_next_request(time.monotonic() + quiet_s):
+                        return True
+                    was_acknowledged = True  # the client has closed its direction
+                await self._stream.wait_until_acknowledged(*_PATIENCE)
+                if was_acknowledged:
+                    return True
+        except ConnectionLost:
+            return False
+
+    async def _has_next_request(self, deadline: float) -> bool:
+        """Waits for another request, or returns False when the client closes its direction. Raises TooSlow."""
+        while self._is_pipelined or not (self._input.buffered or self._input.try_fill()):
+            if len(self._input.buffered) > limits.MAX_HEAD_BYTES or not await self._stream.wait_for_input(deadline):
+                return False
+            if self._is_pipelined:
+                self._input.try_fill()
+        return True
+
+    def _note_pipelining(self) -> None:
+        """Before the last byte is sent: a request that has already arrived proves nothing about this response."""
+        self._is_pipelined = bool(self._input.buffered) or self._input.try_fill()

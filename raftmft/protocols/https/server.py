@@ -1,0 +1,105 @@
+"""The HTTPS connections of one worker, and their certificate."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import resource
+import socket
+import ssl
+from functools import partial
+
+from raftmft.logs.lines import fields
+from raftmft.logs.rate_limit import LimitedLog
+from raftmft.memory_file import memory_file
+from raftmft.protocols.host import Client, Host
+from raftmft.protocols.https.http import limits
+from raftmft.protocols.https.http.connection import Connection
+from raftmft.protocols.https.http.routing import Handler
+from raftmft.protocols.tls import TlsStream
+
+log = logging.getLogger(__name__)
+
+TLS_1_2_CIPHERS = "ECDHE+AESGCM:ECDHE+CHACHA20"
+
+
+class HttpsServer:
+    """Serves the HTTPS connections that the node hands over.
+
+    A connection has no session of its own, because its requests may present different credentials. The node counts it
+    as waiting for a login until its first request has arrived. From then on, the limits of this worker apply.
+    """
+
+    def __init__(self, host: Host, handle: Handler) -> None:
+        self._host, self._handle = host, handle
+        self._certificate = b""
+        self._context: ssl.SSLContext | None = None
+        self._connections: set[Connection] = set()
+        self._is_draining = False
+        self._full = LimitedLog(log)
+        descriptors, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+        self._capacity = min(limits.MAX_CONNECTIONS, descriptors // 2) if descriptors > 0 else limits.MAX_CONNECTIONS
+
+    @property
+    def busy_connections(self) -> int:
+        """The number of connections that are serving a request."""
+        return sum(connection.idle_since is None for connection in self._connections)
+
+    async def serve(self, accepted: socket.socket, client: Client, certificate: bytes) -> None:
+        """Serves a connection until it ends. `certificate` is the current chain with its key, in PEM format."""
+        try:
+            if not self._make_space(client):
+                raise ConnectionRefusedError("this worker has too many connections")
+            stream = TlsStream(self._context_for(certificate))
+            await asyncio.get_running_loop().connect_accepted_socket(lambda: stream, accepted)
+        except OSError as error:
+            log.debug("an HTTPS connection from %s was not served: %s", client.address, error,
+                      extra=fields(address=client.address))
+            accepted.close()
+            self._host.ended_without_login(client)
+            return
+        connection = Connection(stream, client, self._handle, partial(self._host.ended_without_login, client))
+        if self._is_draining:
+            connection.close_when_idle()
+        self._connections.add(connection)
+        try:
+            await connection.serve()
+        finally:
+            self._connections.discard(connection)
+
+    def drain(self) -> None:
+        """Closes each connection once it has answered its current request."""
+        self._is_draining = True
+        for connection in list(self._connections):
+            connection.close_when_idle()
+
+    def _make_space(self, client: Client) -> bool:
+        """Returns whether there is space for another connection, after closing an idle one if necessary."""
+        if len(self._connections) < self._capacity:
+            return True
+        idle = [connection for connection in self._connections if connection.idle_since is not None]
+        if not idle:
+            self._full.say("refused %s: this worker is serving its maximum of %d HTTPS requests", client.address,
+                           self._capacity, extra=fields(address=client.address))
+            return False
+        longest = min(idle, key=lambda connection: connection.idle_since or 0)
+        self._connections.discard(longest)
+        longest.abort()
+        return True
+
+    def _context_for(self, certificate: bytes) -> ssl.SSLContext:
+        if self._context is None or certificate != self._certificate:
+            self._context, self._certificate = server_context(certificate), certificate
+        return self._context
+
+
+def server_context(certificate: bytes) -> ssl.SSLContext:
+    """Returns a context for a chain and key in PEM format. It accepts TLS 1.2, which many partners' programs need."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.minimum_version = ssl.TLSVersion.TLSv1_2
+    context.set_ciphers(TLS_1_2_CIPHERS)
+    context.options |= ssl.OP_NO_RENEGOTIATION
+    context.set_alpn_protocols(["http/1.1"])
+    with memory_file(certificate) as path:
+        context.load_cert_chain(path)
+    return context

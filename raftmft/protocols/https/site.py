@@ -1,0 +1,21 @@
+"""What all routes of the HTTPS port share."""
+
+from __future__ import annotations
+
+from typing import TypeVar
+
+from raftmft.protocols.host import Host
+from raftmft.wire.worker.message import Request
+
+Reply = TypeVar("Reply")
+
+
+class Site:
+    """The worker, and the logins of its HTTPS clients."""
+
+    def __init__(self, host: Host) -> None:
+        self.host = host
+
+    async def ask(self, message: Request[Reply]) -> Reply:
+        """Returns the node's reply. Raises Refused or another RaftmftError."""
+        return await self.host.ask(message)

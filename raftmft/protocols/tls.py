@@ -1,0 +1,286 @@
+"""The server side of a TLS connection, as a stream that one task reads and writes.
+
+asyncio's own TLS transport reports `close_notify`, a bare FIN and a reset alike, and copies content more often. This
+one drives OpenSSL through memory BIOs on a plain transport.
+
+Every wait has a time limit, and no method needs to be cancelled: `abort` makes all of them raise ConnectionLost.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import fcntl
+import socket
+import ssl
+import sys
+import termios
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from typing import cast
+
+RECORD_BYTES = 16 << 10
+"""The most content in one TLS record."""
+BULK_BYTES = 256 << 10
+"""How much is read ahead while `is_bulk`. Otherwise it is one record, so that idle clients cost little memory."""
+MAX_UNSENT_BYTES = 512 << 10
+YIELD_EVERY_BYTES = 1 << 20
+"""Sending lets other tasks run at least this often, even if it never has to wait."""
+ACKNOWLEDGED_POLL_S = 0.05
+_TLS_HANDSHAKE, _TCP_CLOSE = 0x16, 7
+_RECEIVED = memoryview(bytearray(BULK_BYTES))
+"""Shared by all connections, because each copies it into its BIO before the next one reads."""
+
+
+class ConnectionLost(Exception):
+    """The client has gone, was too slow, or was disconnected by this server."""
+
+
+class TooSlow(ConnectionLost):
+    """A time limit has passed. The connection is still open."""
+
+
+class NotTls(ConnectionLost):
+    """The client began with something other than a TLS handshake. The connection is still open."""
+
+
+class TlsStream(asyncio.BufferedProtocol):
+    """One connection. Deadlines are times of `time.monotonic`. `on_lost` is called once, when the socket closes."""
+
+    def __init__(self, context: ssl.SSLContext) -> None:
+        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
+        self._transport: asyncio.Transport
+        self._waiter: asyncio.Future[None] | None = None
+        self._first_byte: int | None = None
+        self._is_reading = self._may_write = True
+        self._is_discarding = self._has_fin = self._has_close_notify = False
+        self._sent_since_yield = 0
+        self.is_bulk = self.is_lost = False
+        self.on_lost: Callable[[], None] = lambda: None
+
+    # --- called by the transport ---------------------------------------------------------------------------------
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast(asyncio.Transport, transport)
+        self._transport.set_write_buffer_limits(MAX_UNSENT_BYTES, MAX_UNSENT_BYTES // 2)
+
+    def get_buffer(self, sizehint: int) -> memoryview:
+        return _RECEIVED if self.is_bulk or self._is_discarding else _RECEIVED[:RECORD_BYTES]
+
+    def buffer_updated(self, nbytes: int) -> None:
+        if self._is_discarding:
+            return
+        if self._first_byte is None:
+            self._first_byte = _RECEIVED[0]
+        self._incoming.write(_RECEIVED[:nbytes])
+        if self._incoming.pending >= (BULK_BYTES if self.is_bulk else RECORD_BYTES):
+            self._is_reading = False
+            self._transport.pause_reading()
+        self._wake()
+
+    def eof_received(self) -> bool:
+        self._has_fin = True
+        self._wake()
+        return True  # the client may still be reading
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._set_lost()
+
+    def pause_writing(self) -> None:
+        self._may_write = False
+
+    def resume_writing(self) -> None:
+        self._may_write = True
+        self._wake()
+
+    # --- receiving -----------------------------------------------------------------------------------------------
+    async def handshake(self, deadline: float) -> None:
+        """Performs the TLS handshake. Raises ConnectionLost."""
+        while self._first_byte is None:
+            await self._await_input(deadline)
+        if self._first_byte != _TLS_HANDSHAKE:
+            raise NotTls("the client does not speak TLS")
+        while True:
+            try:
+                self._tls.do_handshake()
+                return
+            except ssl.SSLWantReadError:
+                pass
+            except ssl.SSLError as error:
+                raise ConnectionLost(f"the TLS handshake failed: {error.reason}") from None
+            finally:
+                self._flush()
+            await self._await_input(deadline)
+
+    async def receive_into(self, buffer: memoryview, deadline: float) -> int:
+        """Fills the beginning of a non-empty buffer, and returns the number of bytes. Raises ConnectionLost.
+
+        It returns 0 after the client's `close_notify`. An end without that raises, since an attacker can cause one.
+        """
+        while not (size := self.try_receive_into(buffer)) and not self._has_close_notify:
+            await self._await_input(deadline)
+        return size
+
+    def try_receive_into(self, buffer: memoryview) -> int:
+        """Like `receive_into`, but returns 0 instead of waiting."""
+        if self.is_lost:
+            raise ConnectionLost("the connection was closed")
+        read, incoming, size, wanted = self._tls.read, self._incoming, 0, len(buffer)
+        try:
+            while size < wanted and not self._has_close_notify and (incoming.pending or self._tls.pending()):
+                count = cast(int, read(wanted - size, buffer[size:]))  # type: ignore[arg-type]
+                self._has_close_notify = not count
+                size += count
+        except ssl.SSLWantReadError:
+            pass
+        except ssl.SSLError as error:
+            self.abort()
+            raise ConnectionLost(f"the client violated the TLS protocol: {error.reason}") from None
+        if self._outgoing.pending:  # the answer to a key update
+            if not self._may_write:
+                self.abort()  # otherwise, a client that does not read could fill the memory with such answers
+            self._flush()
+        return size
+
+    async def wait_for_input(self, deadline: float) -> bool:
+        """Waits until more bytes arrive. Returns False if the client closes its direction. Raises ConnectionLost."""
+        if not self._has_fin:
+            self._resume_reading()
+            await self._wait(deadline)
+        return not self._has_fin
+
+    async def _await_input(self, deadline: float) -> None:
+        if self._has_fin:
+            raise ConnectionLost("the client closed the connection")
+        self._resume_reading()
+        await self._wait(deadline)
+
+    def _resume_reading(self) -> None:
+        if not self._is_reading and not self.is_lost:
+            self._is_reading = True
+            self._transport.resume_reading()
+
+    # --- sending -------------------------------------------------------------------------------------------------
+    def write(self, data: bytes | memoryview) -> None:
+        """Encrypts data, which `drain` then sends. The caller may reuse its buffer. Raises ConnectionLost."""
+        if self.is_lost:
+            raise ConnectionLost("the connection was closed")
+        try:
+            written = self._tls.write(data) if data else 0
+            while written < len(data):
+                written += self._tls.write(memoryview(data)[written:])
+        except ssl.SSLError as error:
+            raise ConnectionLost(f"the TLS connection has failed: {error.reason}") from None
+
+    async def drain(self, patience_s: float, least_bytes: int) -> None:
+        """Sends what was written, and waits while much is unsent. Raises ConnectionLost.
+
+        The client must take at least `least_bytes` in each period of `patience_s`.
+        """
+        self._sent_since_yield += self._outgoing.pending
+        self._flush()
+        if self._may_write and self._sent_since_yield >= YIELD_EVERY_BYTES:
+            self._sent_since_yield = 0
+            await asyncio.sleep(0)
+        while not self._may_write:
+            self._sent_since_yield = 0
+            before, deadline = self.unacknowledged_bytes(), time.monotonic() + patience_s
+            try:
+                while not self._may_write:
+                    await self._wait(deadline)
+            except TooSlow:
+                if before - self.unacknowledged_bytes() < least_bytes:
+                    raise
+
+    async def wait_until_acknowledged(self, patience_s: float, least_bytes: int) -> None:
+        """Waits until the peer's TCP has acknowledged everything. It raises as `drain` does."""
+        before, deadline = self.unacknowledged_bytes(), time.monotonic() + patience_s
+        poll_s = ACKNOWLEDGED_POLL_S / 16
+        while left := self.unacknowledged_bytes():
+            if time.monotonic() >= deadline:
+                if before - left < least_bytes:
+                    raise TooSlow("the client does not take the data")
+                before, deadline = left, time.monotonic() + patience_s
+            with suppress(TooSlow):
+                await self._wait(time.monotonic() + poll_s)
+            poll_s = min(2 * poll_s, ACKNOWLEDGED_POLL_S)
+
+    def unacknowledged_bytes(self) -> int:
+        """Returns how much is buffered here or in the kernel. Raises ConnectionLost, also after a reset."""
+        if self.is_lost:
+            raise ConnectionLost("the connection was closed")
+        connection = self._transport.get_extra_info("socket")
+        try:
+            # After a FIN, the transport does not watch the socket, and would not notice a reset.
+            if self._has_fin and _has_been_reset(connection):
+                raise ConnectionResetError
+            queued = fcntl.ioctl(connection.fileno(), termios.TIOCOUTQ, bytes(4))
+        except (OSError, ValueError):
+            self.abort()
+            raise ConnectionLost("the client reset the connection") from None
+        return self._transport.get_write_buffer_size() + int.from_bytes(queued, sys.byteorder)
+
+    def _flush(self) -> None:
+        if self._outgoing.pending and not self.is_lost and not self._transport.is_closing():
+            self._transport.write(self._outgoing.read())
+
+    # --- ending --------------------------------------------------------------------------------------------------
+    def write_plain(self, data: bytes) -> None:
+        """Sends data without encryption, to a client that does not speak TLS."""
+        if not self.is_lost:
+            self._transport.write(data)
+
+    async def close(self, linger_s: float) -> None:
+        """Sends `close_notify`, and discards input until the client closes too, for at most `linger_s`.
+
+        Closing a socket with unread input resets the connection, which could discard the last reply.
+        """
+        if self.is_lost or self._transport.is_closing():
+            return
+        with suppress(ssl.SSLError):
+            self._tls.unwrap()
+        self._flush()
+        self._is_discarding, deadline = True, time.monotonic() + linger_s
+        with suppress(ConnectionLost, OSError):
+            self._transport.write_eof()
+            while await self.wait_for_input(deadline):
+                pass
+        self.abort()
+
+    def abort(self) -> None:
+        """Closes the connection without `close_notify`, and discards what has not reached the kernel."""
+        if not self.is_lost:
+            self._transport.abort()
+            self._set_lost()
+
+    def _set_lost(self) -> None:
+        if not self.is_lost:
+            self.is_lost = True
+            self._wake()
+            self.on_lost()
+
+    async def _wait(self, deadline: float) -> None:
+        """Waits for any change of the connection's state."""
+        if self.is_lost:
+            raise ConnectionLost("the connection was closed")
+        left_s = deadline - time.monotonic()
+        if left_s <= 0:
+            raise TooSlow("the client was too slow")
+        loop = asyncio.get_running_loop()
+        self._waiter = loop.create_future()
+        timer = loop.call_later(max(left_s, 0.001), self._wake)
+        try:
+            await self._waiter
+        finally:
+            timer.cancel()
+            self._waiter = None
+        if self.is_lost:
+            raise ConnectionLost("the connection was closed")
+
+    def _wake(self) -> None:
+        if self._waiter is not None and not self._waiter.done():
+            self._waiter.set_result(None)
+
+
+def _has_been_reset(connection: socket.socket) -> bool:
+    return connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1)[0] == _TCP_CLOSE
