@@ -128,7 +128,7 @@ class TlsStream(asyncio.BufferedProtocol):
         read, incoming, size, wanted = self._tls.read, self._incoming, 0, len(buffer)
         try:
             while size < wanted and not self._has_close_notify and (incoming.pending or self._tls.pending()):
-                count = cast(int, read(wanted - size, buffer[size:]))  # type: ignore[arg-type]
+                count = cast(int, read(wanted - size, buffer[size:]))
                 self._has_close_notify = not count
                 size += count
         except ssl.SSLWantReadError:

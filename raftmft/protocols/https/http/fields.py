@@ -60,12 +60,14 @@ def read_record(record: type[Record], body: bytes) -> Record:
     return record(**given)
 
 
-def _has_type(value: Any, kind: type) -> bool:
+def _has_type(value: object, kind: type) -> bool:
     if type(value) is not kind:
         return False
-    if kind is str:  # JSON can spell a lone surrogate, which cannot be encoded
-        return bool(value.encode("utf-8", "replace").decode() == value)
-    return all(_has_type(item, str) for item in value) if kind is list else abs(value) <= MAX_INTEGER
+    if isinstance(value, str):  # JSON can spell a lone surrogate, which cannot be encoded
+        return value.encode("utf-8", "replace").decode() == value
+    if isinstance(value, list):
+        return all(_has_type(item, str) for item in value)
+    return isinstance(value, int) and abs(value) <= MAX_INTEGER
 
 
 def schema_of(record: type) -> dict[str, Any]:
