@@ -168,8 +168,8 @@ class FailureReporter:
             reason, message = reason_of(error), message_of(error)
         elif is_aborted:
             reason, message = "error", "the client reported that it could not send the whole file"
-        elif self._user.end_reason:
-            reason, message = LOST, f"the session ended before the upload was complete: {self._user.end_reason}"
+        elif end_reason := self._user.login.end_reason:
+            reason, message = LOST, f"the session ended before the upload was complete: {end_reason}"
         elif isinstance(error, Refused):
             reason, message = LOST, "the session ended before the upload was complete"
         else:
@@ -181,8 +181,8 @@ class FailureReporter:
         if report is None:
             return
         self._link.notify(report)
-        self._user.failures += 1
-        if self._user.failures % MAX_UNCONFIRMED == 0:
+        self._user.login.failures += 1
+        if self._user.login.failures % MAX_UNCONFIRMED == 0:
             with suppress(RaftmftError):
                 await self._link.request(ConfirmFailures())
 

@@ -55,7 +55,7 @@ class InlineRegistry:
         self.is_on = False
         self.bytes = 0
         self.by_session: dict[int, dict[InlineHandle, InlineUploads]] = {}
-        """Each login's handles, oldest first, with their channels. A login without any has no entry."""
+        """The handles of each `upload_group`, oldest first, with their channels. A group without any has no entry."""
 
     def tick(self) -> None:
         """Starts to register the uploads that have reached MAX_AGE_S. Called several times per second."""
@@ -79,7 +79,7 @@ class InlineUploads:
         registry, user = self._registry, self._user
         if not (registry.is_on and how.write and how.create) or how.exclusive or how.append:
             return None
-        open_uploads = len(user.uploads()) + len(registry.by_session.get(user.id, ()))
+        open_uploads = len(user.uploads()) + len(registry.by_session.get(user.upload_group, ()))
         # Without truncation, the open may have to join another upload (sharing.py).
         if open_uploads >= (MAX_PER_SESSION if how.truncate else 1):
             return None
@@ -87,7 +87,7 @@ class InlineUploads:
         if prepared is None:
             return None
         handle = InlineHandle(prepared.target, path, prepared.max_size, readable=how.read)
-        registry.by_session.setdefault(user.id, {})[handle] = self
+        registry.by_session.setdefault(user.upload_group, {})[handle] = self
         return handle
 
     def try_write(self, handle: InlineHandle, offset: int, data: memoryview) -> bool:
@@ -116,7 +116,7 @@ class InlineUploads:
 
     def of_login(self) -> Collection[InlineHandle]:
         """Returns the inline uploads of all channels of the login, oldest first."""
-        return self._registry.by_session.get(self._user.id, ())
+        return self._registry.by_session.get(self._user.upload_group, ())
 
     async def look(self, path: Path, *, follow: bool) -> tuple[Found, InlineHandle | None]:
         """Like `Lookup.look`, and also returns the login's latest inline upload to the path."""
@@ -179,7 +179,7 @@ class InlineUploads:
         If the call is cancelled, the registration continues.
         """
         if handle in self.of_login():
-            await asyncio.shield(self._registry.by_session[self._user.id][handle].begin_registration(handle))
+            await asyncio.shield(self._registry.by_session[self._user.upload_group][handle].begin_registration(handle))
         if handle.ordinary is None:
             raise handle.failure or RaftmftError("the upload has ended")
         return handle.ordinary
@@ -189,7 +189,7 @@ class InlineUploads:
 
         Raises RaftmftError if the cluster did not answer, so that the caller does not wait for it a second time.
         """
-        handles = self._registry.by_session.get(self._user.id)
+        handles = self._registry.by_session.get(self._user.upload_group)
         if handles:
             latest = next(reversed(handles))
             await asyncio.shield(handles[latest].begin_registration(latest))
@@ -200,7 +200,7 @@ class InlineUploads:
         """Returns the task that registers an upload of this channel, after the login's older ones."""
         if handle.registration is None:
             older = []
-            for other, channel in self._registry.by_session[self._user.id].items():
+            for other, channel in self._registry.by_session[self._user.upload_group].items():
                 if other is handle:
                     break
                 older.append((other, channel.begin_registration(other)))
@@ -246,9 +246,9 @@ class InlineUploads:
 
     def _forget(self, handle: InlineHandle) -> None:
         handle.is_inline = False
-        handles = self._registry.by_session.get(self._user.id)
+        handles = self._registry.by_session.get(self._user.upload_group)
         if handles is not None and handles.pop(handle, None) is not None:
             self._registry.bytes -= handle.size
             handle.data = bytearray()
             if not handles:
-                del self._registry.by_session[self._user.id]
+                del self._registry.by_session[self._user.upload_group]

@@ -3,11 +3,14 @@
 A login may have several channels, each with its own FileSession and handles. Uploads belong to the login, because all
 its channels see its unpublished bytes (docs/contract.md, "What each session sees of a name"). Only the node knows which
 name leads to which upload, since other sessions may rename it.
+
+A protocol whose requests are independent of each other gives each one an `IsolatedSession`.
 """
 
 from __future__ import annotations
 
 import asyncio
+import itertools
 import re
 from collections.abc import Iterable
 from typing import TypedDict
@@ -29,6 +32,8 @@ class UserSession:
 
     def __init__(self, number: int, user: str, uid: int, address: str, budget: Budget) -> None:
         self.id, self.user, self.uid, self.address = number, user, uid, address
+        self.upload_group = number
+        """The file sessions with the same number see each other's unpublished uploads."""
         self.user_bytes = user.encode("utf-8", "replace")
         self.owner_bytes = re.sub(r"\s", "_", user).encode("utf-8", "replace")
         """The user's name in listings, whose columns are separated by spaces."""
@@ -39,6 +44,11 @@ class UserSession:
         """Why this server is ending the session, or "" if it is not."""
         self.failures = 0
         """The number of failed operations that were reported to the node."""
+
+    @property
+    def login(self) -> UserSession:
+        """The whole login, which has the current `end_reason` and `failures`."""
+        return self
 
     @property
     def about(self) -> SessionFields:
@@ -73,3 +83,36 @@ class UserSession:
             if upload is not None:
                 upload.is_removed = True
                 upload.saves.changed.notify_all()
+
+
+class IsolatedSession(UserSession):
+    """A part of a login that sees only its own uploads. The login lists them too, so that they are checkpointed."""
+
+    _groups = itertools.count(-1, -1)
+
+    def __init__(self, login: UserSession, budget: Budget) -> None:
+        super().__init__(login.id, login.user, login.uid, login.address, budget)
+        self._login, self.ended = login, login.ended
+        self.upload_group = next(self._groups)
+
+    @property
+    def login(self) -> UserSession:
+        """The login that this is a part of."""
+        return self._login
+
+    def opened(self, upload: Upload) -> None:
+        """Records an upload that has begun."""
+        super().opened(upload)
+        self.login.opened(upload)
+
+    def closed(self, upload: Upload) -> None:
+        """Forgets an upload that has ended."""
+        super().closed(upload)
+        self.login.closed(upload)
+
+    def removed(self, ids: Iterable[int]) -> None:
+        """Like `UserSession.removed`. The uploads of other parts are revoked, and fail at their next step."""
+        own = [self._uploads[number] for number in ids if number in self._uploads]
+        super().removed([upload.id for upload in own])
+        for upload in own:
+            self.login.closed(upload)

@@ -94,6 +94,7 @@ from raftmft.node.host.full_disk import FullDiskWait
 from raftmft.node.host.settings import Settings
 from raftmft.node.host.sockets import Listeners
 from raftmft.node.host.spare import SpareUpdater
+from raftmft.node.https.services import HttpsServices
 from raftmft.node.keys.clusterkeys import ClusterKeys
 from raftmft.node.keys.hostkeys import HostKeys
 from raftmft.node.keys.vault import Vault
@@ -289,7 +290,7 @@ class Components:
                                self.keys.authority_key, self.contexts, now_ms)
         self.address = Address(self.settings, self.roster, self.epoch, lambda: self.state.machine.settings.level)
         self.logins = Logins(self.state, self.epoch, self.me, self.keys.present,
-                             lambda user: self.limit_waiter.wait(user))
+                             lambda user, login: self.limit_waiter.wait(user, login))
         in_use = InUse(self.state.machine.uploads.is_live, self.state.machine.namespace.is_current, self.fetcher.read)
         self.chunks = Chunks(self.me, self.storage, self.replicator, self.fetcher, self.repairer, self.view.storing,
                              self.view.replicas, self.coverage, self.view.write_quorum, self.deduplicator, in_use,
@@ -328,9 +329,10 @@ class Components:
         inline_uploads = InlineUploads(self.state, self.epoch, self.chunks,
                                        lambda: self.view.can_store(self.space.takes), self.view.has_witness)
         self.failures = Failures(self.state.machine, self.epoch, self.me)
+        self.https_services = HttpsServices(self.state, self.epoch, self.me, self.logins, self.bandwidth)
         self.dispatch = Dispatch(self.epoch, self.logins, self.files, self.chunks, self.bandwidth, self._greet,
                                  lambda: self.worker_settings.settled(), self.local_opens, inline_uploads,
-                                 self.failures)
+                                 self.failures, self.https_services.handlers)
         self.board = self.replica.lease.host = Board(self.state, self._wants_lease)
         self.workers = Workers(self.settings.worker_count, self.dispatch.handle, self._worker_gone,
                                lambda start: f"worker{self.run_name}x{start}",

@@ -137,7 +137,7 @@ class NameChanges:
             raise Refuse(Code.IS_A_DIRECTORY, f"{text_of(name)} is a directory")
         # If the file has another name, uploads that overwrite it continue.
         is_last = resolved.kind == FILE and self._namespace.count_names(resolved.inode) == 1
-        gone = set(self._uploads.of_session_at(principal.session, parent, name, resolved.inode if is_last else 0))
+        gone = set(self._uploads.own_at(principal.session, parent, name, resolved.inode if is_last else 0))
         partial = self._partials.drop(principal.uid, parent, name)
         if partial is not None and partial.upload:
             gone.add(partial.upload)
@@ -232,7 +232,7 @@ class NameChanges:
     def _rename_partial(self, command: Rename, principal: Principal, source: tuple[int, bytes],
                         target: tuple[int, bytes], is_target_published: bool) -> None:
         # Only the writing session can rename an unpublished file. Other sessions cannot, even those of the same user.
-        uploads = self._uploads.of_session_at(principal.session, *source, 0)
+        uploads = self._uploads.own_at(principal.session, *source, 0)
         if not uploads:
             raise not_found(command.source)
         if source == target:

@@ -23,7 +23,7 @@ from typing import Any, NamedTuple
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers, Path
-from raftmft.core.features import FIFTH, SECOND
+from raftmft.core.features import ELEVENTH, FIFTH, SECOND
 from raftmft.core.fs.commands import BeginUpload, Checkpoint, EndUpload
 from raftmft.core.fs.namespace import FILE, FILE_MODE, LINK, PERMISSION_BITS, S_IFREG, Namespace, Resolved, not_found
 from raftmft.core.fs.partials import Partials
@@ -32,6 +32,7 @@ from raftmft.core.identity.access.rights import OVERWRITE, READ, WRITE, need
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import path_text, text_of
 from raftmft.core.outcome import Code
+from raftmft.core.protocols import HTTPS
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
 
@@ -170,7 +171,7 @@ class Uploads:
         if is_exclusive and self._settings.level >= SECOND:
             self._check_unwritten(parent, name)
         elif is_exclusive or (partial is None and not command.create):
-            is_own = bool(self.of_session_at(principal.session, parent, name, 0))
+            is_own = bool(self.own_at(principal.session, parent, name, 0))
             if is_own and is_exclusive:
                 raise Refuse(Code.EXISTS, f"{text_of(name)} is being written by this session")
             if not is_own and not is_exclusive:
@@ -278,6 +279,17 @@ class Uploads:
             "SELECT id FROM uploads WHERE session = ? AND ((file = 0 AND parent = ? AND name = ?) OR "
             "(file > 0 AND file = +?)) ORDER BY id", (session, parent, name, file))
         return [row[0] for row in rows]
+
+    def own_at(self, session: int, parent: int, name: bytes, file: int) -> list[int]:
+        """Like `of_session_at`, for a command that treats the session's uploads as files that exist already.
+
+        An HTTPS session has none of those, because its requests are as independent of each other as separate sessions.
+        """
+        uploads = self.of_session_at(session, parent, name, file)
+        if uploads and self._settings.level >= ELEVENTH and self._state.db.execute(
+                "SELECT 1 FROM sessions WHERE id = ? AND protocol = ?", (session, HTTPS)).fetchone():
+            return []
+        return uploads
 
     def _check_unwritten(self, parent: int, name: bytes) -> None:
         """Raises Refuse(EXISTS) if any session is writing a new file with this name."""

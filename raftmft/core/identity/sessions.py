@@ -3,6 +3,10 @@
 A session ends at logout, when its member dies or restarts (`expire`), when an administrator ends it or bans its
 address, or when its user is removed or disabled through a configuration change. Its uploads end with it and leave their
 durable prefixes as partial uploads. Its open reads remain until their ends are reported (fs/opens.py).
+
+One HTTPS client has a session on each worker that serves it. The session limits therefore count all HTTPS sessions of
+one credential and client host as one. A session of a link belongs to a visitor, so it counts only toward the cluster's
+limit, and is not its owner's last login.
 """
 
 from __future__ import annotations
@@ -36,7 +40,7 @@ from raftmft.core.identity.credentials.totp import Totp
 from raftmft.core.identity.session_protocols import remember_ending
 from raftmft.core.options import SESSIONS_KEY, Options
 from raftmft.core.outcome import Code
-from raftmft.core.protocols import NOT_ALLOWED, PROTOCOLS, SFTP
+from raftmft.core.protocols import HTTPS, NOT_ALLOWED, PROTOCOLS, SFTP
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
@@ -46,6 +50,10 @@ WORKER_DIED = "worker died"
 _ROW = """SELECT s.id, s.member, s.epoch, u.name, s.address, s.method, s.started_ms, {client}, {protocol}
     FROM sessions s JOIN users u ON u.uid = s.uid"""
 _OF_GROUP = "CROSS JOIN users USING (uid) CROSS JOIN memberships ON user = name WHERE of_group = ?"
+LINK_SOURCE = "link:"
+_CLIENT = (f"CASE protocol WHEN '{HTTPS}' THEN uid || ' ' || source || ' ' || rtrim(address, '0123456789') "
+           "ELSE id END")
+"""What the session limits count. `reached_limit` builds the same text for a login."""
 Ids = list[int]
 
 
@@ -80,6 +88,7 @@ class Sessions:
         self._profiles, self._options, self._brute_force = profiles, options, brute_force
         self._state, self._uploads, self._opens, self._bans, self._audit = state, uploads, opens, bans, audit
         self._totp, self.proofs = totp, KeyAuthorization(state)
+        totp.end_password_sessions = self.end_by_password
         self.handlers: Handlers = {
             TotpTry: self.attempt, Login: self.login, LoginRefused: self.login_refused, Logout: self.logout,
             ClientLogin: self.login, ProtocolLogin: self.login, SessionKill: self.kill, BanAdd: self.ban,
@@ -130,10 +139,10 @@ class Sessions:
         """Returns the number of live sessions that a user has on all members."""
         return int(self._state.db.execute("SELECT count(*) FROM sessions WHERE uid = ?", (uid,)).fetchone()[0])
 
-    def reached_limit(self, user: str) -> tuple[str, set[str]]:
+    def reached_limit(self, user: str, login: Login | TotpTry | None = None) -> tuple[str, set[str]]:
         """Returns a message for the session limit that the user has reached, and the members with sessions under it.
 
-        The message is "" if the user may start another session.
+        The message is "" if the user may start another session, or may start that of `login` if one is given.
         """
         profile, db = self._profiles.get(user), self._state.db
         if profile is None:
@@ -144,11 +153,23 @@ class Sessions:
                   *((f"the group {name}", terms.get("max_sessions"), _OF_GROUP, name)
                     for name, terms in profile.groups.items()),
                   ("the cluster", self._options.get(SESSIONS_KEY), "WHERE id > ?", 0)]
-        for whose, most, which, value in limits:
-            if most:
-                counts = dict(db.execute(f"SELECT member, count(*) FROM sessions {which} GROUP BY member", (value,)))
-                if sum(counts.values()) >= most:
-                    return f"{whose} has its {most} sessions already; end one first", set(counts)
+        client, is_link = None, False
+        if isinstance(login, ProtocolLogin) and login.protocol == HTTPS:
+            client = f"{uid} {login.source} {clipped(login.address).rstrip('0123456789')}"
+            is_link = login.source.startswith(LINK_SOURCE)
+        has_sources = self._profiles.catalog.level >= ELEVENTH
+        for whose, most, which, value in limits[-1:] if is_link else limits:
+            if not most:
+                continue
+            if has_sources and whose != "the cluster":
+                which += f" AND source NOT LIKE '{LINK_SOURCE}%'"
+            counted = _CLIENT if has_sources else "id"
+            count, has_client = db.execute(
+                f"SELECT count(DISTINCT {counted}), max({counted} = ?) FROM sessions {which}",
+                (client, value)).fetchone()
+            if count >= most and not has_client:
+                members = db.execute(f"SELECT DISTINCT member FROM sessions {which}", (value,))
+                return f"{whose} has its {most} sessions already; end one first", {member for member, in members}
         return "", set()
 
     # --- apply ---------------------------------------------------------------------------------------------------
@@ -161,8 +182,9 @@ class Sessions:
             raise Refuse(Code.PERMISSION, NOT_ALLOWED)
         address, method = clipped(command.address), clipped(command.method, 64)
         description = method
-        if isinstance(command, ProtocolLogin) and command.source:
-            kind, _, source_id = command.source.partition(":")
+        source = command.source if isinstance(command, ProtocolLogin) else ""
+        if source:
+            kind, _, source_id = source.partition(":")
             if kind not in self.source_checks:
                 raise Refuse(Code.INVALID, "the kind of credential is unknown")
             self.source_checks[kind](uid, source_id)
@@ -171,8 +193,9 @@ class Sessions:
             if decision.problem:
                 raise Refuse(Code.PERMISSION, decision.problem)
             description = clipped(f"{method} {decision.description}")
-        self._totp.use(uid, command.step)
-        self._brute_force.forgive(command.address, command.user)
+        if not source:  # a link or an API key needs no code, and must not excuse guesses at the user's password
+            self._totp.use(uid, command.step)
+            self._brute_force.forgive(command.address, command.user)
         state.db.execute("INSERT INTO sessions (id, member, epoch, uid, address, method, started_ms) "
                          "VALUES (?,?,?,?,?,?,?)",
                          (state.index, command.member, command.epoch, uid, address, method, state.now_ms))
@@ -181,7 +204,7 @@ class Sessions:
                              (protocol, command.source, state.index))
         self._audit.record("login", user=command.user, member=command.member, address=address, session=state.index,
                            target=description)
-        if self._is_level_10:
+        if self._is_level_10 and not source.startswith(LINK_SOURCE):
             state.db.execute("INSERT OR REPLACE INTO last_logins VALUES (?,?,?)", (uid, state.now_ms, address))
         if isinstance(command, ClientLogin):
             client = clipped(command.client, MAX_CLIENT_CHARS)
@@ -216,7 +239,7 @@ class Sessions:
             raise Refuse(Code.STALE_CREDENTIAL, "the user's password or keys changed meanwhile; log in again")
         if why := self._profiles.of(command.user).denial_reason(command.address, state.now_ms):
             raise Refuse(Code.PERMISSION, why)
-        if why := self.reached_limit(command.user)[0]:
+        if why := self.reached_limit(command.user, command)[0]:
             raise Refuse(Code.LIMIT, why)
         return uid, bool(read_only)
 
@@ -282,6 +305,16 @@ class Sessions:
         """Ends the sessions that began with a credential that is being revoked, and returns their ids."""
         rows = self._state.db.execute(
             "SELECT id FROM sessions WHERE source = +? AND source != '' ORDER BY id", (source,)).fetchall()
+        for (session,) in rows:
+            self._leave(session_of(self._state, session), "session_killed", why)
+        return [row[0] for row in rows]
+
+    def end_by_password(self, uid: int, why: str) -> Ids:
+        """Ends a user's HTTPS sessions that stand in for a password check, and returns their ids."""
+        if self._profiles.catalog.level < ELEVENTH:
+            return []
+        rows = self._state.db.execute("SELECT id FROM sessions WHERE uid = ? AND protocol = ? AND source = '' "
+                                      "ORDER BY id", (uid, HTTPS)).fetchall()
         for (session,) in rows:
             self._leave(session_of(self._state, session), "session_killed", why)
         return [row[0] for row in rows]

@@ -136,7 +136,7 @@ class Users:
         return {"uid": uid}
 
     def set(self, command: UserSet) -> dict[str, Any]:
-        """Changes the fields that are not None. Live sessions continue under the new limits."""
+        """Changes the fields that are not None. Sessions continue, except those that cache the password."""
         user = self._known(command.name)
         _check_limits(command.quota_bytes or 0, command.max_sessions or 0)
         columns: dict[str, Any] = {}
@@ -156,7 +156,8 @@ class Users:
             self._state.db.execute(f"UPDATE users SET {', '.join(f'{column}=?' for column in columns)} WHERE uid=?",
                                    (*columns.values(), user.uid))
         self._audit.admin(f"user set {user.name}: {words or 'nothing'}", actor=command.actor)
-        return {}
+        ended = self._sessions.end_by_password(user.uid, "password changed") if "password_hash" in columns else []
+        return {"sessions": ended} if ended else {}
 
     def remove(self, command: UserRemove) -> dict[str, Any]:
         """Ends the user's sessions, and removes the user and their home. Files that they uploaded to folders remain."""
@@ -226,7 +227,10 @@ class Users:
             for line, fingerprint, limits in map(parse_key_line, fields["keys"]):  # accepts expired keys from exports
                 db.execute("INSERT OR IGNORE INTO user_keys VALUES (?,?,?,?,?,?)",
                            (uid, fingerprint, line, self._state.now_ms, ",".join(limits.sources), limits.expires_ms))
-        return self._sessions.end_all_of(uid, "user disabled") if fields.get("enabled") is False else []
+        if fields.get("enabled") is False:
+            return self._sessions.end_all_of(uid, "user disabled")
+        has_new_password = not is_new and fields.keys() & {"password_hash", "directory"}
+        return self._sessions.end_by_password(uid, "password changed") if has_new_password else []
 
     def _insert_key(self, uid: int, fingerprint: str, line: str, limits: KeyRestrictions) -> None:
         now_ms = self._state.now_ms

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Any
 
@@ -47,22 +47,31 @@ log = logging.getLogger(__name__)
 SETTLE_LIMIT_S = 4.0
 
 
+def register_session(worker: Worker, bandwidth: Bandwidth, session: int, user: str, address: str) -> None:
+    """Lets a worker use a session whose login is committed."""
+    meters.LOGINS_OK.inc()
+    worker.sessions[session] = user
+    worker.addresses[session] = address
+    bandwidth.entered(worker, user)
+
+
 class Dispatch:
     """Handles the messages from all workers.
 
     `greeting` returns the reply to a worker's Hello. `settled` waits until all workers use the current settings.
+    `others` are further objects with `@handles` methods.
     """
 
     def __init__(self, epoch: Epoch, logins: Logins, files: Files, chunks: Chunks, bandwidth: Bandwidth,
                  greeting: Callable[[Worker], Greeting], settled: Callable[[], Awaitable[None]],
                  local_opens: LocalOpens | None = None, inline_uploads: InlineUploads | None = None,
-                 failures: Failures | None = None) -> None:
+                 failures: Failures | None = None, others: Sequence[object] = ()) -> None:
         self._epoch, self._logins, self._files, self._chunks = epoch, logins, files, chunks
         self._greeting, self._settled, self._bandwidth = greeting, settled, bandwidth
         self.operations = 0
         """The number of client requests, as reported by the workers."""
         self._local_opens, self._failures = local_opens, failures
-        self._routes = Routes(self, files, chunks, bandwidth, local_opens, inline_uploads, failures)
+        self._routes = Routes(self, files, chunks, bandwidth, local_opens, inline_uploads, failures, *others)
 
     def handle(self, worker: Worker, reply: Responder[Any]) -> None:
         """Begins to serve a message. The link reports Rejected and any other RaftmftError to the worker."""
@@ -143,14 +152,10 @@ class Dispatch:
 
     def _entered(self, worker: Worker, user: str, value: dict[str, Any], request: LogIn | LogInByPassword) -> LoggedIn:
         """Registers the session that the state machine has begun. `value` is the outcome of its Login command."""
-        meters.LOGINS_OK.inc()
         user = value.get("user", user)  # an LDAP account may differ in case from the name that was typed
-        session = value["session"]
-        worker.sessions[session] = user
-        worker.addresses[session] = request.address
         worker.half_open.pop(request.connection, None)
-        self._bandwidth.entered(worker, user)
-        return LoggedIn(session, value["uid"])
+        register_session(worker, self._bandwidth, value["session"], user, request.address)
+        return LoggedIn(value["session"], value["uid"])
 
     @handles
     async def _session_end(self, worker: Worker, request: EndSession) -> None:

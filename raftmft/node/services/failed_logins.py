@@ -16,7 +16,12 @@ from raftmft.node.errors import Rejected
 from raftmft.node.host.clock import now_ms
 from raftmft.node.services.batches import Batcher
 
-WRONG = frozenset({"unknown user", "disabled", "wrong password", "wrong one-time code", "no key of this user"})
+NO_SECOND_FACTOR = "password without second factor"
+"""It counts as a failure, because otherwise the delays would reveal that the password was correct."""
+WRONG_SECRET = "unknown credential: "
+"""The prefix of the reason for a guessed API key or other token."""
+WRONG = frozenset({"unknown user", "disabled", "wrong password", "wrong one-time code", "no key of this user",
+                   NO_SECOND_FACTOR})
 """The refusals that count as failed logins. A client that authenticates and then hits a limit is not counted."""
 BY_DIRECTORY = "directory: "
 """The prefix of the reasons for which an LDAP directory refuses a user regardless of credentials. These count too."""
@@ -37,7 +42,8 @@ class FailedLogins:
 
     def refused(self, user: str, address: str, reason: str) -> None:
         """Records a refused login if it counts as a failed attempt."""
-        if (reason in WRONG or reason.startswith(BY_DIRECTORY)) and self._brute_force.network_of(address):
+        is_guess = reason in WRONG or reason.startswith((BY_DIRECTORY, WRONG_SECRET))
+        if is_guess and self._brute_force.network_of(address):
             self._unreported.add((address, user[:64]))
 
     async def delay(self, user: str, address: str) -> None:

@@ -16,6 +16,7 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -23,9 +24,9 @@ import trio
 from argon2 import PasswordHasher, Type
 
 from raftmft.core.commands import ClientLogin, Login, LoginRefused
-from raftmft.core.features import TENTH
+from raftmft.core.features import ELEVENTH, TENTH
 from raftmft.core.identity.access.fields import USER
-from raftmft.core.identity.commands import PasswordChange
+from raftmft.core.identity.commands import PasswordChange, ProtocolLogin, ProtocolLoginRefused
 from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.identity.credentials.password_policy import MUST_CHANGE, problem_of
 from raftmft.core.identity.credentials.saslprep import decomposed, password_forms, password_of
@@ -33,6 +34,7 @@ from raftmft.core.identity.credentials.user_certificates import is_certificate
 from raftmft.core.identity.sessions import MAX_CLIENT_CHARS
 from raftmft.core.options import KINDS_KEY, LENGTH_KEY, Options
 from raftmft.core.outcome import Code
+from raftmft.core.protocols import HTTPS, SFTP
 from raftmft.errors import OutcomeUnknown
 from raftmft.logs.lines import fields
 from raftmft.node import meters
@@ -44,6 +46,7 @@ from raftmft.node.keys.hashes import password_matches
 from raftmft.node.keys.vault import Vault
 from raftmft.node.services.batches import Batcher
 from raftmft.node.services.failed_logins import BY_DIRECTORY, FailedLogins
+from raftmft.node.services.recent_passwords import RecentPasswords
 from raftmft.node.services.totp import DIGITS, Codes
 from raftmft.node.state import ReplicatedState
 from raftmft.node.tenants.proposing import arrange
@@ -77,7 +80,7 @@ class Logins:
     """
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, member: str, cluster_key: Callable[[], bytes],
-                 limit_waiter: Callable[[str], Awaitable[None]] | None = None) -> None:
+                 limit_waiter: Callable[[str, Login | None], Awaitable[None]] | None = None) -> None:
         self._limit_waiter, self._failed_logins = limit_waiter, FailedLogins(state.machine, epoch)
         self._state, self._epoch, self._member = state, epoch, member
         vault = Vault(state, epoch, cluster_key)
@@ -85,7 +88,8 @@ class Logins:
         self.directories = Directories(state, vault, partial(arrange, epoch))
         self._threads = trio.CapacityLimiter(MAX_VERIFYING)
         self._waiting: Counter[str] = Counter()  # by the client's host
-        self._refused: dict[tuple[str, str, str], int] = {}
+        self._recent = RecentPasswords()
+        self._refused: dict[tuple[str, str, str, str], int] = {}  # by protocol, host, user and reason
         self.refused_count = 0
         """The number of logins that this node has refused since it started."""
         self._refusals: Batcher[None] = Batcher(self._commit_refusals, delay_s=1.0, most_at_once=1, most_waiting=1)
@@ -136,37 +140,45 @@ class Logins:
         credential = await self._proven(user, password, address)
         return Verdict(credential, self.codes.is_needed(user) if credential else self.codes.is_used)
 
-    async def _proven(self, user: str, password: str, address: str) -> int:
+    async def check_repeated(self, user: str, password: str, address: str) -> int:
+        """Like `_proven`, for an HTTPS client, which sends its password with every request. Needs a barrier first."""
+        return await self._proven(user, password, address, HTTPS)
+
+    async def _proven(self, user: str, password: str, address: str, protocol: str = SFTP) -> int:
         """Returns the user's credential number. For a wrong password, records the refusal and returns 0."""
         await self._failed_logins.delay(user, address)
         if self.directories.is_responsible_for(user):
-            return await self._proven_to_directory(user, password, address)
+            return await self._proven_to_directory(user, password, address, protocol)
         host, waiting = address.rpartition(":")[0], self._waiting.total()
         if waiting >= MAX_WAITING and (self._waiting[host] or waiting >= MAX_ADDRESSES_WAITING):
-            self.refused(user, address, "too many logins at once")
+            self.refused(user, address, "too many logins at once", protocol)
             raise Rejected(Code.LIMIT, "too many logins at once; try again")
         row = self._state.machine.users.get(user)
         known = row is not None and row.enabled
         stored = (row.password_hash if row is not None and known else None) or DUMMY_HASH
         self._waiting[host] += 1
         try:
-            right = await trio.to_thread.run_sync(verify, stored, password, limiter=self._threads)
+            hashing = partial(trio.to_thread.run_sync, verify, stored, password, limiter=self._threads)
+            right = await (hashing() if protocol == SFTP
+                           else self._recent.result((user, host, stored, password), hashing))
         finally:
             self._waiting[host] -= 1
             self._waiting += Counter()  # removes the hosts whose count is zero
         if row is not None and known and row.password_hash and right:
             return row.credential
-        self.refused(user, address, "unknown user" if row is None else "disabled" if not known else "wrong password")
+        reason = "unknown user" if row is None else "disabled" if not known else "wrong password"
+        self.refused(user, address, reason, protocol)
         return 0
 
-    async def _proven_to_directory(self, user: str, password: str, address: str) -> int:
+    async def _proven_to_directory(self, user: str, password: str, address: str, protocol: str) -> int:
         typed = password.encode("utf-8", "surrogatepass")
         vouched = await self.directories.authenticate(user, typed if len(typed) <= MAX_PASSWORD_BYTES else b"", address)
         credential = await self.directories.follow(user, vouched, may_add=vouched.entry.is_proven)
         row = self._state.machine.users.get(user)
         if vouched.entry.is_proven and row is not None and row.enabled:
             return credential
-        self.refused(user, address, _problem(vouched) or ("disabled" if vouched.entry.is_proven else "wrong password"))
+        reason = _problem(vouched) or ("disabled" if vouched.entry.is_proven else "wrong password")
+        self.refused(user, address, reason, protocol)
         return 0
 
     async def offered(self, user: str, key: bytes, address: str) -> Verdict:
@@ -205,12 +217,14 @@ class Logins:
         await self._epoch.barrier()
         if self.directories.is_orphan(user):
             raise Rejected(Code.PERMISSION, BY_DIRECTORY + REMOVED.problem)
-        if key is None:
-            return credential
+        return credential if key is None else await self._looked_up(user, address)  # Login checks the key again
+
+    async def _looked_up(self, user: str, address: str) -> int:
+        """Returns the credential number of an LDAP user whom the directory still admits. Raises Rejected."""
         vouched = await self.directories.authenticate(user, None, address)
         if problem := _problem(vouched):
             raise Rejected(Code.PERMISSION, problem)
-        return await self.directories.follow(user, vouched, may_add=True)  # Login checks the key again
+        return await self.directories.follow(user, vouched, may_add=True)
 
     async def login(self, user: str, address: str, method: str, credential: int, key: bytes | None = None,
                     code: str | None = None, new: str | None = None, client: str = "") -> dict[str, Any]:
@@ -225,7 +239,7 @@ class Logins:
             if credential and self.directories.is_responsible_for(user):
                 credential = await self._still_vouched(user, address, credential, key)
             if credential and self._limit_waiter is not None:
-                await self._limit_waiter(user)
+                await self._limit_waiter(user, None)
             if code is not None:
                 step, method = await self.codes.check(user, address, credential, code), f"{method}+totp"
             if credential:
@@ -246,6 +260,26 @@ class Logins:
                     self.refused(user, address, str(refusal) if records_message else refusal.code)
                 raise
         raise Rejected(Code.PERMISSION, "wrong user or password")
+
+    async def protocol_login(self, command: ProtocolLogin) -> dict[str, Any]:
+        """Commits a login whose credential has been verified. Raises Rejected, and leaves recording that to the caller.
+
+        A login with a `source` does not depend on the password, so it gets the user's current credential number.
+        """
+        machine, user, address = self._state.machine, command.user, command.address
+        if command.source:
+            if self.directories.owner(user):
+                await self._looked_up(user, address)
+            if (row := machine.users.get(user)) is None:
+                raise Rejected(Code.NO_USER, "there is no such user")
+            command = replace(command, credential=row.credential)
+        if why := denial_reason(machine, user, address, command.protocol):
+            raise Rejected(Code.PERMISSION, why)
+        if not command.source:
+            await self._renewed(user, address, command.credential, None)
+        if self._limit_waiter is not None:
+            await self._limit_waiter(user, command)
+        return await self._epoch.value(command)
 
     async def _renewed(self, user: str, address: str, credential: int, new: str | None) -> int:
         """Performs a required password change and returns the credential number to log in with.
@@ -269,29 +303,35 @@ class Logins:
         hashed = await trio.to_thread.run_sync(hash_password, new, limiter=self._threads)
         return int((await self._epoch.value(PasswordChange(user, credential, hashed, address)))["credential"])
 
-    def refused(self, user: str, address: str, reason: str) -> None:
-        """Counts a refused SFTP login, and records it."""
+    def refused(self, user: str, address: str, reason: str, protocol: str = SFTP) -> None:
+        """Counts a refused login of a user, and records it."""
         self.refused_count += 1
         meters.LOGINS_REFUSED.inc()
         self._failed_logins.refused(self.directories.account(self.known_as(user)), address, reason)
-        self.record_refusal(user, address, reason)
+        self.record_refusal(user, address, reason, protocol)
 
-    def record_refusal(self, user: str, address: str, reason: str) -> None:
+    def record_refusal(self, user: str, address: str, reason: str, protocol: str = SFTP) -> None:
         """Records a refusal for the audit log. It is committed within about a second."""
         host = address.rsplit(":", 1)[0]
-        key = (host, user[:64], reason[:MAX_REASON_CHARS])
+        key = (protocol, host, user[:64], reason[:MAX_REASON_CHARS])
         if key not in self._refused and len(self._refused) >= MAX_REFUSALS_A_SECOND:
-            key = OTHERS
+            key = (protocol, *OTHERS)
         self._refused[key] = self._refused.get(key, 0) + 1
         self._refusals.add(None)
 
     async def _commit_refusals(self, _: list[None]) -> None:
-        taken, self._refused = self._refused, {}
+        for protocol in sorted({key[0] for key in self._refused}):
+            await self._commit_refusals_of(protocol)
+
+    async def _commit_refusals_of(self, protocol: str) -> None:
+        taken = {key: self._refused.pop(key) for key in list(self._refused) if key[0] == protocol}
         if not taken:
             return
+        refusals = tuple((*key[1:], count) for key, count in taken.items())
         try:
             await self._epoch.execute(
-                LoginRefused(self._member, tuple((*key, count) for key, count in taken.items())))
+                LoginRefused(self._member, refusals) if protocol == SFTP or self._epoch.level < ELEVENTH
+                else ProtocolLoginRefused(self._member, refusals, protocol))
         except OutcomeUnknown:
             # A retry under a new id could record them twice. A missing record is less misleading than a duplicate.
             log.warning("%d refused logins may not be in the audit log: the outcome is unknown", sum(taken.values()),

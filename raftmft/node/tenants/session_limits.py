@@ -8,11 +8,13 @@ the node that serves them, because after a power failure TCP would take about 15
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import trio
 
 from raftmft.cluster.links import PeerLinks, RequestFailed
+from raftmft.core.identity.commands import Login
 from raftmft.core.machine.state_machine import Machine
 from raftmft.errors import RaftmftError
 from raftmft.node.epoch import Epoch
@@ -36,9 +38,9 @@ class SessionLimitWaiter:
         self._waiting = trio.CapacityLimiter(MAX_WAITING)
         links.handle(OPERATION, self._answer)
 
-    async def wait(self, user: str) -> None:
+    async def wait(self, user: str, login: Login | None = None) -> None:
         """Returns when the user is below the limit, all counted sessions are alive, or WAIT_LIMIT_S has passed."""
-        reached_limit = self._machine.sessions.reached_limit
+        reached_limit = partial(self._machine.sessions.reached_limit, login=login)
         if not reached_limit(user)[0] or not self._waiting.available_tokens:
             return
         alive: set[str] = set()

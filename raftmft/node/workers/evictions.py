@@ -1,6 +1,7 @@
 """Disconnects the sessions that the cluster has ended, as soon as this node applies the command.
 
-That happens when an administrator kills a session, disables or removes a user, or bans an address.
+That happens when an administrator kills a session, disables or removes a user, or bans an address, and when
+a credential is revoked. A command of feature level 11 or above only has to return the ids as "sessions" in its value.
 """
 
 from __future__ import annotations
@@ -10,7 +11,8 @@ from collections.abc import Callable, Sequence
 
 import trio
 
-from raftmft.core.commands import BanAdd, SessionKill, UserRemove, UserSet
+from raftmft.core.command import ELEVENTH
+from raftmft.core.commands import COMMANDS, BanAdd, SessionKill, UserRemove, UserSet, UserTotp
 from raftmft.core.identity.commands import Arrange, PlanStep
 from raftmft.core.identity.credentials.bans import Network, covers, parse_host, parse_network
 from raftmft.core.machine.state_machine import Entry
@@ -31,7 +33,8 @@ class Evictions:
     `cut` closes the connections from a network that the listener has accepted or is relaying.
     """
 
-    COMMANDS = (Arrange, BanAdd, PlanStep, SessionKill, UserRemove, UserSet)
+    COMMANDS = (Arrange, BanAdd, PlanStep, SessionKill, UserRemove, UserSet, UserTotp,
+                *(kind for kind in COMMANDS.values() if kind.feature_level >= ELEVENTH))
     """The commands that `applied` needs."""
 
     def __init__(self, workers: Workers, cut: Callable[[Network], None]) -> None:
@@ -59,6 +62,9 @@ class Evictions:
             elif type(command) is BanAdd:
                 self._networks.add(parse_network(outcome.value["network"]))
                 self._sessions.update(dict.fromkeys(outcome.value["sessions"], (LOOKS, "address banned")))
+                self._wake.set()
+            elif ended := outcome.value.get("sessions"):
+                self._sessions.update(dict.fromkeys(ended, (LOOKS, "credential changed or revoked")))
                 self._wake.set()
 
     async def run(self) -> None:

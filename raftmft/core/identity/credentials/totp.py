@@ -19,6 +19,7 @@ checks it, and this module enforces three cluster-wide rules:
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
@@ -52,6 +53,7 @@ class Totp:
 
     def __init__(self, state: State, settings: Settings, audit: AuditWriter) -> None:
         self._state, self._settings, self._audit = state, settings, audit
+        self.end_password_sessions: Callable[[int, str], list[int]] = lambda uid, why: []
         self.handlers: Handlers = {
             UserTotp: self.set, VaultMake: self.make_vault}
 
@@ -79,7 +81,8 @@ class Totp:
                    (row[0], command.sealed))
         db.execute("UPDATE users SET credential = credential + 1 WHERE uid = ?", row)
         self._audit.admin(f"user totp {'enable' if command.sealed else 'disable'} {command.name}", actor=command.actor)
-        return {}
+        ended = self.end_password_sessions(row[0], "second factor enabled") if command.sealed else []
+        return {"sessions": ended} if ended else {}
 
     def make_vault(self, command: VaultMake) -> dict[str, Any]:
         """Stores the vault's first key (node/keys/vault.py). KeyRotate and Refound replace the vault later."""

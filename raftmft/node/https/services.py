@@ -1,0 +1,17 @@
+"""Creates the services that answer the workers' messages about the HTTPS port."""
+
+from __future__ import annotations
+
+from raftmft.node.epoch import Epoch
+from raftmft.node.https.logins import HttpsLogins
+from raftmft.node.services.bandwidth import Bandwidth
+from raftmft.node.services.logins import Logins
+from raftmft.node.state import ReplicatedState
+
+
+class HttpsServices:
+    """The services of the HTTPS port. `handlers` are the objects whose `@handles` methods Dispatch routes to."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch, member: str, logins: Logins, bandwidth: Bandwidth) -> None:
+        self.logins = HttpsLogins(state, epoch, member, logins, bandwidth)
+        self.handlers: list[object] = [self.logins]

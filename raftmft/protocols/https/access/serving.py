@@ -1,0 +1,114 @@
+"""Runs the work of a request in the session of its credential, and turns refused logins into HTTP statuses."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
+
+from raftmft.core.identity.credentials.password_policy import MUST_CHANGE
+from raftmft.core.outcome import Code
+from raftmft.files.errors import Refused
+from raftmft.files.session import FileSession
+from raftmft.protocols.host import Host
+from raftmft.protocols.https.access.credentials import SIGN_IN_COOKIE, Credential, parse_authorization
+from raftmft.protocols.https.access.pool import PooledSession, SessionPool
+from raftmft.protocols.https.http.messages import HttpError, Request
+from raftmft.text.wording import reworded
+from raftmft.wire.worker.https_logins import API_KEY, PASSWORD, SIGN_IN, UNAUTHENTICATED, UNAVAILABLE, HttpsLogin
+
+NO_CREDENTIAL = "log in with a user name and password (Basic), or with an API key (Bearer)"
+_SESSION_ENDED = (Code.NO_SESSION, Code.STALE_EPOCH, Code.DISABLED)
+_RETRY_SOON = {"Retry-After": "1"}
+_Result = TypeVar("_Result")
+
+
+class Access:
+    """Authenticates the requests of a worker."""
+
+    def __init__(self, host: Host) -> None:
+        self._pool = SessionPool(host)
+        self._logins: dict[FileSession, HttpsLogin] = {}
+
+    def credential_of(self, request: Request) -> Credential | None:
+        """Returns the credential that a request presents, without verifying it. The Authorization header wins."""
+        if (header := request.headers.get("authorization")) is not None:
+            return parse_authorization(header)
+        ticket = request.cookie(SIGN_IN_COOKIE)
+        return Credential(SIGN_IN, "", ticket) if ticket and ticket.isascii() else None
+
+    def login_of(self, files: FileSession) -> HttpsLogin:
+        """Returns the login of the file operations that `serve` has passed to a running `work`."""
+        return self._logins[files]
+
+    async def serve(self, request: Request, work: Callable[[FileSession], Awaitable[_Result]],
+                    credential: Credential | None = None) -> _Result:
+        """Returns `await work(files)`, where `files` belongs to this request alone and is closed afterwards.
+
+        `credential` replaces the one that the request presents, and the caller is then responsible for CSRF checks.
+        `work` is called a second time if the session ends before it has touched the request. Raises HttpError (401,
+        403, 429, 503) for a refused login, and RaftmftError if the cluster cannot decide.
+        """
+        credential = credential or self._presented(request)
+        try:
+            return await self._serve_once(request, work, credential)
+        except Refused as refusal:
+            if refusal.code not in _SESSION_ENDED or not request.is_untouched:
+                raise
+        return await self._serve_once(request, work, credential)
+
+    def _presented(self, request: Request) -> Credential:
+        credential = self.credential_of(request)
+        if credential is None:
+            raise HttpError(401, NO_CREDENTIAL, UNAUTHENTICATED, _challenge(request, PASSWORD))
+        if credential.kind == SIGN_IN:
+            request.check_same_origin()
+        elif _is_cross_site(request):  # a browser that was given Basic credentials sends them like a cookie
+            raise HttpError(403, "requests from other web sites are refused", "cross_site")
+        return credential
+
+    async def _serve_once(self, request: Request, work: Callable[[FileSession], Awaitable[_Result]],
+                          credential: Credential) -> _Result:
+        session, files = await self._begin(request, credential)
+        self._logins[files] = session.login
+        request.on_abort(files.connection_lost)
+        try:
+            return await work(files)
+        finally:
+            del self._logins[files]
+            await session.end(files)
+
+    async def _begin(self, request: Request, credential: Credential) -> tuple[PooledSession, FileSession]:
+        try:
+            session = await self._pool.get(credential, request.client)
+            return session, session.begin(request.abort)
+        except Refused as refusal:
+            raise _error_of(refusal, request, credential) from None
+
+
+def _is_cross_site(request: Request) -> bool:
+    """Returns whether a page of another origin has caused a request. Programs send neither of these headers."""
+    headers = request.headers
+    return (headers.get("sec-fetch-site", "none") not in ("none", "same-origin")
+            or headers.get("origin", request.origin) != request.origin)
+
+
+def _challenge(request: Request, kind: str) -> dict[str, str]:
+    """Returns the header of a 401. The web client gets no Basic challenge, which would open the browser's own dialog.
+    """
+    is_web_client = "x-raftmft-client" in request.headers or request.headers.get("sec-fetch-site") == "same-origin"
+    if is_web_client or kind not in (PASSWORD, API_KEY):
+        return {"WWW-Authenticate": 'Bearer realm="raftmft"'}
+    return {"WWW-Authenticate": 'Basic realm="raftmft", charset="UTF-8", Bearer realm="raftmft"'}
+
+
+def _error_of(refusal: Refused, request: Request, credential: Credential) -> HttpError:
+    text = reworded(str(refusal))
+    if refusal.code == UNAUTHENTICATED:
+        return HttpError(401, text, UNAUTHENTICATED, _challenge(request, credential.kind))
+    if refusal.code == MUST_CHANGE:
+        return HttpError(403, text, "must_change_password")
+    if refusal.code == Code.PERMISSION:
+        return HttpError(403, text, "login_refused")
+    if refusal.code == Code.LIMIT:
+        return HttpError(429, text, "limit", _RETRY_SOON)
+    return HttpError(503, text, UNAVAILABLE, _RETRY_SOON)

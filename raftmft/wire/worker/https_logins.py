@@ -1,0 +1,48 @@
+"""Messages about the pooled sessions of the HTTPS port (protocols/https/access/)."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from raftmft.wire.worker.message import Request, message
+
+PASSWORD, API_KEY, SIGN_IN, LINK = "password", "api-key", "sign-in", "link"
+"""The kinds of credential. Except for a password, the kind is also the prefix of a session's `source`."""
+
+UNAUTHENTICATED, UNAVAILABLE = "unauthenticated", "unavailable"
+"""The codes of the rejections for a credential that is not valid, and for a feature level that is too low."""
+
+
+@dataclass(slots=True)
+class HttpsLogin:
+    """A session whose login is committed."""
+
+    session: int
+    uid: int
+    user: str
+    method: str
+    source: str
+    """The revocable credential, as KIND:ID, or "" for a password."""
+    credential: int
+    """The user's credential number if the session depends on it, or 0."""
+    valid_s: float
+    """How long the session may accept new requests before the credential must be verified again."""
+
+
+@message("https.login")
+class LogInByCredential(Request[HttpsLogin]):
+    """Verifies a credential and commits a login. `user` may be "" if the secret identifies the user."""
+
+    kind: str
+    user: str
+    secret: str = field(repr=False)
+    address: str
+    client: str = ""
+
+
+@message("https.confirm")
+class ConfirmLogin(Request[bool]):
+    """Returns, after a read barrier, whether a session may serve another request. See HttpsLogin for `credential`."""
+
+    session: int
+    credential: int
