@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TypeVar
 
 from raftmft.protocols.host import Host
+from raftmft.protocols.https.access import Access
 from raftmft.wire.worker.message import Request
 
 Reply = TypeVar("Reply")
@@ -14,7 +15,7 @@ class Site:
     """The worker, and the logins of its HTTPS clients."""
 
     def __init__(self, host: Host) -> None:
-        self.host = host
+        self.host, self.access = host, Access(host)
 
     async def ask(self, message: Request[Reply]) -> Reply:
         """Returns the node's reply. Raises Refused or another RaftmftError."""

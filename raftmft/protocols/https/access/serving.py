@@ -12,13 +12,13 @@ from raftmft.files.session import FileSession
 from raftmft.protocols.host import Host
 from raftmft.protocols.https.access.credentials import SIGN_IN_COOKIE, Credential, parse_authorization
 from raftmft.protocols.https.access.pool import PooledSession, SessionPool
-from raftmft.protocols.https.http.messages import HttpError, Request
+from raftmft.protocols.https.http.messages import CLIENT_HEADER, HttpError, Request
 from raftmft.text.wording import reworded
 from raftmft.wire.worker.https_logins import API_KEY, PASSWORD, SIGN_IN, UNAUTHENTICATED, UNAVAILABLE, HttpsLogin
 
 NO_CREDENTIAL = "log in with a user name and password (Basic), or with an API key (Bearer)"
 _SESSION_ENDED = (Code.NO_SESSION, Code.STALE_EPOCH, Code.DISABLED)
-_RETRY_SOON = {"Retry-After": "1"}
+_RETRY_SOON = {"retry-after": "1"}
 _Result = TypeVar("_Result")
 
 
@@ -63,7 +63,7 @@ class Access:
         if credential.kind == SIGN_IN:
             request.check_same_origin()
         elif _is_cross_site(request):  # a browser that was given Basic credentials sends them like a cookie
-            raise HttpError(403, "requests from other web sites are refused", "cross_site")
+            raise HttpError(403, "requests from other web sites are refused", "permission")
         return credential
 
     async def _serve_once(self, request: Request, work: Callable[[FileSession], Awaitable[_Result]],
@@ -95,10 +95,10 @@ def _is_cross_site(request: Request) -> bool:
 def _challenge(request: Request, kind: str) -> dict[str, str]:
     """Returns the header of a 401. The web client gets no Basic challenge, which would open the browser's own dialog.
     """
-    is_web_client = "x-raftmft-client" in request.headers or request.headers.get("sec-fetch-site") == "same-origin"
+    is_web_client = CLIENT_HEADER in request.headers or request.headers.get("sec-fetch-site") == "same-origin"
     if is_web_client or kind not in (PASSWORD, API_KEY):
-        return {"WWW-Authenticate": 'Bearer realm="raftmft"'}
-    return {"WWW-Authenticate": 'Basic realm="raftmft", charset="UTF-8", Bearer realm="raftmft"'}
+        return {"www-authenticate": 'Bearer realm="raftmft"'}
+    return {"www-authenticate": 'Basic realm="raftmft", charset="UTF-8", Bearer realm="raftmft"'}
 
 
 def _error_of(refusal: Refused, request: Request, credential: Credential) -> HttpError:
