@@ -31,6 +31,7 @@ HEADINGS: dict[str, dict[str, tuple[str, str, str]]] = {
         "export": ("raftmft.cli.apply", "export", "Print the cluster's configuration as YAML or JSON."),
         "cert": ("raftmft.cli.cert", "cert", "Manage the TLS certificates of members."),
         "hostkey": ("raftmft.cli.hostkey", "hostkey", "Manage the SSH host keys."),
+        "logo": ("raftmft.cli.logo", "logo", "Set the logo that the web client shows."),
         "pre-stop": ("raftmft.cli.pre_stop", "pre_stop", "Prepare a Kubernetes pod to stop (preStop hook)."),
     },
     "Users and access": {

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from raftmft.core.audit.commands import *
 from raftmft.core.backup.commands import *
+from raftmft.core.branding.commands import *
 from raftmft.core.command import Attrs as Attrs
 from raftmft.core.command import Command as Command
 from raftmft.core.command import CommandId as CommandId

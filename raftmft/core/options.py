@@ -8,6 +8,7 @@ value are stored identically. To add an option, append it to OPTIONS.
 from __future__ import annotations
 
 import ipaddress
+import re
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
@@ -37,6 +38,7 @@ MAX_NETWORKS = 256
 MAX_RATE = 1_000_000
 MAX_STARTUPS = 1_000_000
 MAX_DIRECTORIES = 10**18 - 1
+MAX_SITE_NAME_CHARS = 80
 
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
@@ -113,6 +115,13 @@ def _startups(text: str) -> Startups:
     return Startups(start, rate, full)
 
 
+def _site_name(text: str) -> str:
+    # The characters are listed, because str.isprintable() differs between versions of Python.
+    if len(text) > MAX_SITE_NAME_CHARS or re.search(r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]", text):
+        raise ValueError(text)
+    return text.strip(" ")
+
+
 def _one_of(*words: str) -> Callable[[str], str]:
     def parse(text: str) -> str:
         if text not in words:
@@ -138,6 +147,7 @@ PROTOCOLS_KEY = "login.protocols"
 READS_KEY, LEASED = "reads.mode", "leased"
 PUBLIC_ADDRESS_KEY = "sftp.public_address"
 PUBLIC_URL_KEY = "https.public_url"
+SITE_NAME_KEY = "https.site_name"
 
 OPTIONS: dict[str, Option] = {option.key: option for option in (
     Option("replicas", "int", "", f"a whole number, 1 to {MAX_REPLICAS}",
@@ -235,6 +245,9 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
            "the address at which users reach the HTTPS port, such as that of a load balancer; it is used in links, "
            "connection sheets, single sign-on and the cluster's own certificate",
            lambda text: text and https_origin_of(text), level=ELEVENTH),
+    Option(SITE_NAME_KEY, "text", "", f"one line of at most {MAX_SITE_NAME_CHARS} characters, or nothing",
+           "the name that the web client shows on every page, such as that of your organization", _site_name,
+           level=ELEVENTH),
     Option(PROTOCOLS_KEY, "protocols", SFTP, "a list of protocols like sftp,https or all",
            "the protocols that a user may log in with, if neither the user nor any of their groups sets `protocols`",
            parse_protocols, ",".join, ELEVENTH),

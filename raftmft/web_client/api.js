@@ -18,10 +18,10 @@ function parsed(body) {
   }
 }
 
-/** Returns an Error for a failed response, with `status`, `code`, and `details` (the server's error object). */
+/** Returns an Error for a failed response, with `status`, `code`, and `details` (the JSON of the response). */
 export function errorOf(status, body) {
-  const details = parsed(body)?.error ?? {};
-  const message = details.message || `the server could not handle the request (status ${status}); try again later`;
+  const details = parsed(body) ?? {};
+  const message = (typeof details.error === "string" && details.error) || `the server could not handle the request (status ${status}); try again later`;
   return Object.assign(new Error(sentence(message)), { status, code: details.code, details });
 }
 

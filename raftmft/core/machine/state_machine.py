@@ -22,6 +22,7 @@ from raftmft.core.audit.archive import AuditArchive
 from raftmft.core.audit.commands import AuditPack
 from raftmft.core.audit.log import AuditLog, AuditWriter
 from raftmft.core.backup.registry import Backups
+from raftmft.core.branding.logo import Logo
 from raftmft.core.command import Command, Envelope, Handlers
 from raftmft.core.expectations.registry import Expectations
 from raftmft.core.features import Features
@@ -125,7 +126,8 @@ class Machine:
         self.backups = Backups(context, members.registry)
         self.pause = RestorePause(context, rules, self.retention, self.backups.abandon_jobs)
         self.restore = RestoreSource(context)
-        handlers |= combine(self.backups, self.pause, self.restore)
+        self.logo = Logo(context)
+        handlers |= combine(self.backups, self.pause, self.restore, self.logo)
         self.file_restore = RestoreHandlers(state, fs, self.retention.trash_store, rules.registry, audit)
         self.expectations = Expectations(context, fs.namespace, rules)
         handlers |= combine(self.file_restore, self.expectations)

@@ -40,6 +40,7 @@ from raftmft.node.admin.https import HttpsApi
 from raftmft.node.admin.impact import ImpactApi
 from raftmft.node.admin.inspection import InspectionApi
 from raftmft.node.admin.join_tokens import JoiningApi
+from raftmft.node.admin.logo import LogoApi
 from raftmft.node.admin.members import MembersApi
 from raftmft.node.admin.metrics import Metrics
 from raftmft.node.admin.openapi import with_document
@@ -92,6 +93,7 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
         *ConfigApi(state, epoch).operations(),
         *HostKeysApi(epoch, node.host_keys, node.worker_settings.settled).operations(),
         *HttpsApi(node).operations(),
+        *LogoApi(state, epoch).operations(),
         *FilesApi(state, epoch, node.placing, node.locator.who_holds, node.fetcher.read).operations(),
         *RetentionApi(state, epoch, reuse).operations(),
         *FileRestoresApi(node.file_restores).operations(),

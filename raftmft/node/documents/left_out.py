@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from raftmft.core.branding.logo import HASH_KEY
 from raftmft.core.features import FIFTH, FIRST, NINTH, THIRD
 from raftmft.core.identity.access.fields import DIRECTORY
 from raftmft.core.options import ENCRYPTION_KEY, ON, OPTIONS
@@ -67,6 +68,8 @@ def left_out(stored: Stored, keyring: Keyring, *, hashes: bool = False) -> list[
                if not row.is_set and row.value != _NEW_CLUSTER_DEFAULTS[row.key]
                and row.key not in stored.inherited_options]:
         lines.append(f"defaults that a new cluster may not share ({', '.join(own)}): to keep them, add them to options")
+    if stored.settings.get(HASH_KEY, ""):
+        lines.append("the logo of the web client: set it with raftmft logo set")
     if stored.settings.get("sealed_audit_key", b""):
         lines.append("the key that signs audit checkpoints: another cluster generates its own")
     return [one_line(line) for line in (*lines, *ALWAYS_LEFT_OUT.values())]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from raftmft.node.epoch import Epoch
+from raftmft.node.https.branding import BrandingService
 from raftmft.node.https.logins import HttpsLogins
 from raftmft.node.services.bandwidth import Bandwidth
 from raftmft.node.services.logins import Logins
@@ -14,4 +15,4 @@ class HttpsServices:
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, member: str, logins: Logins, bandwidth: Bandwidth) -> None:
         self.logins = HttpsLogins(state, epoch, member, logins, bandwidth)
-        self.handlers: list[object] = [self.logins]
+        self.handlers: list[object] = [self.logins, BrandingService(state)]

@@ -127,7 +127,7 @@ function renumber(item) {
 
 const isNameTaken = (error) => error.method && error.code === "exists";
 const isUploadGone = (error) => [404, 410].includes(error.status) && ["HEAD", "PATCH"].includes(error.method);
-const isTemporary = (error) => TEMPORARY_STATUSES.has(error.status) || (error.method === "PATCH" && error.code === "wrong-offset");
+const isTemporary = (error) => TEMPORARY_STATUSES.has(error.status) || (error.method === "PATCH" && error.code === "wrong_offset");
 
 /** Sends an item until it is done, needs the user, or the signal stops it. */
 async function run(item, signal) {

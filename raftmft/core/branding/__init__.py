@@ -1,0 +1,1 @@
+"""The operator's logo, which the web client shows."""

@@ -1,0 +1,14 @@
+"""The command that changes the operator's logo."""
+
+from __future__ import annotations
+
+from raftmft.core.command import Command, command
+from raftmft.core.features import ELEVENTH
+
+
+@command(325, ELEVENTH)
+class LogoSet(Command):
+    """Sets the logo to an image, or removes it if `image` is empty. Value: {}."""
+
+    image: bytes
+    actor: str = ""

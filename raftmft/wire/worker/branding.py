@@ -1,0 +1,25 @@
+"""The message with which a worker asks for the operator's name and logo."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from raftmft.wire.worker.message import Request, message
+
+
+@dataclass(slots=True)
+class Branding:
+    """The name, and the logo's SHA-256 and media type. Each is "" if it is not set."""
+
+    name: str = ""
+    logo_sha256: str = ""
+    logo_type: str = ""
+    logo: bytes = field(default=b"", repr=False)
+    """The image, unless the worker has it already."""
+
+
+@message("https.branding")
+class GetBranding(Request[Branding]):
+    """Reads the node's own copy of the state, without a barrier, so it also works without a quorum."""
+
+    known_sha256: str
