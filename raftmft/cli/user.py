@@ -159,6 +159,8 @@ def _print_effective(value: dict[str, Any]) -> None:
         (rule["path"], rule["folder"] or "(home)",
          "all" if len(rule["rights"]) == len(WORDS) else ",".join(rule["rights"]) or "none", source(rule))
         for rule in value["rules"]])
+    if "protocols" in value:
+        click.echo(f"\nprotocols: {', '.join(value['protocols']) or 'none, so the user cannot log in'}")
     if value["limits"]:
         click.echo()
         print_table(("limit", "value", "of"), [

@@ -1,5 +1,7 @@
 """The names of the protocols through which users reach their files, as they appear in settings and records."""
 
+from collections.abc import Iterable
+
 SFTP, HTTPS = "sftp", "https"
 PROTOCOLS = (SFTP, HTTPS)
 """SFTP includes scp, because both use the same SSH login."""
@@ -14,3 +16,8 @@ def parse_protocols(text: str) -> tuple[str, ...]:
     if not names <= {ALL, *PROTOCOLS}:
         raise ValueError(text)
     return (ALL,) if ALL in names else tuple(name for name in PROTOCOLS if name in names)
+
+
+def is_allowed(protocol: str, lists: Iterable[tuple[str, ...]]) -> bool:
+    """Returns whether each of the lists from `parse_protocols` includes the protocol."""
+    return all(ALL in names or protocol in names for names in lists)

@@ -153,6 +153,8 @@ const COMMON = {
   // --- users, groups, shared folders and bans
   findUser: "Name contains", findSession: "User, address or member",
   rightsInForce: "Effective rights", limitsInForce: "Effective limits", atPath: "Check a path",
+  protocolsInForce: (names) => (names.length ? `Allowed protocols: ${names.join(", ")}.`
+    : "The user cannot log in, because their settings and those of their groups have no protocol in common."),
   home: "home directory", itself: "this user",
   whichGrant: "The grant with the longest matching path applies, and a user's own grant takes precedence over group "
     + "grants. Anything that is not granted is denied.",

@@ -37,7 +37,8 @@ FLAG, NUMBER = st.booleans(), st.sampled_from([0, 1, 7, 1 << 30])
 LIMITS = {"note": TEXT, "max_sessions": NUMBER, "max_upload_bytes": NUMBER, "upload_rate": NUMBER,
           "download_rate": NUMBER, "names": st.sampled_from(["*.csv; !tmp*", "none"]),
           "networks": st.sampled_from(["10.0.0.0/8, ::1", "!192.0.2.7"]),
-          "hours": st.sampled_from(["Mon-Fri 8-18 Europe/Berlin", "22:00-02:00"])}
+          "hours": st.sampled_from(["Mon-Fri 8-18 Europe/Berlin", "22:00-02:00"]),
+          "protocols": st.sampled_from(["HTTPS, sftp", "all", "default"])}
 QUOTAS = {"quota_bytes": NUMBER, "max_files": NUMBER, "max_directories": NUMBER}
 OPTIONS = {"login.limit_s": "1 min", "content.encryption": "off", "proxy.trusted": "10.0.0.0/8 fd00::/8",
            "guess.always": "none", "limit.upload_rate": "1MB/s", "upload.temporary_names": "*.part,!x",

@@ -10,6 +10,7 @@ from typing import Any
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.members.certificates import LISTED
 from raftmft.core.members.key_exports import OUTDATED
+from raftmft.core.protocols import HTTPS
 from raftmft.node.admin.context import NodeContext
 from raftmft.node.admin.status import status_of
 from raftmft.node.backup_health import OVERDUE, health_of
@@ -81,6 +82,7 @@ def _of_clients(node: NodeContext) -> dict[str, float]:
     workers, (received, sent) = list(node.workers.live.values()), node.workers.moved
     return {
         "sessions": node.workers.sessions, "workers": len(workers),
+        "https_sessions": sum(row.protocol == HTTPS for row in node.state.machine.sessions.list(node.seed.me)),
         "waiting_logins": sum(worker.waiting for worker in workers), "connections": node.client_listener.accepted,
         "received_bytes": received, "sent_bytes": sent, "operations": node.dispatch.operations,
         "refused_logins": node.logins.refused_count, "last_stop_unclean": node.had_crashed}

@@ -20,6 +20,7 @@ from raftmft.node import meters
 
 GAUGES = {
     "sessions": "Open client sessions on this node",
+    "https_sessions": "Open client sessions on this node that use HTTPS; the others use SFTP",
     "workers": "Running worker processes of this node",
     "last_stop_unclean": "1 if this node was killed, crashed or lost power before its current start, otherwise 0",
     "raft_term": "The current Raft term on this node",

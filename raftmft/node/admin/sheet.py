@@ -13,6 +13,7 @@ from raftmft.core.identity.users import UserRow
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.options import PUBLIC_ADDRESS_KEY
 from raftmft.core.outcome import Code
+from raftmft.core.protocols import SFTP
 from raftmft.node.admin.api import V1, Call, Operation
 from raftmft.node.admin.audit import iso
 from raftmft.node.admin.effective import effective
@@ -129,6 +130,8 @@ def _warnings(machine: Machine, sheet: Fields) -> Iterator[str]:
     """For the administrator. They are not part of the text."""
     if (state := account_of(machine, sheet["user"], now_ms())) != "enabled":
         yield f"the account is {state}, so the partner cannot log in"
+    if not machine.profiles.allows_protocol(sheet["user"], SFTP):
+        yield "the user may not use SFTP, which this sheet describes; see raftmft user show --effective"
     if not (sheet["user_keys"] or sheet["has_password"]):
         yield "the user has no key and no password, and can log in only with a certificate"
     if sheet["address_source"] == "members":

@@ -11,7 +11,9 @@ from raftmft.core.identity.access.fields import DIRECTORY, GROUP, USER
 from raftmft.core.identity.access.rights import rights_of
 from raftmft.core.identity.credentials.bans import Network, covers, danger_of, parse_host
 from raftmft.core.machine.state_machine import Machine
+from raftmft.core.options import OPTIONS, PROTOCOLS_KEY
 from raftmft.core.outcome import Code
+from raftmft.core.protocols import PROTOCOLS, is_allowed, parse_protocols
 from raftmft.core.state import Refuse
 from raftmft.node.expectations.references import naming
 from raftmft.node.impact.report import Amount, Impact, some_of
@@ -202,3 +204,29 @@ def _leave_group(view: StateView, impact: Impact, group: str, users: list[str]) 
     if limits := [limit for limit in _GROUP_LIMITS if terms.get(limit)]:
         impact.warnings.append(f"The limits of group {group} ({', '.join(limits)}) no longer apply to "
                                f"{some_of(users)}.")
+    if terms.get("protocols"):
+        _add_protocol_changes(view, impact, group, users)
+
+
+def _add_protocol_changes(view: StateView, impact: Impact, group: str, users: list[str]) -> None:
+    """A group's `protocols` can both permit and restrict, so leaving it can take a protocol away or add one."""
+    stored = view.rows("SELECT value FROM settings WHERE key = ?", f"config.{PROTOCOLS_KEY}")
+    default = stored[0][0] if stored else OPTIONS[PROTOCOLS_KEY].default
+    of_group = {name: view.catalog.terms(GROUP, name).get("protocols") for name in view.catalog.names(GROUP)}
+
+    def allowed(texts: list[str | None]) -> set[str]:
+        lists = [parse_protocols(text) for text in texts if text] or [parse_protocols(default)]
+        return {protocol for protocol in PROTOCOLS if is_allowed(protocol, lists)}
+
+    losing: dict[str, list[str]] = defaultdict(list)
+    gaining: dict[str, list[str]] = defaultdict(list)
+    for user in users:
+        remaining = [view.catalog.terms(USER, user).get("protocols"),
+                     *(of_group[name] for name in view.catalog.groups_of(user) if name != group)]
+        before, after = allowed([*remaining, of_group[group]]), allowed(remaining)
+        for protocol in before ^ after:
+            (losing if protocol in before else gaining)[protocol].append(user)
+    impact.lines += [f"{counted(len(names), 'user')} can no longer use {protocol.upper()}, and such sessions end: "
+                     f"{some_of(names)}." for protocol, names in sorted(losing.items())]
+    impact.warnings += [f"{counted(len(names), 'user')} can then also use {protocol.upper()}: {some_of(names)}."
+                        for protocol, names in sorted(gaining.items())]

@@ -40,6 +40,7 @@ _SPELLINGS = {
     "networks": "networks, network, allowed networks, allowed ip, allowed ips, ip, ip address, ip addresses, "
                 "source ip, netze, ip adresse",
     "hours": "hours, allowed hours, login hours, zeiten",
+    "protocols": "protocols, allowed protocols",
     "expires": "expires, expiry, expiry date, expiration, expiration date, expires at, expires on, valid until, "
                "end date, ablauf, ablaufdatum, gültig bis, date d'expiration, caducidad",
     "note": "note, notes, remark, remarks, comment, comments, description, full name, first name, last name, email, "
@@ -65,7 +66,8 @@ _EXAMPLES = {
     **dict.fromkeys(_FLAGS, "yes or no"), **dict.fromkeys(_SIZES, "a size with its unit, like 500 MB or 50 GiB"),
     "max_files": "a whole number", "max_sessions": "a whole number", "groups": "comma-separated names",
     "expires": "a date like 2027-03-01", "names": "patterns like *.csv,!*.exe",
-    "networks": "networks like 192.0.2.0/24,!192.0.2.7", "hours": "times like Mon-Fri 08:00-18:00 Europe/Berlin"}
+    "networks": "networks like 192.0.2.0/24,!192.0.2.7", "hours": "times like Mon-Fri 08:00-18:00 Europe/Berlin",
+    "protocols": "sftp, https or all"}
 
 
 def _letters(text: str) -> str:
@@ -119,7 +121,7 @@ def _value(column: Column, cell: str, now: datetime) -> Any:
         return _STATES[word] == (field == "enabled") if is_state else _TRUTHS[word]
     if field == "groups":
         return [new_name("group", name.strip()) for name in re.split("[,;|]", cell) if name.strip()]
-    if field in ("names", "networks", "hours"):
+    if field in ("names", "networks", "hours", "protocols"):
         if word in ("none", "never") or (field == "names" and re.search(r"[^,;!] [!*]", cell)):
             raise ValueError  # no limit, or nothing allowed? One pattern, or two?
         return User.read({field: cell})[field]

@@ -47,7 +47,7 @@ _FILESYSTEM = {
 }
 FILTERS = {
     "allowed_ip": [str], "denied_ip": [str], "denied_login_methods": [str], "denied_protocols": [str],
-    "two_factor_protocols": [str], "2fa_protocols": [str],
+    "two_factor_protocols": [str], "2fa_protocols": [str], "web_client": [str],
     "totp_config": {"enabled": bool, "protocols": [str], **_harmless("config_name secret")},
     "file_patterns": [{"path": str, "allowed_patterns": [str], "denied_patterns": [str], "deny_policy": int}],
     "access_time": [{"day_of_week": int, "from": str, "to": str}],
@@ -56,8 +56,8 @@ FILTERS = {
     "external_auth_cache_time": int,
     "hooks": _harmless("external_auth_disabled pre_login_disabled check_password_disabled"),
     **_harmless("additional_emails recovery_codes disable_fs_checks pre_login_cache_time"),
-    # These concern FTP, WebDAV, the web client and its shares.
-    **_harmless("tls_username tls_certs ftp_security web_client allow_api_key_auth default_shares_expiration "
+    # These concern FTP, WebDAV, API keys and shares.
+    **_harmless("tls_username tls_certs ftp_security allow_api_key_auth default_shares_expiration "
                 "max_shares_expiration allowed_share_paths denied_share_paths denied_share_scopes share_policy"),
 }
 LIMITS = ("max_sessions", "quota_size", "quota_files", "upload_bandwidth", "download_bandwidth")

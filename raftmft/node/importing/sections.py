@@ -11,11 +11,12 @@ from raftmft.node.importing.findings import Fields
 from raftmft.node.importing.schema import is_set, shaped, unknown_fields
 from raftmft.text.display import clipped
 
-ALLOW_LIST, ALLOW_MODE, SSH_BIT = 1, 1, 1
+ALLOW_LIST, ALLOW_MODE, SSH_BIT, HTTP_BIT = 1, 1, 1, 8
 LIST_TYPES = range(1, 5)
 """The allow list, and the lists of the defender, the rate limiters and trusted addresses."""
 TRIGGERS = range(1, 8)
 _SSH_PROTOCOLS = {"SFTP", "SCP", "SSH"}
+_HTTP_PROTOCOLS = {"HTTP", "HTTPShare", "OIDC"}
 
 
 class Sections:
@@ -24,7 +25,9 @@ class Sections:
     def __init__(self, dump: Fields, groups: dict[str, Fields], folders: dict[str, Fields]) -> None:
         self._groups, self._folders = groups, folders
         self._unknown = unknown_fields(dump, schema.DUMP)
-        self._has_ip_lists = any(map(_restricts_ssh, shaped(dump["ip_lists"], [schema.IP_LIST_ENTRY], "ip_lists")))
+        entries = shaped(dump["ip_lists"], [schema.IP_LIST_ENTRY], "ip_lists")
+        self._has_ip_lists = any(map(_restricts_ssh, entries))
+        self._has_http_bans = any(entry["mode"] != ALLOW_MODE and entry["protocols"] & HTTP_BIT for entry in entries)
         self._roles = {role["name"]: role for role in shaped(dump["roles"], [schema.ROLE], "roles")}
         self._rules = [(rule, reason) for rule in shaped(dump["event_rules"], [schema.EVENT_RULE], "event_rules")
                        if (reason := _why_restrictive(rule))]
@@ -43,6 +46,10 @@ class Sections:
         if any(self._tenant(thing) != self._tenant(user.fields) for thing in groups + folders):
             user.restrictions["resource_isolation"] = "it could not log in, because it has a group or folder of " \
                                                       "another role"
+
+    def restricts_http(self, user: EffectiveUser) -> bool:
+        """Returns whether an IP list or an event rule may have restricted this user's access by HTTP."""
+        return self._has_http_bans or any(_may_apply(rule, user, _HTTP_PROTOCOLS) for rule, _ in self._rules)
 
     def _tenant(self, thing: Fields) -> str:
         """Returns the role of a user, group or folder if that role isolates its resources, and otherwise ""."""
@@ -74,9 +81,9 @@ def _why_restrictive(rule: Fields) -> str:
     return ""
 
 
-def _may_apply(rule: Fields, user: EffectiveUser) -> bool:
+def _may_apply(rule: Fields, user: EffectiveUser, protocols: set[str] = _SSH_PROTOCOLS) -> bool:
     options = rule["conditions"]["options"]
-    if options["protocols"] and not _SSH_PROTOCOLS & set(options["protocols"]):
+    if options["protocols"] and not protocols & set(options["protocols"]):
         return False
     return (_may_match(options["names"], [user.fields["username"]])
             and _may_match(options["role_names"], [user.fields["role"]])

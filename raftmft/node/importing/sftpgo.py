@@ -7,6 +7,7 @@ import re
 from collections.abc import Iterator
 from itertools import chain, repeat
 
+from raftmft.core.protocols import HTTPS, SFTP
 from raftmft.node.importing import dump, schema
 from raftmft.node.importing.findings import DAY_S, Account, Fields, Findings, expiry_of, note_of
 from raftmft.node.importing.mounts import Mounts
@@ -61,6 +62,7 @@ def read_sftpgo(found: Findings, file: str, text: str, *, with_passwords: bool =
             _networks(account, filters, whole["version"])
             _limit(account, "file_patterns", "names", names_of(account, user.patterns, areas, whole["version"]))
             _hours(account, filters["access_time"])
+            _protocols(account, filters, sections.restricts_http(user))
             sections.restrict(user)
             for what, reason in sorted(user.restrictions.items()):
                 account.hold(what, reason)
@@ -104,6 +106,16 @@ def _account(account: Account, user: Fields) -> None:
     if filters["user_type"] or filters["external_auth_cache_time"]:
         account.remark("an external service may have checked its logins; here only the imported password and keys are "
                        "checked: see raftmft directory")
+
+
+def _protocols(account: Account, filters: Fields, has_other_http_limits: bool) -> None:
+    """Keeps a group or the option login.protocols from allowing a protocol that SFTPGo denied or restricted."""
+    totp = filters["totp_config"]
+    with_codes = filters["two_factor_protocols"] + filters["2fa_protocols"] + totp["protocols"] * totp["enabled"]
+    if "HTTP" in filters["denied_protocols"] + with_codes or filters["web_client"] or has_other_http_limits:
+        account.fields["protocols"] = SFTP
+    elif "SSH" in filters["denied_protocols"]:  # the account is disabled, and enabling it must not allow SFTP
+        account.fields["protocols"] = HTTPS
 
 
 def _credentials(account: Account, user: Fields, with_passwords: bool) -> None:

@@ -73,7 +73,7 @@ export function User({ query: { name = "?", at } }) {
 }
 
 function Effective({ name, at }) {
-  const show = ({ rules, limits }) => html`
+  const show = ({ rules, limits, protocols }) => html`
     <${PagedTable} label=${T.rightsInForce} rows=${rules} columns=${{
       path: null,
       folder: (folder) => (folder ? folderLink(folder) : T.home),
@@ -82,6 +82,7 @@ function Effective({ name, at }) {
       of: (_, { groups }) => (groups.length ? groupLinks(groups) : T.itself),
     }} />
     <h2>${T.limitsInForce}</h2>
+    <p>${T.protocolsInForce(protocols)}</p>
     <${Table} label=${T.limitsInForce} rows=${limits} empty=${emptyState(...T.empty.limits)} columns=${{
       limit: (key) => T.labels[key],
       value: (value, row) => limit(row.limit, value),

@@ -102,8 +102,8 @@ def test_who_was_kept_out_is_kept_out(tmp_path: Path) -> None:
     users = found_in(dump(tmp_path, user("off", status=0), user("web", filters={"denied_protocols": ["SSH"]}), *(
         user(method, password=HASH, public_keys=[KEY], filters={"denied_login_methods": [method]})
         for method in ("password-over-SSH", "publickey")))).document()["users"]
-    assert users == {"off": {"enabled": False}, "web": {"enabled": False}, "password-over-SSH": {"keys": [KEY]},
-                     "publickey": {"password_hash": HASH}}
+    assert users == {"off": {"enabled": False}, "web": {"enabled": False, "protocols": "https"},
+                     "password-over-SSH": {"keys": [KEY]}, "publickey": {"password_hash": HASH}}
     found = found_in(dump(tmp_path, user(), ip_lists=[{"ipornet": "10.0.0.0/8", "type": 1, "mode": 1}]))
     assert found.users["acme"].fields == {"enabled": False}
 
@@ -120,3 +120,16 @@ def test_an_unknown_hash_does_not_become_a_password(tmp_path: Path) -> None:
     ('{"username": "a", "status": 0, "status": 1}', "twice"), ('[{"username": "a", "max_sessions": -1}]', "user 1")])
 def test_mistakes(tmp_path: Path, text: str, words: str) -> None:
     assert words in mistake_in(write(tmp_path / "dump", text))
+
+
+def test_a_protocol_that_was_denied_or_restricted_cannot_be_allowed_by_a_group_or_the_option(tmp_path: Path) -> None:
+    limits = {"denied": {"denied_protocols": ["HTTP"]}, "codes": {"two_factor_protocols": ["HTTP"]},
+              "client": {"web_client": ["write-disabled"]}, "ftp": {"denied_protocols": ["FTP"]}}
+    users = found_in(dump(
+        tmp_path, *(user(name, filters=filters) for name, filters in limits.items()),
+        user("member", groups=[{"name": "g", "type": 2}]),
+        groups=[{"name": "g", "user_settings": {"filters": limits["denied"]}}])).users
+    assert {name: one.fields.get("protocols") for name, one in users.items()} == {
+        "denied": "sftp", "codes": "sftp", "client": "sftp", "member": "sftp", "ftp": None}
+    bans = [{"ipornet": "10.0.0.0/8", "type": 2, "mode": 2, "protocols": 8}]
+    assert found_in(dump(tmp_path, user(), ip_lists=bans)).users["acme"].fields["protocols"] == "sftp"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from raftmft.core.identity.access.catalog import Catalog
-from raftmft.core.identity.access.fields import FOLDER, USER, Fields
+from raftmft.core.identity.access.fields import FOLDER, TERMS, USER, Fields
 from raftmft.core.identity.restored_trees import lineage_of
 from raftmft.core.retention.enforcement.policies import OFF, Policies
 
@@ -45,6 +45,8 @@ def read_account(catalog: Catalog, policies: Policies, kind: str, name: str) -> 
     lineage, fields = lineage_of(catalog, kind, name), catalog.show(kind, name)
     if lineage is None or fields is None:
         return None
+    # During an upgrade, an older member may restore the account, and it would reject a field that it does not know.
+    fields = {field: value for field, value in fields.items() if TERMS[field].level <= catalog.level}
     policy = policies.get(lineage.tree)
     holds = [hold for hold, in policies.rows("SELECT name FROM holds WHERE tree = ? ORDER BY name", lineage.tree)]
     seeds = catalog.rows("SELECT sealed FROM totp WHERE uid = ?", lineage.tree)
