@@ -209,7 +209,9 @@ const COMMON = {
   backups: ofBackups.backups,
 
   /** Column headings and field labels, by the API's keys. */
+  logo: "Logo of the web client",
   labels: {
+    logo_file: "Image",
     ...ofBackups.labels,
     // general
     actions: "Actions", address: "Address", by: "Created by", command: "Command", comment: "Comment",
@@ -467,6 +469,8 @@ const COMMON = {
     syslogRemove: action("Stop forwarding", "Audit records are no longer sent to syslog."),
 
     // options, documents, host keys and certificates
+    logoSet: action("Set logo", "The web client shows this image: PNG, JPEG, WebP or SVG, of at most 256 KiB."),
+    logoRemove: action("Remove logo", "The web client shows the default icon again."),
     optionSet: edit(({ help, allowed }) => `${sentence(help)} Allowed values: ${allowed}.`),
     apply: action("Apply configuration", "You can preview the changes first. "
       + "Then either all of them are applied, or none.", { after: "The configuration has been applied." }),

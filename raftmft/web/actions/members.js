@@ -5,6 +5,9 @@ import { admin, field, flag, needed, operator, picker, ttl, viewer, whole } from
 
 const MODES = ["active", "standby", "witness"];
 
+/** As in core/branding/logo.py. */
+const MAX_LOGO_BYTES = 256 << 10;
+
 export const MEMBERS = {
   join: admin("POST /join-tokens", "token create", {
     fields: [needed("mode", "--mode {}", { choices: MODES }), ttl], result: ["token", "expires"] }),
@@ -26,6 +29,10 @@ export const MEMBERS = {
   doctor: operator("GET /doctor", "doctor", { run: doctor, result: ["outcome"] }),
   optionSet: admin("PUT /config/{key}", "config set {key} {value}", { fields: [field("value")], body: { value: "" },
     impact: "config-set?key&value" }),
+  logoSet: admin("PUT /logo", "logo set FILE", {
+    fields: [needed("logo_file", "", {
+      type: "upload", most: MAX_LOGO_BYTES, sentAs: "image", read: (file) => JSON.parse(file).data })] }),
+  logoRemove: admin("DELETE /logo", "logo remove"),
   drill: admin(null, "drill all --yes"),
   recover: admin(null, "recover --data-dir /var/lib/raftmft --i-accept-data-loss {cluster}", { confirm: "cluster" }),
 };

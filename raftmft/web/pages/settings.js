@@ -12,7 +12,9 @@ export const Options = () => html`
     default: null,
     help: sentence,
     actions: (_, option) => buttons(["optionSet"], option, option.key),
-  }} />`;
+  }} />
+  <h2>${T.logo}</h2>
+  ${buttons(["logoSet", "logoRemove"])}`;
 
 function LeftOut() {
   const show = ({ left_out: all }) => all.length > 0 && html`
