@@ -160,6 +160,14 @@ async def test_only_users_without_another_grant_lose_access_and_lifted_limits_ar
     assert (await w.client().refused("GET", f"{V1}/impact/folder-revoke?name=f&user=ann"))[0] == 404
 
 
+async def test_leaving_a_group_can_take_a_protocol_away_or_add_one(w):
+    w.do("set group all", protocols="https")
+    w.do("set user bob", protocols="all")
+    impact = await w.preview("group-remove", name="all")
+    assert "1 user can no longer use HTTPS, and such sessions end: ann." in impact.lines
+    assert "2 users can then also use SFTP: ann, bob." in impact.warnings
+
+
 async def test_a_policy_is_spelled_out_and_counts_what_expires_and_is_purged(w):
     w.policy(versions=1, trash_s=HOUR)
     w.fill("f/")

@@ -176,6 +176,7 @@ def test_so_does_one_whose_session_was_relayed_by_a_node_that_fell_silent(p, is_
 def test_sessions_end_and_none_begins_where_or_when_it_may_not(p):
     later = f"{datetime.now(UTC) + timedelta(days=3):%a} 0-24 Europe/Berlin"
     for kind, field, shut, lifted in (("group", "networks", "127.0.0.9", "127.*"), ("group", "hours", later, "0-24"),
+                                      ("group", "protocols", "https", "default"),
                                       ("user", "expires", "2020-01-01", "never"), ("user", "enabled", False, True)):
         three = p.rush([p.name])
         p.set(kind, **{field: shut, "note": field})

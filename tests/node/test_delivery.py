@@ -71,6 +71,8 @@ async def test_a_rule_that_could_not_work_gets_one_line(w, fields, says):
 async def test_an_option_that_older_members_cannot_run_needs_the_new_level(w):
     body = {"name": "r", "on": ["upload"], "actions": ["move to=a exists=number"]}
     assert "needs feature level 6" in (await w.api.refused("POST", RULES, body))[1]
+    for newer in ({"protocols": "https", "actions": ["delete"]}, {"actions": ["move to={{protocol}}/"]}):
+        assert "needs feature level 11" in (await w.api.refused("POST", RULES, body | newer))[1]
 
 
 @pytest.mark.parametrize(("actions", "inputs"), [

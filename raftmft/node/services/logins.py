@@ -243,7 +243,7 @@ class Logins:
             if code is not None:
                 step, method = await self.codes.check(user, address, credential, code), f"{method}+totp"
             if credential:
-                if why := denial_reason(self._state.machine, user, address):
+                if why := denial_reason(self._state.machine, user, address, SFTP):
                     raise Rejected(Code.PERMISSION, why)
                 if key is None:
                     credential = await self._renewed(user, address, credential, new)
