@@ -47,6 +47,9 @@ TARGET = c.UploadTarget(1, b"a", 2, 3, 0o644, "/a", "/:in/a")
 SPEC = c.MemberSpec("id", "n1", "host", 1, 2, 3, "ff", "standby", 7)
 FULL: dict[type[c.Command], c.Command] = {type(x): x for x in (
     c.PutFile(1, TARGET, MANIFEST, b"x", "d", ATTRS, True), c.RegisterUpload(1, TARGET, True),
+    c.ResumableCreate(1, c.ResumableSpec(b"k" * 16, (b"a",), None, True, 5, "m"), True),
+    c.ResumablePut(1, c.ResumableSpec(b"k" * 16, (b"a",), 1, False, None, ""), MANIFEST, b"x", "d"),
+    c.ResumableOpen(1, b"k", 2, 3), c.ResumableRevoke(1, b"k"), c.ResumableDelete(1, b"k", True),
     c.BackupTargetSet("s3", 4, "{}", b"sealed", True, "root"), c.BackupTargetRemove("s3", "root"),
     c.BackupBegin("s3", "run", "id", '{"a":1}', 5, "root"), c.BackupAssign(7, 1, "id"), c.BackupClaimed("s3"),
     c.BackupEnd(7, 2, "full", "none", '{"a":1}', "snapshot", 9, ("old",)), c.BackupCancel("s3", "root"),

@@ -205,6 +205,7 @@ class FileBrowser:
             return Label(*self._place(where), position, f"held file {key}")
         if kind is content_registry.PARTIAL:
             where = db.execute("SELECT parent, name FROM partials WHERE version = ?", (position,)).fetchone()
+            where = where or db.execute("SELECT parent, name FROM resumable WHERE id = ?", (key,)).fetchone()
             return Label(*self._place(where), position, "unfinished upload")
         if kind is content_registry.SOURCE:
             where = db.execute("SELECT parent, name FROM uploads WHERE id = ?", (key,)).fetchone()

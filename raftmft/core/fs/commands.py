@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from raftmft.core.command import EIGHTH, FIRST, SIXTH, Attrs, Command, Path, command
+from raftmft.core.command import EIGHTH, ELEVENTH, FIRST, SIXTH, Attrs, Command, Path, command
 from raftmft.core.manifest import Manifest
 
 
@@ -166,6 +166,79 @@ class RegisterUpload(Command):
     session: int
     target: UploadTarget
     is_synced: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class ResumableSpec:
+    """A new resumable upload (resumable.py).
+
+    `key` identifies it among the uploads of its user or link. `length` is None if the client will state it later.
+    `metadata` is opaque text that is kept for the client.
+    """
+
+    key: bytes
+    path: Path
+    length: int | None
+    overwrite: bool
+    mtime: int | None
+    metadata: str
+
+
+@command(290, ELEVENTH)
+class ResumableCreate(Command):
+    """Creates a resumable upload, and begins a writer if the request `has_content`. If the key belongs to an unfinished
+    upload, it works like ResumableOpen at that upload's offset.
+
+    The value has "id", "offset", "length", "is_complete" and "expires_ms". With a writer, it also has "upload",
+    "size", "depth", "ids", "placement", "most" and "revoked" as for BeginUpload, and "version", the Raft index of the
+    checkpoint.
+    """
+
+    session: int
+    spec: ResumableSpec
+    has_content: bool
+
+
+@command(291, ELEVENTH)
+class ResumablePut(Command):
+    """Creates and publishes a small resumable upload, whose content is as in PutFile. Value: as for ResumableCreate."""
+
+    session: int
+    spec: ResumableSpec
+    manifest: Manifest
+    stored: bytes
+    digest: str
+
+
+@command(292, ELEVENTH)
+class ResumableOpen(Command):
+    """Begins a writer for a resumable upload that is at `offset`, and revokes the previous one. `length` sets a length
+    that was not known at the creation. Value: as for ResumableCreate.
+    """
+
+    session: int
+    key: bytes
+    offset: int
+    length: int | None
+
+
+@command(293, ELEVENTH)
+class ResumableRevoke(Command):
+    """Revokes the writer of a resumable upload, so that its offset is stable. Value: as for ResumableCreate."""
+
+    session: int
+    key: bytes
+
+
+@command(294, ELEVENTH)
+class ResumableDelete(Command):
+    """Deletes a resumable upload. If the client has cancelled it, that is recorded as a failure. Value: {}, or
+    {"revoked": its writer}.
+    """
+
+    session: int
+    key: bytes
+    is_cancelled: bool
 
 
 @command(40, FIRST)

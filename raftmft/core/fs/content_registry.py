@@ -85,6 +85,7 @@ _REMOVED_INODES = (
     Source("inodes", "max(u.id, u.base)", "t.id", "t.uid", f"t.id = u.file AND u.file > 0 AND {_REMOVED}",
            via="uploads u"))
 _PARTIALS = Source("partials", "t.version", "t.begun", "t.uid")
+_RESUMABLE = Source("resumable", "t.version", "t.id", "t.uid", "t.version > 0")
 _SOURCES = Source("sources", "t.version", "t.upload", "(SELECT uid FROM uploads WHERE id = t.upload)",
                   "t.size > 0 AND EXISTS (SELECT 1 FROM uploads WHERE id = t.upload)")
 # The unary plus prevents SQLite from starting each page's index scan at version 0.
@@ -103,7 +104,7 @@ FILE = ReferenceKind("file", (_INODES,), "upload it again, or remove it", "t.nli
 HELD = ReferenceKind("held", (_INODES,), "run raftmft inspection drop {key}, and upload it again", "t.nlink <= 0",
                      in_file_totals=True)
 REMOVED = ReferenceKind("removed", _REMOVED_INODES, "it disappears when it is closed; see raftmft sessions list")
-PARTIAL = ReferenceKind("partial", (_PARTIALS,), "upload it again from the start")
+PARTIAL = ReferenceKind("partial", (_PARTIALS, _RESUMABLE), "upload it again from the start")
 SOURCE = ReferenceKind("source", (_SOURCES,), "it disappears when the upload ends; see raftmft file list --uploading")
 VERSION = ReferenceKind("version", _KEPT, _EXPIRES, "t.file != 0")
 TRASH = ReferenceKind("trash", _KEPT, _EXPIRES, "t.file = 0")

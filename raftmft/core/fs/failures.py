@@ -63,13 +63,14 @@ class FailureRecords:
     def uploads_lost(self, who: Principal, why: str) -> None:
         """Records the live uploads of a session whose member or worker is gone. Call it before they are ended.
 
-        The size is that of the last checkpoint, since only the worker knew how much it had received.
+        The size is that of the last checkpoint, since only the worker knew how much it had received. The writer of
+        a resumable upload is omitted, because that upload continues elsewhere.
         """
         if self._settings.level < TENTH:
             return
         rows = self._state.db.execute(
             "SELECT id, parent, name, file, (SELECT size FROM partials WHERE upload = u.id AND upload > 0) "
-            "FROM uploads u WHERE session = ? ORDER BY id", (who.session,)).fetchall()
+            "FROM uploads u WHERE session = ? AND base >= 0 ORDER BY id", (who.session,)).fetchall()
         rows = [row for row in rows if not self._was_recorded(row[0])]
         if not rows:
             return

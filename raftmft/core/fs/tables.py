@@ -7,7 +7,7 @@ be valid text. A partial upload never has the same name as a published entry.
 
 from __future__ import annotations
 
-from raftmft.core.command import EIGHTH, FIRST, SECOND, SEVENTH, SIXTH
+from raftmft.core.command import EIGHTH, ELEVENTH, FIRST, SECOND, SEVENTH, SIXTH
 from raftmft.core.layout import Layout, Table
 
 
@@ -102,6 +102,36 @@ _LEVEL_8 = (
     "INSERT INTO settings SELECT 'default.upload.inline', 'off' WHERE EXISTS (SELECT 1 FROM users)",
 )
 
+
+def _charge(size: str) -> str:
+    """Returns the SQL with which a trigger adds to the partial bytes of a resumable upload's home or folder."""
+    return (f"UPDATE users SET partial_bytes = partial_bytes + {size} WHERE uid = old.tree; "
+            f"UPDATE folders SET partial_bytes = partial_bytes + {size} WHERE id = old.tree;")
+
+
+_RESUMABLE = (
+    # See resumable_store.py.
+    """CREATE TABLE resumable (
+        id INTEGER PRIMARY KEY, uid INTEGER NOT NULL, link TEXT NOT NULL, key BLOB NOT NULL, tree INTEGER NOT NULL,
+        parent INTEGER NOT NULL, name BLOB NOT NULL, length INTEGER, overwrite INTEGER NOT NULL, mtime INTEGER,
+        metadata TEXT NOT NULL, is_complete INTEGER NOT NULL, size INTEGER NOT NULL, depth INTEGER NOT NULL,
+        ids BLOB NOT NULL, version INTEGER NOT NULL, upload INTEGER NOT NULL, session INTEGER NOT NULL,
+        address TEXT NOT NULL, touched_ms INTEGER NOT NULL)""",
+    "CREATE UNIQUE INDEX resumable_by_key ON resumable (uid, link, key)",
+    "CREATE INDEX resumable_by_owner ON resumable (uid, link, is_complete, touched_ms)",
+    "CREATE INDEX resumable_by_name ON resumable (parent, name)",
+    "CREATE INDEX resumable_by_upload ON resumable (upload) WHERE upload > 0",
+    "CREATE INDEX resumable_by_version ON resumable (version) WHERE version > 0",
+    "CREATE INDEX resumable_by_age ON resumable (touched_ms)",
+    f"CREATE TRIGGER resumable_resized AFTER UPDATE OF size ON resumable BEGIN {_charge('new.size - old.size')} END",
+    f"CREATE TRIGGER resumable_deleted AFTER DELETE ON resumable WHEN old.size > 0 BEGIN {_charge('-old.size')} END",
+    "CREATE TRIGGER resumable_user_removed AFTER DELETE ON users BEGIN DELETE FROM resumable WHERE uid = old.uid; END",
+    "CREATE TRIGGER resumable_directory_removed AFTER DELETE ON inodes WHEN old.kind = 0 "
+    "BEGIN DELETE FROM resumable WHERE parent = old.id; END",
+    "CREATE TRIGGER resumable_tree_changed AFTER UPDATE OF uid ON inodes WHEN old.kind = 0 AND new.uid != old.uid "
+    "BEGIN DELETE FROM resumable WHERE parent = old.id; END",
+)
+
 LAYOUTS = {
     FIRST: Layout(_LEVEL_1, [
         Table("opens", "session, id", 16), Table("inodes", "id", 17), Table("dentries", "parent, name", 18),
@@ -111,4 +141,5 @@ LAYOUTS = {
     SIXTH: Layout(_LEVEL_6, [Table("fresh", "file", 1), Table("downloads", "version, user", 3)]),
     SEVENTH: Layout(_LEVEL_7, [Table("directory_counts", "tree", 4), Table("directory_scan", "inode", 5)]),
     EIGHTH: Layout(_LEVEL_8),
+    ELEVENTH: Layout(_RESUMABLE, [Table("resumable", "id")]),
 }

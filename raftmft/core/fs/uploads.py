@@ -38,6 +38,8 @@ from raftmft.core.state import Refuse, State
 
 MAX_UPLOADS_PER_SESSION = 1024
 MAX_SOURCES_PER_UPLOAD = 256
+RESUMABLE = -1
+"""The `base` of the writer of a resumable upload (resumable.py). Its session does not see it at its name."""
 _COLUMNS = "id, session, uid, parent, name, file, base, truncate, exclusive, append, mode"
 
 
@@ -276,7 +278,7 @@ class Uploads:
     def of_session_at(self, session: int, parent: int, name: bytes, file: int) -> list[int]:
         """Returns the IDs of the session's live uploads to a new name, or to the existing `file` if that is not 0."""
         rows = self._state.db.execute(
-            "SELECT id FROM uploads WHERE session = ? AND ((file = 0 AND parent = ? AND name = ?) OR "
+            "SELECT id FROM uploads WHERE session = ? AND ((file = 0 AND parent = ? AND name = ? AND base >= 0) OR "
             "(file > 0 AND file = +?)) ORDER BY id", (session, parent, name, file))
         return [row[0] for row in rows]
 
@@ -335,7 +337,7 @@ class Uploads:
         except Refuse:
             return []
         rows = self._state.db.execute(
-            "SELECT name, id FROM uploads WHERE session = ?1 AND file = 0 AND parent = ?2 UNION ALL "
+            "SELECT name, id FROM uploads WHERE session = ?1 AND file = 0 AND parent = ?2 AND base >= 0 UNION ALL "
             "SELECT d.name, u.id FROM uploads u JOIN dentries d ON d.inode = u.file AND d.parent = ?2 "
             "WHERE u.session = ?1 AND u.file > 0 ORDER BY 2, 1", (session, resolved.inode))
         return [list(row) for row in rows]

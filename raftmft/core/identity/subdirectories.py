@@ -8,11 +8,12 @@ write to the whole folder could otherwise redirect one partner into another part
 from __future__ import annotations
 
 from contextlib import suppress
+from operator import attrgetter
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers
-from raftmft.core.fs.commands import BeginUpload, Link, Mkdir, Rename, Symlink
+from raftmft.core.fs.commands import BeginUpload, Link, Mkdir, Rename, ResumableCreate, Symlink
 from raftmft.core.fs.namespace import VIRTUAL, Namespace
 from raftmft.core.identity.access.permissions import Principal, session_of
 from raftmft.core.identity.access.views import Mount, View
@@ -24,7 +25,7 @@ from raftmft.core.state import Refuse, State
 
 MAX_CREATED_AT_LOGIN = 32
 _NEW_NAME = {BeginUpload: "path", Mkdir: "path", Symlink: "path", Link: "target", Rename: "target",
-             ScreenedRename: "target"}
+             ScreenedRename: "target", ResumableCreate: "spec.path"}
 """The commands that create a name, and the field that contains that name."""
 
 
@@ -41,7 +42,8 @@ class Subdirectories:
     def _before_write(self, command: Any) -> dict[str, Any]:
         if self._namespace.profiles.has_subdirectories():
             who = session_of(self._state, command.session)
-            self._create(who, self._namespace.view(who.user).rule(getattr(command, _NEW_NAME[type(command)])).mount)
+            path = attrgetter(_NEW_NAME[type(command)])(command)
+            self._create(who, self._namespace.view(who.user).rule(path).mount)
         return self._inner[type(command)](command)
 
     def _login(self, command: Login) -> dict[str, Any]:

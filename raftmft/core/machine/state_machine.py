@@ -29,11 +29,13 @@ from raftmft.core.features import Features
 from raftmft.core.fs.commands import Publish
 from raftmft.core.fs.home_content import HomeContent
 from raftmft.core.fs.inline_uploads import InlineUploads
+from raftmft.core.fs.resumable import ResumableUploads
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.rehearsal import copy_configuration
 from raftmft.core.identity.wiring import IdentityDomain
+from raftmft.core.inspection.commands import ScreenedPublish
 from raftmft.core.inspection.wiring import InspectionDomain
 from raftmft.core.machine import database
 from raftmft.core.machine.commands import NoOp
@@ -130,7 +132,8 @@ class Machine:
         handlers |= combine(self.backups, self.pause, self.restore, self.logo)
         self.file_restore = RestoreHandlers(state, fs, self.retention.trash_store, rules.registry, audit)
         self.expectations = Expectations(context, fs.namespace, rules)
-        handlers |= combine(self.file_restore, self.expectations)
+        self.resumable = ResumableUploads(context, fs)
+        handlers |= combine(self.file_restore, self.expectations, self.resumable)
 
         # Each layer wraps the handlers before it, so a command passes through the last layer first. The order decides
         # which refusal a command gets, and must therefore be the same in all versions.
@@ -144,6 +147,7 @@ class Machine:
         self.inline_uploads = InlineUploads(context, fs, handlers[Publish], lambda: bool(rules.registry.all),
                                             inspection.verdicts.scope.may_apply, lambda: bool(rules.triggers.observer))
         handlers |= self.inline_uploads.handlers
+        handlers |= self.resumable.wrap(handlers, [Publish, ScreenedPublish])
 
         self.namespace = fs.namespace
         self.browser = fs.browser
@@ -402,6 +406,8 @@ class Machine:
                 more += [self.plans.sweep(), self.namespace.directories.scan()]
             if self.settings.level >= features.NINTH:
                 more.append(self.namespace.gate.history.sweep())
+            if self.settings.level >= features.ELEVENTH:
+                more.append(self.resumable.expire())
             if self.triggers.observer:
                 more.append(self.expectations.sweep())
             return any(more)

@@ -20,7 +20,7 @@ from collections.abc import Callable, Sequence
 from blake3 import blake3
 
 from raftmft.cluster.local_chunks import LocalChunks, Place, Storage
-from raftmft.core.fs.commands import PutFile
+from raftmft.core.fs.commands import PutFile, ResumablePut
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.outcome import Outcome
 from raftmft.errors import RaftmftError
@@ -37,6 +37,7 @@ MAX_UNCONFIRMED = 50_000
 """Limits the list of unconfirmed chunks. Further ones are found by reading the journal when the list has shrunk."""
 RECALL_ENTRIES = 256
 """The number of entries that `recall` reads at a time."""
+_WITH_CHUNK = (PutFile, ResumablePut)
 
 
 class LoggedChunks:
@@ -54,8 +55,8 @@ class LoggedChunks:
         """The index from which the journal may contain unconfirmed chunks that are not listed, or None."""
         self.last_gap = state.applied
         """The index of the latest entry whose content this member may own without having stored it at that moment."""
-        state.subscribe(self._applied, [PutFile])
-        state.subscribe(self._applied_other, set(CONTENT_COMMANDS) - {PutFile})
+        state.subscribe(self._applied, _WITH_CHUNK)
+        state.subscribe(self._applied_other, set(CONTENT_COMMANDS) - set(_WITH_CHUNK))
         state.on_installed(self._installed)
         local_chunks.from_log = self.read
         replica.compaction.droppable = self.droppable
@@ -74,7 +75,7 @@ class LoggedChunks:
         if index is None:
             return None
         command = stamped.envelope_of(self._journal.slice(index, index)[0][0]).command
-        assert isinstance(command, PutFile)
+        assert isinstance(command, _WITH_CHUNK)
         return command.stored
 
     def store(self, chunk_id: bytes, data: bytes) -> bool:
@@ -123,7 +124,8 @@ class LoggedChunks:
         entries = self._journal.slice(first, min(applied, first + RECALL_ENTRIES - 1))
         for entry in stamped.decoded(entries):
             command = entry.envelope.command
-            if type(command) is PutFile and _is_intact(command) and not self._local_chunks.find(command.manifest.ids):
+            if (isinstance(command, _WITH_CHUNK) and _is_intact(command)
+                    and not self._local_chunks.find(command.manifest.ids)):
                 chunk_id = command.manifest.ids
                 self.unconfirmed[chunk_id] = max(entry.index, self.unconfirmed.get(chunk_id, 0))
         self.recall_from = entries[-1][1] + 1
@@ -132,7 +134,7 @@ class LoggedChunks:
     def _applied(self, entries: Sequence[Entry], outcomes: Sequence[Outcome]) -> None:
         for entry, outcome in zip(entries, outcomes, strict=True):
             command = entry.envelope.command
-            assert isinstance(command, PutFile)
+            assert isinstance(command, _WITH_CHUNK)
             if outcome.rejection is not None or not _is_intact(command):
                 continue
             chunk_id = command.manifest.ids
@@ -154,6 +156,6 @@ class LoggedChunks:
         self.recall_from, self.last_gap = None, self._state.applied
 
 
-def _is_intact(command: PutFile) -> bool:
+def _is_intact(command: PutFile | ResumablePut) -> bool:
     """Returns whether the command has a chunk that matches its id. An empty file has none."""
     return blake3(command.stored).digest() == command.manifest.ids

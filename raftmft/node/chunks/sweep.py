@@ -85,7 +85,7 @@ _FREES_NOTHING = (c.NoOp, c.Login, c.LoginRefused, c.OpenRead, c.RecordOpens, c.
                   SyslogSent, c.SetStat, c.BackupBegin, c.BackupAssign, c.ClientLogin, c.ProtocolLoginRefused,
                   c.RecordFailures, c.ExpectationSet, c.ExpectationDue, c.ExpectationsTick, c.MissDismiss, c.LogoSet)
 _ENDS_READS = (c.Logout, c.ReadEnd, c.ReadReport, c.BackupEnd)
-_RARELY_FREES = (c.PutFile, *_ENDS_READS)
+_RARELY_FREES = (c.PutFile, c.ResumablePut, c.ResumableCreate, c.ResumableOpen, c.ResumableRevoke, *_ENDS_READS)
 """These are too frequent to start a pass each. `Namespace.releases` shows when one of them has removed a reference."""
 _CONTENT_FIELDS = {kind: [name for name, hint in kind.__annotations__.items() if hint.startswith("Manifest")]
                    for kind in c.COMMANDS.values()}

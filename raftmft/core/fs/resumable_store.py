@@ -1,0 +1,128 @@
+"""The rows of resumable uploads (resumable.py). Requires feature level 11.
+
+The table's triggers (tables.py) charge an upload's bytes to the quota of its tree, and delete the upload together with
+its directory or its user.
+"""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+from raftmft.core.manifest import Manifest
+from raftmft.core.state import State
+
+EXPIRE_AFTER_MS = 24 * 3600 * 1000
+"""How long an upload is kept after its last request that changed it, whether or not it is complete."""
+MAX_COMPLETED = 1000
+"""How many completed uploads are remembered for each owner."""
+
+
+class Owner(NamedTuple):
+    """Who may continue an upload: a user, and the link through which it was created, such as "link:7", or ""."""
+
+    uid: int
+    link: str
+
+
+class Resumable(NamedTuple):
+    """A resumable upload. `id` is the Raft index of its creation, and `key` is the hash of the ID in its URL.
+
+    `size`, `depth` and `ids` are its checkpoint, which was committed at the index `version`. A completed upload has no
+    content and no `parent`. `upload`, `session` and `address` belong to its last writer, which may have ended.
+    """
+
+    id: int
+    uid: int
+    link: str
+    key: bytes
+    tree: int
+    parent: int
+    name: bytes
+    length: int | None
+    overwrite: int
+    mtime: int | None
+    metadata: str
+    is_complete: int
+    size: int
+    depth: int
+    ids: bytes
+    version: int
+    upload: int
+    session: int
+    address: str
+    touched_ms: int
+
+    @property
+    def offset(self) -> int:
+        """The number of bytes that the client need not send again."""
+        return (self.length or 0) if self.is_complete else self.size
+
+    @property
+    def expires_ms(self) -> int:
+        """When the upload is removed unless it is continued."""
+        return self.touched_ms + EXPIRE_AFTER_MS
+
+
+class ResumableStore:
+    """Reads and changes the table, and checks nothing."""
+
+    def __init__(self, state: State) -> None:
+        self._state = state
+
+    def get(self, owner: Owner, key: bytes) -> Resumable | None:
+        """Returns the owner's upload with this key."""
+        return next(iter(self._select("uid = ? AND link = ? AND key = ?", *owner, key)), None)
+
+    def written_by(self, upload: int) -> Resumable | None:
+        """Returns the unfinished upload whose last writer is this one."""
+        return next(iter(self._select("upload = +? AND upload > 0", upload)), None)
+
+    def unfinished(self, owner: Owner) -> int:
+        """Returns the number of the owner's unfinished uploads."""
+        return int(self._state.db.execute(
+            "SELECT count(*) FROM resumable WHERE uid = ? AND link = ? AND is_complete = 0", owner).fetchone()[0])
+
+    def least_recent(self, owner: Owner) -> Resumable:
+        """Returns the owner's unfinished upload that has been idle for the longest time. There must be one."""
+        return self._select("uid = ? AND link = ? AND is_complete = 0 ORDER BY touched_ms, id LIMIT 1", *owner)[0]
+
+    def at(self, owner: Owner, parent: int, name: bytes) -> list[Resumable]:
+        """Returns the owner's unfinished uploads to a name, oldest first."""
+        return self._select("parent = ? AND name = ? AND +uid = ? AND link = ? ORDER BY id", parent, name, *owner)
+
+    def expired(self, limit: int) -> list[Resumable]:
+        """Returns up to `limit` uploads whose time is over."""
+        return self._select("touched_ms <= ? ORDER BY touched_ms, id LIMIT ?",
+                            self._state.now_ms - EXPIRE_AFTER_MS, limit)
+
+    def add(self, row: Resumable) -> None:
+        """Inserts an upload without content."""
+        self._state.db.execute(f"INSERT INTO resumable VALUES ({','.join('?' * len(row))})", row)
+
+    def touch(self, row: Resumable, **columns: Any) -> Resumable:
+        """Changes some columns, restarts the expiry period, and returns the new row."""
+        columns["touched_ms"] = self._state.now_ms
+        self._state.db.execute(f"UPDATE resumable SET {', '.join(f'{column} = ?' for column in columns)} WHERE id = ?",
+                               (*columns.values(), row.id))
+        return row._replace(**columns)
+
+    def set_content(self, row: Resumable, content: Manifest) -> None:
+        """Stores a checkpoint."""
+        self.touch(row, size=content.size, depth=content.depth, ids=content.ids, version=self._state.index)
+
+    def complete(self, row: Resumable) -> Resumable:
+        """Marks an upload as complete, and releases its content."""
+        return self.touch(row, is_complete=1, parent=0, name=b"", size=0, depth=0, ids=b"", version=0, upload=0)
+
+    def limit_completed(self, owner: Owner) -> None:
+        """Forgets the owner's oldest completed uploads beyond MAX_COMPLETED."""
+        self._state.db.execute(
+            "DELETE FROM resumable WHERE id IN (SELECT id FROM resumable WHERE uid = ? AND link = ? AND "
+            "is_complete = 1 ORDER BY touched_ms DESC, id DESC LIMIT -1 OFFSET ?)", (*owner, MAX_COMPLETED))
+
+    def delete(self, row: Resumable) -> None:
+        """Deletes an upload."""
+        self._state.db.execute("DELETE FROM resumable WHERE id = ?", (row.id,))
+
+    def _select(self, where: str, *values: Any) -> list[Resumable]:
+        return list(map(Resumable._make, self._state.db.execute(f"SELECT * FROM resumable WHERE {where}", values)))
