@@ -52,6 +52,7 @@ from raftmft.files.node_link import NodeLink
 from raftmft.files.pacing import Pace, Pacer
 from raftmft.files.paths import Path
 from raftmft.files.read.content import ChunkReader
+from raftmft.files.session_parts import SessionParts
 from raftmft.files.traffic import Traffic
 from raftmft.files.user_session import UserSession
 from raftmft.files.write.chunk_writer import ChunkWriter
@@ -528,6 +529,11 @@ class FileSession:
     def count_request(self) -> None:
         """Counts a request that is answered without the node, and therefore gets no operation id."""
         self._traffic.operations += 1
+
+    def parts(self) -> SessionParts:
+        """Returns the session's internals, for other modules of the file layer."""
+        return SessionParts(self._lookup, self._handles, self._failures, self._services.inline, self._traffic, self._up,
+                            self._begin, self._new_upload)
 
     def _begin(self) -> None:
         self._ids.begin()

@@ -128,6 +128,7 @@ from raftmft.node.services.inline_uploads import InlineUploads
 from raftmft.node.services.local_opens import LocalOpens
 from raftmft.node.services.logins import Logins
 from raftmft.node.services.reads import Reads
+from raftmft.node.services.resumable import ResumableUploads
 from raftmft.node.state import open_journal, open_state
 from raftmft.node.tenants.session_limits import SessionLimitWaiter
 from raftmft.node.transfers.service import Transfers
@@ -330,6 +331,7 @@ class Components:
                                        lambda: self.view.can_store(self.space.takes), self.view.has_witness)
         self.failures = Failures(self.state.machine, self.epoch, self.me)
         self.https_services = HttpsServices(self.state, self.epoch, self.me, self.logins, self.bandwidth)
+        self.https_services.handlers.append(ResumableUploads(self.state, self.epoch, self.chunks, inline_uploads))
         self.dispatch = Dispatch(self.epoch, self.logins, self.files, self.chunks, self.bandwidth, self._greet,
                                  lambda: self.worker_settings.settled(), self.local_opens, inline_uploads,
                                  self.failures, self.https_services.handlers)

@@ -2,8 +2,8 @@
 
 A checkpoint is due when EVERY_BYTES more are stored and acknowledged, or EVERY_S after a byte was written. In the
 second case, copies of unfinished slots are stored too. Writes wait while a checkpoint is late, and before the prefix
-gets more than MAX_BEHIND_BYTES ahead of the last checkpoint. Only uploads to names without a published file have
-checkpoints. A failed checkpoint poisons the upload.
+gets more than MAX_BEHIND_BYTES ahead of the last checkpoint. Only resumable uploads and uploads to names without a
+published file have checkpoints. A failed checkpoint poisons the upload.
 
 The last chunk of a manifest must end where the file ends. If the prefix ends inside a stored chunk, because bytes after
 a gap arrived first, the checkpoint stores a copy of that chunk's beginning. The prefix therefore never shrinks.
@@ -70,6 +70,11 @@ class Checkpoints:
         self._running: asyncio.Task[None] | None = None
         self._late_at = math.inf
         self._is_stopped = False
+
+    @property
+    def size(self) -> int:
+        """The length of the last committed checkpoint, or of the content that the upload began with."""
+        return self._done
 
     def written(self) -> None:
         """Records that bytes were written or the size has changed."""

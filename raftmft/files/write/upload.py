@@ -211,6 +211,11 @@ class Upload:
         if self.size:
             self.checkpoints.written_since(began_s)
 
+    def set_digest(self, digest: str) -> None:
+        """Stops hashing the content. `digest` is published instead, unless the content changes again."""
+        self._digest.void()
+        self._copied_digest = digest
+
     # --- sharing chunks --------------------------------------------------------------------------
     @property
     def is_empty(self) -> bool:

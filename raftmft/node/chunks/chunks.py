@@ -92,11 +92,12 @@ class Chunks:
         self._fetcher.expect(ids)
         return list(map(self._storage.find, ids))
 
-    def begin(self, upload: int, worker: Worker, placement: int, content: Manifest = EMPTY) -> None:
+    def begin(self, upload: int, worker: Worker, placement: int, content: Manifest = EMPTY, *,
+              has_old_rest: bool = False) -> None:
         """Registers an upload of this worker. `content` is the version that it continues, and `placement` is the epoch
-        under which that was acknowledged, or 0 if unknown.
+        under which that was acknowledged, or 0 if unknown. With `has_old_rest`, it is confirmed again at the publish.
         """
-        self._uploads[upload] = Upload(worker, oldest=placement)
+        self._uploads[upload] = Upload(worker, oldest=placement, has_old_rest=has_old_rest)
         self.in_use.begun(upload, content)
 
     def inherits(self, upload: int, placement: int = 0, content: Manifest = EMPTY) -> None:

@@ -30,7 +30,7 @@ from raftmft.node.rules.inspection import InspectionRunner
 from raftmft.node.services.batches import Batcher
 from raftmft.node.services.digests import Digests
 from raftmft.node.services.reads import End, Reads
-from raftmft.node.services.takeovers import Takeovers
+from raftmft.node.services.takeovers import REVOKING, Takeovers
 from raftmft.node.state import ReplicatedState
 from raftmft.node.workers.responder import Responder
 from raftmft.node.workers.workers import Worker
@@ -63,7 +63,7 @@ class Files:
             machine.namespace, machine.uploads, machine.inspection.pending, machine.tombstones)
         self._released: Batcher[c.EndUpload] = Batcher(
             self._end_all, delay_s=RELEASE_DELAY_S, most_at_once=RELEASES_AT_ONCE, most_waiting=MAX_RELEASED)
-        state.subscribe(self._takeovers.applied, [c.BeginUpload])
+        state.subscribe(self._takeovers.applied, REVOKING)
 
     async def run(self) -> None:
         """Records reads, ends released uploads, and notifies workers of takeovers, until cancelled."""

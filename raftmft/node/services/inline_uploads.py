@@ -53,7 +53,7 @@ class InlineUploads:
     def _put(self, worker: Worker, request: uploads.PutFile, reply: Responder[uploads.Synced | None]) -> None:
         session, stored, manifest = own_session(worker, request.session), request.stored, EMPTY
         if stored:
-            self._check_content(is_encrypted=len(stored) > request.size)
+            self.check_content(is_encrypted=len(stored) > request.size)
             manifest = Manifest(request.size, 0, blake3(stored).digest())
 
         def synced(value: dict[str, Any]) -> None:
@@ -66,7 +66,8 @@ class InlineUploads:
         command = c.PutFile(session, request.bound_to, manifest, stored, request.digest, request.attrs, request.goes_on)
         reply.after_commit(self._epoch, command, synced if request.goes_on else None)
 
-    def _check_content(self, *, is_encrypted: bool) -> None:
+    def check_content(self, *, is_encrypted: bool) -> None:
+        """Raises Rejected unless content may go into the Raft log now."""
         if not is_encrypted and self._has_witness():
             raise Rejected(Code.CONFLICT, "unencrypted content must not reach the Raft log of a witness")
         if (now_s := time.monotonic()) >= self._can_store_until_s:

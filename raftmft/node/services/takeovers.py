@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 
 import trio
 
-from raftmft.core.commands import BeginUpload
+from raftmft.core.commands import BeginUpload, ResumableCreate, ResumableDelete, ResumableOpen, ResumableRevoke
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.outcome import Outcome
 from raftmft.errors import RaftmftError
@@ -22,6 +22,7 @@ from raftmft.wire.worker.uploads import RevokeUpload
 log = logging.getLogger(__name__)
 
 NOTIFY_LIMIT_S = 5.0
+REVOKING = (BeginUpload, ResumableCreate, ResumableOpen, ResumableRevoke, ResumableDelete)
 
 
 class Takeovers:
@@ -38,7 +39,7 @@ class Takeovers:
     def applied(self, entries: Sequence[Entry], outcomes: Sequence[Outcome]) -> None:
         """Records which uploads of this node were revoked."""
         for entry, outcome in zip(entries, outcomes, strict=True):
-            if type(entry.envelope.command) is BeginUpload and outcome.ok and "revoked" in outcome.value:
+            if type(entry.envelope.command) in REVOKING and outcome.ok and "revoked" in outcome.value:
                 upload = int(outcome.value["revoked"])
                 if self._worker_of(upload) is not None:
                     self._revoked.append(upload)

@@ -11,11 +11,13 @@ from raftmft.protocols.https.errors import http_error
 from raftmft.protocols.https.http.messages import Request, Response, json_response
 from raftmft.protocols.https.http.routing import Route, Router
 from raftmft.protocols.https.site import Site
+from raftmft.protocols.https.tus import routes as tus
 
 
 def all_routes(site: Site) -> list[Route]:
     """Returns the routes of all areas."""
     return [
+        *tus.routes(site),
         *pages.routes(),
         *branding.routes(site),
     ]

@@ -1,0 +1,199 @@
+"""Resumable uploads (core/fs/resumable.py), for protocols whose clients send one file in several requests.
+
+A request that sends bytes gets a `Writer`, and must end it, normally with `finish`. A request may end before the file
+does, or meet an outage. The client then continues later, so neither is reported or counted as a failed transfer.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from blake3 import blake3
+
+from raftmft.core.fs.commands import ResumableSpec
+from raftmft.core.fs.inline_uploads import MAX_INLINE_BYTES
+from raftmft.errors import RaftmftError
+from raftmft.files.errors import FILE_ERRORS
+from raftmft.files.failures import LOST, reason_of
+from raftmft.files.handles import WriteHandle
+from raftmft.files.limits import MAX_DATA
+from raftmft.files.session import FileSession
+from raftmft.files.write.running_digest import RunningDigest
+from raftmft.wire.link import FAILED, INTERRUPTED, OK, REFUSED
+from raftmft.wire.worker.failures import UPLOAD
+from raftmft.wire.worker.resumable import (
+    CreateResumable,
+    DeleteResumable,
+    OpenResumable,
+    Progress,
+    PutResumable,
+    QueryResumable,
+    Resumed,
+)
+
+_TEMPORARY = frozenset({"unavailable", "conflict", "error", "no space", LOST})
+
+
+def is_temporary(error: Exception) -> bool:
+    """Returns whether the client may succeed by continuing the upload after this error, one of FILE_ERRORS."""
+    return reason_of(error) in _TEMPORARY
+
+
+class Resumables:
+    """The resumable uploads of a session's user. Methods raise one of FILE_ERRORS."""
+
+    def __init__(self, files: FileSession) -> None:
+        self._files, self._parts, self._session = files, files.parts(), files.user.id
+
+    def may_put(self, size: int) -> bool:
+        """Returns whether a file of this size is worth trying with `put`."""
+        return self._parts.inline.is_on and size <= MAX_INLINE_BYTES
+
+    async def put(self, spec: ResumableSpec, data: bytearray, began_s: float) -> Progress | None:
+        """Creates and publishes a small upload in one step. Returns None if it needs `create` instead."""
+        parts = self._parts
+        if self._parts.upload_pace.is_limited:
+            return None
+        stored = parts.inline.stored_form(data) if data else b""
+        progress = await self._parts.lookup.ask(PutResumable(self._session, spec, stored, blake3(data).hexdigest()))
+        if progress is not None:
+            parts.traffic.bytes_in += len(data)
+            parts.traffic.ended(True, OK, began_s)
+        return progress
+
+    async def create(self, spec: ResumableSpec, began_s: float, *, has_content: bool) -> Progress | Writer:
+        """Creates an upload, or continues the one that has the same key. Returns a writer if the caller `has_content`
+        and the upload is not complete, and possibly in other cases.
+        """
+        try:
+            resumed = await self._parts.lookup.ask(CreateResumable(self._session, spec, has_content))
+        except FILE_ERRORS as error:
+            self._parts.traffic.ended(True, FAILED if is_temporary(error) else REFUSED, began_s)
+            await self._parts.failures.report(UPLOAD, b"/".join(spec.path), error)
+            raise
+        return self._writer(spec.key, resumed)
+
+    async def open(self, key: bytes, offset: int, length: int | None) -> Progress | Writer:
+        """Takes over an upload that is at `offset`. Returns its state instead of a writer if it is complete."""
+        self._parts.begin()
+        return self._writer(key, await self._parts.lookup.ask(OpenResumable(self._session, key, offset, length)))
+
+    async def query(self, key: bytes) -> Progress:
+        """Stops the upload's writer on any node, and returns the state.
+
+        If all bytes have arrived but the file was not published, it is published now. An offset that equals the length
+        therefore always means that the upload is complete.
+        """
+        self._parts.begin()
+        progress = await self._parts.lookup.ask(QueryResumable(self._session, key))
+        if progress.is_complete or progress.offset != progress.length:
+            return progress
+        opened = await self.open(key, progress.offset, None)
+        finished = await opened.finish() if isinstance(opened, Writer) else opened
+        finished.metadata = progress.metadata
+        return finished
+
+    async def cancel(self, key: bytes) -> None:
+        """Deletes an upload at the client's request. The file of a complete upload remains."""
+        self._parts.begin()
+        await self._parts.lookup.ask(DeleteResumable(self._session, key, is_cancelled=True))
+
+    def _writer(self, key: bytes, resumed: Resumed) -> Progress | Writer:
+        return resumed.progress if resumed.begun is None else Writer(self._files, key, resumed)
+
+
+class Writer:
+    """Appends the bytes of one request to a resumable upload."""
+
+    def __init__(self, files: FileSession, key: bytes, resumed: Resumed) -> None:
+        assert resumed.begun is not None
+        self._files, self._parts, self._key, self._progress = files, files.parts(), key, resumed.progress
+        self.length = resumed.progress.length
+        self._upload = upload = self._parts.new_upload(resumed.begun, resumed.path)
+        if resumed.mtime is not None:
+            upload.attrs = {"atime": resumed.mtime, "mtime": resumed.mtime}
+        self._handle = self._parts.handles.add(WriteHandle(upload, readable=False, writable=True, is_owner=True))
+        self._digest = RunningDigest(resumed.progress.number)
+        upload.set_digest("")
+
+    @property
+    def offset(self) -> int:
+        """The number of bytes of the file so far. They are durable only after `finish`."""
+        return self._upload.size
+
+    async def expect(self, size: int) -> None:
+        """Prepares for about `size` bytes. Raises nothing."""
+        if self.offset - self._digest.size <= size:
+            with suppress(RaftmftError):  # `finish` tries again if it needs the digest
+                await self._digest.catch_up(self._upload)
+
+    async def write(self, data: memoryview) -> None:
+        """Appends bytes. After an error, the caller must still end the writer."""
+        for start in range(0, len(data), MAX_DATA):
+            piece, offset = data[start : start + MAX_DATA], self._upload.size
+            if not self._files.try_write(self._handle, offset, piece):
+                await self._files.write(self._handle, offset, piece)
+            self._digest.update(offset, piece)
+
+    async def finish(self) -> Progress:
+        """Publishes the file if it has all its bytes, and otherwise makes them durable. Ends the writer in any case.
+
+        If the file is refused for good, the upload is deleted. After other errors, it keeps its last checkpoint.
+        """
+        upload, is_last = self._upload, self.offset == self.length
+        try:
+            if is_last:
+                await self._publish()
+            else:
+                await upload.checkpoints.now()
+                await upload.end(keep=True)
+        except RaftmftError as error:
+            await self._fail(error, is_last=is_last)
+            raise
+        finally:
+            self._release()
+        self._progress.offset, self._progress.is_complete = upload.size if is_last else upload.checkpoints.size, is_last
+        return self._progress
+
+    async def end(self) -> None:
+        """Ends the writer of a request that was wrong. The upload keeps its last checkpoint. Raises nothing."""
+        with suppress(RaftmftError):
+            await self._upload.checkpoints.stop()
+        await self._upload.end(keep=True)
+        self._release()
+
+    async def discard(self, error: Exception | None) -> None:
+        """Ends the writer and deletes the upload, which the client has no way to continue. Raises nothing."""
+        report = self._parts.failures.of_upload(self._upload, error)
+        await self.end()
+        await self._delete()
+        self._parts.traffic.ended(True, INTERRUPTED if error is None else FAILED, self._handle.began_s)
+        await self._parts.failures.send(report)
+
+    async def _publish(self) -> None:
+        upload = self._upload
+        if self._digest.size < upload.size:
+            await upload.checkpoints.now()  # so that no byte has to be sent again if the client stops waiting
+            await self._digest.catch_up(upload)
+        upload.set_digest(self._digest.hex(upload.size))
+        await upload.publish()
+        self._parts.traffic.ended(True, OK, self._handle.began_s)
+
+    async def _fail(self, error: RaftmftError, *, is_last: bool) -> None:
+        await self._upload.end(keep=True)
+        if is_temporary(error):
+            return
+        if is_last or reason_of(error) == "too large":
+            await self._delete()
+        self._parts.traffic.ended(True, FAILED, self._handle.began_s)
+        await self._parts.failures.send(self._parts.failures.of_upload(self._upload, error))
+
+    async def _delete(self) -> None:
+        with suppress(RaftmftError):  # it expires in any case
+            await self._parts.lookup.ask(DeleteResumable(self._upload.session, self._key, is_cancelled=False))
+
+    def _release(self) -> None:
+        self._digest.keep(self._upload.checkpoints.size)
+        self._parts.handles.remove(self._handle)
+        self._files.user.closed(self._upload)
+        self._upload.ended()
