@@ -23,6 +23,7 @@ const MAX_RESTARTS = 3;
 const MAX_COPY_NUMBER = 100;
 const MAX_SIGN_OUT_WAIT_MS = 3000;
 const RENDER_MS = 150;
+const NO_SPACE = 507;
 const TEMPORARY_STATUSES = new Set([0, 408, 423, 429, 500, 502, 503, 504, 520, 521, 522, 523, 524]);
 
 const UNREADABLE = "The file cannot be read. It may have been changed or moved since you chose it.";
@@ -67,7 +68,7 @@ function startWaiting() {
 function discard(item) {
   const { id } = item;
   forget(item.key);
-  Object.assign(item, { id: null, sent: 0 });
+  Object.assign(item, { id: null, idempotencyKey: null, sent: 0 });
   return id && terminate(item, id);
 }
 
@@ -104,6 +105,7 @@ async function attempt(item, signal, onAdvance) {
     throw new Error(UNREADABLE);
   }
   item.id ??= recall(item.key);
+  item.idempotencyKey ??= crypto.randomUUID();
   await transfer(item, {
     signal,
     onCreated(id) {
@@ -142,6 +144,9 @@ async function run(item, signal) {
       setState(item, "done");
       dispatchEvent(new CustomEvent("uploaded", { detail: item.path }));
     } else if (error.status === 401) {
+      // The delay grows, in case the user is signed in and only this upload is refused.
+      await delay(RETRY_DELAYS_MS[item.denials++] ?? RETRY_DELAYS_MS.at(-1), signal);
+      if (signal.aborted) return;
       uploads.hold();
       dispatchEvent(new Event("unauthorized"));
     } else if (isNameTaken(error) && !item.replaces) {
@@ -151,7 +156,7 @@ async function run(item, signal) {
     } else if (isUploadGone(error) && restarts++ < MAX_RESTARTS) {
       discard(item);
     } else if (!isTemporary(error)) {
-      discard(item);
+      if (error.status !== NO_SPACE) discard(item); // once there is space, a retry continues
       setState(item, "failed", error.message);
     } else if (Date.now() - lastAdvance > MAX_OUTAGE_MS) {
       setState(item, "failed", error.status ? error.message : GAVE_UP);
@@ -193,7 +198,8 @@ export const uploads = {
       }
       if (earlier) superseded.push(earlier);
       const item = { number: ++lastNumber, base, directory, path, file, folders, mayReplace, size: file?.size ?? 0,
-                     originalName: nameOf(path), copyNumber: 1, replaces: false, id: null, sent: 0, mostSent: 0 };
+                     originalName: nameOf(path), copyNumber: 1, replaces: false, id: null, sent: 0, mostSent: 0,
+                     denials: 0 };
       items.push(item);
       setState(item, "waiting");
     }

@@ -4,9 +4,10 @@
 // the file, and its value is the upload's id. Signing out removes all of them, and the server accepts an id only from
 // the user or link that created it.
 
+import { SMALL_FILE_BYTES } from "./transfer.js";
+
 const PREFIX = "upload:";
 const SAMPLE_BYTES = 65_536;
-const MIN_BYTES = 1 << 20;
 const MAX_AGE_MS = 7 * 86_400_000;
 
 /** Storage can be disabled or full. Uploads then work, but start again after a reload. */
@@ -21,9 +22,9 @@ function tolerant(work) {
 const storedKeys = () => Object.keys(localStorage).filter((key) => key.startsWith(PREFIX));
 const stored = (key) => tolerant(() => JSON.parse(localStorage.getItem(key)));
 
-/** Returns the key of an upload, or null for a file that is too small to be worth it. */
+/** Returns the key of an upload, or null for a file that takes a single request. */
 export async function keyOf(owner, path, file) {
-  if (file.size < MIN_BYTES) return null;
+  if (file.size < SMALL_FILE_BYTES) return null;
   const parts = [JSON.stringify([owner, path, file.size, file.lastModified]),
                  file.slice(0, SAMPLE_BYTES), file.slice(-SAMPLE_BYTES)];
   const hash = await crypto.subtle.digest("SHA-256", await new Blob(parts).arrayBuffer());

@@ -8,6 +8,8 @@ import { bytesOf, lastSegment } from "../paths.js";
 
 /** Some CDNs reject a request body of 100 MB. */
 const CHUNK_BYTES = 64 << 20;
+/** A smaller file is sent in the request that creates its upload. The idempotency key makes it safe to repeat that. */
+export const SMALL_FILE_BYTES = 1 << 20;
 /** A host that loses power closes no connection, so only silence shows that it is gone. */
 const MAX_SILENCE_MS = 60_000;
 
@@ -15,8 +17,8 @@ const noConnection = () => Object.assign(new Error("The server cannot be reached
 const uploadUrl = ({ base }, id) => `${base}/uploads/${id}`;
 
 /** The library would encode the path as UTF-8, but the name of a folder may contain any bytes. */
-function metadataOf({ path, file, replaces }) {
-  const values = { path: bytesOf(path), overwrite: String(replaces), mtime: String(Math.floor(file.lastModified / 1000)) };
+function metadataOf({ path, replaces, idempotencyKey }) {
+  const values = { path: bytesOf(path), overwrite: String(replaces), idempotency_key: idempotencyKey };
   return Object.entries(values).map(([key, value]) => `${key} ${btoa(value)}`).join(",");
 }
 
@@ -43,6 +45,7 @@ export function transfer(item, { signal, onCreated, onProgress }) {
       ...(item.id ? { uploadUrl: uploadUrl(item, item.id) } : { endpoint: `${location.origin}${item.base}/uploads` }),
       headers: CLIENT_HEADER,
       chunkSize: CHUNK_BYTES,
+      uploadDataDuringCreation: item.size < SMALL_FILE_BYTES,
       retryDelays: null,
       storeFingerprintForResuming: false,
       onBeforeRequest(request) {
