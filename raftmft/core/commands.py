@@ -23,6 +23,7 @@ from raftmft.core.fs.commands import *
 from raftmft.core.identity.admins.commands import *
 from raftmft.core.identity.commands import *
 from raftmft.core.identity.credentials.commands import *
+from raftmft.core.identity.web_accounts.commands import *
 from raftmft.core.inspection.commands import *
 from raftmft.core.machine.commands import *
 from raftmft.core.members.commands import *

@@ -148,6 +148,7 @@ READS_KEY, LEASED = "reads.mode", "leased"
 PUBLIC_ADDRESS_KEY = "sftp.public_address"
 PUBLIC_URL_KEY = "https.public_url"
 SITE_NAME_KEY = "https.site_name"
+USER_IDLE_KEY, SELF_SERVICE_KEY = "https.idle_s", "https.self_service"
 
 OPTIONS: dict[str, Option] = {option.key: option for option in (
     Option("replicas", "int", "", f"a whole number, 1 to {MAX_REPLICAS}",
@@ -251,6 +252,12 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
     Option(PROTOCOLS_KEY, "protocols", SFTP, "a list of protocols like sftp,https or all",
            "the protocols that a user may log in with, if neither the user nor any of their groups sets `protocols`",
            parse_protocols, ",".join, ELEVENTH),
+    Option(USER_IDLE_KEY, "int", "1800", "a whole number, 60 to 43200",
+           "seconds of inactivity after which a user is signed out of the web client; a running transfer counts as "
+           "activity", _whole(60, 43_200), level=ELEVENTH),
+    Option(SELF_SERVICE_KEY, "word", ON, "on or off",
+           "whether users can change their own password, SSH keys and second factor, and create API keys",
+           _one_of(ON, OFF), level=ELEVENTH),
 )}
 
 

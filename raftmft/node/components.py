@@ -330,7 +330,8 @@ class Components:
         inline_uploads = InlineUploads(self.state, self.epoch, self.chunks,
                                        lambda: self.view.can_store(self.space.takes), self.view.has_witness)
         self.failures = Failures(self.state.machine, self.epoch, self.me)
-        self.https_services = HttpsServices(self.state, self.epoch, self.me, self.logins, self.bandwidth)
+        self.https_services = HttpsServices(self.state, self.epoch, self.me, self.logins, self.bandwidth,
+                                            self.keys.present)
         self.https_services.handlers.append(ResumableUploads(self.state, self.epoch, self.chunks, inline_uploads))
         self.dispatch = Dispatch(self.epoch, self.logins, self.files, self.chunks, self.bandwidth, self._greet,
                                  lambda: self.worker_settings.settled(), self.local_opens, inline_uploads,

@@ -93,6 +93,8 @@ class Sessions:
             TotpTry: self.attempt, Login: self.login, LoginRefused: self.login_refused, Logout: self.logout,
             ClientLogin: self.login, ProtocolLogin: self.login, SessionKill: self.kill, BanAdd: self.ban,
             ProtocolLoginRefused: self.login_refused}
+        self.on_end: Callable[[int], None] = lambda session: None
+        """Called with the id of a session that is about to end, from feature level 11 on."""
         self.source_checks: dict[str, Callable[[int, str], None]] = {}
         """For each kind of a login's `source`: given the uid and the ID, raises Refuse unless it is still valid."""
 
@@ -216,6 +218,15 @@ class Sessions:
                                target=protocol)
         return {"session": state.index, "read_only": read_only, "uid": uid}
 
+    def authenticate(self, command: ProtocolLogin) -> int:
+        """Accepts a login's password and code like `login`, but starts no session. Returns the uid."""
+        uid = self._admitted(command)[0]
+        if not self._profiles.allows_protocol(command.user, command.protocol):
+            raise Refuse(Code.PERMISSION, NOT_ALLOWED)
+        self._totp.use(uid, command.step)
+        self._brute_force.forgive(command.address, command.user)
+        return uid
+
     def attempt(self, command: TotpTry) -> dict[str, Any]:
         """Uses up one attempt at a one-time code, provided that the user could log in with a correct code."""
         return self._totp.attempt(self._admitted(command)[0], command.credential)
@@ -332,6 +343,7 @@ class Sessions:
         self._uploads.end_session(who)
         if self._profiles.catalog.level >= ELEVENTH:
             remember_ending(self._state, who.session)
+            self.on_end(who.session)
         self._state.db.execute("DELETE FROM sessions WHERE id = ?", (who.session,))
         self._audit.record(kind, user=who.user, member=who.member, address=who.address, session=who.session,
                            outcome=outcome)

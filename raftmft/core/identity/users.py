@@ -82,6 +82,9 @@ class Users:
         self._partials = partials
         self.on_remove: Callable[[str, int], None] = lambda name, uid: None
         """Called with the name and uid of a user who is about to be removed."""
+        self.end_sign_ins: Callable[[int, str], Ids] = lambda uid, why: []
+        """Ends a user's sign-ins to the web client, and returns the sessions that ended."""
+        self.forget_web_account: Callable[[int], None] = lambda uid: None
         self._state, self._namespace, self._sessions, self._audit = state, namespace, sessions, audit
         self.handlers: Handlers = {
             UserAdd: self.add, UserSet: self.set, UserRemove: self.remove, UserKeyAdd: self.add_key,
@@ -157,6 +160,8 @@ class Users:
                                    (*columns.values(), user.uid))
         self._audit.admin(f"user set {user.name}: {words or 'nothing'}", actor=command.actor)
         ended = self._sessions.end_by_password(user.uid, "password changed") if "password_hash" in columns else []
+        if "password_hash" in columns or command.enabled is False:
+            ended += self.end_sign_ins(user.uid, "user disabled" if command.enabled is False else "password changed")
         return {"sessions": ended} if ended else {}
 
     def remove(self, command: UserRemove) -> dict[str, Any]:
@@ -165,6 +170,7 @@ class Users:
         db = self._state.db
         sessions = self._sessions.end_all_of(user.uid, "user removed")
         self._sessions.forget_last_login(user.uid)
+        self.forget_web_account(user.uid)
         self.on_remove(user.name, user.uid)
         self._partials.drop_all(uid=user.uid)
         self._namespace.remove_tree(user.home)
@@ -228,9 +234,12 @@ class Users:
                 db.execute("INSERT OR IGNORE INTO user_keys VALUES (?,?,?,?,?,?)",
                            (uid, fingerprint, line, self._state.now_ms, ",".join(limits.sources), limits.expires_ms))
         if fields.get("enabled") is False:
-            return self._sessions.end_all_of(uid, "user disabled")
+            return self._sessions.end_all_of(uid, "user disabled") + self.end_sign_ins(uid, "user disabled")
         has_new_password = not is_new and fields.keys() & {"password_hash", "directory"}
-        return self._sessions.end_by_password(uid, "password changed") if has_new_password else []
+        ended = self._sessions.end_by_password(uid, "password changed") if has_new_password else []
+        if has_new_password or fields.get("must_change_password"):
+            ended += self.end_sign_ins(uid, "password changed" if has_new_password else "password must be changed")
+        return ended
 
     def _insert_key(self, uid: int, fingerprint: str, line: str, limits: KeyRestrictions) -> None:
         now_ms = self._state.now_ms

@@ -22,10 +22,13 @@ from raftmft.core.identity.sessions import Sessions
 from raftmft.core.identity.staging import Staging
 from raftmft.core.identity.subdirectories import Subdirectories
 from raftmft.core.identity.users import Users
+from raftmft.core.identity.web_accounts.commands import UserUnbind
+from raftmft.core.identity.web_accounts.self_service import SelfService
+from raftmft.core.identity.web_accounts.sign_ins import UserSignIns
 from raftmft.core.retention.trash import TrashStore
 from raftmft.core.wiring import Context, combine
 
-_FOR_MANAGERS = (UserAdd, UserSet, UserRemove, UserKeyAdd, UserKeyRemove, UserTotp, SessionKill)
+_FOR_MANAGERS = (UserAdd, UserSet, UserRemove, UserKeyAdd, UserKeyRemove, UserTotp, SessionKill, UserUnbind)
 """A manager may use these commands only on the users of the groups that they manage."""
 
 
@@ -54,6 +57,8 @@ class IdentityDomain:
         self.sessions = Sessions(state, fs.uploads, fs.opens, fs.failures, self.bans, self.totp, profiles, options,
                                  self.brute_force, audit)
         self.users = Users(state, fs.namespace, fs.partials, self.sessions, audit)
+        self.user_sign_ins = UserSignIns(context, self.users, self.sessions)
+        self.self_service = SelfService(context, profiles.catalog, self.users, self.totp, self.user_sign_ins)
         self.staging = Staging(state)
         self.config_changes = ConfigChanges(state, fs.namespace, self.users, self.managers, self.staging,
                                             fs.tree_removal, self.brute_force.set_option, audit)
@@ -63,6 +68,9 @@ class IdentityDomain:
         self.handlers = combine(self.admin_tokens, self.admins, self.sign_ins, self.host_keys, self.user_cas, self.totp,
                                 self.bans, self.brute_force, self.sessions, self.users, self.staging,
                                 self.config_changes, self.plans, restored_trees)
+        self.handlers |= combine(self.user_sign_ins, self.self_service)
+        self.handlers[SessionKill] = self.user_sign_ins.with_sign_out(self.handlers[SessionKill])
+        self.handlers[UserTotp] = self.self_service.with_requirement(self.handlers[UserTotp])
         for kind in _FOR_MANAGERS:
             self.handlers[kind] = self.managers.guarded(self.handlers[kind])
 

@@ -157,6 +157,8 @@ class Machine:
         self.admin_tokens = identity.admin_tokens
         self.admins = identity.admins
         self.sign_ins = identity.sign_ins
+        self.user_sign_ins = identity.user_sign_ins
+        self.self_service = identity.self_service
         self.managers = identity.managers
         self.host_keys = identity.host_keys
         self.user_cas = identity.user_cas

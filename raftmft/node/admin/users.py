@@ -190,7 +190,7 @@ class UsersApi:
             "name": row.name, "uid": row.uid, **fields, "has_password": bool(row.password_hash),
             "has_totp": machine.totp.get(row.name) is not None, "files": row.files, "used_bytes": row.used_bytes,
             "partial_bytes": row.partial_bytes, "sessions": machine.sessions.count_of(row.uid),
-            "keys": [_key(key) for key in machine.users.keys(row.name)],
+            "keys": [described_key(key) for key in machine.users.keys(row.name)],
             "state": account_state(row.enabled, fields.get("expires"), now_ms()),
             "last_login": last and iso(last.time_ms), "last_address": last and last.address,
         }
@@ -231,7 +231,8 @@ def _new_name(name: str) -> str:
         raise Rejected(Code.BAD_NAME, str(error)) from None
 
 
-def _key(key: KeyRow) -> dict[str, Any]:
+def described_key(key: KeyRow) -> dict[str, Any]:
+    """Returns a key in the shape KEY."""
     kind, bits, comment = described(key.line)
     return {"fingerprint": key.fingerprint, "key": key.line, "from": list(key.sources),
             "expires": iso(key.expires_ms) if key.expires_ms else None, "type": kind, "bits": bits, "comment": comment}

@@ -2,17 +2,29 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from raftmft.node.epoch import Epoch
+from raftmft.node.https.account.self_service import SelfService
+from raftmft.node.https.account.sign_ins import SignIns
+from raftmft.node.https.account.single_sign_on import SingleSignOn
 from raftmft.node.https.branding import BrandingService
 from raftmft.node.https.logins import HttpsLogins
+from raftmft.node.keys.vault import Vault
 from raftmft.node.services.bandwidth import Bandwidth
 from raftmft.node.services.logins import Logins
 from raftmft.node.state import ReplicatedState
+from raftmft.wire.worker.https_logins import SIGN_IN
 
 
 class HttpsServices:
     """The services of the HTTPS port. `handlers` are the objects whose `@handles` methods Dispatch routes to."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, member: str, logins: Logins, bandwidth: Bandwidth) -> None:
+    def __init__(self, state: ReplicatedState, epoch: Epoch, member: str, logins: Logins, bandwidth: Bandwidth,
+                 cluster_key: Callable[[], bytes]) -> None:
         self.logins = HttpsLogins(state, epoch, member, logins, bandwidth)
         self.handlers: list[object] = [self.logins, BrandingService(state)]
+        self.sign_ins, vault = SignIns(state, epoch, logins), Vault(state, epoch, cluster_key)
+        self.logins.verifiers[SIGN_IN] = self.sign_ins.verify
+        self.handlers += [self.sign_ins, SelfService(state, epoch, logins, self.sign_ins, vault),
+                          SingleSignOn(state, epoch, logins, self.sign_ins, vault, cluster_key)]

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import ipaddress
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 
 import trio
 
 from raftmft.core.identity.admins.accounts import actor_of
+from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.errors import RaftmftError
 from raftmft.node.admin.api import TOO_OFTEN, Call
 from raftmft.node.errors import Rejected
@@ -27,20 +27,23 @@ class Attempts:
         self._clean_at: dict[bytes, float] = {}
         self._at_once = 0
 
+    def one(self, call: Call, name: str = "") -> AbstractContextManager[str]:
+        """Like `from_address`, for an administrator's request."""
+        return self.from_address(address_text(*call.request.client or ("127.0.0.1", 0)), name, actor_of)
+
     @contextmanager
-    def one(self, call: Call, name: str = "") -> Iterator[str]:
+    def from_address(self, address: str, name: str = "", called: Callable[[str], str] = str) -> Iterator[str]:
         """Wraps one sign-in attempt and yields the caller's address. Raises Rejected if there were too many attempts.
 
         The attempt counts as a failure from the start, so that concurrent attempts gain nothing. It is forgiven if it
         succeeds or fails because of a cluster error. The message of any Rejected that it raises goes into the audit
-        log.
+        log, for the user `called(name)`.
         """
-        host, port = call.request.client or ("127.0.0.1", 0)
-        ip, address, now = ipaddress.ip_address(host), address_text(host, port), trio.current_time()
-        key = (getattr(ip, "ipv4_mapped", None) or ip).packed[:8]  # an IPv6 /64 counts as one address
+        ip, now = parse_host(address), trio.current_time()
+        key = b"" if ip is None else ip.packed[:8]  # an IPv6 /64 counts as one address
         clean_at = max(now, self._clean_at.get(key, now)) + FORGIVEN_EVERY_S
         if clean_at > now + MAX_FAILURES * FORGIVEN_EVERY_S or self._at_once >= MAX_AT_ONCE:
-            self._record(actor_of(""), address, "too many attempts")
+            self._record(called(""), address, "too many attempts")
             raise Rejected(TOO_OFTEN, "too many sign-in attempts; try again in a minute")
         self._clean_at[key] = clean_at
         if len(self._clean_at) > MAX_ADDRESSES:
@@ -49,7 +52,7 @@ class Attempts:
         try:
             yield address
         except Rejected as refusal:
-            self._record(actor_of(name), address, str(refusal))
+            self._record(called(name), address, str(refusal))
             raise
         except RaftmftError:
             self._forgive(key)

@@ -1,4 +1,4 @@
-"""Derives an administrator's name and role from the claims of an OpenID Connect provider. Performs no I/O."""
+"""Derives a user, or an administrator and role, from the claims of an OpenID Connect provider. Performs no I/O."""
 
 from __future__ import annotations
 
@@ -22,6 +22,17 @@ def name_in(claims: Mapping[str, Any]) -> str:
     """Returns the name to use if a new account is created for this person."""
     names = (composed(str(claims.get(key) or "")) for key in NAME_CLAIMS)
     return next((name for name in names if user_name_problem(name) is None), "")
+
+
+def user_in(claims: Mapping[str, Any], provider: Provider) -> str:
+    """Returns the user name in the provider's claim. Raises Rejected."""
+    who, values = clipped(name_in(claims), 64), values_in(claims, provider) or []
+    if len(values) != 1 or not isinstance(values[0], str) or not values[0].isprintable():
+        raise Rejected(Code.PERMISSION, f"single sign-on: the claim {provider.claim} of {who} is missing or is not one "
+                                        "name; check --claim and --scope")
+    if provider.claim == "email" and claims.get("email_verified") is not True:
+        raise Rejected(Code.PERMISSION, f"single sign-on: the email address of {who} is not verified")
+    return values[0]
 
 
 def values_in(claims: Mapping[str, Any], provider: Provider) -> list[Any] | None:

@@ -1,24 +1,15 @@
-"""Single sign-on through an OpenID Connect provider.
-
-The state of a sign-in in progress is sealed into a cookie. The browser can therefore return to a different node, and
-only the browser that started the sign-in can complete it.
-"""
+"""Administrators' single sign-on through an OpenID Connect provider."""
 
 from __future__ import annotations
 
-import base64
-import json
 import logging
 from collections.abc import Callable
-from importlib import import_module
 from typing import Any
 
-import trio
 from starlette.requests import Request
 from starlette.responses import JSONResponse, RedirectResponse, Response
 from starlette.routing import Route
 
-from raftmft.cluster.certificates import SealBroken, seal, unseal
 from raftmft.cluster.limited_log import LimitedLog
 from raftmft.core.identity.admins.accounts import Provider
 from raftmft.core.identity.admins.commands import AdminVouched
@@ -28,22 +19,16 @@ from raftmft.node.admin.admins import CALLBACK
 from raftmft.node.admin.api import ANONYMOUS, ANYBODY, Call, Operation
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
-from raftmft.node.host.clock import now_ms
 from raftmft.node.keys.vault import Vault
 from raftmft.node.panel.attempts import Attempts
 from raftmft.node.panel.claims import name_in, no_role, role_in
+from raftmft.node.panel.oidc_flow import Flow
 from raftmft.node.panel.tickets import Tickets
 from raftmft.node.resources.access import CLIENT_SECRET
 from raftmft.node.state import ReplicatedState
-from raftmft.text.display import clipped
+from raftmft.wire.worker.accounts import OIDC_LIMIT_S
 
 log = logging.getLogger(__name__)
-
-LIMIT_S = 600
-"""How long the administrator has to sign in at the provider."""
-STEP_LIMIT_S = 60
-"""The time limit for all requests that one step of a sign-in sends to the provider."""
-_BEGUN = "oidc sign-in"
 
 
 class Oidc:
@@ -53,9 +38,10 @@ class Oidc:
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, vault: Vault, cluster_key: Callable[[], bytes],
                  tickets: Tickets, attempts: Attempts, url: str) -> None:
-        self._state, self._epoch, self._vault, self._cluster_key = state, epoch, vault, cluster_key
+        self._state, self._epoch = state, epoch
+        self._flow = Flow(vault, cluster_key, CLIENT_SECRET, "oidc sign-in")
         self._tickets, self._attempts, self._url = tickets, attempts, url
-        self._cookie, self._threads = f"{tickets.cookie}-oidc", trio.CapacityLimiter(4)
+        self._cookie = f"{tickets.cookie}-oidc"
         self._failures = LimitedLog(log)
 
     def operations(self) -> list[Operation]:
@@ -69,11 +55,11 @@ class Oidc:
     async def _begin(self, call: Call) -> Any:
         with self._attempts.one(call):
             provider = await self._provider()
-            begun = await self._ask("begin", provider, (self._url or str(call.request.base_url)).rstrip("/") + CALLBACK)
-        response = JSONResponse({"url": begun.pop("url")})
-        kept = json.dumps({**begun, "provider": provider.since, "until_ms": now_ms() + 1000 * LIMIT_S})
-        response.set_cookie(self._cookie, base64.b16encode(seal(self._cluster_key(), _BEGUN, kept.encode())).decode(),
-                            LIMIT_S, secure=self._tickets.is_secure, httponly=True, samesite="lax")
+            origin = (self._url or str(call.request.base_url)).rstrip("/")
+            url, sealed = await self._flow.begin(provider, origin + CALLBACK)
+        response = JSONResponse({"url": url})
+        response.set_cookie(self._cookie, sealed, OIDC_LIMIT_S, secure=self._tickets.is_secure, httponly=True,
+                            samesite="lax")
         return response
 
     async def _back(self, request: Request) -> Response:
@@ -88,17 +74,8 @@ class Oidc:
         return response
 
     async def _finish(self, request: Request, address: str) -> Response:
-        query = request.query_params
-        try:
-            begun = json.loads(unseal(self._cluster_key(), _BEGUN, base64.b16decode(request.cookies[self._cookie])))
-        except (KeyError, ValueError, SealBroken):
-            raise Rejected(Code.INVALID, "the sign-in was not started in this browser") from None
         provider = await self._provider()
-        if (begun["state"], begun["provider"]) != (query.get("state"), provider.since) or begun["until_ms"] < now_ms():
-            raise Rejected(Code.INVALID, "the response is for another sign-in, or has expired")
-        if "code" not in query:
-            raise Rejected(Code.INVALID, f"identity provider: {clipped(query.get('error', 'no code'), 64)}")
-        claims = await self._ask("finish", provider, begun, query["code"])
+        claims = await self._flow.finish(provider, request.cookies.get(self._cookie, ""), request.query_params)
         name, role = name_in(claims), role_in(claims, provider)
         if role is None:
             raise no_role(claims, provider)
@@ -112,14 +89,3 @@ class Oidc:
         if provider is None:
             raise Rejected(Code.NOT_FOUND, "there is no identity provider; see raftmft admin oidc set")
         return provider
-
-    async def _ask(self, step: str, provider: Provider, *args: Any) -> dict[str, Any]:
-        """Calls a function of provider.py in a thread. The module is imported there too, because importing it takes as
-        long as an election.
-        """
-        secret = self._vault.open(CLIENT_SECRET, provider.sealed_secret).decode()
-        with trio.move_on_after(STEP_LIMIT_S):
-            return await trio.to_thread.run_sync(
-                lambda: getattr(import_module("raftmft.node.panel.provider"), step)(provider, secret, *args),
-                limiter=self._threads, abandon_on_cancel=True)
-        raise Rejected(Code.INVALID, f"identity provider: no answer within {STEP_LIMIT_S} s; try again")

@@ -101,7 +101,7 @@ class Passwords:
             row = await self._invited(call)
         seed = base64.b32encode(secrets.token_bytes(totp.SEED_BYTES)).decode()
         uri = totp.uri(f"{self._state.machine.settings.cluster} panel", row.name, seed)
-        return {"name": row.name, "seed": seed, "picture": await trio.to_thread.run_sync(_qr_code, uri)}
+        return {"name": row.name, "seed": seed, "picture": await trio.to_thread.run_sync(totp.qr_code, uri)}
 
     async def _accept(self, call: Call) -> Any:
         password, seed = call.body["password"], totp.seed_of(call.body["seed"])
@@ -115,9 +115,3 @@ class Passwords:
             return await self._tickets.begin(
                 lambda ticket: AdminSignIn(row.name, row.credential, step, ticket, address, stored, sealed),
                 JSONResponse({}))
-
-
-def _qr_code(text: str) -> str:
-    import segno  # imported here to keep node startup fast
-
-    return str(segno.make_qr(text).svg_data_uri(scale=4, light="white"))

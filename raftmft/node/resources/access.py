@@ -18,8 +18,8 @@ from raftmft.node.resources.common import values
 from raftmft.node.resources.common.model import Resource
 from raftmft.text.addresses import is_web_address, network_text
 
-CLIENT_SECRET = "oidc client secret"
-"""The name under which the provider's secret is sealed."""
+CLIENT_SECRET, USER_CLIENT_SECRET = "oidc client secret", "user oidc client secret"
+"""The names under which the secrets of the administrators' and the users' provider are sealed."""
 MAX_KEY_CHARS = 1 << 14
 
 

@@ -23,7 +23,7 @@ from typing import Any
 import trio
 from argon2 import PasswordHasher, Type
 
-from raftmft.core.commands import ClientLogin, Login, LoginRefused
+from raftmft.core.commands import ClientLogin, Command, Login, LoginRefused
 from raftmft.core.features import ELEVENTH, TENTH
 from raftmft.core.identity.access.fields import USER
 from raftmft.core.identity.commands import PasswordChange, ProtocolLogin, ProtocolLoginRefused
@@ -32,6 +32,7 @@ from raftmft.core.identity.credentials.password_policy import MUST_CHANGE, probl
 from raftmft.core.identity.credentials.saslprep import decomposed, password_forms, password_of
 from raftmft.core.identity.credentials.user_certificates import is_certificate
 from raftmft.core.identity.sessions import MAX_CLIENT_CHARS
+from raftmft.core.identity.web_accounts.sign_ins import OIDC
 from raftmft.core.options import KINDS_KEY, LENGTH_KEY, Options
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import HTTPS, SFTP
@@ -130,14 +131,14 @@ class Logins:
                     raise
         raise Rejected(Code.STALE_CREDENTIAL, "the user is being changed; try again")
 
-    async def check(self, user: str, password: str, address: str) -> Verdict:
+    async def check(self, user: str, password: str, address: str, protocol: str = SFTP) -> Verdict:
         """Returns the user's credential number, or 0 for a wrong password, and whether `login` also needs a code.
 
         If any user needs codes, every wrong password asks for one, so as not to reveal which passwords are correct.
         """
         await self._epoch.barrier()
         user = self.directories.account(user)
-        credential = await self._proven(user, password, address)
+        credential = await self._proven(user, password, address, protocol)
         return Verdict(credential, self.codes.is_needed(user) if credential else self.codes.is_used)
 
     async def check_repeated(self, user: str, password: str, address: str) -> int:
@@ -227,14 +228,18 @@ class Logins:
         return await self.directories.follow(user, vouched, may_add=True)
 
     async def login(self, user: str, address: str, method: str, credential: int, key: bytes | None = None,
-                    code: str | None = None, new: str | None = None, client: str = "") -> dict[str, Any]:
+                    code: str | None = None, new: str | None = None, client: str = "",
+                    sign_in: Callable[[Login], Command] | None = None) -> dict[str, Any]:
         """Commits a login that was verified against `credential`.
 
         `key` is the verified key, if any, and `code` is the one-time code, if one is needed. `new` is the password that
         the user has chosen after a MUST_CHANGE refusal. Credential 0 stands for wrong credentials whose refusal is
         already recorded. It raises Rejected after the same time as a wrong code. `client` is the client's software.
+
+        For the web client, `sign_in` turns the login into the command that is committed in its place.
         """
         step, user = 0, self.directories.account(user)
+        protocol, is_password = SFTP if sign_in is None else HTTPS, key is None and method != OIDC
         try:
             if credential and self.directories.is_responsible_for(user):
                 credential = await self._still_vouched(user, address, credential, key)
@@ -243,21 +248,21 @@ class Logins:
             if code is not None:
                 step, method = await self.codes.check(user, address, credential, code), f"{method}+totp"
             if credential:
-                if why := denial_reason(self._state.machine, user, address, SFTP):
+                if why := denial_reason(self._state.machine, user, address, protocol):
                     raise Rejected(Code.PERMISSION, why)
-                if key is None:
+                if is_password:
                     credential = await self._renewed(user, address, credential, new)
                 login = (self._member, self._epoch.number, user, address, method, credential, key, step)
                 if client and self._epoch.level >= TENTH:
                     command: Login = ClientLogin(*login, clipped(client, MAX_CLIENT_CHARS))
                 else:
                     command = Login(*login)
-                return {"user": user} | await self._epoch.value(command)
+                return {"user": user} | await self._epoch.value(command if sign_in is None else sign_in(command))
         except Rejected as refusal:
             if credential:
                 if refusal.code != Code.STALE_CREDENTIAL:
                     records_message = code is not None or refusal.code == Code.PERMISSION
-                    self.refused(user, address, str(refusal) if records_message else refusal.code)
+                    self.refused(user, address, str(refusal) if records_message else refusal.code, protocol)
                 raise
         raise Rejected(Code.PERMISSION, "wrong user or password")
 

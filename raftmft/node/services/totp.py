@@ -142,6 +142,13 @@ def uri(cluster: str, user: str, secret: str) -> str:
     return f"otpauth://totp/{quote(cluster, safe='')}:{quote(user, safe='')}?{given}"
 
 
+def qr_code(text: str) -> str:
+    """Returns the data: URI of a picture. This takes some milliseconds, so call it in a thread."""
+    import segno  # imported here to keep node startup fast
+
+    return str(segno.make_qr(text).svg_data_uri(scale=4, light="white"))
+
+
 def sealed_as(user: str) -> str:
     """Returns the name under which a user's seed is sealed."""
     return f"totp {user}"

@@ -55,6 +55,7 @@ class Evictions:
                 self._wake.set()
             elif type(command) is SessionKill:
                 self._sessions[command.session] = LOOKS, "killed by an administrator"
+                self._sessions.update(dict.fromkeys(outcome.value.get("sessions", ()), (LOOKS, "signed out")))
                 self._wake.set()
             elif type(command) in (Arrange, PlanStep):
                 self._sessions.update(dict.fromkeys(outcome.value["sessions"], (LOOKS, "user disabled or removed")))

@@ -1,0 +1,111 @@
+"""Commands for users' sign-ins to the web client, their identity provider, and changes to their own credentials.
+
+A `ticket` is the SHA-256 hash of a secret that only a browser has. A `session` is an HTTPS session of the user.
+Unless a docstring says otherwise, the value of an outcome is {"sessions": [ids of the sessions that ended]}.
+"""
+
+from __future__ import annotations
+
+from raftmft.core.command import ELEVENTH, Command, command
+
+
+@command(270, ELEVENTH)
+class UserSignIn(Command):
+    """Starts a sign-in, under the same conditions as a Login with these fields.
+
+    For single sign-on, `subject` is the identity that the provider has confirmed, and `provider` is the Raft index at
+    which that provider was configured. Value: {"id": int, "sessions": [ids of older sessions that ended]}.
+    """
+
+    member: str
+    epoch: int
+    user: str
+    address: str
+    method: str
+    credential: int
+    step: int
+    ticket: str
+    provider: int = 0
+    subject: str = ""
+
+
+@command(271, ELEVENTH)
+class UserSignOut(Command):
+    """Ends a sign-in, if it exists. `reason` is "" if the user signs out."""
+
+    ticket: str
+    reason: str = ""
+
+
+@command(272, ELEVENTH)
+class UserSignInsExpire(Command):
+    """Removes some of the sign-ins that have expired."""
+
+
+@command(273, ELEVENTH)
+class UserConfirm(Command):
+    """Records that a signed-in user has entered the password again. It was verified against `credential`."""
+
+    session: int
+    credential: int
+
+
+@command(274, ELEVENTH)
+class OwnPasswordSet(Command):
+    """Sets the user's password, and ends all their sign-ins. The old password was verified against `credential`.
+
+    If the session belongs to a sign-in, a new one with `ticket` replaces it.
+    """
+
+    session: int
+    credential: int
+    password_hash: str
+    ticket: str
+
+
+@command(275, ELEVENTH)
+class OwnKeyAdd(Command):
+    """Adds an OpenSSH public key line to the user. Value: {"fingerprint": "SHA256:..."}."""
+
+    session: int
+    key: str
+
+
+@command(276, ELEVENTH)
+class OwnKeyRemove(Command):
+    """Removes the user's key with this fingerprint. Value: {}."""
+
+    session: int
+    fingerprint: str
+
+
+@command(277, ELEVENTH)
+class OwnTotpSet(Command):
+    """Sets the user's sealed seed, confirmed by the code of `step`, or turns codes off if `sealed` is empty.
+
+    The user's other sign-ins end.
+    """
+
+    session: int
+    sealed: bytes
+    step: int = 0
+
+
+@command(278, ELEVENTH)
+class UserProviderSet(Command):
+    """Sets the OpenID Connect provider for users, or removes it if `issuer` is "". Sign-ins by single sign-on end."""
+
+    issuer: str = ""
+    client_id: str = ""
+    sealed_secret: bytes = b""
+    scope: str = ""
+    claim: str = ""
+    actor: str = ""
+
+
+@command(279, ELEVENTH)
+class UserUnbind(Command):
+    """Forgets which identity at the provider belongs to a user, and ends the user's sign-ins by single sign-on."""
+
+    name: str
+    actor: str = ""

@@ -1,0 +1,98 @@
+"""The OpenID Connect provider through which users sign in, and the identities that are bound to users.
+
+A claim of the provider names an existing user. Names at a provider can change and can be given to someone else, so the
+first sign-in *binds* the user to the issuer and subject, which never change. From then on, the user accepts no other
+identity, and the identity no other user, until an administrator unbinds them.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from raftmft.core.audit.log import AuditWriter
+from raftmft.core.command import ELEVENTH
+from raftmft.core.identity.admins.accounts import Provider
+from raftmft.core.identity.web_accounts.commands import UserProviderSet
+from raftmft.core.outcome import Code
+from raftmft.core.settings import Settings
+from raftmft.core.state import Refuse, State
+from raftmft.text.display import clipped
+
+MAX_SUBJECT_CHARS = 255
+"""The limit in the OpenID Connect specification."""
+_BINDINGS = "SELECT name, issuer, subject, since_ms FROM user_subjects JOIN users USING (uid)"
+
+
+class Binding(NamedTuple):
+    """The identity that a user has signed in with since `since_ms`."""
+
+    user: str
+    issuer: str
+    subject: str
+    since_ms: int
+
+
+class UserProvider:
+    """The users' identity provider and their bindings. Neither exists below feature level 11."""
+
+    def __init__(self, state: State, settings: Settings, audit: AuditWriter) -> None:
+        self._state, self._settings, self._audit = state, settings, audit
+
+    def get(self) -> Provider | None:
+        """Returns the provider, or None. Its `claim` contains the user's name, and it has no `grants`."""
+        if self._settings.level < ELEVENTH:
+            return None
+        row = self._state.db.execute("SELECT * FROM user_provider").fetchone()
+        return None if row is None else Provider._make((*row, {}))
+
+    def bindings(self, after: str = "", limit: int = -1) -> list[Binding]:
+        """Returns the bindings of the users after the name `after`, ordered by name."""
+        if self._settings.level < ELEVENTH:
+            return []
+        rows = self._state.db.execute(f"{_BINDINGS} WHERE name > ? ORDER BY name LIMIT ?", (after, limit))
+        return [Binding(*row) for row in rows]
+
+    def check(self, user: str, since: int, subject: str) -> bool:
+        """Raises Refuse unless the subject may sign in as this user, and returns whether the two are already bound.
+
+        `since` identifies the configuration of the provider that confirmed the subject.
+        """
+        provider = self.get()
+        if provider is None or provider.since != since:
+            raise Refuse(Code.CONFLICT, "the identity provider was changed during the sign-in")
+        if not 0 < len(subject) <= MAX_SUBJECT_CHARS:
+            raise Refuse(Code.PERMISSION, f"the identity's subject must have 1 to {MAX_SUBJECT_CHARS} characters")
+        bindings = [Binding(*row) for row in self._state.db.execute(
+            f"{_BINDINGS} WHERE uid IN (SELECT uid FROM users WHERE name = ? UNION "
+            "SELECT uid FROM user_subjects WHERE issuer = ? AND subject = ?) ORDER BY name",
+            (user, provider.issuer, subject))]
+        for binding in bindings:
+            if binding.user != user:
+                raise Refuse(Code.PERMISSION, f"the identity is bound to the user {binding.user}")
+            if (binding.issuer, binding.subject) != (provider.issuer, subject):
+                raise Refuse(Code.PERMISSION, "the user is bound to another identity")
+        return bool(bindings)
+
+    # --- for the handlers in sign_ins.py -------------------------------------------------------------------------
+    def set(self, command: UserProviderSet) -> None:
+        """Replaces or removes the provider. The bindings remain."""
+        db, what = self._state.db, "remove"
+        db.execute("DELETE FROM user_provider")
+        if command.issuer:
+            db.execute("INSERT INTO user_provider VALUES (?,?,?,?,?,?)", (
+                self._state.index, command.issuer, command.client_id, command.sealed_secret, command.scope,
+                command.claim))
+            what = f"set {command.issuer}; client_id={command.client_id}; scope={command.scope}; claim={command.claim}"
+        self._audit.admin(clipped(f"user oidc {what}", 4096), actor=command.actor)
+
+    def bind(self, uid: int, user: str, since: int, subject: str) -> None:
+        """Binds the subject to the user, unless that is done already. Raises Refuse like `check`."""
+        if self.check(user, since, subject):
+            return
+        self._state.db.execute("INSERT INTO user_subjects SELECT ?, issuer, ?, ? FROM user_provider",
+                               (uid, subject, self._state.now_ms))
+        self._audit.admin(f"user oidc bind {user} {clipped(subject, MAX_SUBJECT_CHARS)}", actor=user)
+
+    def unbind(self, uid: int) -> bool:
+        """Removes the user's binding, and returns whether there was one."""
+        return bool(self._state.db.execute("DELETE FROM user_subjects WHERE uid = ?", (uid,)).rowcount)

@@ -1,0 +1,1 @@
+"""Sign-in to the web client, and the changes that users make to their own accounts."""

@@ -1,0 +1,13 @@
+"""Sign-in to the web client, and the routes with which users manage their own accounts."""
+
+from __future__ import annotations
+
+from raftmft.protocols.https.account.self_service import SelfService
+from raftmft.protocols.https.account.sign_in import SignIn
+from raftmft.protocols.https.http.routing import Route
+from raftmft.protocols.https.site import Site
+
+
+def routes(site: Site) -> list[Route]:
+    """Returns the routes of this area."""
+    return [*SignIn(site).routes(), *SelfService(site).routes()]

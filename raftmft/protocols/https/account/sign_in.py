@@ -1,0 +1,119 @@
+"""The anonymous routes that sign a browser in and out.
+
+Each is accepted only from the web client's own origin, so that another site cannot sign a browser in to an account of
+its choice. The exception is the provider's callback, which works only with the cookie of the browser that began.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from contextlib import suppress
+from dataclasses import dataclass, field
+
+from raftmft.core.identity.credentials.saslprep import composed
+from raftmft.errors import RaftmftError
+from raftmft.protocols.https.access import SIGN_IN_COOKIE
+from raftmft.protocols.https.account.answers import OIDC_COOKIE, ask, oidc_cookie, sign_in_cookie
+from raftmft.protocols.https.errors import RETRY_AFTER
+from raftmft.protocols.https.http.messages import HttpError, Request, Response, json_response
+from raftmft.protocols.https.http.routing import Route
+from raftmft.protocols.https.site import Reply, Site
+from raftmft.wire.worker import accounts as m
+from raftmft.wire.worker import message
+
+MAX_WAITING, MAX_WAITING_OF_HOST = 64, 16
+"""Limits the anonymous requests that wait for the node. Each occupies a slot on the link, which sessions need too."""
+MAX_FIELD_CHARS = 1024
+_CALLBACK_FIELDS = ("state", "code", "error")
+_OUTCOMES = {403: "refused", 429: "limit"}
+"""What the sign-in page is told about a failed callback. It is a word, so that a link cannot put text on the page."""
+
+
+@dataclass(slots=True)
+class SignInBody:
+    """A sign-in by password. `new_password` answers the error must_change_password."""
+
+    user: str
+    password: str = field(repr=False)
+    code: str | None = field(default=None, repr=False)
+    new_password: str | None = field(default=None, repr=False)
+
+
+@dataclass(slots=True)
+class CodeBody:
+    """The one-time code that completes single sign-on."""
+
+    code: str = field(repr=False)
+
+
+class SignIn:
+    """The routes of a browser that is not signed in. Programs use Basic or API keys, so OpenAPI omits them."""
+
+    def __init__(self, site: Site) -> None:
+        self._site = site
+        self._waiting: Counter[str] = Counter()
+
+    def routes(self) -> list[Route]:
+        """Returns the routes."""
+        return [Route("GET", "/api/sign-in", self._methods), Route("POST", "/api/sign-in", self._sign_in),
+                Route("POST", "/api/sign-out", self._sign_out), Route("POST", "/api/oidc", self._begin_oidc),
+                Route("GET", m.OIDC_CALLBACK, self._callback), Route("POST", "/api/oidc/code", self._enter_code)]
+
+    async def _methods(self, request: Request) -> Response:
+        return json_response({"oidc": await self._ask(request, m.HasProvider())})
+
+    async def _sign_in(self, request: Request) -> Response:
+        request.check_same_origin()
+        body = await request.json(SignInBody)
+        if any(len(text or "") > MAX_FIELD_CHARS for text in (body.user, body.password, body.code, body.new_password)):
+            raise HttpError(400, f"a field may have at most {MAX_FIELD_CHARS} characters", "invalid")
+        cookie = await self._ask(request, m.SignInByPassword(
+            composed(body.user.strip()), request.client.address, body.password, body.code or "",
+            body.new_password or None))
+        return json_response({}, headers={"set-cookie": sign_in_cookie(cookie)})
+
+    async def _sign_out(self, request: Request) -> Response:
+        request.check_same_origin()
+        with suppress(RaftmftError):  # without a quorum, the browser still forgets its cookie, and the sign-in expires
+            await self._ask(request, m.SignOut(request.cookie(SIGN_IN_COOKIE)))
+        return json_response({}, headers={"set-cookie": sign_in_cookie("")})
+
+    async def _begin_oidc(self, request: Request) -> Response:
+        request.check_same_origin()
+        step = await self._ask(request, m.BeginOidc(request.client.address, request.origin))
+        return json_response({"url": step.url}, headers={"set-cookie": oidc_cookie(step.sealed)})
+
+    async def _callback(self, request: Request) -> Response:
+        query = {name: value for name, value in request.query.items() if name in _CALLBACK_FIELDS and value.isascii()}
+        if not (sealed := request.cookie(OIDC_COOKIE)):
+            return Response(303, headers={"location": "/?oidc=failed"})
+        try:
+            step = await self._ask(request, m.FinishOidc(request.client.address, sealed, query))
+        except (HttpError, RaftmftError) as error:
+            outcome = _OUTCOMES.get(getattr(error, "status", 0), "failed")
+            return Response(303, headers={"location": f"/?oidc={outcome}", "set-cookie": oidc_cookie("")})
+        if step.cookie:
+            return Response(303, headers={"location": "/", "set-cookie": _signed_in(step)})
+        # Without an earlier sign-in, the web client shows the sign-in page, which asks for the code.
+        cookies = [oidc_cookie(step.sealed), sign_in_cookie("")]
+        return Response(303, headers={"location": "/?oidc=code", "set-cookie": cookies})
+
+    async def _enter_code(self, request: Request) -> Response:
+        request.check_same_origin()
+        code = (await request.json(CodeBody)).code[:MAX_FIELD_CHARS]
+        step = await self._ask(request, m.EnterOidcCode(request.client.address, request.cookie(OIDC_COOKIE), code))
+        return json_response({}, headers={"set-cookie": _signed_in(step)})
+
+    async def _ask(self, request: Request, question: message.Request[Reply]) -> Reply:
+        host = request.client.address.rpartition(":")[0]
+        if self._waiting.total() >= MAX_WAITING or self._waiting[host] >= MAX_WAITING_OF_HOST:
+            raise HttpError(429, "too many sign-ins at once; try again", "limit", RETRY_AFTER)
+        self._waiting[host] += 1
+        try:
+            return await ask(self._site, question)
+        finally:
+            self._waiting -= Counter([host])
+
+
+def _signed_in(step: m.OidcStep) -> list[str]:
+    return [sign_in_cookie(step.cookie), oidc_cookie("")]

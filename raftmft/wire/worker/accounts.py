@@ -1,0 +1,171 @@
+"""Messages about users' sign-ins to the web client, and about changes to their own accounts.
+
+A `cookie` is the secret of a sign-in, and an `address` is the client's host and port.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from raftmft.wire.worker.message import Request, message
+
+OIDC_CALLBACK = "/api/oidc/callback"
+OIDC_LIMIT_S = 600
+"""How long a user has to sign in at the identity provider, and again to enter a one-time code."""
+WRONG_PASSWORD, WRONG_CODE = "wrong_password", "wrong_code"
+"""The codes of rejections for a user who is already signed in."""
+
+
+@message("account.sign_in")
+class SignInByPassword(Request[str]):
+    """Verifies a password and a one-time code, and returns the cookie of a new sign-in."""
+
+    user: str
+    address: str
+    password: str = field(repr=False)
+    code: str = field(repr=False)
+    new_password: str | None = field(repr=False)
+
+
+@message("account.sign_out")
+class SignOut(Request[None]):
+    """Ends a sign-in and its sessions, if it exists."""
+
+    cookie: str = field(repr=False)
+
+
+@message("account.has_provider")
+class HasProvider(Request[bool]):
+    """Returns whether users can use single sign-on."""
+
+
+@dataclass(slots=True)
+class OidcStep:
+    """The result of a step of single sign-on: a `cookie` if the user is signed in, and otherwise `sealed`."""
+
+    url: str = ""
+    """Where to send the browser, after the first step."""
+    sealed: str = field(default="", repr=False)
+    """The encrypted state, which the browser presents at the next step."""
+    cookie: str = field(default="", repr=False)
+
+
+@message("account.oidc_begin")
+class BeginOidc(Request[OidcStep]):
+    """Starts single sign-on. The browser returns to `origin`, unless the cluster has a public URL."""
+
+    address: str
+    origin: str
+
+
+@message("account.oidc_finish")
+class FinishOidc(Request[OidcStep]):
+    """Verifies the provider's response, which is in `query`. Signs in, unless the user also needs a one-time code."""
+
+    address: str
+    sealed: str = field(repr=False)
+    query: dict[str, str] = field(repr=False)
+
+
+@message("account.oidc_code")
+class EnterOidcCode(Request[OidcStep]):
+    """Completes single sign-on with a one-time code."""
+
+    address: str
+    sealed: str = field(repr=False)
+    code: str = field(repr=False)
+
+
+@dataclass(slots=True)
+class Account:
+    """A session's user, and what that session may change."""
+
+    user: str
+    method: str
+    has_password: bool
+    """Whether the user has a password, here or in a directory."""
+    has_second_factor: bool
+    is_second_factor_required: bool
+    has_self_service: bool
+    can_change_password: bool
+    can_change_keys: bool
+    links: list[str]
+
+
+@message("account.show")
+class ShowAccount(Request[Account]):
+    """Returns the account of a session."""
+
+    session: int
+
+
+@message("account.confirm")
+class ConfirmPassword(Request[None]):
+    """Verifies the password of a signed-in user, which permits changes for a while."""
+
+    session: int
+    password: str = field(repr=False)
+
+
+@message("account.password")
+class ChangePassword(Request[str]):
+    """Changes the user's password. Returns the cookie that replaces the session's sign-in, or "" if it has none."""
+
+    session: int
+    password: str = field(repr=False)
+    new_password: str = field(repr=False)
+
+
+@message("account.keys")
+class ListOwnKeys(Request[str]):
+    """Returns the user's SSH keys as a JSON list, in the admin API's format."""
+
+    session: int
+
+
+@message("account.key_add")
+class AddOwnKey(Request[str]):
+    """Adds an SSH public key in any supported format, and returns its fingerprint."""
+
+    session: int
+    key: str
+
+
+@message("account.key_remove")
+class RemoveOwnKey(Request[None]):
+    """Removes an SSH key."""
+
+    session: int
+    fingerprint: str
+
+
+@dataclass(slots=True)
+class OfferedSeed:
+    """A new seed for one-time codes: in base32, as an otpauth:// URI, and as the data: URI of a QR code."""
+
+    secret: str = field(repr=False)
+    uri: str = field(repr=False)
+    picture: str = field(repr=False)
+
+
+@message("account.seed")
+class OfferSeed(Request[OfferedSeed]):
+    """Returns a new seed, without storing it."""
+
+    session: int
+
+
+@message("account.totp_set")
+class SetSecondFactor(Request[None]):
+    """Stores a seed if `code` is a current one-time code for it."""
+
+    session: int
+    secret: str = field(repr=False)
+    code: str = field(repr=False)
+
+
+@message("account.totp_remove")
+class RemoveSecondFactor(Request[None]):
+    """Turns the user's one-time codes off."""
+
+    session: int
