@@ -35,7 +35,7 @@ def test_status_has_the_documented_keys() -> None:
 
 
 def test_audit_records_have_the_documented_keys() -> None:
-    assert list(example("Audit records")) == [*FIELDS, "hash"]
+    assert list(example("Audit records")) == [*FIELDS, "hash", "protocol"]
 
 
 def test_every_audit_kind_is_documented() -> None:

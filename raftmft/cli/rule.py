@@ -252,7 +252,7 @@ def _route(name: str) -> str:
 
 
 def _body(fields: dict[str, Any]) -> dict[str, Any]:
-    if "" in (fields["names"], fields["networks"], fields["protocols"]):
+    if "" in (fields["names"], fields["networks"], fields.get("protocols")):
         raise click.UsageError("a condition is empty; write none to remove it.")
     secrets: dict[str, str] = {}
     actions = tuple(_resolved(line, secrets) for line in fields["actions"])

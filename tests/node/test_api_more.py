@@ -43,6 +43,7 @@ async def test_sessions_of_all_members_are_listed_and_killed(world: World) -> No
     sessions = (await client.get("/api/v1/sessions"))["sessions"]
     assert [(s["id"], s["member"]) for s in sessions] == [(one, "n1"), (two, "n2")]
     assert sessions[1] == {"id": two, "user": "bob", "address": "192.0.2.9:7", "member": "n2", "method": "publickey",
+                           "protocol": "sftp",
                            "since": "2023-11-14T22:13:20.000Z", "client": ""}
     assert (await client.get("/api/v1/sessions", user="bob"))["sessions"] == sessions[1:]
     assert await client.do("DELETE", f"/api/v1/sessions/{two}") == {"user": "bob", "member": "n2"}

@@ -194,7 +194,7 @@ async def test_bad_requests_get_one_line_and_managers_see_nothing(node):
 def test_list_shows_the_reason_and_says_how_to_continue(node):
     node.grow(3)
     node.upload("/a.exe", kind="upload_failed", outcome="name not allowed (2 times): *.exe is refused")
-    assert re.search(r"upload +ann +/a.exe +1 B +failed \(2 times\) +name not allowed: \*.exe is refused",
+    assert re.search(r"upload +sftp +ann +/a.exe +1 B +failed \(2 times\) +name not allowed: \*.exe is refused",
                      run("list --failed").stdout)
     pages = [run("list --limit 3 -o json")]
     pages.append(run(f"list --limit 3 -o json --before {json.loads(pages[0].stdout)['next']}"))
