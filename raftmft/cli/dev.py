@@ -158,7 +158,8 @@ class DevCluster:
             if stop.wanted:
                 return
             first.call("POST", "/api/v1/users",
-                       {"name": USER, "password": self._plan["password"], "keys": [public], "protocols": "all"})
+                       {"name": USER, "password": self._plan["password"], "keys": [public], "protocols": "all",
+                        "links": "share,request"})
         for client in clients.values():
             self._wait(partial(client.get, f"/api/v1/users/{USER}"), stop)
             self._wait(partial(_all_alive, client), stop)

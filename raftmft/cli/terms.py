@@ -65,6 +65,9 @@ _OPTIONS: dict[str, tuple[str, str, click.ParamType, str]] = {
     "protocols": ("--protocols", "PROTOCOLS", _Protocols(),
                   "Allowed protocols: sftp, https, sftp,https or all; 'default' removes the setting. If neither a user "
                   "nor their groups set any, the option login.protocols applies."),
+    "links": ("--links", "KINDS", _Limit(spelling.links_of),
+              "The kinds of links that may be created: share, request, share,request or none. A user may create those "
+              "that they or any of their groups are allowed."),
     "expires": ("--expires", "TIME", _Limit(spelling.expiry_of),
                 "When the account expires, such as 2027-03-01 or 2027-03-01T18:00:00Z; 'none' for never."),
     "note": ("--note", "TEXT", click.STRING, "A note for other administrators."),

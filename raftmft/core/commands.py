@@ -25,6 +25,7 @@ from raftmft.core.identity.commands import *
 from raftmft.core.identity.credentials.commands import *
 from raftmft.core.identity.web_accounts.commands import *
 from raftmft.core.inspection.commands import *
+from raftmft.core.links.commands import *
 from raftmft.core.machine.commands import *
 from raftmft.core.members.commands import *
 from raftmft.core.restore.commands import *

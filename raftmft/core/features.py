@@ -39,6 +39,7 @@ from raftmft.core.expectations import tables as expectations
 from raftmft.core.fs import tables as fs
 from raftmft.core.identity import tables as identity
 from raftmft.core.inspection import tables as inspection
+from raftmft.core.links import tables as links
 from raftmft.core.machine import tables as machine
 from raftmft.core.members import tables as members
 from raftmft.core.retention import tables as retention
@@ -88,7 +89,7 @@ class Features:
 
 def _collect(number: int, brings: str) -> Level:
     """Returns a level with the layouts that the domains declare for it."""
-    domains = (machine, members, identity, fs, audit, retention, rules, inspection, backup, expectations)
+    domains = (machine, members, identity, fs, audit, retention, rules, inspection, backup, expectations, links)
     layouts = [domain.LAYOUTS[number] for domain in domains if number in domain.LAYOUTS]
     changes = tuple(statement for layout in layouts for statement in layout.statements)
     tables = sorted((table for layout in layouts for table in layout.tables),

@@ -24,6 +24,7 @@ from raftmft.core.identity.credentials.host_keys import (
     listed,
 )
 from raftmft.core.machine.commands import ConfigSet
+from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import SFTP, parse_protocols
 from raftmft.core.settings import MAX_REPLICAS, Settings
@@ -122,6 +123,12 @@ def _site_name(text: str) -> str:
     return text.strip(" ")
 
 
+def _name(text: str) -> str:
+    if text and user_name_problem(text):
+        raise ValueError(text)
+    return text
+
+
 def _one_of(*words: str) -> Callable[[str], str]:
     def parse(text: str) -> str:
         if text not in words:
@@ -146,6 +153,7 @@ INLINE_KEY = "upload.inline"
 PROTOCOLS_KEY = "login.protocols"
 READS_KEY, LEASED = "reads.mode", "leased"
 PUBLIC_ADDRESS_KEY = "sftp.public_address"
+LINK_DAYS_KEY, LINK_MAIL_KEY = "links.max_days", "links.mail_rule"
 PUBLIC_URL_KEY = "https.public_url"
 SITE_NAME_KEY = "https.site_name"
 USER_IDLE_KEY, SELF_SERVICE_KEY = "https.idle_s", "https.self_service"
@@ -258,6 +266,12 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
     Option(SELF_SERVICE_KEY, "word", ON, "on or off",
            "whether users can change their own password, SSH keys and second factor, and create API keys",
            _one_of(ON, OFF), level=ELEVENTH),
+    Option(LINK_DAYS_KEY, "int", "30", "a whole number, 1 to 3650",
+           "maximum number of days for which a share or request link is valid; lowering it also shortens existing "
+           "links", _whole(1, 3650), level=ELEVENTH),
+    Option(LINK_MAIL_KEY, "name", "", "the name of a rule, or nothing",
+           "the rule whose first mail action provides the server, login and sender for the one-time codes of links; "
+           "the rule may be disabled; if this is empty, links cannot require a code", _name, level=ELEVENTH),
 )}
 
 

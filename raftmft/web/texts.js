@@ -237,7 +237,7 @@ const COMMON = {
     managers: "Managers", max_directories: "Directory limit", max_files: "File limit", max_sessions: "Session limit",
     max_upload_bytes: "Maximum upload size", names: "File name patterns", networks: "Networks", of: "Source",
     quota_bytes: "Quota", rights: "Rights", subdirectory: "Subdirectory", upload_rate: "Upload rate",
-    used_bytes: "Used", with_files: "Also delete its files", protocol: "Protocol", protocols: "Protocols",
+    used_bytes: "Used", with_files: "Also delete its files", protocol: "Protocol", protocols: "Protocols", links: "Allowed links",
     // LDAP directories
     base: "Search base", bind_dn: "Bind DN", bind_password: "Bind password", bind_pattern: "Bind pattern",
     ca_certificate: "CA certificate", cache_seconds: "Cache lifetime (seconds)", directory: "LDAP directory",
@@ -297,6 +297,7 @@ const COMMON = {
     max_upload_bytes: "Example: 2GiB. Enter 0 for no limit.",
     names: "Example: *.csv,!tmp*. Leave empty for any name.",
     networks: "Example: 192.0.2.0/24,!192.0.2.7. Leave empty for any address.",
+    links: "Enter share, request or share,request. Leave empty to allow none.",
     protocols: "Enter sftp, https, sftp,https or all. If neither a user nor their groups set any, the option "
       + "login.protocols applies.",
     quota_bytes: "Example: 50GiB. Enter 0 for no limit.",

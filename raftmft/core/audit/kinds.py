@@ -29,6 +29,8 @@ CLIENT, ACTION, EXPECTATION = "client", "action", "expectation"
 LOCATIONS = "locations"
 PROTOCOL = "protocol"
 """Follows a login through another protocol than SSH; see protocols.py."""
+SHARE_LINK = "share_link"
+"""The creation, use or end of a share link; see links/records.py."""
 FAILURE_KINDS = (UPLOAD_FAILED, DOWNLOAD_FAILED, OPERATION_FAILED)
 LEVEL_10_KINDS = (UPLOAD_FAILED, DOWNLOAD_FAILED, OPERATION_FAILED, CLIENT, ACTION, EXPECTATION, LOCATIONS)
 

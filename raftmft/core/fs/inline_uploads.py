@@ -11,6 +11,7 @@ it (docs/contract.md). Wherever else a live upload has an effect, the open is no
 - A partial upload at the name would have to be dropped or resumed.
 - Rules and retention treat a file that is being overwritten differently, for example by not expiring it.
 - Inspection reads the content from the chunk store before the file is published.
+- The upload of a link's visitor reserves a free name.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from raftmft.core.fs.commands import BeginUpload, Publish, PutFile, RegisterUplo
 from raftmft.core.fs.namespace import FILE_MODE, PERMISSION_BITS, Resolved
 from raftmft.core.fs.uploads import Upload
 from raftmft.core.fs.wiring import FsDomain
-from raftmft.core.identity.access.permissions import Principal, session_of
+from raftmft.core.identity.access.permissions import Principal, session_of, visitor_refused
 from raftmft.core.manifest import ENCRYPTION_BYTES
 from raftmft.core.names import path_text
 from raftmft.core.outcome import Code
@@ -69,7 +70,7 @@ class InlineUploads:
             principal, resolved, _ = self._uploads.check_open(BeginUpload(session, path, truncate=truncate))
         except Refuse:
             return None
-        if self._is_inspected(principal, resolved):
+        if principal.is_visitor or self._is_inspected(principal, resolved):
             return None
         if resolved.inode:
             if not truncate or self._is_watched(resolved.inode):
@@ -137,6 +138,8 @@ class InlineUploads:
         return self._bound(principal, target)
 
     def _bound(self, principal: Principal, target: UploadTarget) -> Upload:
+        if principal.is_visitor:  # the worker has chosen the target
+            raise visitor_refused()
         file, place = target.file, (target.parent, target.name)
         if file and self._has_rules() and self._namespace.where(file, *place) != place:
             file = 0  # a rule that was added since the open may have taken the file; see Uploads.detach

@@ -22,8 +22,9 @@ from typing import Any, NamedTuple, TypeVar
 from raftmft.core.command import Path
 from raftmft.core.fs.directory_limits import DirectoryLimits
 from raftmft.core.fs.fresh_uploads import FreshUploads
+from raftmft.core.fs.visitor_policy import VisitorPolicy
 from raftmft.core.identity.access.fields import FOLDER
-from raftmft.core.identity.access.permissions import Principal, Quota, charge, session_of
+from raftmft.core.identity.access.permissions import Principal, Quota, charge, session_of, visitor_refused
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.access.rights import LIST, MAKING, READ, need
 from raftmft.core.identity.access.views import Mount, Rule, View
@@ -122,6 +123,7 @@ class Namespace:
                  directories: DirectoryLimits) -> None:
         self._state, self.profiles, self.gate, self.fresh = state, profiles, gate, fresh
         self.directories = directories
+        self.visitors = VisitorPolicy()
         self.releases = 0
         """Increases when a file's content is overwritten, an upload ends unpublished, or an inode or a partial upload
         is deleted. It is local to this process, and tells the node whether a frequent command may have left garbage.
@@ -267,6 +269,8 @@ class Namespace:
         """Returns the quota that applies at a path, and whether the path is read-only for the session (statvfs)."""
         def ask() -> tuple[Quota, bool]:
             principal = session_of(self._state, session)
+            if principal.is_visitor:
+                raise visitor_refused()
             resolved, entry = self._stat(principal.user, path, True)
             if entry is None:
                 raise not_found(path)

@@ -205,7 +205,10 @@ class Opens:
 
     # --- helpers -------------------------------------------------------------------------------------------------
     def _resolve(self, session: int, path: Path) -> tuple[dict[str, Any], Principal, str]:
-        principal = reader(self._state, session)
+        visitors = self._namespace.visitors
+        principal = reader(self._state, session, visitors.check_link)
+        if principal.is_visitor:
+            visitors.check_read(principal, path)
         if not path:
             raise Refuse(Code.IS_A_DIRECTORY, "the home is a directory")
         resolved = self._namespace.find(principal.user, path)

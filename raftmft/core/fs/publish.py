@@ -31,7 +31,7 @@ class Publisher:
 
     def publish(self, command: Publish) -> dict[str, Any]:
         """Publishes an upload to the file that it is bound to, or to its name, where a file may exist by now."""
-        principal = writer(self._state, command.session)
+        principal = writer(self._state, command.session, self._namespace.visitors.check_upload)
         upload = self._uploads.live(command.upload, principal.session)
         self.check(command, principal)
         return self.finish(command, principal, upload)
@@ -47,6 +47,8 @@ class Publisher:
         else:
             parent, name = upload.parent, upload.name
             file = self._file_in_the_way(principal, upload)
+        if principal.is_visitor:
+            self._namespace.visitors.check_new_file(principal, parent, name)
         self._uploads.check_settled(parent, name)
         place = self._namespace.place(principal.user, parent, name)
         self._namespace.profiles.of(principal.user).check_size(command.manifest.size)

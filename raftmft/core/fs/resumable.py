@@ -15,6 +15,7 @@ result, and the file is never published twice.
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -37,7 +38,7 @@ from raftmft.core.fs.namespace import FILE, FILE_MODE, Place, Resolved
 from raftmft.core.fs.resumable_store import Owner, Resumable, ResumableStore
 from raftmft.core.fs.uploads import RESUMABLE, Upload
 from raftmft.core.fs.wiring import FsDomain
-from raftmft.core.identity.access.permissions import Principal, reader, writer
+from raftmft.core.identity.access.permissions import Principal, reader, session_of, writer
 from raftmft.core.identity.access.rights import WRITE, need
 from raftmft.core.manifest import EMPTY, ENCRYPTION_BYTES, MAX_FILE_SIZE
 from raftmft.core.names import text_of
@@ -75,7 +76,7 @@ class ResumableUploads:
     # --- queries for the node. They raise Refuse, and change nothing. ----------------------------------------------
     def find(self, session: int, key: bytes) -> Resumable:
         """Returns the upload that the session may continue under this key."""
-        row = self._store.get(self._owner(reader(self._state, session)), key)
+        row = self._store.get(self._owner(reader(self._state, session, self._check_visitor)), key)
         if row is None:
             raise missing()
         return row
@@ -86,7 +87,8 @@ class ResumableUploads:
 
     def check_open(self, command: ResumableOpen) -> tuple[Principal, Resumable, Place]:
         """Checks that a request may continue an unfinished upload. Returns the row with the request's length."""
-        row, principal = self.find(command.session, command.key), writer(self._state, command.session)
+        row = self.find(command.session, command.key)
+        principal = writer(self._state, command.session, self._check_visitor)
         if row.is_complete or command.offset != row.offset:
             raise Refuse(Code.CONFLICT, f"the upload is at offset {row.offset}; continue from there")
         if command.length is not None:
@@ -100,6 +102,8 @@ class ResumableUploads:
         if len(spec.key) != KEY_BYTES or len(spec.metadata) > MAX_METADATA_CHARS or (spec.length or 0) < 0:
             raise Refuse(Code.INVALID, "the key, length or metadata of the upload is malformed")
         check_attrs(Attrs(mtime=spec.mtime), uid=0, gid=0)
+        if (who := session_of(self._state, session)).is_visitor:
+            spec = replace(spec, path=self._namespace.visitors.free_path(who, spec.path), overwrite=False)
         principal, resolved, is_own = self._uploads.check_open(
             BeginUpload(session, spec.path, truncate=True, exclusive=not spec.overwrite))
         if resolved.kind == FILE:
@@ -110,7 +114,7 @@ class ResumableUploads:
 
     # --- apply -----------------------------------------------------------------------------------------------------
     def _create(self, command: ResumableCreate) -> Value:
-        principal = writer(self._state, command.session)
+        principal = writer(self._state, command.session, self._check_visitor)
         owner = self._owner(principal)
         if (row := self._store.get(owner, command.spec.key)) is not None:  # the client has repeated its request
             if row.is_complete:
@@ -160,7 +164,7 @@ class ResumableUploads:
 
     def _delete(self, command: ResumableDelete) -> Value:
         row = self.find(command.session, command.key)
-        principal = reader(self._state, command.session)
+        principal = reader(self._state, command.session, self._check_visitor)
         failure = Failure("error", "the client cancelled the upload") if command.is_cancelled else None
         return self._drop(row._replace(session=principal.session, address=principal.address), principal.user, failure)
 
@@ -168,7 +172,7 @@ class ResumableUploads:
         upload = self._uploads.get(command.upload)
         if upload is None or upload.base != RESUMABLE:
             return inner(command)
-        principal = writer(self._state, command.session)
+        principal = writer(self._state, command.session, self._check_visitor)
         self._uploads.live(upload.id, principal.session)
         self._uploads.check_content(command.manifest, command.placement)
         if (row := self._store.written_by(upload.id)) is None:
@@ -205,6 +209,9 @@ class ResumableUploads:
         return len(rows) == EXPIRE_AT_ONCE
 
     # --- helpers ---------------------------------------------------------------------------------------------------
+    def _check_visitor(self, principal: Principal) -> None:
+        self._namespace.visitors.check_upload(principal)
+
     def _owner(self, principal: Principal) -> Owner:
         (source,) = self._state.db.execute("SELECT source FROM sessions WHERE id = ?", (principal.session,)).fetchone()
         return Owner(principal.uid, source if source.startswith("link:") else "")
@@ -212,8 +219,9 @@ class ResumableUploads:
     def _new_row(self, principal: Principal, owner: Owner, resolved: Resolved, spec: ResumableSpec) -> Resumable:
         return Resumable(
             self._state.index, *owner, spec.key, resolved.tree, resolved.parent, resolved.name, spec.length,
-            int(spec.overwrite), spec.mtime, spec.metadata, is_complete=0, size=0, depth=0, ids=EMPTY.ids, version=0,
-            upload=0, session=principal.session, address=principal.address, touched_ms=self._state.now_ms)
+            int(spec.overwrite and not principal.is_visitor), spec.mtime, spec.metadata, is_complete=0, size=0, depth=0,
+            ids=EMPTY.ids, version=0, upload=0, session=principal.session, address=principal.address,
+            touched_ms=self._state.now_ms)
 
     def _limit_unfinished(self, principal: Principal, owner: Owner) -> None:
         if self._store.unfinished(owner) < MAX_UNFINISHED:

@@ -113,12 +113,14 @@ class Uploads:
 
         Returns the user, where the path leads, and whether the file there is a fresh upload that the user may rewrite.
         """
-        principal = writer(self._state, command.session)
+        principal = writer(self._state, command.session, self._namespace.visitors.check_upload)
         path = command.path
         if not path:
             raise Refuse(Code.IS_A_DIRECTORY, "the home is a directory")
         # As in open(2), CREAT creates the target of a dangling link, but CREAT with EXCL fails on the link.
         resolved = self._namespace.find(principal.user, path, follow=not (command.create and command.exclusive))
+        if principal.is_visitor:
+            self._namespace.visitors.check_new_file(principal, resolved.parent, resolved.name)
         profile = self._namespace.profiles.of(principal.user)
         # An upload that does not truncate the file gets its content, so it also requires the read right.
         is_own = self._namespace.fresh.may_rewrite(principal.uid, resolved.inode, resolved.name, resolved.rights)
@@ -207,10 +209,10 @@ class Uploads:
         Does nothing if the upload overwrites a file, if the name has been published in the meantime, or if the name has
         the prefix of a later upload.
         """
-        principal = writer(self._state, command.session)
+        principal = writer(self._state, command.session, self._namespace.visitors.check_upload)
         upload = self.live(command.upload, principal.session)
         self.check_content(command.manifest, command.placement)
-        if upload.file:
+        if upload.file or principal.is_visitor:  # the owner of a link must not resume from a visitor's bytes
             return {}
         if self.find(upload.parent, upload.name) is not None:
             return {}

@@ -21,7 +21,7 @@ from raftmft.core.command import ELEVENTH, TENTH, Handlers
 from raftmft.core.fs.failures import FailureRecords
 from raftmft.core.fs.opens import Opens
 from raftmft.core.fs.uploads import Uploads
-from raftmft.core.identity.access.permissions import Principal, session_of
+from raftmft.core.identity.access.permissions import VISITOR_METHOD, Principal, session_of
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.brute_force import BruteForceProtection
 from raftmft.core.identity.commands import (
@@ -190,6 +190,9 @@ class Sessions:
             if kind not in self.source_checks:
                 raise Refuse(Code.INVALID, "the kind of credential is unknown")
             self.source_checks[kind](uid, source_id)
+        is_visitor = source.startswith(LINK_SOURCE)
+        if self._profiles.catalog.level >= ELEVENTH and is_visitor != method.startswith(VISITOR_METHOD):
+            raise Refuse(Code.INVALID, "the method and the source of the login disagree")
         if command.key is not None:
             decision = self.proofs.judge(uid, command.user, command.key, command.address)
             if decision.problem:
@@ -206,7 +209,7 @@ class Sessions:
                              (protocol, command.source, state.index))
         self._audit.record("login", user=command.user, member=command.member, address=address, session=state.index,
                            target=description)
-        if self._is_level_10 and not source.startswith(LINK_SOURCE):
+        if self._is_level_10 and not is_visitor:
             state.db.execute("INSERT OR REPLACE INTO last_logins VALUES (?,?,?)", (uid, state.now_ms, address))
         if isinstance(command, ClientLogin):
             client = clipped(command.client, MAX_CLIENT_CHARS)

@@ -80,7 +80,7 @@ class Inspection:
             return self.scope.of_upload(row.principal, row.upload, content, row.digest).without(json.loads(row.passed))
 
     def _look(self, command: Publish) -> tuple[Principal, Upload, Case]:
-        principal = writer(self._state, command.session)
+        principal = writer(self._state, command.session, self._namespace.visitors.check_upload)
         upload = self._uploads.live(command.upload, principal.session)
         return principal, upload, self.scope.of_upload(principal, upload, command.manifest, command.digest)
 

@@ -37,6 +37,7 @@ from raftmft.core.identity.rehearsal import copy_configuration
 from raftmft.core.identity.wiring import IdentityDomain
 from raftmft.core.inspection.commands import ScreenedPublish
 from raftmft.core.inspection.wiring import InspectionDomain
+from raftmft.core.links.wiring import ShareLinksDomain
 from raftmft.core.machine import database
 from raftmft.core.machine.commands import NoOp
 from raftmft.core.machine.database import discard, open_reader
@@ -147,6 +148,8 @@ class Machine:
         self.inline_uploads = InlineUploads(context, fs, handlers[Publish], lambda: bool(rules.registry.all),
                                             inspection.verdicts.scope.may_apply, lambda: bool(rules.triggers.observer))
         handlers |= self.inline_uploads.handlers
+        self.share_links = ShareLinksDomain(context, fs, identity, handlers)
+        handlers |= self.share_links.handlers
         handlers |= self.resumable.wrap(handlers, [Publish, ScreenedPublish])
 
         self.namespace = fs.namespace
@@ -410,6 +413,8 @@ class Machine:
                 more.append(self.namespace.gate.history.sweep())
             if self.settings.level >= features.ELEVENTH:
                 more.append(self.resumable.expire())
+            if self.settings.level >= features.ELEVENTH:
+                more.append(self.share_links.registry.sweep())
             if self.triggers.observer:
                 more.append(self.expectations.sweep())
             return any(more)

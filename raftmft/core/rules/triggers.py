@@ -33,9 +33,10 @@ from raftmft.text.display import clipped
 
 DOWNLOAD, QUOTA, EXPIRY, MEMBER_DOWN, SCHEDULE = "download", "quota", "expiry", "member-down", "schedule"
 BACKUP_FAILED, FILE_MISSED, FILE_LATE = "backup-failed", "file-missed", "file-late"
-UPLOAD_FAILED = "upload-failed"
+UPLOAD_FAILED, LINK_USED = "upload-failed", "link-used"
 _OF_RECORD = {"publish": UPLOAD, "read_end": DOWNLOAD, "remove": "delete", "rename": RENAME, "mkdir": "mkdir",
-              "login": "login", "login_refused": "login-refused", kinds.UPLOAD_FAILED: UPLOAD_FAILED}
+              "login": "login", "login_refused": "login-refused", kinds.UPLOAD_FAILED: UPLOAD_FAILED,
+              kinds.SHARE_LINK: LINK_USED}
 INSPECT = "inspect"
 """This trigger creates no events; see core/inspection."""
 TRIGGERS = (*_OF_RECORD.values(), INSPECT, QUOTA, EXPIRY, MEMBER_DOWN, BACKUP_FAILED, FILE_MISSED, FILE_LATE, SCHEDULE)
@@ -105,6 +106,8 @@ class Triggers:
         is_refusal = kind == "login_refused"
         detail = record["outcome"] if is_failure or is_refusal else "" if path else (
             record["target"] or record["outcome"])
+        if trigger == LINK_USED:
+            detail = record["outcome"].removeprefix("ok: ")
         protocol = protocol_of_refusal(record) if is_refusal else record.get("protocol")  # `rule test` provides it
         facts |= self._registry.protocol_facts(record["session"], protocol)
         return trigger, {**facts, "before": before, "digest": record["digest"] or "", "member": record["member"] or "",
@@ -116,7 +119,7 @@ class Triggers:
             return
         record = dict(zip(FIELDS, fields, strict=True))
         trigger, facts = self.read(record)
-        if trigger == UPLOAD_FAILED:  # nothing has changed, so there is no quota to check and no order to keep
+        if trigger in (UPLOAD_FAILED, LINK_USED):  # no file has changed: no quota to check, no order to keep
             for rule in self._registry.matching(trigger, facts):
                 self._events.add(rule, trigger, facts)
             return

@@ -83,6 +83,8 @@ SLICE = 256
 """The number of chunks that are condemned or dropped before yielding to other tasks."""
 _FREES_NOTHING = (c.NoOp, c.Login, c.LoginRefused, c.OpenRead, c.RecordOpens, c.Mkdir, c.TotpTry, RetentionTick,
                   SyslogSent, c.SetStat, c.BackupBegin, c.BackupAssign, c.ClientLogin, c.ProtocolLoginRefused,
+                  c.ShareLinkCreate, c.ShareLinkDownload, c.ShareLinkDelivered, c.ShareLinkTry, c.ShareLinkTried,
+                  c.ShareLinkCodeIssue, c.ShareLinkCodeRedeem, c.ShareLinkRefused,
                   c.RecordFailures, c.ExpectationSet, c.ExpectationDue, c.ExpectationsTick, c.MissDismiss,
                   c.UserConfirm, c.OwnKeyAdd, c.OwnKeyRemove, c.LogoSet)
 _ENDS_READS = (c.Logout, c.ReadEnd, c.ReadReport, c.BackupEnd)

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from raftmft.core.branding.logo import HASH_KEY
-from raftmft.core.features import FIFTH, FIRST, NINTH, THIRD
+from raftmft.core.features import ELEVENTH, FIFTH, FIRST, NINTH, THIRD
 from raftmft.core.identity.access.fields import DIRECTORY
 from raftmft.core.options import ENCRYPTION_KEY, ON, OPTIONS
 from raftmft.node.documents.export import SECRETS, has_client_secret
@@ -46,6 +46,9 @@ LEFT_OUT = (
     Omission("revoked_proofs", "revocations of removed certificate authorities",
              "SELECT DISTINCT authority FROM revoked_proofs WHERE authority NOT IN (SELECT fingerprint FROM user_cas)",
              "revoke them again if you add such an authority"),
+    Omission("share_links", "share and request links of users",
+             "SELECT DISTINCT name FROM share_links JOIN users USING (uid)", "their owners must create new ones",
+             ELEVENTH),
     Omission("backup_targets", "backup targets", "SELECT name FROM backup_targets",
              "add them with raftmft backup target add, which needs their passphrases", NINTH),
 )

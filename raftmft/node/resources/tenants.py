@@ -111,6 +111,7 @@ _TYPES: dict[str, Any] = {
     "networks": Annotated[values.Networks, ADVANCED],
     "hours": Annotated[values.Hours, ADVANCED],
     "protocols": values.Protocols,
+    "links": values.LinkKinds,
     "grants": Annotated[list[Grant], HIDDEN],  # each grant has a form of its own
 }
 

@@ -29,6 +29,7 @@ TRIGGER_HELP = {
     "file-missed": "An expected file misses its deadline.",
     "file-late": "An expected file arrives after its deadline.",
     "upload-failed": "An upload is refused or interrupted.",
+    "link-used": "A visitor begins a download through a share link, or has uploaded through a request link.",
 }
 PLACEHOLDER_HELP = {
     "event": "The trigger, such as upload",

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple, Protocol
 
 from raftmft.cluster.certificates import SealBroken
 from raftmft.core.features import ELEVENTH, NINTH, SIXTH, TENTH, not_yet
-from raftmft.core.rules.triggers import BACKUP_FAILED, FILE_LATE, FILE_MISSED, SCHEDULE, UPLOAD_FAILED
+from raftmft.core.rules.triggers import BACKUP_FAILED, FILE_LATE, FILE_MISSED, LINK_USED, SCHEDULE, UPLOAD_FAILED
 from raftmft.errors import RaftmftError
 from raftmft.node.actions.base import Invalid, Kind
 from raftmft.node.resources.common import references
@@ -29,7 +29,8 @@ DEFAULTS: Spec = Rule.defaults()
 HIDDEN = "HIDDEN"
 NO_SECRETS = "its secrets were not available when the rule was applied; give them with raftmft apply or rule set"
 _SEALED_AS = "secrets of an action"
-_LEVEL_OF_TRIGGER = {BACKUP_FAILED: NINTH, UPLOAD_FAILED: TENTH, FILE_MISSED: TENTH, FILE_LATE: TENTH}
+_LEVEL_OF_TRIGGER = {BACKUP_FAILED: NINTH, UPLOAD_FAILED: TENTH, FILE_MISSED: TENTH, FILE_LATE: TENTH,
+                     LINK_USED: ELEVENTH}
 _PROTOCOL_PLACEHOLDER = re.compile(r"\{\{\s*protocol\s*\}\}")
 _LEVEL_6_OPTIONS = {"file", "exists", "temporary", "ssh_rsa", "mdc", "proxy"}
 """A member that knows only feature level 5 could not run an action that has one of these."""

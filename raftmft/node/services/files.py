@@ -60,7 +60,8 @@ class Files:
         self._digests = Digests()
         machine = state.machine
         self._answers = answers.Answers(
-            machine.namespace, machine.uploads, machine.inspection.pending, machine.tombstones)
+            machine.namespace, machine.uploads, machine.inspection.pending, machine.tombstones,
+            machine.share_links.visitors.principal_of)
         self._released: Batcher[c.EndUpload] = Batcher(
             self._end_all, delay_s=RELEASE_DELAY_S, most_at_once=RELEASES_AT_ONCE, most_waiting=MAX_RELEASED)
         state.subscribe(self._takeovers.applied, REVOKING)

@@ -6,16 +6,19 @@ barrier, and a worker checks the node's lease.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from operator import itemgetter
 from typing import Any
 
 from raftmft.core.fs.inline_uploads import InlineUploads
 from raftmft.core.fs.namespace import ROW, Entry, Namespace
 from raftmft.core.fs.uploads import Uploads
+from raftmft.core.identity.access.permissions import Principal
 from raftmft.core.inspection.pending import PendingFiles
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Rejection
 from raftmft.core.rules.actions.tombstones import Tombstones
+from raftmft.core.state import Refuse
 from raftmft.wire.worker import names, reads
 from raftmft.wire.worker.chunks import Place
 from raftmft.wire.worker.uploads import Prepared, PrepareUpload
@@ -29,14 +32,26 @@ _row_of = itemgetter(*ROW)
 
 
 class Answers:
-    """Answers lookups and listings. `user` is always the user of the request's session."""
+    """Answers lookups and listings. `user` is always the user of the request's session.
 
-    def __init__(self, namespace: Namespace, uploads: Uploads, pending: PendingFiles, tombstones: Tombstones) -> None:
+    `principal_of` returns a live session or raises Refuse. Without it, the caller must have excluded visitors of share
+    links.
+    """
+
+    def __init__(self, namespace: Namespace, uploads: Uploads, pending: PendingFiles, tombstones: Tombstones,
+                 principal_of: Callable[[int], Principal] | None = None) -> None:
+        self._principal_of = principal_of
         self._namespace, self._uploads, self._pending, self._tombstones = namespace, uploads, pending, tombstones
 
     def stat(self, user: str, request: names.Stat, now_ms: int) -> names.Found | Rejection:
         """Returns what the session sees at a path, including its own upload, pending file or tombstone."""
         path, follow = request.path, request.follow
+        try:
+            if self._principal_of and (who := self._principal_of(request.session)).is_visitor:
+                seen = self._namespace.visitors.look(who, path, now_ms, follow=follow)
+                return names.Found(tuple(seen["path"]), seen["entry"] and entry_of(seen["entry"]), 0)
+        except Refuse as refusal:
+            return refusal.rejection
         looked = self._namespace.look(user, path, follow=follow)
         if isinstance(looked, Rejection):
             return looked
@@ -52,9 +67,17 @@ class Answers:
         """Returns one page of a directory."""
         path, after = request.path, request.after
         limit = max(1, min(request.limit, MAX_NAMES_A_PAGE))  # SQLite treats a negative limit as unlimited
-        rows = self._namespace.rows(user, path, after, limit + 1)
+        hidden: set[bytes] = set()
+        try:
+            if self._principal_of and (who := self._principal_of(request.session)).is_visitor:
+                hidden = self._namespace.visitors.hidden_in(who, path)
+        except Refuse as refusal:
+            return refusal.rejection
+        rows = self._namespace.rows(user, path, after, limit + 1 + len(hidden))
         if isinstance(rows, Rejection):
             return rows
+        if hidden:
+            rows = [row for row in rows if row[0] not in hidden]
         dots = self._namespace.dots(user, path) if after is None else []
         if isinstance(dots, Rejection):
             return dots

@@ -30,6 +30,8 @@ MAX_ITEMS = {"keys": 64, "groups": 256, "grants": 2000, "managers": 256}
 GRANT = ("folder", "at", "path", "rights")
 SUBDIRECTORY, USER_PLACEHOLDER = "subdirectory", "{user}"
 """An optional part of a grant: the directory within the folder that is mounted. It may contain the placeholder."""
+SHARE, REQUEST = "share", "request"
+"""The kinds of share links."""
 Fields = dict[str, Any]
 
 
@@ -87,6 +89,11 @@ def _check_protocols(text: str) -> None:
         raise Refuse(Code.INVALID, f"'{clipped(text, 64)}' is not a list of protocols like sftp,https or all") from None
 
 
+def _check_links(text: str) -> None:
+    if text not in (SHARE, REQUEST, f"{SHARE},{REQUEST}"):
+        raise Refuse(Code.INVALID, f"links must be {SHARE}, {REQUEST} or {SHARE},{REQUEST}")
+
+
 def _check_grants(grants: list[Fields]) -> None:
     folders: dict[str, str] = {}
     subdirectories: dict[str, str] = {}
@@ -132,6 +139,7 @@ TERMS = {
     "networks": Term(_PEOPLE, "", "the allowed client networks, like 192.0.2.0/24,!192.0.2.7", parse_sources),
     "hours": Term(_PEOPLE, "", "the allowed login hours, like Mon-Fri 08:00-18:00 Europe/Berlin", parse_hours),
     "protocols": Term(_PEOPLE, "", "the allowed protocols, like sftp,https or all", _check_protocols, ELEVENTH),
+    "links": Term(_PEOPLE, "", "the kinds of links that may be created, like share,request", _check_links, ELEVENTH),
     "grants": Term(_PEOPLE, [], "the mounted folders, with their paths and rights", _check_grants),
 }
 DEFAULTS: dict[str, Fields] = {kind: {name: term.default for name, term in TERMS.items() if kind in term.kinds}

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import NamedTuple
 
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
 
+VISITOR_METHOD = "link "
+"""Begins the login method of a session that a visitor of a share link has. Its `source` names the link."""
+
 
 class Principal(NamedTuple):
-    """A live session and its user, as of the start of the command."""
+    """A live session and its user, as of the start of the command. The user of a visitor is the link's owner."""
 
     session: int
     member: str
@@ -18,6 +22,7 @@ class Principal(NamedTuple):
     user: str
     read_only: int
     enabled: int
+    is_visitor: int = 0
 
 
 class Quota(NamedTuple):
@@ -37,7 +42,8 @@ class Quota(NamedTuple):
             raise Refuse(Code.QUOTA, f"the quota of {self.max_files} files is used up; remove something first")
 
 
-_WHO = """SELECT s.id, s.member, s.address, u.uid, u.name, u.read_only, u.enabled
+_WHO = f"""SELECT s.id, s.member, s.address, u.uid, u.name, u.read_only, u.enabled,
+    substr(s.method, 1, {len(VISITOR_METHOD)}) = '{VISITOR_METHOD}'
     FROM sessions s JOIN users u ON u.uid = s.uid WHERE s.id = ?"""
 
 
@@ -55,20 +61,33 @@ def session_of(state: State, session: int) -> Principal:
     return principal
 
 
-def reader(state: State, session: int) -> Principal:
-    """Returns the live session of an enabled user. Raises Refuse (NO_SESSION, DISABLED)."""
+def reader(state: State, session: int, admit: Callable[[Principal], None] | None = None) -> Principal:
+    """Returns the live session of an enabled user. Raises Refuse (NO_SESSION, DISABLED).
+
+    A visitor of a share link is refused, unless the caller confines visitors and passes a check of fs/visitor_policy.py
+    as `admit`.
+    """
     who = session_of(state, session)
     if not who.enabled:
         raise Refuse(Code.DISABLED, "the user is disabled")
+    if who.is_visitor:
+        if admit is None:
+            raise visitor_refused()
+        admit(who)
     return who
 
 
-def writer(state: State, session: int) -> Principal:
+def writer(state: State, session: int, admit: Callable[[Principal], None] | None = None) -> Principal:
     """Returns the live session of a user who may make changes. Raises Refuse (NO_SESSION, DISABLED, READ_ONLY)."""
-    who = reader(state, session)
+    who = reader(state, session, admit)
     if who.read_only:
         raise Refuse(Code.READ_ONLY, "the user may only read")
     return who
+
+
+def visitor_refused() -> Refuse:
+    """Returns the refusal for an operation that is closed to the visitors of share links."""
+    return Refuse(Code.PERMISSION, "a link does not allow this")
 
 
 def charge(state: State, tree: int, *, files: int = 0, file_bytes: int = 0, partial_bytes: int = 0) -> None:

@@ -125,6 +125,16 @@ def protocols_of(text: str) -> str:
                          f"'{clipped(text, 64)}'") from None
 
 
+def links_of(text: str) -> str:
+    """Reads the kinds of share links that are allowed. "none" gives ""."""
+    words = set(re.findall(r"[^\s,;]+", text.lower()))
+    if words <= {"none"}:
+        return ""
+    if not words <= {"share", "request", "all"}:
+        raise ValueError(f"give share, request, share,request or none; not '{clipped(text, 64)}'")
+    return ",".join(kind for kind in ("share", "request") if words & {kind, "all"})
+
+
 def or_no_limit(read: Callable[[str], T], no_limit: T) -> Callable[[str], T]:
     """Extends a reader, so that words like "none" and "unlimited" give `no_limit`."""
     return lambda text: no_limit if text.lower() in NO_LIMIT else read(text)

@@ -1,0 +1,44 @@
+"""What the file system asks about the sessions of share links. links/visitors.py has the real policy."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from raftmft.core.command import Path
+from raftmft.core.identity.access.permissions import Principal, visitor_refused
+
+
+class VisitorPolicy:
+    """Refuses everything, which is right for a read-only view of the state. All methods raise Refuse."""
+
+    def check_upload(self, who: Principal) -> None:
+        """Checks that the visitor's link is a usable request link."""
+        raise visitor_refused()
+
+    def check_link(self, who: Principal) -> None:
+        """Checks that the visitor's link is usable, whatever its kind. The caller must still check each path."""
+        raise visitor_refused()
+
+    def check_read(self, who: Principal, path: Path) -> None:
+        """Checks that the visitor may read or list a path."""
+        raise visitor_refused()
+
+    def check_new_file(self, who: Principal, parent: int, name: bytes) -> None:
+        """Checks that the visitor may create a file with this name."""
+        raise visitor_refused()
+
+    def free_path(self, who: Principal, path: Path) -> Path:
+        """Returns the path that the visitor's upload to `path` gets."""
+        raise visitor_refused()
+
+    def look(self, who: Principal, path: Path, now_ms: int = 0, *, follow: bool) -> dict[str, Any]:
+        """Like `Namespace.look`, but returns only what the visitor may see."""
+        raise visitor_refused()
+
+    def hidden_in(self, who: Principal, path: Path) -> set[bytes]:
+        """Checks that the visitor may list a directory, and returns the names that the listing must omit."""
+        raise visitor_refused()
+
+    def rights_of(self, who: Principal) -> int:
+        """Returns the rights that the visitor has at most."""
+        raise visitor_refused()

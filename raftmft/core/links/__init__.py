@@ -1,0 +1,11 @@
+"""Share links, which let a visitor without an account download a user's files or send files to them.
+
+    records.py     what a share link is, and whether it is usable at this moment
+    registry.py    creation, revocation and expiry
+    visitors.py    confines the sessions of visitors
+    downloads.py   counts downloads
+    unlocking.py   limits guesses of passwords, and checks codes that were sent by mail
+
+Everything here requires feature level 11. A share link has nothing to do with symbolic links, hard links or the links
+between members.
+"""

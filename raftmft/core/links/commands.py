@@ -1,0 +1,101 @@
+"""Commands that create, use and revoke share links. `address` is always that of the visitor."""
+
+from __future__ import annotations
+
+from raftmft.core.command import ELEVENTH, Command, Path, command
+
+
+@command(300, ELEVENTH)
+class ShareLinkCreate(Command):
+    """Creates a link that belongs to the session's user. `max_downloads` 0 means no limit. Value: {"id": int}."""
+
+    session: int
+    kind: str
+    path: Path
+    token_hash: str
+    expires_ms: int
+    password_hash: str = ""
+    emails: tuple[str, ...] = ()
+    max_downloads: int = 0
+
+
+@command(301, ELEVENTH)
+class ShareLinkRevoke(Command):
+    """Deletes a link for its owner's `session` or, if that is 0, for the administrator `actor`.
+
+    Value: {"id": int, "sessions": [the sessions of visitors that have ended]}.
+    """
+
+    link: int
+    session: int = 0
+    actor: str = ""
+
+
+@command(302, ELEVENTH)
+class ShareLinkDownload(Command):
+    """Admits one request for content, and counts it unless it continues a download.
+
+    `span` is the requested range of bytes, without its end, or None for a whole file or a zip. Value: {"download": ID}.
+    """
+
+    session: int
+    path: Path
+    span: tuple[int, int] | None = None
+
+
+@command(303, ELEVENTH)
+class ShareLinkDelivered(Command):
+    """Reports that the whole reply to a request of ShareLinkDownload has reached the visitor. Value: {}."""
+
+    download: int
+    span: tuple[int, int] | None = None
+
+
+@command(304, ELEVENTH)
+class ShareLinkTry(Command):
+    """Uses up one of the link's attempts, before a node checks a password. Value: {}."""
+
+    link: int
+
+
+@command(305, ELEVENTH)
+class ShareLinkTried(Command):
+    """Records the result of checking a password. A correct password returns the attempt. Value: {}."""
+
+    link: int
+    member: str
+    address: str
+    is_correct: bool
+
+
+@command(306, ELEVENTH)
+class ShareLinkCodeIssue(Command):
+    """Stores the hash of a code that `member` is about to send to one of the link's addresses. Value: {}."""
+
+    link: int
+    member: str
+    address: str
+    email: str
+    code_hash: str
+
+
+@command(307, ELEVENTH)
+class ShareLinkCodeRedeem(Command):
+    """Uses up the code if it is correct, and one of the link's attempts otherwise. Value: {"is_correct": bool}."""
+
+    link: int
+    member: str
+    address: str
+    email: str
+    code_hash: str
+
+
+@command(308, ELEVENTH)
+class ShareLinkRefused(Command):
+    """Audits `times` refused uses of a link, of which the last had this address and reason. Value: {}."""
+
+    link: int
+    member: str
+    address: str
+    reason: str
+    times: int = 1

@@ -1,0 +1,167 @@
+"""Reads share links, decides whether one is usable, and writes their audit records.
+
+A link names both a path in its owner's view and what was there when the link was created: the directory, or the version
+of the file. It is usable only while the two still agree. A file that is moved, overwritten or replaced therefore stops
+being shared, and its successor is not shared in its place.
+
+Nothing is cached, and no decision is stored. Each use compares the link with the owner's current account and rights.
+
+An audit record of the kind `share_link` names the owner as its user, and the visitor's address. Its outcome begins with
+"ok: link ID" for a download or an upload, with "refused: link ID" for a refusal, and with "link ID" for anything else.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any
+
+from raftmft.core.audit.kinds import SHARE_LINK
+from raftmft.core.command import ELEVENTH, Path
+from raftmft.core.fs.namespace import DIRECTORY, Namespace, Resolved
+from raftmft.core.identity.access.fields import REQUEST, SHARE, moment_ms
+from raftmft.core.identity.access.rights import LIST, READ, WRITE
+from raftmft.core.names import path_text
+from raftmft.core.options import LINK_DAYS_KEY
+from raftmft.core.outcome import Code
+from raftmft.core.protocols import HTTPS
+from raftmft.core.state import Refuse
+from raftmft.core.wiring import Context
+from raftmft.text.display import clipped
+
+SOURCE = "link"
+"""The kind of credential in the `source` of a visitor's session."""
+DAY_MS = 86_400_000
+MAX_OUTCOME_CHARS = 1024
+EXPIRED = "the link has expired"
+UNAVAILABLE = "this link does not exist or is no longer valid; ask its sender for a new one"
+"""The only reason that a visitor gets."""
+USED_UP = "this link has reached its maximum number of downloads; ask its sender for a new one"
+_SELECT = ("SELECT id, token_hash, uid, name, kind, path, inode, version, created_ms, expires_ms, l.password_hash, "
+           "emails, max_downloads, downloads, uploads, used_ms, guesses_ms FROM share_links l JOIN users USING (uid)")
+
+
+@dataclass(frozen=True, slots=True)
+class ShareLink:
+    """A link of the `kind` SHARE or REQUEST.
+
+    `path` has no symbolic links. `version` is that of a shared file, and 0 for a directory. `expires_ms` respects the
+    cluster's current maximum. `used_ms` is the time of the last download or upload. For `guesses_ms`, see unlocking.py.
+    """
+
+    id: int
+    token_hash: str
+    uid: int
+    user: str
+    kind: str
+    path: Path
+    inode: int
+    version: int
+    created_ms: int
+    expires_ms: int
+    password_hash: str
+    emails: tuple[str, ...]
+    max_downloads: int
+    downloads: int
+    uploads: int
+    used_ms: int
+    guesses_ms: int
+
+    @property
+    def source(self) -> str:
+        """The source of its visitors' sessions."""
+        return f"{SOURCE}:{self.id}"
+
+    @property
+    def is_used_up(self) -> bool:
+        """Whether no further download may begin."""
+        return 0 < self.max_downloads <= self.downloads
+
+
+class ShareLinkRecords:
+    """Queries of share links. Below feature level 11, there are none."""
+
+    def __init__(self, context: Context, namespace: Namespace) -> None:
+        self._state, self._settings, self._options, self._audit = context
+        self._namespace = namespace
+
+    @property
+    def max_age_ms(self) -> int:
+        """The longest time for which a link is valid."""
+        return int(self._options.get(LINK_DAYS_KEY)) * DAY_MS
+
+    def get(self, link: int) -> ShareLink | None:
+        """Returns the link with this ID, even if it has expired."""
+        return next(self.select("id = ?", link), None)
+
+    def by_token_hash(self, token_hash: str) -> ShareLink | None:
+        """Returns the link whose token has this hash, even if it has expired."""
+        return next(self.select("token_hash = ?", token_hash), None)
+
+    def active(self, now_ms: int, user: str | None = None, after: int = 0) -> Iterator[ShareLink]:
+        """Yields the unexpired links of one user or of all, oldest first. Do not await while iterating."""
+        links = (self.select("id > ? ORDER BY id", after) if user is None
+                 else self.select("name = ? AND id > ? ORDER BY id", user, after))
+        return (link for link in links if link.expires_ms > now_ms)
+
+    def select(self, condition: str, *values: Any) -> Iterator[ShareLink]:
+        """Yields the links that match an SQL condition."""
+        if self._settings.level >= ELEVENTH:
+            for row in self._state.db.execute(f"{_SELECT} WHERE {condition}", values):
+                fields = list(row)
+                fields[5] = tuple(name for name in row[5].split(b"/") if name)
+                fields[9] = min(row[9], row[8] + self.max_age_ms)
+                fields[11] = tuple(row[11].split())
+                yield ShareLink(*fields)
+
+    def kinds_of(self, user: str) -> list[str]:
+        """Returns the kinds of links that the user or any of their groups is allowed."""
+        profile = self._namespace.profiles.get(user)
+        allowed = ",".join(profile.each("links")).split(",") if profile else []
+        return [kind for kind in (SHARE, REQUEST) if kind in allowed]
+
+    def usable(self, link: int, now_ms: int = 0) -> ShareLink:
+        """Returns a link that has no `problem`. Raises Refuse(NOT_FOUND) with the same text in all other cases."""
+        found = self.get(link)
+        if found is None or self.problem(found, now_ms):
+            raise Refuse(Code.NOT_FOUND, UNAVAILABLE)
+        return found
+
+    def problem(self, link: ShareLink, now_ms: int = 0) -> str:
+        """Returns why a link cannot be used, or "". The time is `now_ms` or the state's time, whichever is later."""
+        profiles, now_ms = self._namespace.profiles, max(now_ms, self._state.now_ms)
+        if now_ms >= link.expires_ms:
+            return EXPIRED
+        enabled, read_only = self._state.db.execute(
+            "SELECT enabled, read_only FROM users WHERE uid = ?", (link.uid,)).fetchone()
+        expires = profiles.of(link.user).own.get("expires")
+        if not enabled or (expires and now_ms >= moment_ms(expires)):
+            return "the owner's account is disabled or has expired"
+        if link.kind not in self.kinds_of(link.user) or not profiles.allows_protocol(link.user, HTTPS):
+            return f"the owner is no longer allowed {link.kind} links"
+        try:
+            found = self._namespace.find(link.user, link.path, follow=False)
+        except Refuse:
+            found = None
+        if found is None or (found.path, found.inode) != (link.path, link.inode):
+            return "the file or folder was moved or deleted, or the owner has lost access to it"
+        if link.version and not self._namespace.is_current(link.inode, link.version):
+            return "the file was overwritten"
+        if rights_needed(link.kind, found) & ~found.rights or (link.kind == REQUEST and read_only):
+            return "the owner has lost the rights that the link needs"
+        return ""
+
+    def record(self, link: ShareLink, outcome: str, *, path: Path | None = None, member: str | None = None,
+               address: str | None = None, session: int | None = None, size: int | None = None) -> None:
+        """Writes an audit record about the link, or about a `path` within it."""
+        path = link.path if path is None else path
+        self._audit.record(SHARE_LINK, user=link.user, path=path_text(path), member=member, session=session,
+                           target=self._namespace.view(link.user).label(path), address=address and clipped(address),
+                           size=size, outcome=clipped(outcome, MAX_OUTCOME_CHARS))
+
+
+def rights_needed(kind: str, found: Resolved) -> int:
+    """Returns the rights that the owner of a link needs at its path."""
+    if kind == REQUEST:
+        return WRITE
+    return READ | LIST if found.kind == DIRECTORY else READ

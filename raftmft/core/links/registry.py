@@ -1,0 +1,139 @@
+"""Creates, revokes and expires share links."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+from raftmft.core.audit.formats import iso
+from raftmft.core.command import Handlers
+from raftmft.core.fs.namespace import FILE, VIRTUAL, Namespace, Resolved, not_found
+from raftmft.core.identity.access.fields import REQUEST
+from raftmft.core.identity.access.permissions import Principal, reader, writer
+from raftmft.core.identity.access.rights import need
+from raftmft.core.identity.managers import Managers
+from raftmft.core.identity.sessions import Sessions
+from raftmft.core.links.commands import ShareLinkCreate, ShareLinkRefused, ShareLinkRevoke
+from raftmft.core.links.records import DAY_MS, ShareLink, ShareLinkRecords, rights_needed
+from raftmft.core.names import check_path
+from raftmft.core.outcome import Code
+from raftmft.core.state import Refuse, State
+from raftmft.text.display import clipped, counted
+
+MAX_LINKS_PER_USER = 500
+MAX_EMAILS = 20
+MAX_DOWNLOADS = 1_000_000
+MAX_HASH_CHARS = 512
+EXPIRE_AT_ONCE = 20
+_EMAIL = re.compile(r"[a-z0-9_.!#$%&'*+/=?^`|~-]{1,64}@[a-z0-9_.-]{1,189}")
+
+
+class ShareLinkRegistry:
+    """Applies the commands that begin and end links."""
+
+    def __init__(self, state: State, records: ShareLinkRecords, namespace: Namespace, sessions: Sessions,
+                 managers: Managers) -> None:
+        self._state, self._records, self._namespace = state, records, namespace
+        self._sessions, self._managers = sessions, managers
+        self.handlers: Handlers = {
+            ShareLinkCreate: self._create, ShareLinkRevoke: self._revoke, ShareLinkRefused: self._refused}
+
+    def sweep(self) -> bool:
+        """Deletes expired links. Returns True if there may be more."""
+        now_ms, more = self._state.now_ms, False
+        for column, limit_ms in (("expires_ms", now_ms), ("created_ms", now_ms - self._records.max_age_ms)):
+            due = list(self._records.select(f"{column} <= ? ORDER BY {column}, id LIMIT ?", limit_ms, EXPIRE_AT_ONCE))
+            for link in due:
+                self._records.record(link, f"link {link.id} expired")
+                self._delete(link)
+            more = more or len(due) == EXPIRE_AT_ONCE
+        self._state.db.execute("DELETE FROM share_link_mail WHERE busy_ms <= ?", (now_ms,))
+        return more
+
+    def removing_user(self, uid: int) -> None:
+        """Deletes the links of a user who is about to be removed, and whose sessions have ended."""
+        for link in list(self._records.select("uid = ? ORDER BY id", uid)):
+            self._records.record(link, f"link {link.id} deleted with its owner")
+            self._delete(link)
+
+    def _create(self, command: ShareLinkCreate) -> dict[str, Any]:
+        state, kind = self._state, command.kind
+        owner = (writer if kind == REQUEST else reader)(state, command.session)
+        if kind not in self._records.kinds_of(owner.user):
+            raise Refuse(Code.PERMISSION, f"you are not allowed to create {clipped(kind, 16)} links; ask an "
+                                          "administrator")
+        self._check_terms(command)
+        found = self._target(owner, command)
+        (count,) = state.db.execute("SELECT count(*) FROM share_links WHERE uid = ? AND expires_ms > ?",
+                                    (owner.uid, state.now_ms)).fetchone()
+        if count >= MAX_LINKS_PER_USER:
+            raise Refuse(Code.LIMIT, f"a user can have at most {MAX_LINKS_PER_USER} links; revoke some first")
+        if self._records.by_token_hash(command.token_hash) is not None:
+            raise Refuse(Code.EXISTS, "another link has this token; try again")
+        content, emails = self._namespace.content(found.inode), sorted(set(command.emails))
+        state.db.execute(
+            "INSERT INTO share_links (id, token_hash, uid, kind, path, inode, version, created_ms, expires_ms, "
+            "password_hash, emails, max_downloads) VALUES (?,?,?,?,?,?,?,?,?,?,?,?)",
+            (state.index, command.token_hash, owner.uid, kind, b"/".join(found.path), found.inode,
+             content[0] if content else 0, state.now_ms, command.expires_ms, command.password_hash, " ".join(emails),
+             command.max_downloads))
+        terms = [kind, f"expires {iso(command.expires_ms)}", command.password_hash and "password",
+                 command.max_downloads and f"at most {counted(command.max_downloads, 'download')}",
+                 emails and f"code to {' '.join(emails)}"]
+        (link,) = self._records.select("id = ?", state.index)
+        self._records.record(link, f"link {link.id} created: {', '.join(str(term) for term in terms if term)}",
+                             member=owner.member, address=owner.address, session=owner.session)
+        return {"id": link.id}
+
+    def _check_terms(self, command: ShareLinkCreate) -> None:
+        now_ms, max_age_ms = self._state.now_ms, self._records.max_age_ms
+        if not now_ms < command.expires_ms <= now_ms + max_age_ms:
+            raise Refuse(Code.INVALID, "a link must expire in the future, and within "
+                                       f"{counted(max_age_ms // DAY_MS, 'day')}")
+        if command.max_downloads and command.kind == REQUEST:
+            raise Refuse(Code.INVALID, "a request link has no downloads; omit max_downloads")
+        if not 0 <= command.max_downloads <= MAX_DOWNLOADS:
+            raise Refuse(Code.INVALID, f"max_downloads must be 1 to {MAX_DOWNLOADS}; omit it for no limit")
+        if len(command.emails) > MAX_EMAILS or not all(map(_EMAIL.fullmatch, command.emails)):
+            raise Refuse(Code.INVALID, f"emails must be at most {MAX_EMAILS} addresses like name@example.org")
+        if not 0 < len(command.token_hash) <= MAX_HASH_CHARS or len(command.password_hash) > MAX_HASH_CHARS:
+            raise Refuse(Code.INVALID, f"a hash has at most {MAX_HASH_CHARS} characters")
+
+    def _target(self, owner: Principal, command: ShareLinkCreate) -> Resolved:
+        found = self._namespace.find(owner.user, command.path)
+        check_path(found.path)  # symbolic links can lead deeper than any valid path
+        need(found.rights, rights_needed(command.kind, found))
+        if found.kind is None or found.inode == VIRTUAL:
+            raise not_found(command.path)
+        if command.kind == REQUEST and found.kind == FILE:
+            raise Refuse(Code.INVALID, "a request link needs a folder, not a file")
+        return found
+
+    def _revoke(self, command: ShareLinkRevoke) -> dict[str, Any]:
+        link = self._records.get(command.link)
+        owner = reader(self._state, command.session) if command.session else None
+        if link is None or not (owner.uid == link.uid if owner else
+                                self._managers.has(self._managers.part_of(command.actor), link.user)):
+            raise Refuse(Code.NOT_FOUND, f"there is no link {command.link}")
+        if owner:
+            self._records.record(link, f"link {link.id} revoked by its owner", member=owner.member,
+                                 address=owner.address, session=owner.session)
+        else:
+            self._records.record(link, f"link {link.id} revoked by {clipped(command.actor) or 'an administrator'}")
+        sessions = self._sessions.end_by_source(link.source, "link revoked")
+        self._delete(link)
+        return {"id": link.id, "sessions": sessions}
+
+    def _refused(self, command: ShareLinkRefused) -> dict[str, Any]:
+        if (link := self._records.get(command.link)) is not None:
+            times = f" ({command.times} times)" if command.times > 1 else ""
+            self._records.record(link, f"refused: link {link.id}{times}: {command.reason}", member=command.member,
+                                 address=command.address)
+        return {}
+
+    def _delete(self, link: ShareLink) -> None:
+        db = self._state.db
+        for table, column in (("share_links", "id"), ("share_link_downloads", "link"), ("share_link_codes", "link")):
+            db.execute(f"DELETE FROM {table} WHERE {column} = ?", (link.id,))
+        self._namespace.releases += db.execute(
+            "DELETE FROM resumable WHERE uid = ? AND link = ?", (link.uid, link.source)).rowcount

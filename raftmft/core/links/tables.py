@@ -1,0 +1,36 @@
+"""The tables of share links. The ID of a link or of a download is the Raft index of the entry that created it."""
+
+from __future__ import annotations
+
+from raftmft.core.command import ELEVENTH
+from raftmft.core.layout import Layout, Table
+
+_LEVEL_11 = (
+    # records.py describes the columns.
+    """CREATE TABLE share_links (
+        id INTEGER PRIMARY KEY, token_hash TEXT NOT NULL UNIQUE, uid INTEGER NOT NULL, kind TEXT NOT NULL,
+        path BLOB NOT NULL, inode INTEGER NOT NULL, version INTEGER NOT NULL, created_ms INTEGER NOT NULL,
+        expires_ms INTEGER NOT NULL, password_hash TEXT NOT NULL, emails TEXT NOT NULL,
+        max_downloads INTEGER NOT NULL, downloads INTEGER NOT NULL DEFAULT 0, uploads INTEGER NOT NULL DEFAULT 0,
+        used_ms INTEGER NOT NULL DEFAULT 0, guesses_ms INTEGER NOT NULL DEFAULT 0)""",
+    "CREATE INDEX share_links_by_user ON share_links (uid)",
+    "CREATE INDEX share_links_by_expiry ON share_links (expires_ms)",
+    "CREATE INDEX share_links_by_age ON share_links (created_ms)",
+    # Counted downloads that are not complete yet; see downloads.py.
+    """CREATE TABLE share_link_downloads (
+        id INTEGER PRIMARY KEY, link INTEGER NOT NULL, visitor TEXT NOT NULL, version INTEGER NOT NULL,
+        size INTEGER NOT NULL, since_ms INTEGER NOT NULL, has_start INTEGER NOT NULL, requests INTEGER NOT NULL,
+        received TEXT NOT NULL)""",
+    "CREATE INDEX share_link_downloads_by_link ON share_link_downloads (link, visitor)",
+    # The last code that was sent to each address; see unlocking.py.
+    """CREATE TABLE share_link_codes (
+        link INTEGER NOT NULL, email TEXT NOT NULL, code_hash TEXT NOT NULL, sent_ms INTEGER NOT NULL,
+        PRIMARY KEY (link, email)) WITHOUT ROWID""",
+    "CREATE TABLE share_link_mail (uid INTEGER PRIMARY KEY, busy_ms INTEGER NOT NULL)",
+)
+
+LAYOUTS = {
+    ELEVENTH: Layout(_LEVEL_11, [
+        Table("share_links", "id"), Table("share_link_downloads", "id"), Table("share_link_codes", "link, email"),
+        Table("share_link_mail", "uid")]),
+}

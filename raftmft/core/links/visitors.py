@@ -1,0 +1,232 @@
+"""Confines the sessions of visitors.
+
+A visitor has a session of the link's owner, so the owner's rights, quotas and limits apply as they do to the owner.
+Such a session is refused by `permissions.reader` and `permissions.writer`, and hence by every handler, unless the
+handler passes it on to this module. A new command is therefore closed to visitors until somebody opens it.
+
+- A share link allows lookups, listings and opens for reading of what is published at or below its path, after symbolic
+  links are resolved, and within the same mount. Anything else appears not to exist.
+- A request link allows new files directly in its directory, which appears empty to lookups. If a name is taken, the
+  upload gets another one, so that the visitor can neither change nor detect a file.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+from typing import Any, NamedTuple
+
+from raftmft.core.command import Handlers, Path
+from raftmft.core.fs.commands import BeginUpload, Publish
+from raftmft.core.fs.namespace import Look, Namespace, Resolved, not_found
+from raftmft.core.fs.uploads import Uploads
+from raftmft.core.fs.visitor_policy import VisitorPolicy
+from raftmft.core.identity.access.fields import REQUEST, SHARE
+from raftmft.core.identity.access.permissions import VISITOR_METHOD, Principal, session_of
+from raftmft.core.identity.access.rights import LIST, READ, WRITE
+from raftmft.core.identity.credentials.bans import parse_host
+from raftmft.core.inspection.commands import ScreenedPublish
+from raftmft.core.links.records import UNAVAILABLE, USED_UP, ShareLink, ShareLinkRecords
+from raftmft.core.names import MAX_NAME_BYTES, check_path, text_of
+from raftmft.core.outcome import Code
+from raftmft.core.state import Refuse, State
+
+MAX_NUMBERED_NAMES = 20
+"""How many names like "report (2).pdf" are tried, before the Raft index serves as the number."""
+CONTINUE_FOR_MS = 86_400_000
+"""How long a counted download can be continued."""
+_EXTENSION = re.compile(rb"(?<=.)((\.[A-Za-z]\w{0,3})?\.\w{1,16})?\Z", re.DOTALL)
+
+
+class Visit(NamedTuple):
+    """The session of a visitor. `email` is the address that the visitor has proven with a code, or ""."""
+
+    who: Principal
+    link: ShareLink
+    email: str
+
+    @property
+    def visitor(self) -> str:
+        """Identifies the visitor across sessions and nodes."""
+        return f"{parse_host(self.who.address)} {self.email}"
+
+    @property
+    def by(self) -> str:
+        """The end of an audit record's outcome."""
+        return self.email and f" by {self.email}"
+
+
+def method_of(link: int, email: str) -> str:
+    """Returns the login method of a visitor's session."""
+    return f"{VISITOR_METHOD}{link} {email}".rstrip()
+
+
+class Visitors(VisitorPolicy):
+    """Decides what visitors may do. `handlers` wrap those of `inner`."""
+
+    def __init__(self, state: State, records: ShareLinkRecords, namespace: Namespace, uploads: Uploads,
+                 inner: Handlers) -> None:
+        self._state, self._records, self._namespace = state, records, namespace
+        self._uploads, self._inner = uploads, dict(inner)
+        self.handlers: Handlers = {BeginUpload: self._begin, Publish: self._publish, ScreenedPublish: self._publish}
+
+    def check_login(self, uid: int, source_id: str) -> None:
+        """Raises Refuse unless this is the ID of a usable link of the user."""
+        if not re.fullmatch("[1-9][0-9]{0,17}", source_id) or self._records.usable(int(source_id)).uid != uid:
+            raise Refuse(Code.NOT_FOUND, UNAVAILABLE)
+
+    def principal_of(self, session: int) -> Principal:
+        """Returns a live session, whether or not it is a visitor's. Raises Refuse."""
+        return session_of(self._state, session)
+
+    def visit(self, who: Principal, kind: str | None = None, now_ms: int = 0) -> Visit:
+        """Returns the visit of a session whose link is usable, and is of this kind if one is given. Raises Refuse."""
+        if not who.is_visitor:
+            raise Refuse(Code.PERMISSION, "the session does not belong to a link")
+        source, method = self._state.db.execute(
+            "SELECT source, method FROM sessions WHERE id = ?", (who.session,)).fetchone()
+        link = self._records.usable(int(source.partition(":")[2]), now_ms)
+        if kind not in (None, link.kind):
+            raise Refuse(Code.PERMISSION, "this link is only for downloads" if link.kind == SHARE
+                         else "this link is only for uploads")
+        return Visit(who, link, method.removeprefix(VISITOR_METHOD).partition(" ")[2])
+
+    def check_link(self, who: Principal) -> None:
+        """See VisitorPolicy."""
+        self.visit(who)
+
+    # --- share links ---------------------------------------------------------------------------------------------
+    def find(self, visit: Visit, path: Path, *, follow: bool = True) -> Resolved:
+        """Resolves the path of something that a share link shows. Raises Refuse."""
+        link = visit.link
+        if link.is_used_up and not self._state.db.execute(
+                "SELECT 1 FROM share_link_downloads WHERE link = ? AND visitor = ? AND since_ms > ? LIMIT 1",
+                (link.id, visit.visitor, self._state.now_ms - CONTINUE_FOR_MS)).fetchone():
+            raise Refuse(Code.LIMIT, USED_UP)
+        check_path(path)
+        try:
+            found = self._namespace.find(link.user, path, follow=follow)
+        except Refuse:
+            raise not_found(path) from None  # the reason could describe what is outside the link
+        is_inside = path[:len(link.path)] == found.path[:len(link.path)] == link.path
+        is_same_mount = found.rule.mount == self._namespace.view(link.user).rule(link.path).mount
+        if not (is_inside and is_same_mount and found.inode and found.rights & READ):
+            raise not_found(path)
+        return found
+
+    def check_read(self, who: Principal, path: Path) -> None:
+        """See VisitorPolicy."""
+        self.find(self.visit(who, SHARE), path)
+
+    def look(self, who: Principal, path: Path, now_ms: int = 0, *, follow: bool) -> Look:
+        """See VisitorPolicy."""
+        visit = self.visit(who, None, now_ms)
+        if visit.link.kind == REQUEST and path != visit.link.path:
+            self._check_in_directory(visit.link, path)
+            return {"path": list(path), "entry": None}
+        if visit.link.kind == SHARE:
+            self.find(visit, path, follow=follow)
+        looked = self._namespace.look(who.user, path, follow=follow)
+        assert isinstance(looked, dict), "the path was just resolved, with rights"
+        looked["entry"].pop("target", None)
+        return looked
+
+    def hidden_in(self, who: Principal, path: Path) -> set[bytes]:
+        """See VisitorPolicy."""
+        visit = self.visit(who, SHARE)
+        directory, hidden = self.find(visit, path).path, set()
+        for name in self._namespace.view(who.user).ways.get(directory, ()):
+            try:
+                self.find(visit, (*directory, name), follow=False)
+            except Refuse:
+                hidden.add(name)
+        return hidden
+
+    def rights_of(self, who: Principal) -> int:
+        """See VisitorPolicy."""
+        return READ | LIST if self.visit(who).link.kind == SHARE else WRITE
+
+    # --- request links -------------------------------------------------------------------------------------------
+    def check_upload(self, who: Principal) -> None:
+        """See VisitorPolicy."""
+        self.visit(who, REQUEST)
+
+    def check_new_file(self, who: Principal, parent: int, name: bytes) -> None:
+        """See VisitorPolicy."""
+        link = self.visit(who, REQUEST).link
+        if parent != link.inode or self._namespace.lookup(parent, name) is not None:
+            raise Refuse(Code.PERMISSION, "this link only accepts new files")
+
+    def free_path(self, who: Principal, path: Path) -> Path:
+        """See VisitorPolicy."""
+        link = self.visit(who, REQUEST).link
+        self._check_in_directory(link, path)
+        if self._namespace.fresh.is_temporary(path[-1]):  # the visitor could never give it its final name
+            raise Refuse(Code.PERMISSION, f"the name {text_of(path[-1])} is not allowed")
+        self._namespace.profiles.of(who.user).check_name(path[-1])
+        return (*link.path, self._free_name(link, path[-1]))
+
+    def _uploaded(self, visit: Visit, name: bytes, size: int) -> None:
+        """Counts and audits a finished upload."""
+        who, link = visit.who, visit.link
+        self._state.db.execute("UPDATE share_links SET uploads = uploads + 1, used_ms = ? WHERE id = ?",
+                               (self._state.now_ms, link.id))
+        self._records.record(link, f"ok: link {link.id} upload{visit.by}", path=(*link.path, name), size=size,
+                             member=who.member, address=who.address, session=who.session)
+
+    def _begin(self, command: BeginUpload) -> dict[str, Any]:
+        who = session_of(self._state, command.session)
+        if who.is_visitor:
+            command = replace(command, path=self.free_path(who, command.path), create=True, truncate=True,
+                              exclusive=True, append=False, mode=None)
+        return self._inner[BeginUpload](command)
+
+    def _publish(self, command: Publish | ScreenedPublish) -> dict[str, Any]:
+        who = session_of(self._state, command.session)
+        if not who.is_visitor:
+            return self._inner[type(command)](command)
+        visit, upload = self.visit(who, REQUEST), self._uploads.live(command.upload, who.session)
+        if command.goes_on:
+            raise Refuse(Code.PERMISSION, "this link only accepts complete files")
+        name = upload.name
+        if self._is_published(visit.link, name):  # a reservation does not stop a session that opens without EXCL
+            name = self._free_name(visit.link, name)
+            self._uploads.rebind([upload.id], upload.parent, name)
+        value = self._inner[type(command)](command)
+        if "refused" not in value:
+            self._uploaded(visit, name, command.manifest.size)
+        return value
+
+    def _check_in_directory(self, link: ShareLink, path: Path) -> None:
+        check_path(path)
+        if not path or path[:-1] != link.path:
+            raise Refuse(Code.PERMISSION, "this link accepts files, but no folders")
+
+    def _free_name(self, link: ShareLink, name: bytes) -> bytes:
+        extension = _EXTENSION.search(name)
+        assert extension is not None, "the pattern matches the end of any name"
+        stem, candidate = name[:extension.start()], name
+        for number in (*range(2, MAX_NUMBERED_NAMES + 1), self._state.index, 0):
+            if self._is_free(link, candidate):
+                return candidate
+            ending = b" (%d)%b" % (number, extension[0])
+            candidate = _shortened(stem, MAX_NAME_BYTES - len(ending)) + ending
+        raise Refuse(Code.CONFLICT, "the file cannot be stored now; try again")
+
+    def _is_published(self, link: ShareLink, name: bytes) -> bool:
+        return self._namespace.lookup(link.inode, name) is not None or bool(self._state.db.execute(
+            "SELECT 1 FROM held WHERE parent = ? AND name = ?", (link.inode, name)).fetchone())
+
+    def _is_free(self, link: ShareLink, name: bytes) -> bool:
+        is_written = self._state.db.execute(
+            "SELECT 1 FROM uploads WHERE file = 0 AND parent = ?1 AND name = ?2 UNION ALL "
+            "SELECT 1 FROM partials WHERE parent = ?1 AND name = ?2 LIMIT 1", (link.inode, name)).fetchone()
+        has_own_rule = name in self._namespace.view(link.user).ways.get(link.path, ())
+        return not (is_written or has_own_rule or self._is_published(link, name))
+
+
+def _shortened(stem: bytes, size: int) -> bytes:
+    """Returns at most `size` bytes of a name, without splitting a UTF-8 sequence."""
+    while 0 < size < len(stem) and stem[size] & 0xC0 == 0x80:
+        size -= 1
+    return stem[:size]

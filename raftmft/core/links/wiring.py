@@ -1,0 +1,33 @@
+"""Constructs the components for share links."""
+
+from __future__ import annotations
+
+from raftmft.core.command import Handlers
+from raftmft.core.fs.wiring import FsDomain
+from raftmft.core.identity.wiring import IdentityDomain
+from raftmft.core.links.downloads import DownloadCounter
+from raftmft.core.links.records import SOURCE, ShareLinkRecords
+from raftmft.core.links.registry import ShareLinkRegistry
+from raftmft.core.links.unlocking import Unlocking
+from raftmft.core.links.visitors import Visitors
+from raftmft.core.wiring import Context, combine
+
+
+class ShareLinksDomain:
+    """The components for share links. `handlers` has their own handlers, and wrappers for some of `inner`."""
+
+    def __init__(self, context: Context, fs: FsDomain, identity: IdentityDomain, inner: Handlers) -> None:
+        state, namespace = context.state, fs.namespace
+        self.records = ShareLinkRecords(context, namespace)
+        self.registry = ShareLinkRegistry(state, self.records, namespace, identity.sessions, identity.managers)
+        self.visitors = Visitors(state, self.records, namespace, fs.uploads, inner)
+        self.unlocking = Unlocking(state, self.records, identity.brute_force)
+        self.handlers = combine(self.registry, self.visitors, self.unlocking,
+                                DownloadCounter(state, self.records, namespace, self.visitors))
+        namespace.visitors = self.visitors
+        identity.sessions.source_checks[SOURCE] = self.visitors.check_login
+        self._on_remove, identity.users.on_remove = identity.users.on_remove, self._removing_user
+
+    def _removing_user(self, user: str, uid: int) -> None:
+        self._on_remove(user, uid)
+        self.registry.removing_user(uid)
