@@ -7,7 +7,9 @@ unavailable. SSH and HTTPS encrypt end to end, so another layer of TLS would onl
 The target checks that the preface is signed with the cluster key, is addressed to it, is recent, and is not a replay.
 
 An HTTPS server and its client infer from the way a connection ends whether a transfer was complete. A relayed HTTPS
-connection that fails or is canceled is therefore reset at both ends.
+connection that fails or is canceled is therefore reset at both ends. The server also takes a client's normal close
+as proof of delivery, once TCP has acknowledged all its data. Here it is the relay that acknowledges, so the relay holds
+back that close until the client has acknowledged the data too.
 """
 
 from __future__ import annotations
@@ -19,10 +21,12 @@ import os
 import secrets
 import socket
 import struct
+import termios
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 import trio
@@ -50,7 +54,12 @@ SERVER_CLOSED_S = 2.0
 """How long the client may continue to send after the server has closed. An SSH server closes both directions."""
 FIRST_WORD_S = 3.0
 """The target must send its SSH banner or its acknowledgment within this time, or another member is tried."""
+MAX_CLOSE_NOTIFY_BYTES = 31
+"""The size of the record with which a TLS client closes: 24 bytes in TLS 1.3, and 23 or 31 in TLS 1.2."""
+FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.005, 0.5
 _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
+_Gate = Callable[[], Awaitable[None]] | None
+"""Awaited before the end of a stream is passed on, and before data that is short enough to be a TLS close_notify."""
 
 log = logging.getLogger(__name__)
 
@@ -146,7 +155,8 @@ async def relay(client: socket.socket, host: str, port: int, make_preface: Calla
     is_complete = False
     try:
         client.setblocking(False)
-        is_complete = await _both_ways(client, target)
+        is_complete = await _both_ways(client, target, None if protocol == SFTP else partial(
+            _await_delivery, client, target))
     except OSError as error:
         log.info("a relayed connection broke: %s", error, extra=about)
     finally:
@@ -191,15 +201,35 @@ async def _greeted(target: socket.socket, preface: bytes, protocol: str) -> sock
         raise
 
 
-async def _both_ways(client: socket.socket, target: socket.socket) -> bool:
+async def _await_delivery(client: socket.socket, target: socket.socket) -> None:
+    """Waits until the client has acknowledged all that the target has sent. Raises OSError if it never does."""
+    pause_s = FIRST_PAUSE_S
+    with trio.move_on_after(HALF_CLOSED_S):
+        while True:  # No event signals an acknowledgment. The pipe has data only while the client's queue is full.
+            if error := client.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
+                raise OSError(error, os.strerror(error))
+            if not _queued(client, termios.TIOCOUTQ) and not _queued(target, termios.FIONREAD):
+                return
+            await trio.sleep(pause_s)
+            pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
+    raise TimeoutError("the client has closed the connection and does not read")
+
+
+def _queued(sock: socket.socket, request: int) -> int:
+    return int(struct.unpack("i", fcntl.ioctl(sock, request, bytes(4)))[0])
+
+
+async def _both_ways(client: socket.socket, target: socket.socket, client_gate: _Gate = None) -> bool:
     """Moves data in both directions. Returns whether the connection ended without a failure."""
     async with trio.open_nursery() as nursery:
         ended, has_failed, has_server_closed = 0, False, False
 
-        async def one_way(source: socket.socket, sink: socket.socket, other_may_last_s: float) -> None:
+        async def one_way(source: socket.socket, sink: socket.socket, other_may_last_s: float, gate: _Gate) -> None:
             nonlocal ended, has_failed, has_server_closed
             try:
-                await _move(source, sink)
+                await _move(source, sink, gate)
+                if gate is not None:
+                    await gate()
                 sink.shutdown(socket.SHUT_WR)
                 has_server_closed |= source is target
             except OSError:
@@ -210,32 +240,32 @@ async def _both_ways(client: socket.socket, target: socket.socket) -> bool:
             if ended == 1:
                 nursery.cancel_scope.deadline = trio.current_time() + other_may_last_s
 
-        nursery.start_soon(one_way, client, target, HALF_CLOSED_S)
-        nursery.start_soon(one_way, target, client, SERVER_CLOSED_S)
+        nursery.start_soon(one_way, client, target, HALF_CLOSED_S, client_gate)
+        nursery.start_soon(one_way, target, client, SERVER_CLOSED_S, None)
     return has_server_closed and not has_failed
 
 
-async def _move(source: socket.socket, sink: socket.socket) -> None:
+async def _move(source: socket.socket, sink: socket.socket, gate: _Gate = None) -> None:
     """Moves all data from `source` to `sink`, until end of file. Raises OSError if either socket fails."""
     try:
         pipe_out, pipe_in = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
     except OSError:  # out of file descriptors, or the user's limit for pipes is reached
-        await _copy(source, sink)
+        await _copy(source, sink, gate)
         return
     try:
         try:
             fcntl.fcntl(pipe_in, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
         except OSError:
             log.debug("cannot enlarge the pipe: the user's limit for pipe buffers is reached")
-        spliced = not descriptors.are_few(pipe_in) and await _splice(source, sink, pipe_out, pipe_in)
+        spliced = not descriptors.are_few(pipe_in) and await _splice(source, sink, pipe_out, pipe_in, gate)
     finally:
         os.close(pipe_out)
         os.close(pipe_in)
     if not spliced:
-        await _copy(source, sink)
+        await _copy(source, sink, gate)
 
 
-async def _splice(source: socket.socket, sink: socket.socket, pipe_out: int, pipe_in: int) -> bool:
+async def _splice(source: socket.socket, sink: socket.socket, pipe_out: int, pipe_in: int, gate: _Gate) -> bool:
     """Returns True at end of file, or False, without moving any data, if the kernel cannot splice these sockets."""
     flags = os.SPLICE_F_MOVE | os.SPLICE_F_NONBLOCK
     moved = False
@@ -254,6 +284,8 @@ async def _splice(source: socket.socket, sink: socket.socket, pipe_out: int, pip
         if not count:
             return True
         moved = True
+        if gate is not None and count <= MAX_CLOSE_NOTIFY_BYTES:
+            await gate()
         while count:
             try:
                 count -= os.splice(pipe_out, sink.fileno(), count, flags=flags)
@@ -262,7 +294,7 @@ async def _splice(source: socket.socket, sink: socket.socket, pipe_out: int, pip
         await trio.lowlevel.checkpoint()
 
 
-async def _copy(source: socket.socket, sink: socket.socket) -> None:
+async def _copy(source: socket.socket, sink: socket.socket, gate: _Gate) -> None:
     buffer = memoryview(bytearray(COPY_BYTES))
     while True:
         try:
@@ -272,6 +304,8 @@ async def _copy(source: socket.socket, sink: socket.socket) -> None:
             continue
         if not count:
             return
+        if gate is not None and count <= MAX_CLOSE_NOTIFY_BYTES:
+            await gate()
         await _send_all(sink, buffer[:count])
         await trio.lowlevel.checkpoint()
 

@@ -53,9 +53,7 @@ class Certificate:
 
     def covers(self, host: str) -> bool:
         """Whether a client that dialed this host name or address would accept the certificate's names."""
-        return any(name.lower() in self.names or isinstance(one, x509.DNSName)
-                   and f"*.{name.lower().partition('.')[2]}" in self.names
-                   for one in alternative_names([host]) for name in [str(one.value)])
+        return host.lower() in self.names or f"*.{host.lower().partition('.')[2]}" in self.names
 
 
 class CertificateSource:

@@ -10,6 +10,7 @@ from urllib.parse import urlsplit
 
 import trio
 
+from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.relay import PrefaceGuard, relay
 from raftmft.core.commands import ConfigSet
 from raftmft.core.identity.commands import Arrange, PlanStep
@@ -33,6 +34,7 @@ from raftmft.node.members.view import ClusterView
 from raftmft.node.state import ReplicatedState
 from raftmft.node.workers.settings import WorkerSettings
 from raftmft.node.workers.workers import Workers
+from raftmft.text.addresses import https_url
 from raftmft.wakeups import next_beat
 from raftmft.wire.preface import Preface
 
@@ -53,6 +55,7 @@ class Parts(Protocol):
     epoch: Epoch
     view: ClusterView
     roster: Roster
+    links: PeerLinks
     keys: ClusterKeys
     prefaces: PrefaceGuard
     workers: Workers
@@ -85,6 +88,22 @@ class ClientPorts:
         """The audience of the certificate (https_certificate.py), or 0 if this node has no valid one."""
         return self.certificate.audience if self.certificate is not None and self.certificate.is_valid else 0
 
+    @property
+    def certificate_end_s(self) -> float:
+        """The Unix time at which the certificate expires, or 0 if there is none."""
+        return self.certificate.end_s if self.certificate is not None else 0.0
+
+    @property
+    def public_url(self) -> str:
+        """The option `https.public_url`."""
+        return str(self._node.state.machine.options.get(PUBLIC_URL_KEY))
+
+    def urls(self) -> dict[str, str]:
+        """Returns the URL of each member that has last reported an open HTTPS port, by member id."""
+        loads = self._node.view.loads()
+        return {member.id: https_url(member.host, port) for member in self._node.view.members()
+                if (port := loads.get(member.id, {}).get("https_port"))}
+
     def authority(self) -> bytes:
         """Returns the PEM certificate of the CA that issues the cluster's HTTPS certificate. Raises RaftmftError."""
         return self.certificates.authority(self._node.keys.authority_key()).certificate
@@ -100,6 +119,7 @@ class ClientPorts:
             nursery.start_soon(self.sftp.run, trio.socket.from_stdlib_socket(listeners.sftp))
             if listeners.https is not None:
                 nursery.start_soon(self.https.run, trio.socket.from_stdlib_socket(listeners.https))
+                nursery.start_soon(self.https.watch_targets, self._is_dead)
                 nursery.start_soon(self._renew)
 
     async def close(self) -> None:
@@ -112,6 +132,10 @@ class ClientPorts:
         """Waits until neither listener handles or relays a connection."""
         await self.sftp.emptied()
         await self.https.emptied()
+
+    def lasting_relays(self) -> int:
+        """Returns the number of connections that have been relayed to other members for some time."""
+        return self.sftp.lasting_relays() + self.https.lasting_relays()
 
     def cut(self, network: Network) -> None:
         """Closes the connections from a newly banned network that the listeners are handling or relaying."""
@@ -142,6 +166,9 @@ class ClientPorts:
             excluded = [member.id for member in node.view.members() if member.id != node.me]
         return node.view.choose(excluded, self.audience)
 
+    def _is_dead(self, member: str) -> bool:
+        return self._node.view.states().get(member, "dead") == "dead" and not self._node.links.hears(member)
+
     def _is_last_resort(self) -> bool:
         """A drained member or a witness must not begin to serve merely because no other member can."""
         node = self._node
@@ -169,7 +196,7 @@ class ClientPorts:
 
     def _hosts(self) -> list[str]:
         node = self._node
-        public = urlsplit(node.state.machine.options.get(PUBLIC_URL_KEY)).hostname
+        public = urlsplit(self.public_url).hostname
         return [node.settings.advertise, *(member.host for member in node.view.members()), *filter(None, [public])]
 
     def _authority_key(self) -> bytes | None:

@@ -116,6 +116,7 @@ class Dispatch:
         worker.bytes_in = max(worker.bytes_in, load.bytes_in)
         worker.bytes_out = max(worker.bytes_out, load.bytes_out)
         self.operations += max(0, load.operations)
+        worker.note_busy(load.sessions)
         meters.transferred(load.transfers)
 
     @handles

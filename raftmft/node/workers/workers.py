@@ -65,6 +65,7 @@ class Worker:
         self.half_open: dict[int, tuple[str, float]] = {}
         self.https_half_open: dict[int, tuple[str, float]] = {}
         self._handed_over = 0
+        self._has_served_https, self._extra_connections = False, 0
         self._handover_lock = trio.Lock()  # trio allows only one task at a time to wait on a socket
         self.bytes_in = self.bytes_out = 0
         self.worker_settings = -1  # the version of the settings that it uses (settings.py)
@@ -89,8 +90,16 @@ class Worker:
 
     @property
     def load(self) -> int:
-        """The number of sessions, plus the connections that have not logged in yet."""
-        return len(self.sessions) + self.waiting + self.https_waiting
+        """The number of sessions and of connections that have not logged in yet, plus busy HTTPS connections."""
+        return len(self.sessions) + self.waiting + self.https_waiting + self._extra_connections
+
+    def note_busy(self, connections: int) -> None:
+        """Records the number of busy connections in the worker's report.
+
+        Many HTTPS connections may share one session, so those that exceed the sessions are added to the load.
+        """
+        if self._has_served_https:
+            self._extra_connections = max(0, connections - len(self.sessions) - self.waiting - self.https_waiting)
 
     async def hand_over(self, connection: socket.socket, address: str, deadline: float, protocol: str = SFTP) -> None:
         """Passes an accepted connection to the worker, and closes this process's copy.
@@ -102,6 +111,7 @@ class Worker:
         limit_s = max(LEAST_LIMIT_S, deadline - trio.current_time())
         message = handover.NewConnection(address, number, limit_s, protocol)
         half_open = self.half_open if protocol == SFTP else self.https_half_open
+        self._has_served_https |= protocol != SFTP
         half_open[number] = (address, deadline)
         is_taken = False
         try:
