@@ -4,6 +4,7 @@ name: raftmft
 x-environment: &environment
   RAFTMFT_PEERS: members
   RAFTMFT_CLUSTER_NAME: files
+  RAFTMFT_SET_HTTPS_PORT: "8443"
   RAFTMFT_JOIN_SECRET: ${RAFTMFT_JOIN_SECRET:?set it in the file .env, see docs/getting-started/containers.md}
 
 x-member: &member
@@ -21,19 +22,19 @@ services:
     <<: *member
     hostname: files-0
     environment: {<<: *environment, RAFTMFT_SET_ADVERTISE: files-0}
-    ports: ["127.0.0.1:2220:2222"]
+    ports: ["127.0.0.1:2220:2222", "127.0.0.1:8441:8443"]
     volumes: ["files-0:/data"]
   files-1:
     <<: *member
     hostname: files-1
     environment: {<<: *environment, RAFTMFT_SET_ADVERTISE: files-1}
-    ports: ["127.0.0.1:2221:2222"]
+    ports: ["127.0.0.1:2221:2222", "127.0.0.1:8442:8443"]
     volumes: ["files-1:/data"]
   files-2:
     <<: *member
     hostname: files-2
     environment: {<<: *environment, RAFTMFT_SET_ADVERTISE: files-2}
-    ports: ["127.0.0.1:2222:2222"]
+    ports: ["127.0.0.1:2222:2222", "127.0.0.1:8443:8443"]
     volumes: ["files-2:/data"]
 
 volumes: {files-0: {}, files-1: {}, files-2: {}}

@@ -121,6 +121,13 @@ groups:
         annotations:
           summary: "The admin port certificate of {{ $labels.instance }} expires in less than 10 days"
           runbook: docs/operations/runbook.md#raftmftadmincertificateending
+      - alert: RaftmftHttpsCertificateEnding
+        expr: (raftmft_https_certificate_end_timestamp_seconds > 0) - time() < 10 * 86400
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The HTTPS port certificate of {{ $labels.instance }} expires in less than 10 days"
+          runbook: docs/operations/runbook.md#raftmfthttpscertificateending
       - alert: RaftmftHostKeysChanging
         expr: max by (job) (raftmft_host_key_end_timestamp_seconds > 0) - time() < 3 * 86400
         for: 1h

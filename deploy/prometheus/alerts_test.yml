@@ -165,6 +165,15 @@ tests:
       - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftAdminCertificateEnding",alertstate="firing"}[2h]))
         eval_time: 2h
         exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftHttpsCertificateEnding
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_https_certificate_end_timestamp_seconds{job="raftmft-ill"}', values: 800000x200}
+      - {series: 'raftmft_https_certificate_end_timestamp_seconds{job="raftmft-well"}', values: 0x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftHttpsCertificateEnding",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
   - name: RaftmftHostKeysChanging
     interval: 1m
     input_series:

@@ -32,11 +32,20 @@ settings:
 # to copy its content to the others. After this time, the pod stops regardless.
 leaveTimeoutSeconds: 3600
 
-# The Service to which SFTP clients connect.
+# The Service to which clients connect. `port` is for SFTP.
 service:
   type: LoadBalancer
   port: 22
   annotations: {}
+
+# The web client, links and the file API. See docs/operations/https.md.
+https:
+  enabled: false
+  # The port of the Service.
+  port: 443
+  # The name of a Secret of type kubernetes.io/tls, such as one that cert-manager maintains. Pods load a renewed
+  # certificate without a restart. If this is empty, the cluster issues its own certificate.
+  certificateSecret: ""
 
 # The number of machines that the pods must be spread over; null means 3. If there are fewer machines, each runs at
 # most one pod and the other pods stay Pending. Set this to 1 for a single-machine test cluster.

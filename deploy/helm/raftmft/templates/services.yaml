@@ -1,3 +1,4 @@
+{{- $https := .Values.https | default dict -}}
 # The headless Service through which members find each other, even before they are ready.
 apiVersion: v1
 kind: Service
@@ -26,3 +27,6 @@ spec:
   selector: {{ include "raftmft.labels" . }}
   ports:
     - {name: sftp, port: {{ .Values.service.port }}, targetPort: sftp}
+    {{- if $https.enabled }}
+    - {name: https, port: {{ $https.port | default 443 }}, targetPort: https}
+    {{- end }}

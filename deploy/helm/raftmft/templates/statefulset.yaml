@@ -1,5 +1,7 @@
 {{- if lt (int .Values.replicas) 3 }}{{ fail "replicas must be 3 or more, because a smaller cluster tolerates no failure" }}{{ end }}
 {{- include "raftmft.checkPlacement" . }}
+{{- $https := .Values.https | default dict }}
+{{- $hasCertificate := and $https.enabled $https.certificateSecret }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata: {{ include "raftmft.metadata" . }}
@@ -61,10 +63,20 @@ spec:
             {{- if and .Values.settings.commands (not .Values.settings.command_user) }}
             - {name: RAFTMFT_SET_COMMAND_USER, value: "10022"}  # same as runAsUser; the node cannot switch users
             {{- end }}
+            {{- if $https.enabled }}
+            - {name: RAFTMFT_SET_HTTPS_PORT, value: "8443"}
+            {{- end }}
+            {{- if $hasCertificate }}
+            - {name: RAFTMFT_SET_HTTPS_CERTIFICATE, value: /run/raftmft-https/tls.crt}
+            - {name: RAFTMFT_SET_HTTPS_KEY, value: /run/raftmft-https/tls.key}
+            {{- end }}
           ports:
             - {name: sftp, containerPort: 2222}
             - {name: peer, containerPort: 7400}
             - {name: admin, containerPort: 7480}
+            {{- if $https.enabled }}
+            - {name: https, containerPort: 8443}
+            {{- end }}
           # An update proceeds to the next pod only after this one has caught up. The probe allows up to a day for that.
           startupProbe:
             httpGet: {path: /readyz, port: admin, scheme: HTTPS}
@@ -94,7 +106,13 @@ spec:
             - {name: data, mountPath: /data}
             - {name: tmp, mountPath: /tmp}
             - {name: secret, mountPath: /run/raftmft, readOnly: true}
+            {{- if $hasCertificate }}
+            - {name: https, mountPath: /run/raftmft-https, readOnly: true}
+            {{- end }}
       volumes:
+        {{- if $hasCertificate }}
+        - {name: https, secret: {secretName: {{ quote $https.certificateSecret }}, defaultMode: 288}}
+        {{- end }}
         - {name: tmp, emptyDir: {}}
         - name: secret
           secret:
