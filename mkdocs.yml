@@ -55,6 +55,7 @@ nav:
       - operations/options.md
       - operations/members.md
       - operations/availability.md
+      - operations/https.md
       - operations/storage.md
       - operations/monitoring.md
       - operations/logs.md

@@ -173,7 +173,7 @@ class DevCluster:
             f"[{LOOPBACK}]:{node['sftp'].split(':')[1]} {key['line']}\n" for node in about["nodes"] for key in keys
         ).encode())
         if about["ca"]:
-            write_file(self.folder / CA_FILE, first.get("/api/v1/https")["ca"].encode(), mode=0o644)
+            write_file(self.folder / CA_FILE, first.get("/api/v1/https")["ca"].encode())
         write_file(self.folder / "ssh_config", _ssh_config(about).encode())
         write_file(self.folder / "cluster.json", json.dumps(about, indent=1).encode())
         click.echo(f"{counted(len(clients), 'node')} ready after {time.monotonic() - started:.1f} s: "

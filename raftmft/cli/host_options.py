@@ -35,6 +35,8 @@ def host_options(command: F) -> F:
                   help="The rack or site of this host. Copies are placed in different zones where possible.")
     @click.option("--listen", metavar="ADDR", help="The address to listen on.  [default: all addresses, 0.0.0.0 or ::]")
     @click.option("--sftp-port", type=PORT, default=2222, show_default=True, help="TCP port for SFTP clients.")
+    @click.option("--https-port", type=click.IntRange(0, 65535), default=0,
+                  help="TCP port for the web client, links and the file API.  [default: off]")
     @click.option("--peer-port", type=PORT, default=7400, show_default=True,
                   help="TCP port for traffic between members.")
     @click.option("--gossip-port", type=PORT, default=7400, show_default=True,
@@ -43,20 +45,21 @@ def host_options(command: F) -> F:
                   help="TCP port for the admin API and control panel, bound to loopback.")
     @functools.wraps(command)
     def wrapped(data_dir: str, name: str | None, advertise: str | None, zone: str, listen: str | None,
-                sftp_port: int, peer_port: int, gossip_port: int, admin_port: int, **rest: Any) -> Any:
+                sftp_port: int, peer_port: int, gossip_port: int, admin_port: int, https_port: int,
+                **rest: Any) -> Any:
         if advertise is None:
             if not rest.get("replace") or not (Path(data_dir) / FILE_NAME).exists():
                 raise click.UsageError("Missing option '--advertise'.")
             return command(data_dir=Path(data_dir).absolute(), settings=load(Path(data_dir)), **rest)
         settings = host_settings(name, advertise, listen, sftp_port=sftp_port, peer_port=peer_port,
-                                 gossip_port=gossip_port, admin_port=admin_port, zone=zone)
+                                 gossip_port=gossip_port, admin_port=admin_port, zone=zone, https_port=https_port)
         return command(data_dir=Path(data_dir).absolute(), settings=settings, **rest)
 
     return wrapped  # type: ignore[return-value]
 
 
 def host_settings(name: str | None, advertise: str, listen: str | None, *, sftp_port: int, peer_port: int,
-                  gossip_port: int, admin_port: int, zone: str = "") -> Settings:
+                  gossip_port: int, admin_port: int, zone: str = "", https_port: int = 0) -> Settings:
     """Returns the settings for these options. Raises ConfigError."""
     host = host_of(advertise)
     name = name if name is not None else "ip6-" + host.replace(":", "-") if is_ipv6(host) else host
@@ -65,5 +68,5 @@ def host_settings(name: str | None, advertise: str, listen: str | None, *, sftp_
     if listen is not None:
         listen = listen[1:-1] if listen.startswith("[") and listen.endswith("]") else listen
     settings = Settings(name, host, listen or ("::" if is_ipv6(host) else "0.0.0.0"), sftp_port, peer_port,
-                        gossip_port, admin_port=admin_port, zone=zone)
+                        gossip_port, admin_port=admin_port, zone=zone, https_port=https_port)
     return parse(render(settings), "these options")

@@ -38,13 +38,14 @@ def list_members(client: Client, output: str) -> None:
     if output == "json":
         print_json(members)
         return
-    zoned = any(m.get("zone") for m in members)
+    zoned, has_https = any(m.get("zone") for m in members), any(m.get("https") for m in members)
     print_table(
         ("name", *(("zone",) if zoned else ()), "id", "mode", "weight", "host", "sftp", "peer", "gossip", "version",
-         "feature level", "state"),
+         "feature level", "state", *(("https",) if has_https else ())),
         [
             (m["name"], *((m["zone"],) if zoned else ()), m["id"], m["mode"], m["weight"], m["host"], m["sftp_port"],
-             m["peer_port"], m["gossip_port"], m["version"], m["feature_level"], m.get("state", "unknown"))
+             m["peer_port"], m["gossip_port"], m["version"], m["feature_level"], m.get("state", "unknown"),
+             *((m["https"] or "off",) if has_https else ()))
             for m in members
         ],
     )

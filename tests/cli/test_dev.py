@@ -21,7 +21,8 @@ class ReadyNode:
         return True
 
     def get(self, *_: object) -> dict[str, object]:
-        return {"verdict": "ok", "members": [], "host_keys": [{"line": "ssh-ed25519 A", "state": "current"}]}
+        return {"verdict": "ok", "members": [], "host_keys": [{"line": "ssh-ed25519 A", "state": "current"}],
+                "ca": "a certificate"}
 
 
 def test_settings_may_be_in_the_writing_once_cluster_json_stands(

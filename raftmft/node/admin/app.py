@@ -68,7 +68,7 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
     """Returns a node's operations, and the routes that need no authentication."""
     state, machine, epoch = node.state, node.state.machine, node.epoch
     about = NodeApi(lambda: status_of(node), node.not_ready, node.view.members, node.not_wanted, epoch.barrier,
-                    node.view.states)
+                    node.view.states, node.ports.urls)
     members = MembersApi(state, epoch, node.handover, node.redundancy)
     reuse = ReuseChecks(machine, node.presence)
     evidence = EvidenceApi(state, epoch, node.audit_service.reader, node.vault)
@@ -78,7 +78,7 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
         *members.operations(),
         *CertsApi(state, epoch, node.renewal, node.handover).operations(),
         *UsersApi(state, epoch).operations(),
-        *SheetApi(machine, epoch, node.host_keys.list).operations(),
+        *SheetApi(machine, epoch, node.host_keys.list, node.ports.urls).operations(),
         *TotpApi(node.logins.codes).operations(),
         *SessionsApi(state, epoch).operations(),
         *SharingApi(state, epoch).operations(),

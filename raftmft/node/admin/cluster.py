@@ -25,7 +25,8 @@ from raftmft.node.restore.service import LAST_RESTORE, RESTORE
 CATCH_UP_S = 1.0
 """How long the member list waits for the latest state. The list must also work without a quorum."""
 MEMBER = {"name": str, "id": str, "mode": str, "weight": int, "zone": str, "host": str, "sftp_port": int,
-          "peer_port": int, "gossip_port": int, "version": str, "feature_level": int, "state": str}
+          "peer_port": int, "gossip_port": int, "version": str, "feature_level": int, "state": str,
+          "https": (str, None)}
 STATUS = {
     "cluster": str, "verdict": str, "reasons": [str], "leader": (str, None), "term": int, "commit_index": int,
     "availability": str, "configuration_warnings": [str], "copies": {"kept": int, "configured": int},
@@ -48,14 +49,15 @@ class NodeApi:
 
     `status()` returns the status document. `ready()` returns why this node is not ready, and `wanted()` why load
     balancers should not send it clients; both return None if there is no such reason. `barrier()` waits until this node
-    has applied every acknowledged change. `states()` returns each member's liveness by ID.
+    has applied every acknowledged change. `states()` returns each member's liveness by ID, and `https_urls()` its URL.
     """
 
     def __init__(self, status: Callable[[], dict[str, Any]], ready: Callable[[], str | None],
                  members: Callable[[], Sequence[MemberRow]], wanted: Callable[[], str | None],
-                 barrier: Callable[[], Awaitable[None]], states: Callable[[], Mapping[str, str]] = dict) -> None:
+                 barrier: Callable[[], Awaitable[None]], states: Callable[[], Mapping[str, str]] = dict,
+                 https_urls: Callable[[], Mapping[str, str]] = dict) -> None:
         self._status, self._ready, self._members, self._wanted = status, ready, members, wanted
-        self._barrier, self._states = barrier, states
+        self._barrier, self._states, self._https_urls = barrier, states, https_urls
 
     def open_routes(self) -> list[Route]:
         """Returns the routes that need no authentication."""
@@ -92,9 +94,9 @@ class NodeApi:
     async def _get_members(self, _: Call) -> Any:
         with trio.move_on_after(CATCH_UP_S), suppress(RaftmftError):
             await self._barrier()
-        states = self._states()
+        states, urls = self._states(), self._https_urls()
         return {"members": [
             {"name": m.name, "id": m.id, "mode": m.mode, "weight": m.weight, "zone": m.zone, "host": m.host,
              "sftp_port": m.sftp_port, "peer_port": m.peer_port, "gossip_port": m.gossip_port, "version": m.version,
-             "feature_level": m.supports, "state": states.get(m.id, "dead")}
+             "feature_level": m.supports, "state": states.get(m.id, "dead"), "https": urls.get(m.id)}
             for m in sorted(self._members(), key=lambda m: m.name)]}

@@ -80,10 +80,14 @@ def _of_raft(node: NodeContext) -> dict[str, float]:
 
 def _of_clients(node: NodeContext) -> dict[str, float]:
     workers, (received, sent) = list(node.workers.live.values()), node.workers.moved
+    https = node.ports.https
     return {
         "sessions": node.workers.sessions, "workers": len(workers),
         "https_sessions": sum(row.protocol == HTTPS for row in node.state.machine.sessions.list(node.seed.me)),
         "waiting_logins": sum(worker.waiting for worker in workers), "connections": node.client_listener.accepted,
+        "https_connections": https.accepted, "https_relayed_connections": https.begun_relays,
+        "https_refused_connections": https.unserved + https.counts.total(),
+        "https_waiting_connections": sum(worker.https_waiting for worker in workers),
         "received_bytes": received, "sent_bytes": sent, "operations": node.dispatch.operations,
         "refused_logins": node.logins.refused_count, "last_stop_unclean": node.had_crashed}
 
@@ -105,4 +109,5 @@ def _expiries(node: NodeContext) -> dict[str, float]:
         "certificate_end_timestamp_seconds": max(mine, default=0) / 1000,
         "authority_end_timestamp_seconds": node.admin_tls.authority_end_s,
         "admin_certificate_end_timestamp_seconds": node.admin_tls.end_s,
+        "https_certificate_end_timestamp_seconds": node.ports.certificate_end_s,
         "host_key_end_timestamp_seconds": min(due, default=0) / 1000}

@@ -4,11 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftmft.core.options import PUBLIC_URL_KEY
 from raftmft.node.admin.api import V1, Call, Operation
 from raftmft.node.admin.audit import iso
 from raftmft.node.admin.context import NodeContext
-from raftmft.text.addresses import https_url
 
 HTTPS = {"public_url": str, "ca": str, "problem": str,
          "certificate": ({"source": str, "names": [str], "expires": str}, None),
@@ -28,16 +26,15 @@ class HttpsApi:
 
     async def _get(self, _: Call) -> Any:
         node = self._node
-        loads, certificate = node.view.loads(), node.ports.certificate
+        loads, urls, certificate = node.view.loads(), node.ports.urls(), node.ports.certificate
         groups: dict[int, int] = {}
         members = []
         for member in sorted(node.view.members(), key=lambda member: member.name):
-            load = loads.get(member.id, {})
-            port, audience = load.get("https_port"), load.get("https_audience")
-            members.append({"name": member.name, "url": https_url(member.host, port) if port else None,
+            audience = loads.get(member.id, {}).get("https_audience")
+            members.append({"name": member.name, "url": urls.get(member.id),
                             "certificate_group": groups.setdefault(audience, len(groups) + 1) if audience else None})
         return {
-            "public_url": node.state.machine.options.get(PUBLIC_URL_KEY), "ca": node.ports.authority().decode(),
+            "public_url": node.ports.public_url, "ca": node.ports.authority().decode(),
             "problem": node.ports.certificates.problem, "members": members,
             "certificate": certificate and {
                 "source": "site" if certificate.is_from_site else "cluster", "names": list(certificate.names),

@@ -76,6 +76,9 @@ GAUGES = {
     "authority_end_timestamp_seconds": "Expiry of the cluster's CA certificate, in Unix time",
     "admin_certificate_end_timestamp_seconds":
         "Expiry of the admin port's certificate, in Unix time, or 0 if the port does not use TLS",
+    "https_certificate_end_timestamp_seconds":
+        "Expiry of the HTTPS port's certificate, in Unix time, or 0 if the port is off",
+    "https_waiting_connections": "HTTPS connections to this node whose first request has not arrived yet",
     "host_key_end_timestamp_seconds":
         "When the SSH host keys are replaced by their successors, in Unix time, or 0 if no rotation is in progress",
     "backup_targets": "Number of backup targets of the cluster",
@@ -98,10 +101,15 @@ COUNTERS = {
     "raft_leader_changes":
         "Leader changes that this node has observed since it started; each pauses writes for about a second",
     "connections": "SFTP connections that this node has accepted since it started",
+    "https_connections": "Connections that this node's HTTPS port has accepted since it started",
+    "https_relayed_connections":
+        "Attempts of this node to relay an HTTPS connection to another member since it started",
+    "https_refused_connections":
+        "HTTPS connections that this node has closed since it started because of a ban, a limit or a lack of members",
     "dropped_raft_messages": "Incoming Raft messages that this node has discarded since it started",
     "chunk_syncs": "Number of times that this node has synced chunks to its disk since it started",
-    "received_bytes": "Bytes that this node has received from SFTP clients since it started",
-    "sent_bytes": "Bytes that this node has sent to SFTP clients since it started",
+    "received_bytes": "Bytes that this node has received from clients since it started",
+    "sent_bytes": "Bytes that this node has sent to clients since it started",
     "refused_logins": "Logins that this node has refused since it started",
     "inspector_failures": "Uploads that this node has refused since it started because an inspector failed",
     "misses": "Misses of expected files that the whole cluster has reported since it was created",

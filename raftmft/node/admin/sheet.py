@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
 from raftmft.core.identity.access.fields import FOLDER, USER, Fields
@@ -11,9 +11,9 @@ from raftmft.core.identity.credentials.host_keys import CURRENT, NEXT, HostKey
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.identity.users import UserRow
 from raftmft.core.machine.state_machine import Machine
-from raftmft.core.options import PUBLIC_ADDRESS_KEY
+from raftmft.core.options import PUBLIC_ADDRESS_KEY, PUBLIC_URL_KEY
 from raftmft.core.outcome import Code
-from raftmft.core.protocols import SFTP
+from raftmft.core.protocols import HTTPS, PROTOCOLS, SFTP
 from raftmft.node.admin.api import V1, Call, Operation
 from raftmft.node.admin.audit import iso
 from raftmft.node.admin.effective import effective
@@ -31,22 +31,27 @@ SHEET = {
     "user": str, "host": str, "port": int, "addresses": [str], "address_source": str, "user_keys": [str],
     "has_password": bool, "has_totp": bool, "host_keys": [{"type": str, "fingerprint": str, "from": (str, None)}],
     "known_hosts": [str], "folders": [{"path": str, "rights": [str]}], "limits": [{"limit": str, "value": str}],
-    "command": str, "warnings": [str], "text": str}
+    "command": str, "warnings": [str], "text": str, "protocols": [str], "https_urls": [str]}
 _RIGHTS = {"list": "list", "read": "download", "write": "upload", "overwrite": "overwrite", "rename": "rename",
            "delete": "delete", "mkdir": "create directories", "attributes": "set times and modes"}
 _LIMITS = {"quota_bytes": "Home directory quota", "max_files": "Files in the home directory",
            "max_upload_bytes": "Maximum upload size", "names": "Allowed file names", "networks": "Allowed networks",
            "hours": "Login hours", "max_sessions": "Concurrent sessions", "upload_rate": "Upload rate",
            "download_rate": "Download rate", "expires": "Account expires"}
+_SFTP_SECTIONS = ("Connection", "Host key fingerprints", "Example for OpenSSH")
 
 Address = tuple[str, int]
 
 
 class SheetApi:
-    """The operation behind `raftmft user sheet`. A manager can use it for the users in its groups."""
+    """The operation behind `raftmft user sheet`. A manager can use it for the users in its groups.
 
-    def __init__(self, machine: Machine, epoch: Epoch, host_keys: Callable[[], Sequence[HostKey]]) -> None:
-        self._machine, self._epoch, self._host_keys = machine, epoch, host_keys
+    `https_urls` returns the URLs of the members' HTTPS ports, by member id.
+    """
+
+    def __init__(self, machine: Machine, epoch: Epoch, host_keys: Callable[[], Sequence[HostKey]],
+                 https_urls: Callable[[], Mapping[str, str]] = dict) -> None:
+        self._machine, self._epoch, self._host_keys, self._https_urls = machine, epoch, host_keys, https_urls
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -61,10 +66,11 @@ class SheetApi:
         user = machine.users.get(name) or machine.users.get(composed(name))
         if user is None or not machine.managers.has(machine.managers.part_of(call.actor), user.name):
             raise Rejected(Code.NO_USER, f"there is no user '{clipped(name, 64)}'; see raftmft user list")
-        return sheet_of(machine, user, self._host_keys(), call.query.get("address", ""))
+        return sheet_of(machine, user, self._host_keys(), call.query.get("address", ""), self._https_urls())
 
 
-def sheet_of(machine: Machine, user: UserRow, host_keys: Sequence[HostKey], address: str = "") -> Fields:
+def sheet_of(machine: Machine, user: UserRow, host_keys: Sequence[HostKey], address: str = "",
+             https_urls: Mapping[str, str] | None = None) -> Fields:
     """Returns a user's sheet. `address` replaces the cluster's. Raises BadRequest if it is invalid."""
     addresses, source = _addresses(machine, address)
     (host, port), access = addresses[0], effective(machine, user.name, None)
@@ -81,6 +87,8 @@ def sheet_of(machine: Machine, user: UserRow, host_keys: Sequence[HostKey], addr
         "known_hosts": [f"{names} {key.line}" for key in keys],
         "folders": [{"path": rule["path"], "rights": rule["rights"]} for rule in rules],
         "limits": [*_limits(access["limits"]), *_folder_quotas(machine, rules)]}
+    sheet["protocols"] = [one for one in PROTOCOLS if machine.profiles.allows_protocol(user.name, one)]
+    sheet["https_urls"] = _https_urls(machine, https_urls or {}) if HTTPS in sheet["protocols"] else []
     sheet["command"] = _command(sheet)
     return sheet | {"warnings": list(_warnings(machine, sheet)), "text": _text(sheet)}
 
@@ -96,6 +104,14 @@ def _addresses(machine: Machine, given: str) -> tuple[list[Address], str]:
                 "given" if typed else "option")
     members = sorted(machine.members.list(), key=lambda member: (member.mode != "active", member.name))
     return [(member.host, member.sftp_port) for member in members if member.mode != "witness"], "members"
+
+
+def _https_urls(machine: Machine, of_members: Mapping[str, str]) -> list[str]:
+    """Returns the public URL, or else the members' URLs. There is none if no member has the port open."""
+    members = sorted(machine.members.list(), key=lambda member: (member.mode != "active", member.name))
+    urls = [of_members[member.id] for member in members if member.id in of_members and member.mode != "witness"]
+    public = machine.options.get(PUBLIC_URL_KEY)
+    return [public] if public and urls else urls
 
 
 def _limits(limits: list[Fields]) -> Iterator[Fields]:
@@ -130,11 +146,14 @@ def _warnings(machine: Machine, sheet: Fields) -> Iterator[str]:
     """For the administrator. They are not part of the text."""
     if (state := account_of(machine, sheet["user"], now_ms())) != "enabled":
         yield f"the account is {state}, so the partner cannot log in"
-    if not machine.profiles.allows_protocol(sheet["user"], SFTP):
-        yield "the user may not use SFTP, which this sheet describes; see raftmft user show --effective"
+    if SFTP not in sheet["protocols"] and not sheet["https_urls"]:
+        reason = "no member has the setting https_port" if sheet["protocols"] else "may not use HTTPS either"
+        yield f"the user may not use SFTP, and {reason}; see raftmft user show --effective"
     if not (sheet["user_keys"] or sheet["has_password"]):
         yield "the user has no key and no password, and can log in only with a certificate"
-    if sheet["address_source"] == "members":
+    if sheet["https_urls"] and not machine.options.get(PUBLIC_URL_KEY):
+        yield f"the HTTPS addresses are the members' own; to give partners another, set the option {PUBLIC_URL_KEY}"
+    if sheet["address_source"] == "members" and SFTP in sheet["protocols"]:
         yield ("these are the members' own addresses; if partners connect through a load balancer or another name, "
                f"give that address, or set the option {PUBLIC_ADDRESS_KEY}")
 
@@ -153,13 +172,25 @@ def _text(sheet: Fields) -> str:
         "Host key fingerprints": ["Continue only if your client shows one of these.", *_columns(
             [(one["type"], one["fingerprint"] + (f" (from {one['from']})" if one["from"] else ""))
              for one in sheet["host_keys"]])],
+        "Web browser and HTTPS": _columns(_https_rows(sheet)),
         "Folders": _columns([(one["path"], "full access" if len(one["rights"]) == len(_RIGHTS) else ", ".join(
             _RIGHTS[right] for right in one["rights"])) for one in sheet["folders"]]),
         "Limits": _columns([(one["limit"], one["value"]) for one in sheet["limits"]]),
         "Example for OpenSSH": ["Save these lines in a file named known_hosts:", "", *sheet["known_hosts"], "",
                                 f"Then run this command in the same directory.{key}", "", sheet["command"]]}
+    has_sftp = SFTP in sheet["protocols"]
+    if not has_sftp:
+        sections = {title: lines for title, lines in sections.items() if title not in _SFTP_SECTIONS}
+    heading = "SFTP connection sheet" if has_sftp and not sheet["https_urls"] else "Connection sheet"
     blocks = ["\n".join([title, "-" * len(title), *lines]) for title, lines in sections.items() if lines]
-    return "\n\n".join([f"SFTP connection sheet for {one_line(sheet['user'])}", *blocks]) + "\n"
+    return "\n\n".join([f"{heading} for {one_line(sheet['user'])}", *blocks]) + "\n"
+
+
+def _https_rows(sheet: Fields) -> list[tuple[str, str]]:
+    if not (urls := sheet["https_urls"]):
+        return []
+    return [("Address", urls[0]), *(("Alternative address", url) for url in urls[1:]), ("User name", sheet["user"]),
+            *([("Second factor", "a one-time code (TOTP)")] if sheet["has_totp"] else [])]
 
 
 def _columns(rows: list[tuple[str, str]]) -> list[str]:

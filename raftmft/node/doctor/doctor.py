@@ -53,10 +53,10 @@ class Doctor:
 
     def __init__(self, me: str, settings: Settings, data_dir: DataDir, view: ClusterView, links: PeerLinks,
                  gossip: Gossip, dial: Callable[[str], Awaitable[TlsStream]], had_crashed: bool,
-                 admin_end_s: Callable[[], float]) -> None:
+                 admin_end_s: Callable[[], float], https: Callable[[], list[Finding]] = list) -> None:
         self._me, self._settings, self._data_dir, self._view = me, settings, data_dir, view
         self._links, self._gossip, self._dial = links, gossip, dial
-        self._had_crashed, self._admin_end_s = had_crashed, admin_end_s
+        self._had_crashed, self._admin_end_s, self._https = had_crashed, admin_end_s, https
         self._turn, self._at_disk = trio.Lock(), trio.CapacityLimiter(1)
         links.handle(CLOCK, self._report_clock)
         links.handle(CALL_BACK, lambda member, _: self._connection_error(member))
@@ -84,7 +84,8 @@ class Doctor:
                    "finish the upgrade (docs/operations/upgrade.md)", warning=len(runs) > 1),
             self._copies(),
             *([host.expiry("admin port", datetime.fromtimestamp(end_s, UTC),
-                           "renew the certificate that admin_certificate names")] if end_s else [])]
+                           "renew the certificate that admin_certificate names")] if end_s else []),
+            *self._https()]
 
     def _copies(self) -> Finding:
         facts = self._view.facts()

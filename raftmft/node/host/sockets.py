@@ -14,6 +14,7 @@ from raftmft.node.host.settings import Settings
 from raftmft.text.addresses import address_text
 
 MAX_SOCKET_PATH_BYTES = 107
+FIRST_UNPRIVILEGED_PORT = 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,14 +40,21 @@ def open_listeners(settings: Settings, data_dir: DataDir) -> Listeners:
             return open_port(host, port)
         except OSError as error:
             raise ConfigError(f"{setting} {address_text(host, port)} cannot be opened: {error.strerror}; choose "
-                              f"another port in {data_dir.path}/raftmft.toml, or stop the program that uses it"
-                              ) from None
+                              f"another port in {data_dir.path}/raftmft.toml, or "
+                              f"{privilege_advice(error, port) or 'stop the program that uses it'}") from None
 
     https = tcp("https_port", settings.listen, settings.https_port) if settings.https_port else None
     return Listeners(tcp("sftp_port", settings.listen, settings.sftp_port),
                      tcp("peer_port", settings.listen, settings.peer_port),
                      tcp("admin_port", settings.admin_listen, settings.admin_port),
                      listen_unix(data_dir.admin_socket), https)
+
+
+def privilege_advice(error: OSError, port: int) -> str:
+    """Returns how to get permission for a port below 1024 if that is the cause of the error, or else ""."""
+    if isinstance(error, PermissionError) and port < FIRST_UNPRIVILEGED_PORT:
+        return "run the node with the capability CAP_NET_BIND_SERVICE, as its systemd unit does"
+    return ""
 
 
 def listen_unix(path: Path) -> socket.socket:

@@ -1,0 +1,29 @@
+"""The checks of the HTTPS port."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from urllib.parse import urlsplit
+
+from raftmft.node.doctor import host
+from raftmft.node.doctor.finding import PROBLEM, WARNING, Finding, judged
+from raftmft.node.listener.ports import ClientPorts
+
+CERTIFICATE = "HTTPS certificate"
+
+
+def examine(ports: ClientPorts) -> list[Finding]:
+    """Returns the findings for this node's certificate. There are none while the port is off."""
+    certificate, problem, findings = ports.certificate, ports.certificates.problem, []
+    if problem:
+        findings.append(Finding("HTTPS port", PROBLEM if certificate is None else WARNING, problem,
+                                "correct the files; the node loads them within 5 seconds"))
+    if certificate is None:
+        return findings
+    findings.append(host.expiry(CERTIFICATE, datetime.fromtimestamp(certificate.end_s, UTC),
+                                "renew the certificate that https_certificate names"))
+    if certificate.is_from_site and (public := urlsplit(ports.public_url).hostname):
+        is_covered = certificate.covers(public)
+        findings.append(judged("HTTPS name", f"the certificate is {'' if is_covered else 'not '}valid for {public}",
+                               "get a certificate for that name, or correct https.public_url", warning=not is_covered))
+    return findings
