@@ -31,3 +31,9 @@ export function segmentFor(name) {
   if (["", ".", ".."].includes(name.trim())) throw new Error("Enter a name other than “.” and “..”.");
   return encoded(name);
 }
+
+/** Returns the path of "report (2).pdf" for that of "report.pdf" and the suffix "2". */
+export function withSuffix(path, suffix) {
+  const [, stem, extension = ""] = lastSegment(path).match(/^(.+?)((?:\.tar)?\.[^.]*)?$/);
+  return child(parentOf(path), stem + encoded(` (${suffix})`) + extension);
+}

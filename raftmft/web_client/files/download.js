@@ -1,6 +1,6 @@
 // Downloads. The browser's download manager performs them, so a page never keeps a file in memory.
 
-import { bytesOf, lastSegment } from "../paths.js";
+import { encoded, lastSegment, shownPath } from "../paths.js";
 import { fileUrl } from "./listing.js";
 
 /** Proxies commonly accept a request line of 8 KiB. */
@@ -10,11 +10,11 @@ export function download(url) {
   Object.assign(document.createElement("a"), { href: url, download: "" }).click();
 }
 
-/** Sends a form from a new tab. The browser closes that tab when the download begins, and uploads continue in this one. */
-function post(action, fields) {
+/** Sends a form from a new tab, which closes when the download begins. Uploads continue in this tab. */
+function post(action, names) {
   const form = Object.assign(document.createElement("form"), { method: "post", action, target: "_blank", hidden: true });
-  for (const [name, value] of fields) {
-    form.append(Object.assign(document.createElement("input"), { type: "hidden", name, value }));
+  for (const value of names) {
+    form.append(Object.assign(document.createElement("input"), { type: "hidden", name: "name", value }));
   }
   document.body.append(form);
   form.submit();
@@ -25,7 +25,9 @@ function post(action, fields) {
 export function downloadEntries(base, directory, entries = []) {
   if (entries.length === 1 && entries[0].type === "file") return download(fileUrl(base, entries[0].path));
   const segments = entries.map(({ path }) => lastSegment(path));
-  const url = `${base}/zip?dir=${directory}${segments.map((segment) => `&name=${segment}`).join("")}`;
-  if (url.length <= MAX_URL_LENGTH) return download(url);
-  post(`${base}/zip`, [["dir", bytesOf(directory)], ...segments.map((segment) => ["name", bytesOf(segment)])]);
+  const urlWith = (some) => `${base}/zip?dir=${directory}${some.map((segment) => `&name=${segment}`).join("")}`;
+  if (urlWith(segments).length <= MAX_URL_LENGTH) return download(urlWith(segments));
+  // A form sends only UTF-8, and changes line breaks. The few names that it would damage stay in the address.
+  const fitsForm = (segment) => encoded(shownPath(segment)) === segment && !/%0[AD]/.test(segment);
+  post(urlWith(segments.filter((segment) => !fitsForm(segment))), segments.filter(fitsForm).map(shownPath));
 }

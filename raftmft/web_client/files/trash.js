@@ -4,39 +4,55 @@ import { api, useAnswer, useLoaded } from "../api.js";
 import { Dialog } from "../dialog.js";
 import { useAttempt } from "../fields.js";
 import { number, plain, size } from "../format.js";
+import { nameOf, withSuffix } from "../paths.js";
 import { html, useMemo, useState } from "../preact.js";
 import { emptyState, errorNotice, icon, loading, text, toast, when } from "../widgets.js";
-import { filtered } from "./listing.js";
+import { fileUrl, filtered } from "./listing.js";
 
+const PAGE_ITEMS = 1000;
 const MAX_TRASH_ITEMS = 20_000;
 const MAX_TRASH_PAGES = 200;
+const MAX_COPY_NUMBER = 20;
 const ROWS_PER_STEP = 100;
 
 async function loadTrash(report, signal) {
   let [items, next] = [[], null];
   for (let pages = 0; pages < MAX_TRASH_PAGES && items.length < MAX_TRASH_ITEMS && !signal.aborted; pages++) {
-    const page = await api("GET", `/api/trash${next ? `?after=${encodeURIComponent(next)}` : ""}`);
+    const page = await api("GET", `/api/trash?limit=${PAGE_ITEMS}&after=${encodeURIComponent(next ?? "")}`);
     items = items.concat(page.items.map((item) => ({ ...item, name: item.path })));
     next = page.next;
     if (!next) break;
   }
-  return { items: items.sort((a, b) => (a.deleted < b.deleted) - (a.deleted > b.deleted)), isComplete: !next };
+  return { items, isComplete: !next };
+}
+
+/** Restores a file without replacing another. Returns its new path if its own was taken, and otherwise null. */
+async function restoreDeleted({ id, href }) {
+  for (let number = 1; ; number++) {
+    const copy = number === 1 ? null : withSuffix(href.slice(fileUrl("", "").length), number);
+    try {
+      await api("POST", `/api/trash/${id}/restore${copy ? `?to=${copy}` : ""}`);
+      return copy;
+    } catch (error) {
+      if (error.code !== "exists" || number === MAX_COPY_NUMBER) throw error;
+    }
+  }
 }
 
 function TrashRow({ item, onRestored }) {
   const { error, isBusy, attempt } = useAttempt();
   const [, folder, name] = item.path.match(/^(.*)\/([^/]*)$/s);
   const restore = attempt(async () => {
-    await api("POST", `/api/trash/${item.id}/restore`);
-    toast(`Restored “${name}”.`);
+    const copy = await restoreDeleted(item);
+    toast(copy ? `Restored as “${nameOf(copy)}”, because another file is named “${name}”.` : `Restored “${name}”.`);
     onRestored();
   });
   return html`
     <tr>
       <th scope="row">${text(name)}<small>in ${text(`Files${folder}`)}</small>${errorNotice(error)}</th>
-      <td class="nowrap" data-label="Size">${item.type === "directory" ? "Folder" : size(item.size)}</td>
+      <td class="nowrap" data-label="Size">${size(item.size)}</td>
       <td data-label="Deleted">${when(item.deleted)}</td>
-      <td data-label="Kept until">${when(item.expires) ?? "No limit"}</td>
+      <td data-label="Kept until">${when(item.expires)}</td>
       <td><button aria-label="Restore ${plain(name)}" aria-disabled=${isBusy} onClick=${restore}>Restore</button></td>
     </tr>`;
 }

@@ -9,7 +9,7 @@
 //   failed     with `error`; the user can try again
 //   done
 
-import { child, encoded, encodedPath, nameOf, parentOf, pathFrom, segmentsOf } from "../paths.js";
+import { child, encodedPath, parentOf, pathFrom, segmentsOf, withSuffix } from "../paths.js";
 import { useEffect, useState } from "../preact.js";
 import { forget, forgetAll, keyOf, recall, remember } from "./resume.js";
 import { createFolder, terminate, transfer } from "./transfer.js";
@@ -19,7 +19,8 @@ const MAX_PARALLEL = 4;
 export const MAX_ITEMS = 100_000;
 const RETRY_DELAYS_MS = [250, 500, 1000, 2000, 2000, 4000, 4000, 8000, 15_000];
 const MAX_OUTAGE_MS = 30 * 60_000;
-const MAX_RESTARTS = 3;
+/** How often an upload may have vanished from the server, or be at another offset there. */
+const MAX_RESTARTS = 5;
 const MAX_COPY_NUMBER = 100;
 const MAX_SIGN_OUT_WAIT_MS = 3000;
 const RENDER_MS = 150;
@@ -122,14 +123,14 @@ async function attempt(item, signal, onAdvance) {
 
 /** Gives the item the next name of the series "report (2).pdf", "report (3).pdf". */
 function renumber(item) {
-  const [, stem, extension] = item.originalName.match(/^(.+?)((?:\.tar)?\.[^.]*)?$/s);
   item.copyNumber += 1;
-  item.path = child(parentOf(item.path), encoded(`${stem} (${item.copyNumber})${extension ?? ""}`));
+  item.path = withSuffix(item.originalPath, item.copyNumber);
 }
 
-const isNameTaken = (error) => error.method && error.code === "exists";
-const isUploadGone = (error) => [404, 410].includes(error.status) && ["HEAD", "PATCH"].includes(error.method);
-const isTemporary = (error) => TEMPORARY_STATUSES.has(error.status) || (error.method === "PATCH" && error.code === "wrong_offset");
+// Only the errors of tus requests have a `method`, and the response to HEAD has no `code`.
+const isNameTaken = ({ method, status, code }) => status === 409 && (method === "HEAD" || (method && code === "exists"));
+const isUploadGone = ({ method, status }) => [404, 410].includes(status) && ["HEAD", "PATCH"].includes(method);
+const isOutOfStep = ({ method, code }) => method && code === "conflict";
 
 /** Sends an item until it is done, needs the user, or the signal stops it. */
 async function run(item, signal) {
@@ -155,7 +156,7 @@ async function run(item, signal) {
       else setState(item, "conflict");
     } else if (isUploadGone(error) && restarts++ < MAX_RESTARTS) {
       discard(item);
-    } else if (!isTemporary(error)) {
+    } else if (!TEMPORARY_STATUSES.has(error.status) && !(isOutOfStep(error) && restarts++ < MAX_RESTARTS)) {
       if (error.status !== NO_SPACE) discard(item); // once there is space, a retry continues
       setState(item, "failed", error.message);
     } else if (Date.now() - lastAdvance > MAX_OUTAGE_MS) {
@@ -198,7 +199,7 @@ export const uploads = {
       }
       if (earlier) superseded.push(earlier);
       const item = { number: ++lastNumber, base, directory, path, file, folders, mayReplace, size: file?.size ?? 0,
-                     originalName: nameOf(path), copyNumber: 1, replaces: false, id: null, sent: 0, mostSent: 0,
+                     originalPath: path, copyNumber: 1, replaces: false, id: null, sent: 0, mostSent: 0,
                      denials: 0 };
       items.push(item);
       setState(item, "waiting");

@@ -13,6 +13,16 @@ export const SMALL_FILE_BYTES = 1 << 20;
 /** A host that loses power closes no connection, so only silence shows that it is gone. */
 const MAX_SILENCE_MS = 60_000;
 
+/** The response to HEAD has no body, so it cannot say why an interrupted upload has failed. */
+const HEAD_MESSAGES = {
+  403: "You are no longer allowed to upload this file.",
+  409: "The file could not be stored under its name, because that has changed in the meantime.",
+  413: "The file is too large.",
+  422: "The file was rejected by a security scan.",
+  423: "The server is busy.",
+  507: "There is not enough space for this file.",
+};
+
 const noConnection = () => Object.assign(new Error("The server cannot be reached."), { status: 0 });
 const uploadUrl = ({ base }, id) => `${base}/uploads/${id}`;
 
@@ -61,7 +71,9 @@ export function transfer(item, { signal, onCreated, onProgress }) {
       onSuccess: () => end(),
       onError({ originalRequest: request, originalResponse: response }) {
         const error = response ? errorOf(response.getStatus(), response.getBody()) : noConnection();
-        end(Object.assign(error, { method: request?.getMethod() }));
+        error.method = request?.getMethod();
+        if (error.method === "HEAD") error.message = HEAD_MESSAGES[error.status] ?? error.message;
+        end(error);
       },
     });
     signal.throwIfAborted();
