@@ -15,6 +15,7 @@ from raftmft.core.fs import content_registry
 from raftmft.core.fs.content_registry import ContentIndex, Reference
 from raftmft.core.fs.namespace import DIRECTORY, Entries, Namespace, entry_of
 from raftmft.core.fs.partials import EXPIRE_AFTER_MS
+from raftmft.core.fs.resumable_store import unfinished_sql
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import FOLDER
 from raftmft.core.identity.access.views import View
@@ -151,11 +152,12 @@ class FileBrowser:
             code = Code.NOT_FOUND if resolved.kind is None else Code.NOT_A_DIRECTORY
             return Rejection(code, f"{tree} has no directory {path_text(names)}")
         # Few directories have partial uploads, so walking up from them is cheaper than walking down a large tree.
+        unfinished = unfinished_sql(self._namespace.profiles.catalog.level)
         rows = self._state.db.execute(
-            "WITH RECURSIVE above (origin, directory) AS (SELECT DISTINCT parent, parent FROM partials UNION ALL "
+            f"WITH RECURSIVE above (origin, directory) AS (SELECT DISTINCT parent, parent FROM {unfinished} UNION ALL "
             "SELECT origin, d.parent FROM above JOIN dentries d ON d.inode = directory WHERE directory != :top) "
             "SELECT p.begun, u.name, p.parent, p.name, p.size, p.touched_ms, p.upload "
-            "FROM partials p JOIN users u USING (uid) "
+            f"FROM {unfinished} p JOIN users u USING (uid) "
             "WHERE p.begun > :after AND p.parent IN (SELECT origin FROM above WHERE directory = :top) "
             "ORDER BY p.begun LIMIT :limit", {"top": resolved.inode, "after": after, "limit": limit}).fetchall()
         return [PartialRow(begun, uploader, "/" + "".join(self._named(parent, name)), size, touched_ms,
@@ -176,11 +178,12 @@ class FileBrowser:
 
     def uploads(self, after: int, limit: int) -> list[dict[str, Any]]:
         """Returns the uploads in progress, oldest first, starting after the ID `after`. "saved_bytes" is the size of
-        the checkpoint, which only an upload to a new name can have.
+        the checkpoint, which only a resumable upload or an upload to a new name can have.
         """
+        unfinished = unfinished_sql(self._namespace.profiles.catalog.level)
         rows = self._state.db.execute(
             "SELECT u.id, users.name, u.parent, u.name, u.file, u.session, "
-            "(SELECT size FROM partials WHERE upload = u.id AND upload > 0) "
+            f"(SELECT size FROM {unfinished} WHERE upload = u.id AND upload > 0) "
             "FROM uploads u JOIN users USING (uid) WHERE u.id > ? ORDER BY u.id LIMIT ?", (after, limit)).fetchall()
         found = []
         for number, user, parent, name, file, session, size in rows:

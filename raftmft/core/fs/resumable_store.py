@@ -8,13 +8,22 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
+from raftmft.core.command import ELEVENTH
+from raftmft.core.fs.partials import EXPIRE_AFTER_MS
 from raftmft.core.manifest import Manifest
 from raftmft.core.state import State
 
-EXPIRE_AFTER_MS = 24 * 3600 * 1000
-"""How long an upload is kept after its last request that changed it, whether or not it is complete."""
 MAX_COMPLETED = 1000
 """How many completed uploads are remembered for each owner."""
+
+
+def unfinished_sql(level: int) -> str:
+    """Returns a table of all partial uploads and unfinished resumable uploads, with the main columns of `partials`."""
+    if level < ELEVENTH:
+        return "partials"
+    return ("(SELECT uid, parent, name, upload, begun, size, touched_ms FROM partials UNION ALL "
+            "SELECT uid, parent, name, upload * (upload IN (SELECT id FROM uploads)), id, size, touched_ms "
+            "FROM resumable WHERE is_complete = 0)")
 
 
 class Owner(NamedTuple):
@@ -59,7 +68,7 @@ class Resumable(NamedTuple):
 
     @property
     def expires_ms(self) -> int:
-        """When the upload is removed unless it is continued."""
+        """When the upload is forgotten, whether or not it is complete, unless it is continued before then."""
         return self.touched_ms + EXPIRE_AFTER_MS
 
 

@@ -8,6 +8,7 @@ from functools import partial
 
 from raftmft.core.commands import UserTotp
 from raftmft.core.features import FIFTH
+from raftmft.core.fs.resumable_store import unfinished_sql
 from raftmft.core.identity.access.fields import DIRECTORY, FOLDER, GROUP, SECTIONS, USER, Change, Fields
 from raftmft.core.identity.config_changes import not_empty
 from raftmft.node.documents.export import DEFAULTS, PASSWORD_FIELDS
@@ -181,8 +182,8 @@ def _folder_losses(view: StateView, name: str) -> list[str]:
     impact = Impact()
     impact.lose("versions", view.total("kept WHERE tree = ? AND file > 0", tree, size="size", level=FIFTH))
     impact.lose("trash", view.total("kept WHERE tree = ? AND file = 0", tree, size="size", level=FIFTH))
-    impact.lose("partials", view.total("partials p JOIN inodes directory ON directory.id = p.parent "
-                                       "WHERE directory.uid = ?", tree, size="p.size"))
+    impact.lose("partials", view.total(f"{unfinished_sql(view.level)} p JOIN inodes directory ON "
+                                       "directory.id = p.parent WHERE directory.uid = ?", tree, size="p.size"))
     return impact.lines
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from raftmft.core.command import FIFTH, SEVENTH
+from raftmft.core.fs.resumable_store import unfinished_sql
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import FOLDER, USER
 from raftmft.core.machine.state_machine import Machine
@@ -17,7 +18,10 @@ from raftmft.node.impact.view import StateView
 from raftmft.text.display import counted
 
 _PENDING = "held JOIN inodes USING (id)"
-_PARTIALS = "partials p JOIN inodes directory ON directory.id = p.parent"
+
+
+def _partials(view: StateView) -> str:
+    return f"{unfinished_sql(view.level)} p JOIN inodes directory ON directory.id = p.parent"
 
 
 def user_removal(view: StateView, name: str) -> Impact:
@@ -28,7 +32,7 @@ def user_removal(view: StateView, name: str) -> Impact:
     elsewhere = view.total(f"{_PENDING} WHERE gid = ?1 AND uid <> ?1", uid, size="size", level=FIFTH)
     is_kept = view.level >= SEVENTH
     impact = _tree_removal(view, uid, Amount(files, size), Amount(0) if is_kept else elsewhere)
-    impact.lose("partials", view.total(f"{_PARTIALS} WHERE ?1 IN (p.uid, directory.uid)", uid, size="p.size"))
+    impact.lose("partials", view.total(f"{_partials(view)} WHERE ?1 IN (p.uid, directory.uid)", uid, size="p.size"))
     add_ended_sessions(view, impact, "uid = ?", uid)
     if is_kept and elsewhere.number:
         impact.lines.append(f"Keeps {elsewhere.text('held_files')} in shared folders.")
@@ -44,7 +48,7 @@ def folder_removal(view: StateView, name: str, force: bool, restorable: int) -> 
     view.catalog.require(FOLDER, name)
     ((tree, files, size),) = view.rows("SELECT id, files, file_bytes FROM folders WHERE name = ?", name)
     impact = _tree_removal(view, tree, Amount(files, size), Amount(0))
-    impact.lose("partials", view.total(f"{_PARTIALS} WHERE directory.uid = ?", tree, size="p.size"))
+    impact.lose("partials", view.total(f"{_partials(view)} WHERE directory.uid = ?", tree, size="p.size"))
     impact.lose("uploads", view.total("uploads u JOIN inodes directory ON directory.id = u.parent WHERE "
                                       "directory.uid = ?", tree), "Interrupts")
     add_lost_access(view, impact, view.catalog.names(USER), lambda grant: grant.folder == name)
