@@ -12,8 +12,10 @@ from blake3 import blake3
 
 from raftmft.core.fs.commands import ResumableSpec
 from raftmft.core.fs.inline_uploads import MAX_INLINE_BYTES
+from raftmft.core.fs.resumable import WRONG_OFFSET
+from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
-from raftmft.files.errors import FILE_ERRORS
+from raftmft.files.errors import FILE_ERRORS, Refused
 from raftmft.files.failures import LOST, reason_of
 from raftmft.files.handles import WriteHandle
 from raftmft.files.limits import MAX_DATA
@@ -37,6 +39,12 @@ _TEMPORARY = frozenset({"unavailable", "conflict", "error", "no space", LOST})
 def is_temporary(error: Exception) -> bool:
     """Returns whether the client may succeed by continuing the upload after this error, one of FILE_ERRORS."""
     return reason_of(error) in _TEMPORARY
+
+
+def is_out_of_step(error: Exception) -> bool:
+    """Returns whether a request had the wrong offset or was taken over, so that the client must ask for the offset."""
+    return isinstance(error, Refused) and (
+        error.code == Code.STALE_UPLOAD or (error.code == Code.CONFLICT and str(error).startswith(WRONG_OFFSET)))
 
 
 class Resumables:

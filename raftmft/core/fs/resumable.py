@@ -53,6 +53,7 @@ MAX_UNFINISHED = 1000
 REPLACEABLE_AFTER_MS = 3600 * 1000
 """At that limit, a new upload replaces one that has been idle for this long."""
 EXPIRE_AT_ONCE = 256
+WRONG_OFFSET = "the upload is at offset"
 Value = dict[str, Any]
 
 
@@ -90,7 +91,7 @@ class ResumableUploads:
         row = self.find(command.session, command.key)
         principal = writer(self._state, command.session, self._check_visitor)
         if row.is_complete or command.offset != row.offset:
-            raise Refuse(Code.CONFLICT, f"the upload is at offset {row.offset}; continue from there")
+            raise Refuse(Code.CONFLICT, f"{WRONG_OFFSET} {row.offset}; continue from there")
         if command.length is not None:
             if row.length not in (None, command.length) or command.length < row.size:
                 raise Refuse(Code.INVALID, "the length contradicts what this upload has received or was told before")

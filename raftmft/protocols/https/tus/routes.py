@@ -11,7 +11,7 @@ from functools import partial
 
 from raftmft.core.manifest import MAX_FILE_SIZE
 from raftmft.files.errors import FILE_ERRORS
-from raftmft.files.resumable import is_temporary
+from raftmft.files.resumable import is_out_of_step, is_temporary
 from raftmft.protocols.https import openapi
 from raftmft.protocols.https.errors import RETRY_AFTER, http_error
 from raftmft.protocols.https.http.messages import HttpError, Request, Response
@@ -70,7 +70,8 @@ async def _handle(serve: Serve, by_method: dict[str, ScopedHandler], request: Re
     except HttpError as error:
         response = _refusal(method, error, may_succeed_later=error.status in (429, 503))
     except FILE_ERRORS as error:
-        response = _refusal(method, http_error(error), may_succeed_later=is_temporary(error))
+        refusal = HttpError(409, str(error), "wrong_offset") if is_out_of_step(error) else http_error(error)
+        response = _refusal(method, refusal, may_succeed_later=is_temporary(error))
     if response is not None:
         response.headers = {**response.headers, "tus-resumable": VERSION}
     return response
