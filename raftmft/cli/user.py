@@ -7,6 +7,7 @@ from urllib.parse import quote
 
 import click
 
+from raftmft.cli.api_key import api_key
 from raftmft.cli.client import REMOVAL_TIMEOUT_S, Client, node_options
 from raftmft.cli.impact import Preview, previewed
 from raftmft.cli.importing.command import import_users
@@ -31,6 +32,7 @@ def user() -> None:
     """
 
 
+user.add_command(api_key)
 user.add_command(totp)
 user.add_command(import_users)
 user.add_command(restore_user)

@@ -225,6 +225,7 @@ const COMMON = {
     room_bytes: "Available for files", sftp_port: "SFTP port", to_copy: "Copies pending", version: "Version",
     weight: "Weight", zone: "Zone",
     // users, sessions and bans
+    api_key: "API key", api_keys: "API keys", key_name: "Name of the key", last_used: "Last used",
     count: "Failures", fingerprint: "Fingerprint", force: "Allow a ban that covers loopback or all addresses",
     from: "Allowed from", has_password: "Password", has_totp: "TOTP", key: "Public key", key_id: "Key ID",
     keys: "Public keys", lift: "Undo the revocation instead", method: "Login method",
@@ -396,6 +397,9 @@ const COMMON = {
       + "This cannot be undone."),
     keyAdd: action("Add key", "Anyone who has the matching private key can log in as this user."),
     keyRemove: action("Remove key", ({ name }) => `${name} will no longer be able to log in with this key.`),
+    apiKeyCreate: action("Create API key", "A program that has the key can log in to the HTTPS port as this user, "
+      + "without a second factor.", { after: `This is the new API key. ${ONCE}` }),
+    apiKeyRevoke: action("Revoke API key", "Every node immediately refuses the key, and its sessions end."),
     totpEnable: action("Set up TOTP", "The user must enter a one-time code at every login. "
       + "Any previous TOTP secret stops working.", { after: `Give this secret to the user. ${ONCE}` }),
     totpDisable: action("Disable TOTP", "The user can log in with only a password or a key."),

@@ -102,6 +102,8 @@ FULL: dict[type[c.Command], c.Command] = {type(x): x for x in (
     c.NoOp(b"p"), c.Bootstrap("c", "i", (SPEC, SPEC), "k", b"h", b"a", 2), c.MemberBoot("m", b"n", "v"),
     c.ExpireMember("m", 1), c.UserAdd("u", None, ("k",), 1, 2, True, "a"),
     c.UserSet("u", "", 1, None, False, None, "a"),
+    c.ApiKeyAdd("u", "k", "h", 1, "a"), c.ApiKeyRevoke("u", 1, "a"), c.OwnApiKeyAdd(1, "k", "h", 2),
+    c.OwnApiKeyRevoke(1, 2),
     c.UserRemove("u", "a"), c.UserKeyAdd("u", "k", "a"), c.UserKeyRemove("u", "f", "a"),
     c.Login("m", 1, "u", "a", "p", 2, b"k", 3), c.UserTotp("u", b"s", "a"),
     c.TotpTry("m", 1, "u", "a", 2), c.VaultMake("b", b"s"),

@@ -95,8 +95,10 @@ class Sessions:
             ProtocolLoginRefused: self.login_refused}
         self.on_end: Callable[[int], None] = lambda session: None
         """Called with the id of a session that is about to end, from feature level 11 on."""
-        self.source_checks: dict[str, Callable[[int, str], None]] = {}
-        """For each kind of a login's `source`: given the uid and the ID, raises Refuse unless it is still valid."""
+        self.source_checks: dict[str, Callable[[int, str], str | None]] = {}
+        """For each kind of a login's `source`: given the uid and the ID, raises Refuse unless it is still valid. It may
+        return a description of the credential for the audit record.
+        """
 
     @property
     def _is_level_10(self) -> bool:
@@ -189,7 +191,8 @@ class Sessions:
             kind, _, source_id = source.partition(":")
             if kind not in self.source_checks:
                 raise Refuse(Code.INVALID, "the kind of credential is unknown")
-            self.source_checks[kind](uid, source_id)
+            if detail := self.source_checks[kind](uid, source_id):
+                description = clipped(f"{method} {detail}")
         is_visitor = source.startswith(LINK_SOURCE)
         if self._profiles.catalog.level >= ELEVENTH and is_visitor != method.startswith(VISITOR_METHOD):
             raise Refuse(Code.INVALID, "the method and the source of the login disagree")

@@ -110,6 +110,14 @@ _LEVEL_11 = (
     "CREATE TABLE ended_sessions (number INTEGER PRIMARY KEY, session INTEGER NOT NULL UNIQUE, protocol TEXT NOT NULL)",
 )
 
+_API_KEYS = (
+    # See credentials/api_keys.py.
+    """CREATE TABLE api_keys (
+        id INTEGER PRIMARY KEY, uid INTEGER NOT NULL, name TEXT NOT NULL, secret_hash TEXT NOT NULL,
+        created_ms INTEGER NOT NULL, created_by TEXT NOT NULL, expires_ms INTEGER NOT NULL, used_ms INTEGER NOT NULL,
+        UNIQUE (uid, name))""",
+)
+
 _WEB_ACCOUNTS = (
     # See web_accounts/.
     """CREATE TABLE user_sign_ins (
@@ -143,7 +151,8 @@ LAYOUTS = {
     SEVENTH: Layout(_LEVEL_7, [Table("plans", "plan", 1), Table("plan_steps", "step", 2)]),
     NINTH: Layout(_LEVEL_9, [Table("restored_trees", "tree")]),
     TENTH: Layout(_LEVEL_10, [Table("last_logins", "uid")]),
-    ELEVENTH: Layout((*_LEVEL_11, *_WEB_ACCOUNTS), [
+    ELEVENTH: Layout((*_LEVEL_11, *_API_KEYS, *_WEB_ACCOUNTS), [
+        Table("api_keys", "id"),
         Table("user_sign_ins", "id"), Table("user_provider", "since"), Table("user_subjects", "uid"),
         Table("own_keys", "uid, fingerprint"), Table("own_totp", "uid"),
         Table("ended_sessions", "number")]),

@@ -80,6 +80,7 @@ class Users:
     def __init__(self, state: State, namespace: Namespace, partials: Partials, sessions: Sessions,
                  audit: AuditWriter) -> None:
         self._partials = partials
+        self.forget_api_keys: Callable[[int], None] = lambda uid: None
         self.on_remove: Callable[[str, int], None] = lambda name, uid: None
         """Called with the name and uid of a user who is about to be removed."""
         self.end_sign_ins: Callable[[int, str], Ids] = lambda uid, why: []
@@ -171,6 +172,7 @@ class Users:
         sessions = self._sessions.end_all_of(user.uid, "user removed")
         self._sessions.forget_last_login(user.uid)
         self.forget_web_account(user.uid)
+        self.forget_api_keys(user.uid)
         self.on_remove(user.name, user.uid)
         self._partials.drop_all(uid=user.uid)
         self._namespace.remove_tree(user.home)

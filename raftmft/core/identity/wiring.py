@@ -10,8 +10,9 @@ from raftmft.core.identity.admins.tokens import AdminTokens
 from raftmft.core.identity.brute_force import BruteForceProtection
 from raftmft.core.identity.commands import SessionKill, UserAdd, UserKeyAdd, UserKeyRemove, UserRemove, UserSet
 from raftmft.core.identity.config_changes import ConfigChanges
+from raftmft.core.identity.credentials.api_keys import ApiKeys
 from raftmft.core.identity.credentials.bans import Bans
-from raftmft.core.identity.credentials.commands import UserTotp
+from raftmft.core.identity.credentials.commands import ApiKeyAdd, ApiKeyRevoke, UserTotp
 from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY, HostKeys
 from raftmft.core.identity.credentials.totp import Totp
 from raftmft.core.identity.credentials.user_cas import UserCas
@@ -28,7 +29,8 @@ from raftmft.core.identity.web_accounts.sign_ins import UserSignIns
 from raftmft.core.retention.trash import TrashStore
 from raftmft.core.wiring import Context, combine
 
-_FOR_MANAGERS = (UserAdd, UserSet, UserRemove, UserKeyAdd, UserKeyRemove, UserTotp, SessionKill, UserUnbind)
+_FOR_MANAGERS = (UserAdd, UserSet, UserRemove, UserKeyAdd, UserKeyRemove, UserTotp, SessionKill, UserUnbind,
+                 ApiKeyAdd, ApiKeyRevoke)
 """A manager may use these commands only on the users of the groups that they manage."""
 
 
@@ -59,6 +61,8 @@ class IdentityDomain:
         self.users = Users(state, fs.namespace, fs.partials, self.sessions, audit)
         self.user_sign_ins = UserSignIns(context, self.users, self.sessions)
         self.self_service = SelfService(context, profiles.catalog, self.users, self.totp, self.user_sign_ins)
+        self.api_keys = ApiKeys(state, settings, self.sessions, audit)
+        self.users.forget_api_keys = self.api_keys.forget_user
         self.staging = Staging(state)
         self.config_changes = ConfigChanges(state, fs.namespace, self.users, self.managers, self.staging,
                                             fs.tree_removal, self.brute_force.set_option, audit)
@@ -68,7 +72,7 @@ class IdentityDomain:
         self.handlers = combine(self.admin_tokens, self.admins, self.sign_ins, self.host_keys, self.user_cas, self.totp,
                                 self.bans, self.brute_force, self.sessions, self.users, self.staging,
                                 self.config_changes, self.plans, restored_trees)
-        self.handlers |= combine(self.user_sign_ins, self.self_service)
+        self.handlers |= combine(self.api_keys, self.user_sign_ins, self.self_service)
         self.handlers[SessionKill] = self.user_sign_ins.with_sign_out(self.handlers[SessionKill])
         self.handlers[UserTotp] = self.self_service.with_requirement(self.handlers[UserTotp])
         for kind in _FOR_MANAGERS:

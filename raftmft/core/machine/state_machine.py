@@ -166,6 +166,7 @@ class Machine:
         self.host_keys = identity.host_keys
         self.user_cas = identity.user_cas
         self.totp = identity.totp
+        self.api_keys = identity.api_keys
         self.bans = identity.bans
         self.brute_force = identity.brute_force
         self.sessions = identity.sessions

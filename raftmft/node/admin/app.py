@@ -15,6 +15,7 @@ from raftmft.core.options import SCRUB_KEY
 from raftmft.node.admin.admin_tokens import TokensApi
 from raftmft.node.admin.admins import AdminsApi
 from raftmft.node.admin.api import Call, Operation
+from raftmft.node.admin.api_keys import ApiKeysApi
 from raftmft.node.admin.audit import AuditApi
 from raftmft.node.admin.backup_targets import BackupTargetsApi
 from raftmft.node.admin.backups import BackupsApi
@@ -80,6 +81,7 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
         *UsersApi(state, epoch).operations(),
         *SheetApi(machine, epoch, node.host_keys.list, node.ports.urls).operations(),
         *TotpApi(node.logins.codes).operations(),
+        *ApiKeysApi(state, epoch).operations(),
         *SessionsApi(state, epoch).operations(),
         *SharingApi(state, epoch).operations(),
         *DocumentsApi(state, epoch, node.vault).operations(),

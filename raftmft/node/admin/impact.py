@@ -26,6 +26,7 @@ from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.core.retention.keepers import TOKEN
 from raftmft.core.state import Refuse
 from raftmft.node.admin.api import ADMIN, OPERATOR, V1, Call, Operation
+from raftmft.node.admin.api_keys import KEY_ID
 from raftmft.node.admin.fields import Field
 from raftmft.node.admin.retention import POLICY_TERMS, TREE
 from raftmft.node.epoch import Epoch
@@ -67,6 +68,7 @@ class ImpactApi:
             route("user remove", OPERATOR, self._user_remove, name_of(USER), managers=True),
             route("user disable", OPERATOR, self._user_disable, name_of(USER), managers=True),
             route("user key remove", OPERATOR, self._key_remove, name_of(USER), _FINGERPRINT, managers=True),
+            route("user api-key revoke", OPERATOR, self._api_key_revoke, name_of(USER), KEY_ID, managers=True),
             route("user-ca remove", OPERATOR, partial(self._by_name, access.authority_removal),
                   name_of("certificate authority")),
             route("group remove", OPERATOR, self._group_remove, name_of(GROUP)),
@@ -139,6 +141,12 @@ class ImpactApi:
 
     async def _key_remove(self, call: Call) -> Impact:
         return access.key_removal(self._machine, self._user(call).name, call.query["fingerprint"])
+
+    async def _api_key_revoke(self, call: Call) -> Impact:
+        user, key = self._user(call), self._machine.api_keys.get(call.query["id"])
+        if key is None or key.user != user.name:
+            raise Rejected(Code.NOT_FOUND, "the user has no API key with this id; see raftmft user api-key list")
+        return await self._scan(access.api_key_revocation, key)
 
     async def _group_remove(self, call: Call) -> Impact:
         name = composed(call.query["name"])

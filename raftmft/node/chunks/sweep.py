@@ -84,9 +84,9 @@ SLICE = 256
 _FREES_NOTHING = (c.NoOp, c.Login, c.LoginRefused, c.OpenRead, c.RecordOpens, c.Mkdir, c.TotpTry, RetentionTick,
                   SyslogSent, c.SetStat, c.BackupBegin, c.BackupAssign, c.ClientLogin, c.ProtocolLoginRefused,
                   c.ShareLinkCreate, c.ShareLinkDownload, c.ShareLinkDelivered, c.ShareLinkTry, c.ShareLinkTried,
-                  c.ShareLinkCodeIssue, c.ShareLinkCodeRedeem, c.ShareLinkRefused,
-                  c.RecordFailures, c.ExpectationSet, c.ExpectationDue, c.ExpectationsTick, c.MissDismiss,
-                  c.UserConfirm, c.OwnKeyAdd, c.OwnKeyRemove, c.LogoSet)
+                  c.ShareLinkCodeIssue, c.ShareLinkCodeRedeem, c.ShareLinkRefused, c.RecordFailures, c.ExpectationSet,
+                  c.ExpectationDue, c.ExpectationsTick, c.MissDismiss, c.UserConfirm, c.OwnKeyAdd, c.OwnKeyRemove,
+                  c.LogoSet, c.ApiKeyAdd, c.OwnApiKeyAdd, c.ProtocolLogin)
 _ENDS_READS = (c.Logout, c.ReadEnd, c.ReadReport, c.BackupEnd)
 _RARELY_FREES = (c.PutFile, c.ResumablePut, c.ResumableCreate, c.ResumableOpen, c.ResumableRevoke, *_ENDS_READS)
 """These are too frequent to start a pass each. `Namespace.releases` shows when one of them has removed a reference."""

@@ -38,6 +38,8 @@ LEFT_OUT = (
     Omission("admins", "administrators", "SELECT name FROM admins", "add them with raftmft admin add", THIRD),
     Omission("admin_tokens", "admin tokens", "SELECT name FROM admin_tokens",
              "create new ones with raftmft admin-token create"),
+    Omission("api_keys", "API keys of users", "SELECT DISTINCT users.name FROM api_keys JOIN users USING (uid)",
+             "create new ones with raftmft user api-key create", ELEVENTH),
     Omission("keepers", "keepers", "SELECT name FROM keepers",
              "name them with raftmft retention keepers before you apply a write-once policy", FIFTH),
     Omission("holds", "legal holds", "SELECT name FROM holds", "place them with raftmft hold add", FIFTH),

@@ -8,13 +8,14 @@ from raftmft.node.epoch import Epoch
 from raftmft.node.https.account.self_service import SelfService
 from raftmft.node.https.account.sign_ins import SignIns
 from raftmft.node.https.account.single_sign_on import SingleSignOn
+from raftmft.node.https.api_keys import ApiKeyService
 from raftmft.node.https.branding import BrandingService
 from raftmft.node.https.logins import HttpsLogins
 from raftmft.node.keys.vault import Vault
 from raftmft.node.services.bandwidth import Bandwidth
 from raftmft.node.services.logins import Logins
 from raftmft.node.state import ReplicatedState
-from raftmft.wire.worker.https_logins import SIGN_IN
+from raftmft.wire.worker.https_logins import API_KEY, SIGN_IN
 
 
 class HttpsServices:
@@ -24,6 +25,9 @@ class HttpsServices:
                  cluster_key: Callable[[], bytes]) -> None:
         self.logins = HttpsLogins(state, epoch, member, logins, bandwidth)
         self.handlers: list[object] = [self.logins, BrandingService(state)]
+        api_keys = ApiKeyService(state, epoch, logins)
+        self.logins.verifiers[API_KEY] = api_keys.verify
+        self.handlers.append(api_keys)
         self.sign_ins, vault = SignIns(state, epoch, logins), Vault(state, epoch, cluster_key)
         self.logins.verifiers[SIGN_IN] = self.sign_ins.verify
         self.handlers += [self.sign_ins, SelfService(state, epoch, logins, self.sign_ins, vault),

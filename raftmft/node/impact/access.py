@@ -6,9 +6,11 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
+from raftmft.core.audit.formats import iso
 from raftmft.core.command import FOURTH
 from raftmft.core.identity.access.fields import DIRECTORY, GROUP, USER
 from raftmft.core.identity.access.rights import rights_of
+from raftmft.core.identity.credentials.api_keys import SOURCE_KIND, ApiKeyRow
 from raftmft.core.identity.credentials.bans import Network, covers, danger_of, parse_host
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.options import OPTIONS, PROTOCOLS_KEY
@@ -167,6 +169,14 @@ def key_removal(machine: Machine, user: str, fingerprint: str) -> Impact:
     if len(fingerprints) == 1 and not fields["password_hash"] and not fields["directory"]:
         impact.count("users", Amount(1))
         impact.warnings.append(f"{user} has no password, and can then log in only with a certificate.")
+    return impact
+
+
+def api_key_revocation(view: StateView, key: ApiKeyRow) -> Impact:
+    """Previews the revocation of an API key."""
+    use = f"last logged in at {iso(key.used_ms)}" if key.used_ms else "has never been used"
+    impact = Impact(lines=[f"The API key '{key.name}' {use}."])
+    add_ended_sessions(view, impact, "source = ?", f"{SOURCE_KIND}:{key.id}")
     return impact
 
 

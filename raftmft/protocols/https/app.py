@@ -6,7 +6,7 @@ from functools import cached_property
 
 from raftmft.files.errors import FILE_ERRORS
 from raftmft.protocols.host import Host
-from raftmft.protocols.https import account, branding, openapi, pages
+from raftmft.protocols.https import account, api_keys, branding, openapi, pages
 from raftmft.protocols.https.errors import http_error
 from raftmft.protocols.https.http.messages import Request, Response, json_response
 from raftmft.protocols.https.http.routing import Route, Router
@@ -19,6 +19,7 @@ def all_routes(site: Site) -> list[Route]:
     return [
         *tus.routes(site),
         *account.routes(site),
+        *api_keys.routes(site),
         *pages.routes(),
         *branding.routes(site),
     ]

@@ -23,6 +23,11 @@ export const USERS = {
       field("expires", "--expires {}", { type: "datetime-local" })] }),
   keyRemove: manager("DELETE /users/{name}/keys?fingerprint={fingerprint}", "user key remove {name} {fingerprint}", {
     impact: "user-key-remove?name&fingerprint" }),
+  apiKeyCreate: manager("POST /users/{name}/api-keys", "user api-key create {name} {key_name}", {
+    fields: [needed("key_name", "", { sentAs: "name" }), field("expires", "--expires {}", { type: "datetime-local" })],
+    reword: ({ key }) => ({ api_key: key }), result: ["api_key"] }),
+  apiKeyRevoke: manager("DELETE /users/{name}/api-keys/{id}", "user api-key revoke {name} {id}", {
+    impact: "user-api-key-revoke?name&id" }),
   totpEnable: manager("POST /users/{name}/totp", "user totp enable {name}", {
     fields: [field("secret", "--seed-file FILE", secret)], result: ["secret", "uri"] }),
   totpDisable: manager("DELETE /users/{name}/totp", "user totp disable {name}"),

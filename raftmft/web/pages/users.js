@@ -64,12 +64,30 @@ export function User({ query: { name = "?", at } }) {
         expires: (end) => when(end),
         actions: (_, { fingerprint }) => buttons(["keyRemove"], { name, fingerprint }, fingerprint),
       }} />
+      <${ApiKeys} name=${name} />
       ${seesAll && html`<${Grants} kind="user" holder=${user} />`}`;
   };
   const state = useAnswer(`/users/${encodeURIComponent(name)}`);
   return html`
     <${Loaded} state=${state} show=${show} words="user show ${quoted(name)}" />
     ${state.value && html`<${Effective} name=${name} at=${at} />`}`;
+}
+
+function ApiKeys({ name }) {
+  const show = ({ api_keys: keys }) => html`
+    <${Table} label=${T.labels.api_keys} rows=${keys} empty=${emptyState(...T.empty.apiKeys)} columns=${{
+      name: null,
+      id: (id) => code(String(id)),
+      since: (_, { created }) => when(created),
+      by: null,
+      expires: (end) => when(end),
+      last_used: (last) => when(last),
+      actions: (_, key) => buttons(["apiKeyRevoke"], { name, id: key.id }, key.name),
+    }} />`;
+  return html`
+    ${section(T.labels.api_keys, buttons(["apiKeyCreate"], { name }, name))}
+    <${Loaded} state=${useAnswer(`/users/${encodeURIComponent(name)}/api-keys`)} show=${show}
+      words="user api-key list ${quoted(name)}" />`;
 }
 
 function Effective({ name, at }) {

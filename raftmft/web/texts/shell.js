@@ -45,6 +45,7 @@ export const SHELL = {
     folders: ["No shared folders", "Add a folder, and then grant it to users or groups."],
     grants: ["No grants", "To give a user or group access to a shared folder, add a grant on the folder's page."],
     keys: ["No public keys", "Add a key so that the user can log in without a password."],
+    apiKeys: ["No API keys", "Create a key so that a program can use the HTTPS port without the password."],
     limits: ["No limits apply", "Edit the user or one of the user's groups to set limits."],
     authorities: ["No user CAs", "Add the public key of a CA to accept the OpenSSH certificates that it signs."],
     directories: ["No LDAP directories", "Add a directory so that its users can log in with their existing accounts."],

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import FIRST, Command, command
+from raftmft.core.command import ELEVENTH, FIRST, Command, command
 
 
 @command(71, FIRST)
@@ -108,3 +108,44 @@ class VaultMake(Command):
 
     base: str
     sealed: bytes
+
+
+@command(261, ELEVENTH)
+class ApiKeyAdd(Command):
+    """Creates an API key for the user `name`. `secret_hash` is a hex SHA-256, and an `expires_ms` of 0 means never.
+
+    Value: {"id": int, "created_ms": int}.
+    """
+
+    name: str
+    key_name: str
+    secret_hash: str
+    expires_ms: int = 0
+    actor: str = ""
+
+
+@command(262, ELEVENTH)
+class ApiKeyRevoke(Command):
+    """Deletes the API key with the id `key` of the user `name`, and ends its sessions. Value: {"sessions": [ids]}."""
+
+    name: str
+    key: int
+    actor: str = ""
+
+
+@command(263, ELEVENTH)
+class OwnApiKeyAdd(Command):
+    """Like ApiKeyAdd, by the user of an HTTPS session that began with a password or a sign-in."""
+
+    session: int
+    key_name: str
+    secret_hash: str
+    expires_ms: int = 0
+
+
+@command(264, ELEVENTH)
+class OwnApiKeyRevoke(Command):
+    """Like ApiKeyRevoke, by the user of an HTTPS session that began with a password or a sign-in."""
+
+    session: int
+    key: int

@@ -41,8 +41,10 @@ def parse_authorization(header: str) -> Credential | None:
     user, colon, secret = raw.partition(b":")
     if not colon:
         return None
-    password = _text(secret)
-    return Credential(API_KEY if is_api_key(password) else PASSWORD, composed(_text(user)), password)
+    name, password = composed(_text(user)), _text(secret)
+    if is_api_key(name):  # a common convention elsewhere; as a user name, the key would end up in the audit log
+        return Credential(API_KEY, "", name)
+    return Credential(API_KEY if is_api_key(password) else PASSWORD, name, password)
 
 
 def _text(raw: bytes) -> str:

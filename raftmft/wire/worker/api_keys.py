@@ -1,0 +1,50 @@
+"""Messages with which the user of an HTTPS session manages their own API keys. Times are ISO 8601."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from raftmft.wire.worker.message import Request, message
+
+
+@dataclass(slots=True)
+class ApiKey:
+    """A key without its secret, as clients see it."""
+
+    id: int
+    name: str
+    created: str
+    expires: str | None
+    last_used: str | None
+
+
+@dataclass(slots=True)
+class NewApiKey:
+    """A key that was just created. `key` is the text that clients present."""
+
+    about: ApiKey
+    key: str = field(repr=False)
+
+
+@message("api_keys.list")
+class ListApiKeys(Request[list[ApiKey]]):
+    """Lists the user's keys, oldest first."""
+
+    session: int
+
+
+@message("api_keys.create")
+class CreateApiKey(Request[NewApiKey]):
+    """Creates a key, which never expires if `expires_ms` is None."""
+
+    session: int
+    name: str
+    expires_ms: int | None
+
+
+@message("api_keys.revoke")
+class RevokeApiKey(Request[None]):
+    """Revokes a key and ends its sessions."""
+
+    session: int
+    key: int
