@@ -104,10 +104,10 @@ class Connections:
         return task
 
     # --- requests of the node --------------------------------------------------------------------
-    async def kill(self, number: int, reason: str) -> None:
+    async def kill(self, number: int, reason: str, *, only_if_idle: bool = False) -> None:
         """Ends a session and waits for that, for at most KILL_LIMIT_S. Does nothing for an unknown session."""
         connection = self._sessions.get(number)
-        if connection is None or connection.session is None:
+        if connection is None or connection.session is None or (only_if_idle and connection.is_busy()):
             return
         connection.session.end_reason = reason or "killed"
         connection.disconnect(reason or "the session was ended by an administrator")

@@ -243,7 +243,7 @@ class Worker:
 
     @handles
     async def _kill_session(self, connections: Connections, request: KillSession) -> None:
-        await connections.kill(request.session, request.reason)
+        await connections.kill(request.session, request.reason, only_if_idle=request.only_if_idle)
 
     @handles
     async def _kill_connections(self, connections: Connections, request: KillConnections) -> None:

@@ -53,7 +53,7 @@ _OF_GROUP = "CROSS JOIN users USING (uid) CROSS JOIN memberships ON user = name 
 LINK_SOURCE = "link:"
 _CLIENT = (f"CASE protocol WHEN '{HTTPS}' THEN uid || ' ' || source || ' ' || rtrim(address, '0123456789') "
            "ELSE id END")
-"""What the session limits count. `reached_limit` builds the same text for a login."""
+"""What the session limits count. `_reached` builds the same text for a login."""
 Ids = list[int]
 
 
@@ -148,9 +148,26 @@ class Sessions:
 
         The message is "" if the user may start another session, or may start that of `login` if one is given.
         """
+        message, which, value = self._reached(user, login)
+        if not message:
+            return "", set()
+        members = self._state.db.execute(f"SELECT DISTINCT member FROM sessions {which}", (value,))
+        return message, {member for member, in members}
+
+    def pooled_under_limit(self, user: str, login: Login | None, member: str, most: int) -> Ids:
+        """Returns the oldest HTTPS sessions on a member that count toward the limit that the user has reached."""
+        message, which, value = self._reached(user, login)
+        if not message or self._profiles.catalog.level < ELEVENTH:
+            return []
+        return [session for session, in self._state.db.execute(
+            f"SELECT id FROM sessions {which} AND member = ? AND protocol = ? ORDER BY id LIMIT ?",
+            (value, member, HTTPS, most))]
+
+    def _reached(self, user: str, login: Login | TotpTry | None) -> tuple[str, str, object]:
+        """Returns the message of `reached_limit`, and the SQL with its parameter that selects the counted sessions."""
         profile, db = self._profiles.get(user), self._state.db
         if profile is None:
-            return "", set()
+            return "", "", None
         uid = profile.view.uid
         (own,) = db.execute("SELECT max_sessions FROM users WHERE uid = ?", (uid,)).fetchone()
         limits = [("the user", own, "WHERE uid = ?", uid),
@@ -172,9 +189,8 @@ class Sessions:
                 f"SELECT count(DISTINCT {counted}), max({counted} = ?) FROM sessions {which}",
                 (client, value)).fetchone()
             if count >= most and not has_client:
-                members = db.execute(f"SELECT DISTINCT member FROM sessions {which}", (value,))
-                return f"{whose} has its {most} sessions already; end one first", {member for member, in members}
-        return "", set()
+                return f"{whose} has its {most} sessions already; end one first", which, value
+        return "", "", None
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def login(self, command: Login) -> dict[str, Any]:

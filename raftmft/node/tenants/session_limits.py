@@ -3,11 +3,13 @@
 The leader ends a dead member's sessions a few seconds after the failure (members/leader.py). Ending them sooner would
 interrupt the transfers of a member that is only slow. Sessions that the dead member merely relayed are ended here, by
 the node that serves them, because after a power failure TCP would take about 15 minutes to report the loss.
+
+A pooled HTTPS session without a running request is only a cache, so it is ended to make space for the login.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
@@ -16,6 +18,7 @@ import trio
 from raftmft.cluster.links import PeerLinks, RequestFailed
 from raftmft.core.identity.commands import Login
 from raftmft.core.machine.state_machine import Machine
+from raftmft.core.protocols import HTTPS
 from raftmft.errors import RaftmftError
 from raftmft.node.epoch import Epoch
 from raftmft.node.workers.workers import Workers
@@ -23,6 +26,8 @@ from raftmft.node.workers.workers import Workers
 OPERATION = "sessions.alive"
 ASK_LIMIT_S, WAIT_LIMIT_S, LOOK_EVERY_S = 1.0, 10.0, 0.1
 MAX_WAITING = 96
+MAX_IDLE_ENDED = 64
+"""Limits the HTTPS sessions on each member that one login ends."""
 
 
 class SessionLimitWaiter:
@@ -47,20 +52,32 @@ class SessionLimitWaiter:
         with trio.move_on_after(WAIT_LIMIT_S):
             async with self._waiting:
                 while member := min(reached_limit(user)[1] - alive, default=""):
-                    if await (self._relays_live() if member == self._me else self._ask(member, relays=True)):
+                    pooled = self._machine.sessions.pooled_under_limit(user, login, member, MAX_IDLE_ENDED)
+                    if await (self._make_space(pooled) if member == self._me
+                              else self._ask(member, relays=True, pooled=pooled)):
                         alive.add(member)
                     else:
                         await trio.sleep(LOOK_EVERY_S)
 
-    async def _ask(self, member: str, *, relays: bool) -> bool:
+    async def _ask(self, member: str, *, relays: bool, pooled: Sequence[int] = ()) -> bool:
+        args = {"relays": relays, "pooled": list(pooled)} if pooled else {"relays": relays}
         try:
-            return bool(await self._links.request(member, OPERATION, {"relays": relays}, timeout_s=ASK_LIMIT_S))
+            return bool(await self._links.request(member, OPERATION, args, timeout_s=ASK_LIMIT_S))
         except RaftmftError as error:
             return isinstance(error, RequestFailed)  # An older version does not know this request, but is alive.
 
     async def _answer(self, _: str, args: dict[str, Any]) -> bool:
         """Whether this node's sessions are alive. After a restart, its old sessions count until it has a new epoch."""
-        return bool(self._epoch.number) and (not args.get("relays") or await self._relays_live())
+        return bool(self._epoch.number) and (not args.get("relays") or await self._make_space(args.get("pooled", ())))
+
+    async def _make_space(self, pooled: Sequence[int]) -> bool:
+        """Ends those of these HTTPS sessions that are idle, and then works like `_relays_live`."""
+        rows = [self._machine.sessions.get(int(session)) for session in pooled[:MAX_IDLE_ENDED]]
+        async with trio.open_nursery() as nursery:
+            for row in rows:
+                if row is not None and row.protocol == HTTPS:
+                    nursery.start_soon(partial(self._workers.kill_session, row.id, "idle", only_if_idle=True))
+        return await self._relays_live()
 
     async def _relays_live(self) -> bool:
         relayed: dict[str, list[int]] = {}

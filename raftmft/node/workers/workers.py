@@ -225,13 +225,13 @@ class Workers:
                 for worker in self._started:
                     nursery.start_soon(one, worker, self._log_fd)
 
-    async def kill_session(self, session: int, reason: str) -> bool:
+    async def kill_session(self, session: int, reason: str, *, only_if_idle: bool = False) -> bool:
         """Ends a session on this node. Returns False if no worker has it."""
         for worker in list(self.live.values()):
             if session in worker.sessions:
                 try:
                     with trio.move_on_after(5):
-                        await worker.link.request(KillSession(session, reason))
+                        await worker.link.request(KillSession(session, reason, only_if_idle))
                 except (RaftmftError, trio.BrokenResourceError, trio.ClosedResourceError) as error:
                     log.warning("worker %d did not end session %d: %s", worker.number, session, error,
                                 extra=fields(worker=worker.number, reason=reason, **worker.about(session)))

@@ -123,3 +123,4 @@ class KillSession(Request[None]):
 
     session: int
     reason: str = ""
+    only_if_idle: bool = False
