@@ -1,0 +1,217 @@
+"""Resumable uploads by tus: the protocol on one node, and tus-js-client through the death of its node."""
+
+from __future__ import annotations
+
+import base64
+import http.client
+import json
+import os
+import subprocess
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from blake3 import blake3
+
+from tests.e2e import https
+from tests.e2e.clients.node import PACKAGES
+from tests.e2e.harness import wait_for
+from tests.fuzz.tus import encoded
+
+MIB = 1 << 20
+CONTENT = {"Content-Type": "application/offset+octet-stream"}
+KEY = b"0123456789abcdef"
+
+
+class Tus(https.Session):
+    def __init__(self, cluster, node=None, auth=True):
+        super().__init__(cluster, node, auth)
+        self.cluster, self.node = cluster, node
+        self.headers["Tus-Resumable"] = "1.0.0"
+
+    def create(self, path, length, data=b"", **metadata):
+        size = {"Upload-Defer-Length": "1"} if length is None else {"Upload-Length": str(length)}
+        return self.post("/uploads", data=data,
+                         headers={**CONTENT, **size, "Upload-Metadata": encoded({"path": path, **metadata})})
+
+    def new(self, *args, **metadata):
+        reply = self.create(*args, **metadata)
+        assert reply.status_code == 201, reply.text
+        return reply.headers["Location"]
+
+    def append(self, url, offset, data, **headers):
+        return self.patch(url, data=data, headers={**CONTENT, "Upload-Offset": str(offset), **headers})
+
+    def begin(self, method, url, length, data, headers):
+        """Sends the beginning of a body, and returns the open connection."""
+        connection = http.client.HTTPConnection("localhost")
+        connection.sock = https.connect(self.cluster, self.node)
+        connection.request(method, url, data, {**CONTENT, **headers, "Content-Length": str(length),
+                                               "Tus-Resumable": "1.0.0", "Authorization": basic(self.cluster)})
+        return connection
+
+
+def basic(cluster):
+    return "Basic " + base64.b64encode(":".join(https.demo_login(cluster)).encode()).decode()
+
+
+def offset(reply):
+    return reply.status_code, int(reply.headers.get("Upload-Offset", -1))
+
+
+def refusal(reply):
+    assert reply.headers["Tus-Resumable"] == "1.0.0"
+    return reply.status_code, reply.json()["code"]
+
+
+def published(cluster, name, node=None):
+    """The digests of the versions that were published under a name."""
+    return [record["digest"] for record in cluster.audit(node=node)
+            if record["kind"] == "publish" and record["path"] == f"/{name}"]
+
+
+def fetched(cluster, name, folder, node=None):
+    cluster.sftp(node or cluster.names[0], f"get -p {name} {folder}/fetched")
+    return (folder / "fetched").read_bytes()
+
+
+def checkpoints(cluster):
+    rows = json.loads(cluster.run("file", "list", "/demo", "--partials", "-o", "json").stdout)
+    return {row["path"]: (row["partial_bytes"], row["uploading"]) for row in rows}
+
+
+@pytest.fixture(scope="module")
+def one(module_clusters):
+    return module_clusters(1)
+
+
+@pytest.fixture
+def tus(one):
+    with Tus(one) as session:
+        yield session
+
+
+def test_a_file_arrives_in_pieces_and_is_published_once_with_its_digest(one, tus, tmp_path):
+    data, cut = os.urandom(2 * MIB + 5), MIB + 7
+    tus.new(b"/pieces", 3, b"old")
+    url = tus.new(b"/pieces", None, data[:10], mtime=b"1600000000.25")
+    described = tus.head(url)
+    assert (offset(described), described.headers["Upload-Defer-Length"]) == ((200, 10), "1")
+    assert described.headers["Upload-Metadata"] == encoded({"path": b"/pieces", "mtime": b"1600000000.25"})
+    assert described.headers["Cache-Control"] == "no-store" and described.headers["Upload-Expires"].endswith("GMT")
+    assert refusal(tus.append(url, 9, b"x")) == (409, "wrong_offset")
+    assert offset(tus.post(url, data=iter([data[10:cut]]), headers={
+        **CONTENT, "Upload-Offset": "10", "X-HTTP-Method-Override": "PATCH"})) == (204, cut)
+    assert offset(tus.append(url, cut, data[cut:])) == (204, len(data))
+    assert fetched(one, "pieces", tmp_path) == b"old"
+
+    for _ in range(2):
+        assert offset(tus.append(url, len(data), b"", **{"Upload-Length": str(len(data))})) == (204, len(data))
+    assert tus.head(url).headers["Upload-Length"] == str(len(data))
+    assert refusal(tus.append(url, len(data), b"x")) == (413, "too_large")
+    assert (tus.delete(url).status_code, offset(tus.head(url))) == (204, (404, -1))
+    assert fetched(one, "pieces", tmp_path) == data and (tmp_path / "fetched").stat().st_mtime == 1_600_000_000
+    assert published(one, "pieces") == [blake3(b"old").hexdigest(), blake3(data).hexdigest()]
+
+
+def test_a_cut_request_keeps_its_bytes_and_a_stalled_one_is_taken_over(one, tus, tmp_path):
+    data = os.urandom(300_000)
+    url = tus.new(b"/cut", len(data))
+    with closing(tus.begin("PATCH", url, len(data), data[:1000], {"Upload-Offset": "0"})):
+        wait_for("the writer", lambda: checkpoints(one)["/demo/cut"][1])
+    wait_for("the end of the writer", lambda: checkpoints(one)["/demo/cut"] == (1000, False))
+
+    with closing(tus.begin("PATCH", url, len(data) - 1000, data[1000:2000], {"Upload-Offset": "1000"})) as stalled:
+        wait_for("a timed checkpoint", lambda: checkpoints(one)["/demo/cut"] == (2000, True))
+        assert offset(tus.head(url)) == (200, 2000)
+        stalled.send(bytes(len(data) - 2000))
+        assert stalled.getresponse().status == 409
+    assert offset(tus.head(url)) == (200, 2000)
+    assert offset(tus.append(url, 2000, data[2000:])) == (204, len(data))
+    assert fetched(one, "cut", tmp_path) == data
+    assert [record["kind"] for record in one.audit() if record["path"] == "/cut"][:2] == ["open", "publish"]
+    assert published(one, "cut") == [blake3(data).hexdigest()]
+
+
+def test_head_publishes_a_file_whose_bytes_have_all_arrived(one, tus):
+    url = tus.new(b"/all", 3)
+    with closing(http.client.HTTPConnection("localhost")) as stalled:
+        stalled.sock = https.connect(one)
+        stalled.request("PATCH", url, b"3\r\nabc\r\n", {
+            **CONTENT, "Upload-Offset": "0", "Transfer-Encoding": "chunked", "Tus-Resumable": "1.0.0",
+            "Authorization": basic(one)})
+        wait_for("the last checkpoint", lambda: checkpoints(one)["/demo/all"] == (3, True))
+        assert published(one, "all") == []
+        assert offset(tus.head(url)) == (200, 3)
+        assert published(one, "all") == [blake3(b"abc").hexdigest()]
+        stalled.send(b"0\r\n\r\n")
+        assert stalled.getresponse().status == 409
+    assert len(published(one, "all")) == 1
+
+
+@pytest.mark.parametrize("size", [0, 100, 100_000])
+def test_a_repeated_creation_with_the_same_key_is_the_same_upload(one, tus, size):
+    data, name = os.urandom(size), f"repeated{size}"
+    for sent in (size // 2, size, size) if size > 100 else (size, size):
+        reply = tus.create(name.encode(), size, data[:sent], overwrite=b"false", idempotency_key=KEY)
+        assert offset(reply) == (201, sent)
+    assert offset(tus.head(reply.headers["Location"])) == (200, size)
+    assert refusal(tus.create(name.encode(), size, data, overwrite=b"false")) == (409, "exists")
+    opened, stored = (row for row in one.audit() if row["path"] == f"/{name}" and row["kind"] != "upload_failed")
+    assert stored["digest"] == blake3(data).hexdigest()
+    assert (opened["index"] == stored["index"]) == (size <= 100), "a small file takes one log entry"
+
+
+def test_bad_requests_are_refused_and_change_nothing(one, tus):
+    with Tus(one, auth=None) as anonymous:
+        assert "creation-with-upload" in anonymous.options("/uploads").headers["Tus-Extension"]
+        url = tus.new(b"/bad", 10, b"abc", overwrite=b"false")
+        assert anonymous.head(url).status_code == 401
+    old = tus.post("/uploads", headers={"Tus-Resumable": "0.2.2"})
+    assert (old.status_code, old.headers["Tus-Version"]) == (412, "1.0.0")
+    for reply, expected in [
+        (tus.create(b"/a/../b", 1), 400), (tus.create(b"/", 1), 400), (tus.create(b"/a", -1), 400),
+        (tus.create(b"/a", 1, overwrite=b"no"), 400), (tus.create(b"/a", 1, idempotency_key=b"short"), 400),
+        (tus.create(b"/missing/a", 1), 404), (tus.create(b"/a", 1 << 50), 413), (tus.create(b"/a", 1, b"ab"), 413),
+        (tus.append(url, 3, bytes(8)), 413), (tus.append(url, 3, iter([bytes(8)])), 413),
+        (tus.append(url, 3, b"d", **{"Content-Type": "text/plain"}), 415), (tus.append(url, "x", b"d"), 400),
+        (tus.append(url, 3, b"d", **{"Upload-Length": "11"}), 400), (tus.append(url + "0", 3, b"d"), 404),
+        (tus.post(url), 405),
+    ]:
+        assert refusal(reply)[0] == expected, reply.text
+    assert offset(tus.head(url)) == (200, 3)
+
+    tus.new(b"/bad", 1, b"x")
+    assert refusal(tus.append(url, 3, bytes(7))) == (409, "exists")
+    assert offset(tus.head(url)) == (404, -1), "an upload that can never be published is deleted"
+    assert published(one, "bad") == [blake3(b"x").hexdigest()]
+
+
+def test_tus_js_client_finishes_an_overwrite_through_another_node(cluster, tmp_path):
+    data, source = os.urandom(9 * MIB), tmp_path / "source"
+    source.write_bytes(data)
+    serving = cluster.leader()
+    second, third = (name for name in cluster.names if name != serving)
+    with Tus(cluster, serving) as tus:
+        tus.new(b"/big", 3, b"old")
+    asked = {"urls": [cluster.https_url(serving), cluster.https_url(second)], "file": str(source),
+             "metadata": {"filename": "big"}, "authorization": basic(cluster), "chunkBytes": 3 * MIB + 1,
+             "pauseAtBytes": 5 * MIB}
+    with subprocess.Popen(
+            ["node", str(Path(__file__).parent / "clients" / "tus_client.js"), json.dumps(asked)], text=True,
+            stdout=subprocess.PIPE, env={**os.environ, "NODE_PATH": str(PACKAGES), "NODE_EXTRA_CA_CERTS": cluster.ca},
+    ) as client:
+        try:
+            assert [client.stdout.readline().strip() for _ in range(3)] == [
+                "POST 201 0", f"PATCH 204 {3 * MIB + 1}", "paused"]
+            assert fetched(cluster, "big", tmp_path, serving) == b"old"
+            cluster.kill(serving)
+            replies = [line.split() for line in client.stdout]
+            assert client.wait() == 0
+        finally:
+            client.kill()
+    assert "POST" not in [method for method, _, _ in replies], "the client did not start again"
+    assert next(int(at) for method, status, at in replies if (method, status) == ("HEAD", "200")) > 3 * MIB
+    assert fetched(cluster, "big", tmp_path, third) == data
+    assert published(cluster, "big", third)[1:] == [blake3(data).hexdigest()]
+    assert not {"upload_failed", "partial"} & {record["kind"] for record in cluster.audit(node=third)}
