@@ -60,8 +60,8 @@ def _is_absent(path: Path) -> bool:
 
 def _references(document: dict[str, Any]) -> Iterator[tuple[str, Reference]]:
     """A malformed part has none; the node reports it."""
-    resources: list[Any] = [document.get("oidc"), document.get("syslog"), *_entries(document, "users"),
-                            *_entries(document, "directories")]
+    resources: list[Any] = [document.get("oidc"), document.get("user_oidc"), document.get("syslog"),
+                            *_entries(document, "users"), *_entries(document, "directories")]
     for fields in resources:
         for name in _SECRET_FIELDS if isinstance(fields, dict) else ():
             if (reference := in_field(fields.get(name))) is not None:

@@ -17,6 +17,7 @@ from raftmft.cli.recreation import restore_user
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.cli.terms import given, label, print_terms, route, term_options, value_text
 from raftmft.cli.totp import totp
+from raftmft.cli.user_oidc import oidc
 from raftmft.core.identity.access.fields import DEFAULTS, USER
 from raftmft.core.identity.access.rights import WORDS
 from raftmft.core.identity.credentials.key_restrictions import parse_key_line
@@ -34,6 +35,7 @@ def user() -> None:
 
 user.add_command(api_key)
 user.add_command(totp)
+user.add_command(oidc)
 user.add_command(import_users)
 user.add_command(restore_user)
 

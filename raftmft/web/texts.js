@@ -199,6 +199,7 @@ const COMMON = {
 
   // --- settings
   knownHosts: "known_hosts entries for your partners", provider: "Single sign-on (OpenID Connect)",
+  userProvider: "Single sign-on for users of the web client", bindings: "Bound identities",
   documents: {
     what: "You can export the cluster's configuration as a document, and apply a document to change it. "
       + "An export contains no plaintext secrets.",
@@ -271,6 +272,7 @@ const COMMON = {
     overlap_s: "Overlap period", private_key: "Private key", prune: "Remove items that are not listed",
     secrets: "Secrets", skipped: "Skipped", value: "Value", warnings: "Warnings",
     // administrators
+    user_claim: "User name claim", oidc_subject: "Subject at the provider",
     again: "Confirm password", claim: "Role claim", client_id: "Client ID", client_secret: "Client secret",
     code: "One-time code", issuer: "Issuer URL", last_sign_in: "Last sign-in", link: "Invitation link",
     redirect_uri: "Redirect URI", scope: "Scopes", signs_in_by: "Sign-in method", token: "Token",
@@ -334,6 +336,7 @@ const COMMON = {
     claim: "A claim in the ID token or userinfo response, such as realm_access.roles. Default: groups.",
     client_secret: "Enter it again with every change. Leave empty for a public client.",
     grants: "One VALUE=ROLE per line, mapping a value of the claim to a role. Example: sftp-admins=admin.",
+    user_claim: "A claim that people cannot change themselves, such as preferred_username or email.",
     issuer: "Example: https://login.example/realms/staff.",
     scope: "Default: openid profile email.",
   },
@@ -511,6 +514,12 @@ const COMMON = {
       + "sign-in, so disable such an account instead."),
     oidcSet: action("Configure provider", "Administrators sign in at the identity provider, and a claim determines "
       + "their role. Everyone who is signed in through single sign-on is signed out."),
+    userOidcSet: action("Configure users' provider", "Users sign in to the web client at the identity provider, and a "
+      + "claim names their account. Users who are signed in through single sign-on are signed out."),
+    userOidcRemove: action("Remove users' provider", "Turns off single sign-on for users, and signs out those "
+      + "who used it."),
+    userOidcUnbind: action("Unbind", "Ends the user's single sign-ons. The next identity whose claim names this user "
+      + "is bound to it."),
     oidcRemove: action("Remove provider", "Turns off single sign-on and signs out everyone who used it."),
   },
 };

@@ -26,6 +26,7 @@ from raftmft.node.admin.rules import RulesApi
 from raftmft.node.admin.sharing import SharingApi
 from raftmft.node.admin.totp import TotpApi
 from raftmft.node.admin.user_cas import UserCasApi
+from raftmft.node.admin.user_oidc import UserOidcApi
 from raftmft.node.admin.users import UsersApi
 from raftmft.node.directory.accounts import Directories
 from raftmft.node.errors import value_of
@@ -51,7 +52,7 @@ class Cluster(World):
         themes = [*(theme(state, self) for theme in simple), RetentionApi(state, self, None),
                   DocumentsApi(state, self, vault), RulesApi(state, self, vault, None), TotpApi(self.codes),
                   DirectoriesApi(state, self, self.directories), AdminsApi(state, self, vault, "https://here"),
-                  EvidenceApi(state, self, None, vault)]
+                  UserOidcApi(state, self, vault), EvidenceApi(state, self, None, vault)]
         self.api = Client([one for theme in themes for one in theme.operations()], self._authenticate)
         self.api.token = "any"
 

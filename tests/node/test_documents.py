@@ -35,7 +35,7 @@ from tests.core.machine_world import key_line
 SEED = "JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP"
 HOOK = "rules: {hook: {on: upload, actions: ['webhook url=https://example.com/%s secret=@%s']}}"
 NOT_CONFIGURATION = {
-    "user_sign_ins", "own_keys", "own_totp", "user_provider", "user_subjects",
+    "user_sign_ins", "own_keys", "own_totp",
     "clock", "certificates", "tokens", "outcomes", "sessions", "opens", "inodes", "dentries", "uploads", "sources",
     "last_logins", "ended_sessions", "failure_batches", "failed_uploads",
     "partials", "audit", "sign_ins", "staged", "guesses", "offenders", "retention", "ages", "kept", "keeper_requests",
@@ -290,6 +290,7 @@ async def test_an_error_in_a_late_step_changes_nothing(cluster: Cluster) -> None
 
 
 @pytest.mark.parametrize(("section", "status"), [
+    ("user_oidc", 403),
     ("rules", 403), ("retention", 403), ("oidc", 403), ("syslog", 403), ("directories", 403), ("options", 403),
     ("user_cas", 200), ("bans", 200), ("users", 200)])
 async def test_a_section_needs_the_role_of_its_routes(cluster: Cluster, section: str, status: int) -> None:

@@ -20,7 +20,7 @@ from raftmft.cli.yaml_file import json_text
 from raftmft.core.identity.access.fields import DIRECTORY, SECTIONS
 from raftmft.core.retention.enforcement.policies import FOREVER_S, OFF
 from raftmft.node.admin.api import V1
-from raftmft.node.resources.access import CLIENT_SECRET
+from raftmft.node.resources.access import CLIENT_SECRET, USER_CLIENT_SECRET
 from raftmft.node.resources.directories import SEALED, sealed_as
 from raftmft.node.resources.document import schema
 from raftmft.node.rules import specs
@@ -131,6 +131,11 @@ def configurations(draw: Any) -> tuple[list[tuple[str, str, dict[str, Any]]], di
         secrets |= {"oidc": body["client_secret"]} if "client_secret" in body else {}
         requests.append(("PUT", "/oidc", {"issuer": "https://id.example", "client_id": "0123", **body,
                                           "grants": ["z=viewer", "a=b = admin"]}))
+    if draw(FLAG):
+        body = draw(some({"scope": st.just("email"), "client_secret": SECRET}))
+        secrets |= {"user_oidc": body["client_secret"]} if "client_secret" in body else {}
+        requests.append(("PUT", "/user-oidc", {"issuer": "https://id.example", "client_id": "4", **body,
+                                               "claim": "no"}))
     return requests, secrets
 
 
@@ -142,7 +147,7 @@ def configuration_of(cluster: Cluster) -> dict[str, Any]:
     for (kind, name), fields in found.items():
         if kind == DIRECTORY and fields.get(SEALED):
             fields[SEALED] = vault.open(sealed_as(name), base64.b64decode(fields[SEALED]))
-    provider = machine.admins.provider()
+    provider, of_users = machine.admins.provider(), machine.user_sign_ins.provider.get()
     return found | {
         "options": machine.options.list(),
         "seeds": {user.name: vault.open(totp.sealed_as(user.name), row.sealed)
@@ -152,6 +157,8 @@ def configuration_of(cluster: Cluster) -> dict[str, Any]:
         "policies": {one.path: one.terms for one in machine.retention.policies.all() if one.terms != OFF},
         "authorities": [(row.name, row.line, row.revoked) for row in machine.user_cas.list()],
         "bans": [(ban.network, ban.until_ms, ban.reason) for ban in machine.bans.list()],
+        "user provider": of_users and of_users._replace(
+            since=0, sealed_secret=vault.open(USER_CLIENT_SECRET, of_users.sealed_secret)),
         "provider": provider and provider._replace(since=0, sealed_secret=vault.open(CLIENT_SECRET,
                                                                                      provider.sealed_secret)),
     }

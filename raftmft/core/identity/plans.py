@@ -42,6 +42,7 @@ from raftmft.core.identity.credentials.commands import (
     UserTotp,
 )
 from raftmft.core.identity.staging import KEPT_MS, Staging
+from raftmft.core.identity.web_accounts.commands import UserProviderSet
 from raftmft.core.outcome import Code
 from raftmft.core.retention.commands import RetentionSet
 from raftmft.core.rules.commands import RuleSet
@@ -57,8 +58,8 @@ STOPPED = ". Because of this concurrent change, only a part was done: "
 Step = Change | Command
 _COMMANDS = {kind.__name__: kind for kind in (
     RuleSet, RetentionSet, ProviderSet, SyslogSet, UserTotp, UserCaAdd, UserCaRemove, UserCaRevoke, BanAdd,
-    BanRemove, ExpectationSet)}
-_ALONE = (RuleSet, RetentionSet, ProviderSet, SyslogSet, ExpectationSet)
+    BanRemove, UserProviderSet, ExpectationSet)}
+_ALONE = (RuleSet, RetentionSet, ProviderSet, UserProviderSet, SyslogSet, ExpectationSet)
 """These commands use the Raft index of their entry as an id, so each needs its own step."""
 
 

@@ -61,6 +61,7 @@ from raftmft.node.admin.totp import TotpApi
 from raftmft.node.admin.transfers import TransfersApi
 from raftmft.node.admin.usage import UsageApi
 from raftmft.node.admin.user_cas import UserCasApi
+from raftmft.node.admin.user_oidc import UserOidcApi
 from raftmft.node.admin.users import UsersApi
 from raftmft.node.epoch import Epoch
 
@@ -82,6 +83,7 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
         *SheetApi(machine, epoch, node.host_keys.list, node.ports.urls).operations(),
         *TotpApi(node.logins.codes).operations(),
         *ApiKeysApi(state, epoch).operations(),
+        *UserOidcApi(state, epoch, node.vault).operations(),
         *SessionsApi(state, epoch).operations(),
         *SharingApi(state, epoch).operations(),
         *DocumentsApi(state, epoch, node.vault).operations(),

@@ -1,4 +1,4 @@
-"""Plans the sections bans, user_cas, oidc and syslog."""
+"""Plans the sections bans, user_cas, oidc, user_oidc and syslog."""
 
 from __future__ import annotations
 
@@ -7,14 +7,15 @@ from typing import Any
 
 from raftmft.core import commands as c
 from raftmft.core.audit.commands import SyslogSet
-from raftmft.core.features import FIFTH, not_yet
+from raftmft.core.features import ELEVENTH, FIFTH, not_yet
 from raftmft.core.identity.access.fields import Fields, told
 from raftmft.core.identity.admins.commands import ProviderSet
 from raftmft.core.identity.credentials.bans import MAX_REASON_CHARS
 from raftmft.core.identity.credentials.public_keys import parse_key
+from raftmft.core.identity.web_accounts.commands import UserProviderSet
 from raftmft.errors import ConfigError
 from raftmft.node.audit.syslog import IDENTITY, tls_context
-from raftmft.node.documents.export import provider_fields, receiver_fields
+from raftmft.node.documents.export import provider_fields, receiver_fields, user_provider_fields
 from raftmft.node.documents.plan import Phase, Plan, about, differences, filled
 from raftmft.node.resources import access
 from raftmft.node.resources.common.references import Reference
@@ -26,12 +27,15 @@ BAN, USER_CA = "ban", "user-ca"
 
 
 def plan_all(plan: Plan) -> None:
-    """Plans the four sections."""
+    """Plans these sections."""
     _plan_bans(plan)
     _plan_authorities(plan)
     provider, receiver = plan.section("oidc"), plan.section("syslog")
     with about("oidc"):
         _plan_provider(plan, provider)
+    user_provider = plan.section("user_oidc")
+    with about("user_oidc"):
+        _plan_user_provider(plan, user_provider)
     with about("syslog"):
         _plan_syslog(plan, receiver)
 
@@ -108,6 +112,29 @@ def _plan_provider(plan: Plan, given: Fields) -> None:
         plan.add(Phase.PROVIDER, ProviderSet(wanted["issuer"], wanted["client_id"], sealed, wanted["scope"],
                                              wanted["claim"], access.role_pairs(wanted["grants"]), plan.actor))
         plan.describe("change" if present else "add", "oidc", wanted["issuer"],
+                      differences(before, wanted, is_new=present is None, text=_text) or ["a new client secret"])
+
+
+def _plan_user_provider(plan: Plan, given: Fields) -> None:
+    present = plan.stored.user_provider
+    if not given and present is not None and plan.prunes("user_oidc"):
+        plan.add(Phase.PROVIDER, UserProviderSet(actor=plan.actor))
+        plan.describe("remove", "user_oidc", present.issuer)
+        plan.lose("remove user_oidc", ["users can no longer sign in through the provider"])
+    if not given or plan.skips("user_oidc", "provider", present is not None):
+        return
+    if plan.stored.level < ELEVENTH:
+        raise ValueError(not_yet(ELEVENTH, plan.stored.level))
+    wanted = access.UserProviderInFile.complete(filled(given))
+    reference, before = wanted.pop("client_secret"), user_provider_fields(present) if present else {}
+    is_same_client = all(before.get(field) == wanted[field] for field in ("issuer", "client_id"))
+    stored = present.sealed_secret if present is not None and is_same_client else b""
+    if (sealed := _sealed(plan, access.USER_CLIENT_SECRET, reference, stored, is_new=present is None)) is None:
+        plan.warn(f"the users' OpenID Connect provider is not set up, because its client secret is missing; provide "
+                  f"{reference} and apply again")
+    elif wanted != before or sealed != stored:
+        plan.add(Phase.PROVIDER, UserProviderSet(**wanted, sealed_secret=sealed, actor=plan.actor))
+        plan.describe("change" if present else "add", "user_oidc", wanted["issuer"],
                       differences(before, wanted, is_new=present is None, text=_text) or ["a new client secret"])
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from raftmft.core.audit.archive import Receiver
-from raftmft.core.features import TENTH
+from raftmft.core.features import ELEVENTH, TENTH
 from raftmft.core.identity.access.fields import DIRECTORY, SECTIONS, USER, Fields
 from raftmft.core.identity.admins.accounts import Provider
 from raftmft.core.retention.enforcement.policies import OFF
@@ -24,7 +24,7 @@ DEFAULTS = {DIRECTORY: directories.DEFAULTS, **{kind: model.defaults() for kind,
 def export(stored: Stored, keyring: Keyring, *, hashes: bool = False) -> Fields:
     """Returns all sections, also empty ones, so that `apply --prune` makes another cluster equal.
 
-    Below its feature level, the section expectations is omitted, because an older member would refuse the document.
+    A section is omitted below its feature level, because an older member would refuse the document.
     """
     rule_defaults, expectation_defaults = Rule.defaults(), Expectation.defaults()
     expectations = {name: _changed(expectation_defaults | one.spec, expectation_defaults)
@@ -42,6 +42,7 @@ def export(stored: Stored, keyring: Keyring, *, hashes: bool = False) -> Fields:
         "bans": {network: _changed({"reason": ban.reason, "force": bool(access.lockout_risk(network))},
                                    access.Ban.defaults()) for network, ban in stored.bans.items() if not ban.until_ms},
         "oidc": {} if stored.provider is None else _provider(stored.provider, keyring),
+        **({"user_oidc": _user_provider(stored.user_provider, keyring)} if stored.level >= ELEVENTH else {}),
         "syslog": {} if stored.receiver is None else _receiver(stored.receiver),
     }
 
@@ -52,14 +53,19 @@ def provider_fields(provider: Provider) -> Fields:
             "claim": provider.claim, "grants": [f"{value}={role}" for value, role in provider.grants.items()]}
 
 
+def user_provider_fields(provider: Provider) -> Fields:
+    """Returns the fields of the model `UserProvider`."""
+    return {field: getattr(provider, field) for field in access.UserProvider.fields()}
+
+
 def receiver_fields(receiver: Receiver) -> Fields:
     """Returns the fields of the model `Syslog`."""
     return {"address": receiver.address, "ca": receiver.ca, "format": receiver.format}
 
 
-def has_client_secret(provider: Provider, keyring: Keyring) -> bool:
+def has_client_secret(provider: Provider, keyring: Keyring, name: str = access.CLIENT_SECRET) -> bool:
     """A public client has an empty secret, which is encrypted like any other."""
-    return keyring.peek(access.CLIENT_SECRET, provider.sealed_secret) != b""
+    return keyring.peek(name, provider.sealed_secret) != b""
 
 
 def _tenant(stored: Stored, kind: str, name: str, hashes: bool) -> Fields:
@@ -85,6 +91,14 @@ def _action_lines(rule: str, spec: Fields) -> list[str]:
 def _provider(provider: Provider, keyring: Keyring) -> Fields:
     secret = {"client_secret": _reference("oidc")} if has_client_secret(provider, keyring) else {}
     return _changed(provider_fields(provider), access.Provider.defaults()) | secret
+
+
+def _user_provider(provider: Provider | None, keyring: Keyring) -> Fields:
+    if provider is None:
+        return {}
+    has_secret = has_client_secret(provider, keyring, access.USER_CLIENT_SECRET)
+    secret = {"client_secret": _reference("user_oidc")} if has_secret else {}
+    return _changed(user_provider_fields(provider), access.UserProvider.defaults()) | secret
 
 
 def _receiver(receiver: Receiver) -> Fields:

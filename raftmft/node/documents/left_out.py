@@ -17,11 +17,13 @@ from raftmft.node.documents.export import SECRETS, has_client_secret
 from raftmft.node.documents.keyring import Keyring
 from raftmft.node.documents.stored import Stored
 from raftmft.node.impact.report import some_of
+from raftmft.node.resources.access import USER_CLIENT_SECRET
 from raftmft.node.resources.rules import Action
 from raftmft.text.display import counted, one_line
 
 EXPORTED = ("settings", "users", "user_keys", "totp", "terms", "folders", "memberships", "grants", "rules",
-            "rule_specs", "policies", "user_cas", "revoked_proofs", "bans", "provider", "syslog", "expectations")
+            "rule_specs", "policies", "user_cas", "revoked_proofs", "bans", "provider", "syslog", "expectations",
+            "user_provider")
 
 
 class Omission(NamedTuple):
@@ -51,6 +53,9 @@ LEFT_OUT = (
     Omission("share_links", "share and request links of users",
              "SELECT DISTINCT name FROM share_links JOIN users USING (uid)", "their owners must create new ones",
              ELEVENTH),
+    Omission("user_subjects", "identities that are bound to users",
+             "SELECT name FROM user_subjects JOIN users USING (uid)",
+             "another cluster binds each user at the first single sign-on", ELEVENTH),
     Omission("backup_targets", "backup targets", "SELECT name FROM backup_targets",
              "add them with raftmft backup target add, which needs their passphrases", NINTH),
 )
@@ -96,6 +101,8 @@ def _secrets(stored: Stored, keyring: Keyring) -> Iterator[str]:
                f"{SECRETS}/directories/NAME")
     if stored.provider is not None and has_client_secret(stored.provider, keyring):
         yield f"the client secret of the OpenID Connect provider: for another cluster, provide {SECRETS}/oidc"
+    if stored.user_provider is not None and has_client_secret(stored.user_provider, keyring, USER_CLIENT_SECRET):
+        yield f"the client secret of the users' identity provider: for another cluster, provide {SECRETS}/user_oidc"
     if stored.receiver is not None and stored.receiver.sealed_identity:
         yield f"the client certificate and key for syslog: for another cluster, provide {SECRETS}/syslog"
 

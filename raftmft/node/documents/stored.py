@@ -10,9 +10,10 @@ from raftmft.core.audit.archive import Receiver
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.expectations.records import Expectation
 from raftmft.core.expectations.store import ExpectationStore
-from raftmft.core.features import FIFTH, THIRD
+from raftmft.core.features import ELEVENTH, FIFTH, THIRD
 from raftmft.core.identity.admins.accounts import Provider
 from raftmft.core.identity.credentials.user_cas import UserCaRow, UserCas
+from raftmft.core.identity.web_accounts.provider import UserProvider
 from raftmft.core.options import INLINE_KEY, OPTIONS, OptionRow, Options
 from raftmft.core.retention.enforcement.policies import OFF, Policy
 from raftmft.core.retention.keepers import Keepers
@@ -104,6 +105,16 @@ class Stored:
         """The OpenID Connect provider."""
         rows = self.view.rows("SELECT * FROM provider", level=THIRD)
         return Provider._make((*rows[0][:-1], dict(json.loads(rows[0][-1])))) if rows else None
+
+    @cached_property
+    def user_provider(self) -> Provider | None:
+        """The users' OpenID Connect provider."""
+        return UserProvider(self._state, self.settings, self._audit).get()
+
+    @cached_property
+    def own_seeds(self) -> set[str]:
+        """The users who have turned on their second factor themselves, and may turn it off."""
+        return {name for name, in self.view.rows("SELECT name FROM own_totp JOIN users USING (uid)", level=ELEVENTH)}
 
     @cached_property
     def receiver(self) -> Receiver | None:

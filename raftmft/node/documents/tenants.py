@@ -118,6 +118,9 @@ def _plan_user(guarded_homes: Container[str], plan: Plan, name: str, given: Fiel
             seed, "one-time codes with a new seed"))
         if not seed:
             plan.lose(f"change user {name}", ["it no longer needs a one-time code"])
+    elif factor is True and name in plan.stored.own_seeds:
+        plan.add(Phase.PROTECTIONS, UserTotp(name, seed, plan.actor))
+        words.append("one-time codes are required")
     if present is None and wanted["enabled"] and (seed or name in guarded_homes):
         plan.add(Phase.USERS, Change("add", USER, name, fields | {"enabled": False}))
         plan.add(Phase.ENABLING, Change("set", USER, name, {"enabled": True}))

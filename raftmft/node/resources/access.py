@@ -95,9 +95,7 @@ def _grants(texts: list[str]) -> list[str]:
     return [f"{value}={role}" for value, role in dict(pairs).items()]
 
 
-class Provider(Resource):
-    """The OpenID Connect provider through which administrators sign in."""
-
+class _Client(Resource):
     unknown: ClassVar[str] = "the provider has no field"
 
     issuer: Annotated[str, Field(max_length=512), AfterValidator(_issuer)] = Field(
@@ -105,6 +103,11 @@ class Provider(Resource):
     client_id: Annotated[str, Field(max_length=512)] = Field(description="this cluster's client id at the provider")
     scope: Annotated[str, Field(max_length=512), AfterValidator(_scope)] = Field(
         "openid profile email", description="the scopes to request; default: openid profile email")
+
+
+class Provider(_Client):
+    """The OpenID Connect provider through which administrators sign in."""
+
     claim: Annotated[str, Field(max_length=256), AfterValidator(lambda text: text or "groups")] = Field(
         "groups", description="the claim whose values determine an administrator's role; default: groups")
     grants: Annotated[list[Annotated[str, Field(max_length=256)]], values.from_texts(_grants)] = Field(
@@ -113,5 +116,24 @@ class Provider(Resource):
 
 class ProviderInFile(Provider):
     """The OpenID Connect provider through which administrators sign in."""
+
+    client_secret: values.Secret = Field(None, description="a reference to the client secret; a public client has none")
+
+
+def _user_claim(text: str) -> str:
+    if not text.strip():
+        raise ValueError("it must name a claim, like preferred_username")
+    return text.strip()
+
+
+class UserProvider(_Client):
+    """The OpenID Connect provider through which users sign in to the web client."""
+
+    claim: Annotated[str, Field(max_length=256), AfterValidator(_user_claim)] = Field(
+        description="the claim that contains the name of an existing user, like preferred_username or email")
+
+
+class UserProviderInFile(UserProvider):
+    """The OpenID Connect provider through which users sign in to the web client."""
 
     client_secret: values.Secret = Field(None, description="a reference to the client secret; a public client has none")

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 from pydantic import ConfigDict, Field, create_model
 
 from raftmft.core.identity.access.fields import FOLDER, GROUP
-from raftmft.node.resources.access import Ban, ProviderInFile, UserCa
+from raftmft.node.resources.access import Ban, ProviderInFile, UserCa, UserProviderInFile
 from raftmft.node.resources.common.model import Fields, Resource
 from raftmft.node.resources.directories import DirectoryInFile
 from raftmft.node.resources.expectations import Expectation
@@ -43,6 +43,7 @@ SECTIONS = {
     "user_cas": Section(UserCa, "certificate authorities for user logins, by name"),
     "bans": Section(Ban, "permanent bans, by address or network"),
     "oidc": Section(ProviderInFile, "the OpenID Connect provider", needs_admin=True, is_named=False),
+    "user_oidc": Section(UserProviderInFile, "the users' OpenID Connect provider", needs_admin=True, is_named=False),
     "syslog": Section(SyslogInFile, "the syslog receiver of the audit log", needs_admin=True, is_named=False),
 }
 

@@ -52,4 +52,10 @@ export const SECURITY = {
       needed("grants", "--grant {}", list), field("claim", "--claim {}"),
       field("scope", "--scope {}")] }),
   oidcRemove: admin("DELETE /oidc", "admin oidc remove", { confirm: "cluster" }),
+  userOidcSet: admin("PUT /user-oidc", "user oidc set {issuer}", {
+    fields: [needed("issuer"), needed("client_id", "--client-id {}"),
+      field("client_secret", "--secret-file FILE", secret),
+      needed("user_claim", "--claim {}", { sentAs: "claim" }), field("scope", "--scope {}")] }),
+  userOidcRemove: admin("DELETE /user-oidc", "user oidc remove", { confirm: "cluster" }),
+  userOidcUnbind: operator("DELETE /user-oidc/bindings/{name}", "user oidc unbind {name}"),
 };

@@ -3,7 +3,7 @@
 import { useAnswer } from "../api.js";
 import { html, Panel, useContext } from "../preact.js";
 import { T } from "../texts.js";
-import { badge, buttons, code, emptyState, facts, List, Loaded, pageActions, when, word } from "../widgets.js";
+import { badge, buttons, code, emptyState, facts, List, Loaded, pageActions, place, when, word } from "../widgets.js";
 
 export function Admins() {
   const { me } = useContext(Panel);
@@ -30,7 +30,25 @@ export function Admins() {
       actions,
     }} />
     <h2>${T.provider}</h2>
-    <${Loaded} state=${useAnswer("/oidc")} show=${show} words="admin oidc show" />`;
+    <${Loaded} state=${useAnswer("/oidc")} show=${show} words="admin oidc show" />
+    <h2>${T.userProvider}</h2>
+    <${Loaded} state=${useAnswer("/user-oidc")} show=${showUserProvider} words="user oidc show" />`;
+}
+
+function showUserProvider({ provider, redirect_uri }) {
+  const { claim, ...client } = provider ?? {};
+  const fields = provider && { ...client, user_claim: claim };
+  return html`
+    ${facts({ ...(fields ?? { issuer: T.none }), redirect_uri: code(redirect_uri) })}
+    ${buttons(["userOidcSet", provider && "userOidcRemove"], { ...fields })}
+    ${provider && html`
+      <${List} path="/user-oidc/bindings" of="bindings" label=${T.bindings} words="user oidc bindings"
+        pagedBy="name" query=${{ after: place().query.after }} columns=${{
+        name: null,
+        oidc_subject: (_, { subject }) => code(subject),
+        since: (since) => when(since),
+        actions: (_, { name }) => buttons(["userOidcUnbind"], { name }, name),
+      }} />`}`;
 }
 
 export const Tokens = () => html`
