@@ -130,6 +130,7 @@ from raftmft.node.services.local_opens import LocalOpens
 from raftmft.node.services.logins import Logins
 from raftmft.node.services.reads import Reads
 from raftmft.node.services.resumable import ResumableUploads
+from raftmft.node.services.whole_files import WholeFiles
 from raftmft.node.state import open_journal, open_state
 from raftmft.node.tenants.session_limits import SessionLimitWaiter
 from raftmft.node.transfers.service import Transfers
@@ -334,6 +335,7 @@ class Components:
         self.https_services = HttpsServices(self.state, self.epoch, self.me, self.logins, self.bandwidth,
                                             self.keys.present)
         self.https_services.handlers.append(ResumableUploads(self.state, self.epoch, self.chunks, inline_uploads))
+        self.https_services.handlers.append(WholeFiles(self.state, self.epoch, self.chunks, self.reads))
         self.dispatch = Dispatch(self.epoch, self.logins, self.files, self.chunks, self.bandwidth, self._greet,
                                  lambda: self.worker_settings.settled(), self.local_opens, inline_uploads,
                                  self.failures, self.https_services.handlers)

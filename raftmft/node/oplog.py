@@ -27,9 +27,11 @@ LEVELS = {
     "fs.setstat": logging.INFO, "fs.symlink": logging.INFO, "fs.link": logging.INFO, "fs.copy": logging.INFO,
     "auth.password": logging.INFO, "auth.login": logging.INFO, "session.end": logging.INFO,
     "fs.put": logging.INFO, "fs.register": logging.INFO, "fs.checkpoint": logging.DEBUG,
+    "fs.remove_if": logging.INFO,
 }
 """The requests that are logged, with their levels. Checkpoints are too frequent for the info level."""
-NAMES = {"fs.open": "open", "fs.begin": "open to write", "fs.end": "end upload", "auth.password": "login",
+NAMES = {"fs.remove_if": "remove",
+         "fs.open": "open", "fs.begin": "open to write", "fs.end": "end upload", "auth.password": "login",
          "auth.login": "login", "session.end": "logout", "fs.put": "publish", "fs.register": "open to write"}
 MAX_ID_CHARS = 32
 

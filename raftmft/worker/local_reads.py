@@ -33,6 +33,7 @@ from raftmft.wire.worker.names import ListDirectory, SetAttrs, Stat
 from raftmft.wire.worker.reads import Opened, OpenFile, ReadEnded
 from raftmft.wire.worker.reports import FIRST_LOCAL_OPEN, CollectReports, OpenedLocally, RecordedId
 from raftmft.wire.worker.uploads import CopyData, PrepareUpload
+from raftmft.wire.worker.whole_files import EndArchive
 
 if TYPE_CHECKING:
     from raftmft.worker.state_reader import LocalOpen, StateReader
@@ -44,7 +45,7 @@ SLICE_S = 0.005
 CLOSE_UNUSED_S = 30.0
 """How often an unused connection to the state is closed, which frees its cache and a file that was replaced."""
 _ANSWERABLE = frozenset({Stat, ListDirectory, OpenFile, PrepareUpload})
-_AFTER_REPORTS = frozenset({OpenFile, SetAttrs, EndSession})
+_AFTER_REPORTS = frozenset({OpenFile, SetAttrs, EndArchive, EndSession})
 """The requests that refer to earlier opens, or whose records must follow theirs."""
 
 

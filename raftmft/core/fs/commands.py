@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from raftmft.core.command import EIGHTH, ELEVENTH, FIRST, SIXTH, Attrs, Command, Path, command
+from raftmft.core.command import EIGHTH, ELEVENTH, FIRST, SIXTH, Attrs, Command, Path, Verdict, command
 from raftmft.core.manifest import Manifest
 
 
@@ -325,3 +325,81 @@ class CopyData(Command):
     open: int
     content: Manifest
     size: int
+
+
+@dataclass(frozen=True, slots=True)
+class Precondition:
+    """What a change requires of a path (preconditions.py).
+
+    If something is published there, its version must be in `one_of` unless that is None, and must not be in `none_of`.
+    Its mtime must not be later than `unmodified_since`.
+    """
+
+    must_exist: bool = False
+    must_be_absent: bool = False
+    one_of: tuple[int, ...] | None = None
+    none_of: tuple[int, ...] = ()
+    unmodified_since: int | None = None
+
+    def holds_for(self, version: int, mtime: int) -> bool:
+        """Returns whether the condition holds for something that is published. A directory has the version 0."""
+        return (not self.must_be_absent and (self.one_of is None or version in self.one_of)
+                and version not in self.none_of and (self.unmodified_since is None or mtime <= self.unmodified_since))
+
+
+@command(285, ELEVENTH)
+class ConditionalPublish(Command):
+    """A Publish, or with a `verdict` a ScreenedPublish, that requires the upload to lead to `path` and the condition to
+    hold there. Value: that of the plain command.
+    """
+
+    session: int
+    upload: int
+    manifest: Manifest
+    placement: int
+    digest: str
+    attrs: Attrs
+    verdict: Verdict | None
+    path: Path
+    condition: Precondition
+
+
+@command(286, ELEVENTH)
+class ConditionalRemove(Command):
+    """A Remove that requires the condition to hold for what the path leads to. Value: that of Remove."""
+
+    session: int
+    path: Path
+    condition: Precondition
+
+
+@command(287, ELEVENTH)
+class CopyKept(Command):
+    """Lets an upload share the chunks of a deleted file or a previous version (retention/user_trash.py). `content` is
+    the manifest of that version; its chunks are kept until the upload ends. Value: {}.
+    """
+
+    session: int
+    upload: int
+    version: int
+    content: Manifest
+
+
+@dataclass(frozen=True, slots=True)
+class ArchivedFile:
+    """A version of a file that was sent in a zip archive. `id` is its inode."""
+
+    path: Path
+    id: int
+    version: int
+    size: int
+    digest: str
+
+
+@command(288, ELEVENTH)
+class ArchiveEnded(Command):
+    """Records the downloads of an archive's files as complete, or as interrupted (archives.py). Value: {}."""
+
+    session: int
+    files: tuple[ArchivedFile, ...]
+    is_delivered: bool

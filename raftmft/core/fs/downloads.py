@@ -20,10 +20,10 @@ from raftmft.core.fs.ranges import Range, Ranges
 from raftmft.core.manifest import MAX_FILE_SIZE
 from raftmft.core.state import State
 
-CLOSED, LOST, STALLED, FAILED, CHECKSUM, UNKNOWN = ENDINGS = (
-    "closed", "lost", "stalled", "failed", "checksum", "unknown")
+CLOSED, LOST, STALLED, FAILED, CHECKSUM, UNKNOWN, ARCHIVED = ENDINGS = (
+    "closed", "lost", "stalled", "failed", "checksum", "unknown", "archived")
 """The ways in which a read can end. STALLED is a connection that was lost after at least STALL_S without a request, so
-the client may already have resumed elsewhere.
+the client may already have resumed elsewhere. ARCHIVED is a file in a zip archive (archives.py).
 """
 STALL_S = 5.0
 MAX_REPORTED_RANGES, MAX_KEPT_RANGES = 16, 256
@@ -74,7 +74,7 @@ class Downloads:
 
         The caller must already have deleted the read's row in `opens`.
         """
-        if read.ending == CHECKSUM or (read.ending != UNKNOWN and read.size and not read.ranges):
+        if read.ending in (CHECKSUM, ARCHIVED) or (read.ending != UNKNOWN and read.size and not read.ranges):
             return False
         db, key = self._state.db, (read.version, read.user)
         row = None

@@ -44,10 +44,10 @@ MAX_RECORDS = 10_000
 MAX_UNKNOWN_ENDS = 10_000
 REPORT_LIMIT_MS = 60_000
 SWEEP_AT_ONCE = 256
-UNKNOWN = "finish unknown"
+UNKNOWN, IN_ARCHIVE = "finish unknown", "sent in a zip archive"
 _COLUMNS = "id, session, member, user, address, inode, path, digest, version, at"
 _OUTCOMES = {downloads.CLOSED: "incomplete", downloads.LOST: "connection lost", downloads.STALLED: "connection lost",
-             downloads.CHECKSUM: "checksum", downloads.UNKNOWN: UNKNOWN}
+             downloads.CHECKSUM: "checksum", downloads.UNKNOWN: UNKNOWN, downloads.ARCHIVED: IN_ARCHIVE}
 """The audit outcomes of reads that do not complete a download. Any other ending is recorded as "failed"."""
 
 

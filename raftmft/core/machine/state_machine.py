@@ -26,9 +26,12 @@ from raftmft.core.branding.logo import Logo
 from raftmft.core.command import Command, Envelope, Handlers
 from raftmft.core.expectations.registry import Expectations
 from raftmft.core.features import Features
+from raftmft.core.fs.archives import Archives
 from raftmft.core.fs.commands import Publish
+from raftmft.core.fs.descriptions import Descriptions
 from raftmft.core.fs.home_content import HomeContent
 from raftmft.core.fs.inline_uploads import InlineUploads
+from raftmft.core.fs.preconditions import Preconditions
 from raftmft.core.fs.resumable import ResumableUploads
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.access.catalog import Catalog
@@ -60,6 +63,7 @@ from raftmft.core.restore.source import RestoreSource
 from raftmft.core.retention.enforcement.gate import Protected
 from raftmft.core.retention.management import Retention
 from raftmft.core.retention.restore.handlers import RestoreHandlers
+from raftmft.core.retention.user_trash import UserTrash
 from raftmft.core.rules.actions.wiring import ActionsDomain
 from raftmft.core.rules.wiring import RulesDomain
 from raftmft.core.settings import Settings
@@ -151,7 +155,11 @@ class Machine:
         self.share_links = ShareLinksDomain(context, fs, identity, handlers)
         handlers |= self.share_links.handlers
         handlers |= self.resumable.wrap(handlers, [Publish, ScreenedPublish])
+        self.user_trash = UserTrash(state, fs.namespace, fs.uploads, audit)
+        handlers |= combine(Preconditions(state, fs.namespace, fs.uploads, handlers), self.user_trash,
+                            Archives(state, fs.namespace, audit))
 
+        self.descriptions = Descriptions(state, fs.namespace, fs.partials)
         self.namespace = fs.namespace
         self.browser = fs.browser
         self.partials = fs.partials

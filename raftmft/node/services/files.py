@@ -154,26 +154,32 @@ class Files:
         manifest, session = _valid(request.content), own_session(worker, request.session)
         stored = self._chunks.in_use.stored(upload)
         value = await self._publish_inspected(
-            c.Publish(session, upload, manifest, 0, request.digest, request.attrs, request.base, request.goes_on))
+            c.Publish(session, upload, manifest, 0, request.digest, request.attrs, request.base, request.goes_on),
+            request)
         if not request.goes_on:
             self._chunks.end(upload)
-            return None
+            return uploads.Published(value["file"], value["version"], 0, value["mtime"]) if "file" in value else None
         self._chunks.in_use.goes_on(upload, manifest, stored)
         return uploads.Published(
             value["file"], value["version"], value["mode"], value["mtime"], bool(value.get("told_at_close")))
 
-    async def _publish_inspected(self, plain: c.Publish, attempts: int = MAX_INSPECTIONS) -> Any:
-        command: c.Publish | ScreenedPublish = plain
+    async def _publish_inspected(self, plain: c.Publish, request: uploads.Publish,
+                                 attempts: int = MAX_INSPECTIONS) -> Any:
+        command: c.Publish | ScreenedPublish | c.ConditionalPublish = plain
         if self._inspection_runner and (case := self._state.machine.inspection.case_of_publish(plain)):
             command = ScreenedPublish(plain.session, plain.upload, plain.manifest, 0, plain.digest, plain.attrs,
                                       plain.base, plain.goes_on, await self._inspection_runner.verdict(case))
+        if request.condition is not None:
+            verdict = command.verdict if isinstance(command, ScreenedPublish) else None
+            command = c.ConditionalPublish(plain.session, plain.upload, plain.manifest, 0, plain.digest, plain.attrs,
+                                           verdict, request.path, request.condition)
         try:
             return _unless_refused(await self._under_one_placement(
                 plain.upload, plain.manifest, lambda placement: replace(command, placement=placement)))
         except Rejected as refusal:
             if refusal.code != Code.UNINSPECTED or attempts == 1:
                 raise
-        return await self._publish_inspected(plain, attempts - 1)
+        return await self._publish_inspected(plain, request, attempts - 1)
 
     async def _rename_inspected(self, plain: c.Rename, refusal: Rejected) -> None:
         """Repeats a rename with a verdict if it was refused for the lack of one. Otherwise raises the refusal."""

@@ -50,7 +50,7 @@ class InlineUploads:
         reply.after_barrier(self._epoch, lambda: reply.send(answers.prepared(self._machine.inline_uploads, request)))
 
     @handles
-    def _put(self, worker: Worker, request: uploads.PutFile, reply: Responder[uploads.Synced | None]) -> None:
+    def _put(self, worker: Worker, request: uploads.PutFile, reply: Responder[uploads.Synced | int | None]) -> None:
         session, stored, manifest = own_session(worker, request.session), request.stored, EMPTY
         if stored:
             self.check_content(is_encrypted=len(stored) > request.size)
@@ -64,7 +64,10 @@ class InlineUploads:
             reply.send(uploads.Synced(published, value["is_live"]))
 
         command = c.PutFile(session, request.bound_to, manifest, stored, request.digest, request.attrs, request.goes_on)
-        reply.after_commit(self._epoch, command, synced if request.goes_on else None)
+        if request.reports_version and not request.goes_on:
+            reply.after_commit(self._epoch, command, lambda _: reply.send(reply.index))
+        else:
+            reply.after_commit(self._epoch, command, synced if request.goes_on else None)
 
     def check_content(self, *, is_encrypted: bool) -> None:
         """Raises Rejected unless content may go into the Raft log now."""

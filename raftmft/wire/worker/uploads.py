@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from raftmft.core.command import Attrs, Path
-from raftmft.core.fs.commands import UploadTarget
+from raftmft.core.fs.commands import Precondition, UploadTarget
 from raftmft.core.manifest import Manifest
 from raftmft.wire.worker.chunks import Place
 from raftmft.wire.worker.message import Notification, Request, message
@@ -69,7 +69,7 @@ class Checkpoint(Request[None]):
 
 @dataclass(slots=True)
 class Published:
-    """The version that an upload has become. `mode` has no type bits, and `reports_close` is as in Begun."""
+    """The version that an upload has become. `mode` (no type bits) and `reports_close` are set if it goes on."""
 
     file: int
     version: int
@@ -82,7 +82,7 @@ class Published:
 class Publish(Request[Published | None]):
     """Publishes the upload. The worker must have synced its own copies of the chunks.
 
-    With `goes_on` the upload stays open, and the reply describes the version that it continues. Otherwise it is None.
+    With `goes_on` the upload stays open, and continues from the new version. The reply is None if the file is pending.
     """
 
     session: int
@@ -94,6 +94,8 @@ class Publish(Request[Published | None]):
     base: int = 0
     """The version to which the upload only appended, or 0."""
     goes_on: bool = False
+    condition: Precondition | None = None
+    """What must hold at `path`. It excludes `base` and `goes_on`."""
 
 
 @dataclass(slots=True)
@@ -123,10 +125,11 @@ class Synced:
 
 
 @message("fs.put")
-class PutFile(Request[Synced | None]):
-    """Publishes an inline upload. `stored` is its chunk in the stored form, and the reply is None unless it `goes_on`.
+class PutFile(Request[Synced | int | None]):
+    """Publishes an inline upload. `stored` is its chunk in the stored form.
 
-    After a refusal, nothing has happened, and the upload can be registered.
+    The reply is a Synced if it `goes_on`, the new version with `reports_version`, and otherwise None. After a
+    refusal, nothing has happened, and the upload can be registered.
     """
 
     session: int
@@ -137,6 +140,7 @@ class PutFile(Request[Synced | None]):
     digest: str
     attrs: Attrs
     goes_on: bool
+    reports_version: bool = False
 
 
 @dataclass(slots=True)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from raftmft.core.audit.kinds import Failure
+from raftmft.core.fs.opens import IN_ARCHIVE
 from raftmft.node.transfers.indexing.failures import ENDING, REPORT, Failures
 from raftmft.node.transfers.indexing.sessions import MAX_OPEN, bounded
 from raftmft.node.transfers.indexing.values import DOWNLOAD, OK
@@ -70,7 +71,7 @@ class Downloads:
             self._join_parts(record, interrupted[0])
             return
         read = self._close(record)
-        if not read.is_download or record.outcome == "checksum":
+        if not read.is_download or record.outcome in ("checksum", IN_ARCHIVE):  # an archive's end has another record
             return
         row = record._replace(size=record.size if read.size is None else read.size)
         columns = {"upload": read.upload, "took_records": record.no - read.no, "took_ms": record.time - read.time}

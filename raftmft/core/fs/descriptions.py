@@ -1,0 +1,100 @@
+"""Describes a path for protocols that transfer whole files: what is published there, and what the user may do with it.
+
+Unlike STAT, a description never shows a partial upload, a pending file or a tombstone as if it were the file.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from raftmft.core.command import Path
+from raftmft.core.fs import preconditions
+from raftmft.core.fs.commands import Precondition
+from raftmft.core.fs.namespace import DIRECTORY, FILE, Entry, Namespace, Resolved, not_found
+from raftmft.core.fs.partials import Partials
+from raftmft.core.identity.access.permissions import Principal, reader, visitor_refused, writer
+from raftmft.core.identity.access.rights import LIST, OVERWRITE, READ, WRITE, need
+from raftmft.core.manifest import MAX_FILE_SIZE
+from raftmft.core.outcome import Code, Rejection
+from raftmft.core.state import Refuse, State
+
+
+class Description(NamedTuple):
+    """`path` has its links resolved. `entry` is None if nothing is published there, or if a drop box hides it."""
+
+    path: Path
+    entry: Entry | None
+    digest: str
+    rights: int
+
+
+class Descriptions:
+    """Answers queries, and changes nothing. All methods raise Refuse."""
+
+    def __init__(self, state: State, namespace: Namespace, partials: Partials) -> None:
+        self._state, self._namespace, self._partials = state, namespace, partials
+
+    def describe(self, session: int, path: Path, *, follow: bool = True) -> Description:
+        """Returns the description of a path, whose last name need not exist."""
+        principal = reader(self._state, session, self._namespace.visitors.check_link)
+        resolved, entry = self._look(principal, path, follow=follow)
+        content = self._namespace.content(resolved.inode) if entry is not None else None
+        return Description(resolved.path, entry, content[2] if content else "", self._rights(principal, resolved))
+
+    def for_reading(self, session: int, path: Path) -> Description:
+        """Like `describe`, but refuses unless the user may download the file or list the directory."""
+        found = self.describe(session, path)
+        need(found.rights, LIST if found.entry is not None and found.entry["kind"] == "dir" else READ)
+        if found.entry is None:
+            raise not_found(path)
+        return found
+
+    def space_for_upload(self, session: int, path: Path, size: int, condition: Precondition | None) -> int:
+        """Checks an upload's precondition and size in advance, and returns the largest size that the quota allows.
+
+        Rights are left to the open, whose refusal takes precedence. Everything is checked again at the publication.
+        """
+        visitors = self._namespace.visitors
+        principal = writer(self._state, session, visitors.check_upload)
+        if principal.is_visitor:
+            if condition is not None:
+                raise visitor_refused()
+            path = visitors.free_path(principal, path)
+        resolved, entry = self._look(principal, path, follow=True)
+        if resolved.kind == DIRECTORY or not resolved.rights & (WRITE | OVERWRITE):
+            return MAX_FILE_SIZE
+        profile = self._namespace.profiles.of(principal.user)
+        profile.check_name(resolved.name)
+        profile.check_size(size)
+        if size > MAX_FILE_SIZE:
+            raise Refuse(Code.LIMIT, f"File too large: at most {MAX_FILE_SIZE} bytes")
+        partial = self._partials.get(principal.uid, resolved.parent, resolved.name)
+        freed = entry["size"] if entry is not None else partial.size if partial is not None else 0
+        quota = self._namespace.quota(principal, resolved.tree)
+        quota.check(size - freed, int(resolved.kind != FILE))
+        if condition is not None:
+            preconditions.check(condition, entry)
+        return int(max(0, quota.quota_bytes - quota.used_bytes) + freed) if quota.quota_bytes else MAX_FILE_SIZE
+
+    def _look(self, principal: Principal, path: Path, *, follow: bool) -> tuple[Resolved, Entry | None]:
+        looked = (self._namespace.visitors.look(principal, path, follow=follow) if principal.is_visitor
+                  else self._namespace.look(principal.user, path, follow=follow))
+        if isinstance(looked, Rejection):
+            raise Refuse(looked.code, looked.text)
+        entry = looked["entry"]
+        # The resolved path has no links left. To the visitor of a request link, it does not reveal any.
+        return (self._namespace.find(principal.user, tuple(looked["path"]), follow=False),
+                None if entry is None or entry.get("partial") else entry)
+
+    def _rights(self, principal: Principal, resolved: Resolved) -> int:
+        """Returns the rights that are in effect. A directory that leads to a grant can be listed, to show that way."""
+        view, rights = self._namespace.view(principal.user), resolved.rule.rights
+        if resolved.path in view.above_mounts:  # elsewhere, a missing directory is created by the first change in it
+            rights = resolved.rights
+        for name in view.ways.get(resolved.path, ()) if resolved.kind == DIRECTORY else ():
+            below = (*resolved.path, name)
+            if below in view.open_ways or view.rule(below).rights:
+                rights |= LIST
+        if principal.is_visitor:
+            rights &= self._namespace.visitors.rights_of(principal)
+        return rights & (LIST | READ) if principal.read_only else rights

@@ -1,0 +1,37 @@
+"""The results of a user's queries about the trash and previous versions (user_trash.py), which workers receive."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from raftmft.core.command import Path
+from raftmft.core.manifest import Manifest
+
+Position = tuple[int, int]
+"""A place in the trash: the `gone_ms` and the version of a row."""
+
+
+class KeptItem(NamedTuple):
+    """A previous version or a deleted file, as its user sees it.
+
+    `time_ms` is when it was replaced or deleted. `expires_ms` is when it can be purged, or None for a version that is
+    kept as long as its file exists. `is_name_taken` is set if something exists at `path` now.
+    """
+
+    version: int
+    path: Path
+    size: int
+    mtime: int
+    time_ms: int
+    expires_ms: int | None
+    is_name_taken: bool
+
+
+class KeptContent(NamedTuple):
+    """What a restore needs. `path` is the current path of a version's file, or the former path of a deleted file."""
+
+    path: Path
+    content: Manifest
+    digest: str
+    mode: int
+    mtime: int

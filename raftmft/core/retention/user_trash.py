@@ -1,0 +1,142 @@
+"""Shows users their own trash and previous versions, and lets them restore those. Requires feature level 11.
+
+A user sees kept content only if its path is in the user's present view, with the rights to list and to read. It does
+not matter who deleted it, or which rights the user had at that time. A previous version must be visible both at the
+path that it had and at the current path of its file.
+
+A restore is an ordinary upload that takes its content from CopyKept instead of from the client. Rights, quotas, name
+and size limits, legal holds, inspection and rules therefore apply as to any other upload.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Iterator
+from itertools import islice
+from typing import Any
+
+from raftmft.core.audit.log import AuditWriter
+from raftmft.core.command import Handlers, Path
+from raftmft.core.fs.commands import CopyKept
+from raftmft.core.fs.namespace import FILE, Namespace
+from raftmft.core.fs.uploads import Uploads
+from raftmft.core.identity.access.permissions import reader, writer
+from raftmft.core.identity.access.rights import LIST, READ, need
+from raftmft.core.identity.access.views import View
+from raftmft.core.manifest import Manifest
+from raftmft.core.names import MAX_PATH_BYTES, bytes_of, path_text
+from raftmft.core.outcome import Code
+from raftmft.core.retention.kept_items import KeptContent, KeptItem, Position
+from raftmft.core.state import Refuse, State
+
+MAX_SCANNED = 1000
+"""Limits the rows that one query of the trash examines. In a shared folder, most of them may be invisible."""
+MAX_PAGE_ITEMS = 100
+MAX_LISTED_VERSIONS = 200
+_START: Position = (1 << 62, 0)
+
+
+class UserTrash:
+    """Answers the queries of a session, which raise Refuse, and applies CopyKept."""
+
+    def __init__(self, state: State, namespace: Namespace, uploads: Uploads, audit: AuditWriter) -> None:
+        self._state, self._namespace, self._uploads, self._audit = state, namespace, uploads, audit
+        self._policies = namespace.gate.policies
+        self._rows = self._policies.rows
+        self.handlers: Handlers = {CopyKept: self._copy}
+
+    def trash(self, session: int, after: Position | None, limit: int) -> tuple[list[KeptItem], Position | None]:
+        """Returns trash, newest first, and the position from which to continue, or None at the end.
+
+        The page may be empty although more follows. A file that is back at its path is omitted.
+        """
+        view = self._view(session)
+        trees = sorted(tree for tree in {mount.tree for mount in view.mounts.values()} if self._policies.get(tree))
+        rows = heapq.merge(*(self._trash_of(tree, after or _START) for tree in trees), reverse=True)
+        items: list[KeptItem] = []
+        for count, (gone_ms, version, tree, text) in enumerate(islice(rows, MAX_SCANNED), 1):
+            if (path := self._visible(view, tree, text)) is not None and not self._is_back(view, path, version):
+                items.append(self._item(view, version, path))
+            if count == MAX_SCANNED or len(items) >= min(limit, MAX_PAGE_ITEMS):
+                return items, (gone_ms, version)
+        return items, None
+
+    def versions(self, session: int, path: Path) -> list[KeptItem]:
+        """Returns what a file contained before, newest first. That includes deleted files that had the same path."""
+        view = self._view(session)
+        resolved = self._namespace.find(view, path)
+        need(resolved.rights, LIST | READ)
+        mount = resolved.rule.mount
+        inside = path_text(mount.below + resolved.path[len(mount.at):])
+        rows = self._rows(
+            "SELECT at, version, tree, path FROM (SELECT * FROM kept WHERE tree = ?1 AND path = ?2 AND +file = 0 "
+            "ORDER BY at DESC LIMIT ?4) UNION SELECT at, version, tree, path FROM kept WHERE file = ?3 AND file > 0 "
+            "ORDER BY 1 DESC, 2 DESC LIMIT ?4", mount.tree, inside, resolved.inode, MAX_LISTED_VERSIONS)
+        return [self._item(view, version, resolved.path) for _, version, tree, text in rows
+                if self._visible(view, tree, text) is not None]
+
+    def find(self, session: int, version: int) -> KeptContent:
+        """Returns kept content. The refusal is the same whether it does not exist or the user may not see it."""
+        view = self._view(session)
+        for tree, text, file, mode, mtime, digest, *content in self._rows(
+                "SELECT tree, path, file, mode, mtime, digest, size, depth, ids FROM kept WHERE version = ?", version):
+            path = self._visible(view, tree, text)
+            if path is not None and file:
+                path = self._visible(view, tree, path_text(self._namespace.gate.path_of(file)))
+            if path is not None:
+                return KeptContent(path, Manifest(*content), digest, mode, mtime)
+        raise Refuse(Code.NOT_FOUND, "there is no such file in the trash, and no such version")
+
+    # --- apply ---------------------------------------------------------------------------------------------------
+    def _copy(self, command: CopyKept) -> dict[str, Any]:
+        who = writer(self._state, command.session)
+        upload = self._uploads.live(command.upload, who.session)
+        kept = self.find(command.session, command.version)
+        if kept.content != command.content:
+            raise Refuse(Code.CONFLICT, "the kept version has changed meanwhile; try again")
+        self._uploads.add_source(upload.id, 0, self._state.index, kept.content)
+        self._audit.record("copy", user=who.user, path=path_text(kept.path), member=who.member, address=who.address,
+                           target=self._namespace.place(who.user, upload.parent, upload.name).text,
+                           session=who.session, size=kept.content.size, digest=kept.digest,
+                           outcome=f"ok, to restore version {command.version}")
+        return {}
+
+    # --- helpers -------------------------------------------------------------------------------------------------
+    def _view(self, session: int) -> View:
+        return self._namespace.view(reader(self._state, session).user)
+
+    def _trash_of(self, tree: int, after: Position) -> Iterator[tuple[int, int, int, str]]:
+        """Yields a tree's trash, newest first. It reads few rows at a time, because a view can have many trees."""
+        count = 8
+        while rows := self._rows(
+                "SELECT gone_ms, version, tree, path FROM kept WHERE tree = ? AND file = 0 AND "
+                "(gone_ms, version) < (?, ?) ORDER BY gone_ms DESC, version DESC LIMIT ?", tree, *after, count):
+            yield from rows
+            after, count = rows[-1][:2], 2 * count
+
+    def _visible(self, view: View, tree: int, text: str) -> Path | None:
+        """Returns the first path in the view at which the user may list and read a tree's path, or None."""
+        root = next((mount.root for mount in view.mounts.values() if mount.tree == tree), None)
+        raw = bytes_of(text)
+        if root is None or len(raw) > MAX_PATH_BYTES:  # the beginning of a longer path was cut off
+            return None
+        return next((path for path in view.paths(root, tuple(raw.split(b"/")[1:]))
+                     if view.rule(path).rights & (LIST | READ) == LIST | READ and path not in view.mounts), None)
+
+    def _inode_at(self, view: View, path: Path) -> int:
+        try:
+            return self._namespace.find(view, path, follow=False).inode
+        except Refuse:
+            return 0
+
+    def _is_back(self, view: View, path: Path, version: int) -> bool:
+        return bool(self._rows("SELECT 1 FROM kept k JOIN inodes i USING (size, ids, mtime) WHERE k.version = ? AND "
+                               "i.id = ? AND i.kind = ?", version, self._inode_at(view, path), FILE))
+
+    def _item(self, view: View, version: int, path: Path) -> KeptItem:
+        ((tree, file, size, mtime, time_ms, gone_at_ms),) = self._rows(
+            "SELECT tree, file, size, mtime, time_ms, stamp_ms + gone_ms - clock_ms FROM kept, retention "
+            "WHERE version = ?", version)
+        policy = self._policies.get(tree)
+        expires_ms = None if file or policy is None else gone_at_ms + policy.trash_ms
+        return KeptItem(version, path, size, mtime, time_ms, expires_ms, bool(self._inode_at(view, path)))

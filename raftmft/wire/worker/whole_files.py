@@ -1,0 +1,107 @@
+"""The requests of protocols that transfer whole files: descriptions, conditional changes, archives and the trash."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from raftmft.core.command import Path
+from raftmft.core.fs.commands import ArchivedFile, Precondition
+from raftmft.core.manifest import Manifest
+from raftmft.core.retention.kept_items import KeptContent, KeptItem, Position
+from raftmft.wire.worker.message import Request, message
+from raftmft.wire.worker.names import Entry
+
+
+@dataclass(slots=True)
+class Described:
+    """What is published at a path, and the user's rights there."""
+
+    path: Path
+    """The path with its links resolved."""
+    entry: Entry | None
+    digest: str
+    """The BLAKE3 digest of a file in hex, or "" if it is not known."""
+    rights: int
+    pending: Entry | None
+    """The user's own upload to this path, while it awaits inspection."""
+
+
+@message("fs.describe")
+class Describe(Request[Described]):
+    """Describes a path. With `to_read`, it is refused unless the user may download the file or list the directory."""
+
+    session: int
+    path: Path
+    follow: bool = True
+    to_read: bool = False
+
+
+@message("fs.check_upload")
+class CheckUpload(Request[int]):
+    """Refuses an upload of `size` bytes that could not be published. Returns the largest size that the quota allows."""
+
+    session: int
+    path: Path
+    size: int
+    condition: Precondition | None
+
+
+@message("fs.remove_if")
+class RemoveIf(Request[list[int]]):
+    """Like Remove, if the condition holds."""
+
+    session: int
+    path: Path
+    condition: Precondition
+
+
+@message("read.archive_end")
+class EndArchive(Request[None]):
+    """Records whether the archive with these files has reached the client."""
+
+    session: int
+    files: tuple[ArchivedFile, ...]
+    is_delivered: bool
+
+
+@dataclass(slots=True)
+class TrashPage:
+    """A part of the trash, and the position after which the next part begins, or None at the end."""
+
+    items: list[KeptItem]
+    next: Position | None
+
+
+@message("kept.trash")
+class ListTrash(Request[TrashPage]):
+    """Returns up to `limit` of the deleted files that the user may see. The page may be empty although more follow."""
+
+    session: int
+    after: Position | None
+    limit: int
+
+
+@message("kept.versions")
+class ListVersions(Request[list[KeptItem]]):
+    """Returns the previous versions of a file."""
+
+    session: int
+    path: Path
+
+
+@message("kept.find")
+class FindKept(Request[KeptContent]):
+    """Returns a deleted file or previous version that the user may see."""
+
+    session: int
+    version: int
+
+
+@message("kept.copy")
+class CopyFromKept(Request[None]):
+    """Allows an upload to share the chunks of a deleted file or previous version."""
+
+    session: int
+    upload: int
+    version: int
+    content: Manifest
