@@ -108,6 +108,15 @@ class ReadFile:
                 raise
         return pieces
 
+    async def load(self, offset: int) -> None:
+        """Loads the chunk at an offset without counting it as sent. Raises like `read`."""
+        try:
+            if self.content.peek(offset // CHUNK_SIZE) is None:
+                await self.content.chunk(offset // CHUNK_SIZE)
+        except RaftmftError:
+            self.is_ok = False
+            raise
+
     def pin(self) -> None:
         """Keeps the version open until `unpin`, even if the handle is closed."""
         self._users += 1
@@ -152,6 +161,10 @@ class WriteHandle:
 
 class InlineHandle:
     """A handle on an inline upload (inline.py). Once the upload is registered, `ordinary` takes its place."""
+
+    reports_version = False
+    published_version = 0
+    """The version that a commit has published. It is set only with `reports_version`."""
 
     def __init__(self, target: UploadTarget, path: Path, max_size: int, *, readable: bool) -> None:
         self.target, self.path, self.max_size, self.readable = target, path, max_size, readable

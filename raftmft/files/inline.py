@@ -165,8 +165,12 @@ class InlineUploads:
         data = handle.data
         synced = await self._lookup.ask(PutFile(
             self._user.id, handle.path, handle.target, len(data), self._registry.stored_form(data) if data else b"",
-            blake3(data).hexdigest(), Attrs(**handle.attrs), goes_on))
-        if synced is not None:
+            blake3(data).hexdigest(), Attrs(**handle.attrs), goes_on, handle.reports_version))
+        if synced is None:
+            return
+        if isinstance(synced, int):
+            handle.published_version = synced
+        else:
             handle.continue_from(synced.published)
             if synced.is_live:
                 await self._replace(handle, synced.published.version, synced.published.file,

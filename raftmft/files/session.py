@@ -108,7 +108,7 @@ class FileSession:
     """The file operations of one channel of a login."""
 
     def __init__(self, services: FileServices, user: UserSession) -> None:
-        self.user = user
+        self.user, self.keeps_partials = user, True
         self._services, self._traffic = services, services.traffic
         self._up, self._down = services.pacer.paces(user.id)
         self._handles = OpenHandles(user)
@@ -311,6 +311,8 @@ class FileSession:
         services = self._services
         upload = Upload(services.link, services.writer, services.reader, self.user.budget, self.user.id, begun,
                         path=path, window=services.window_chunks, is_append=is_append, is_truncated=is_truncated)
+        if not self.keeps_partials:
+            upload.checkpoints.disable()
         self.user.opened(upload)
         return upload
 
@@ -442,13 +444,13 @@ class FileSession:
         return handle.unpin
 
     # --- ending --------------------------------------------------------------------------------------------------
-    def try_commit(self, handle: Handle) -> bool:
+    def try_commit(self, handle: Handle, ending: str = downloads.CLOSED) -> bool:
         """Records a download as closed. Returns False, having done nothing, for any other handle."""
         if type(handle) is not ReadFile:
             return False
         self.count_request()
         self._handles.remove(handle)
-        handle.close(downloads.CLOSED)
+        handle.close(ending)
         self._count(handle, OK)
         return True
 
@@ -534,6 +536,10 @@ class FileSession:
         """Returns the session's internals, for other modules of the file layer."""
         return SessionParts(self._lookup, self._handles, self._failures, self._services.inline, self._traffic, self._up,
                             self._begin, self._new_upload)
+
+    async def upload_of(self, handle: Handle) -> Upload:
+        """Returns the upload of a handle, which is registered if it was inline. For other modules of the file layer."""
+        return writable(await self._ordinary(handle))
 
     def _begin(self) -> None:
         self._ids.begin()

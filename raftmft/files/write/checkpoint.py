@@ -76,6 +76,10 @@ class Checkpoints:
         """The length of the last committed checkpoint, or of the content that the upload began with."""
         return self._done
 
+    def disable(self) -> None:
+        """Prevents all checkpoints, so that no partial upload can remain. Call it before the first write."""
+        self._is_kept = False
+
     def written(self) -> None:
         """Records that bytes were written or the size has changed."""
         if self._written_at is None and self._is_kept:

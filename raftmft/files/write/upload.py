@@ -21,6 +21,7 @@ import logging
 import time
 
 from raftmft.core.command import Attrs
+from raftmft.core.fs.commands import Precondition
 from raftmft.core.manifest import CHUNK_SIZE, Manifest, chunk_count
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
@@ -83,6 +84,10 @@ class Upload:
         self.slots: dict[int, Slot] = {}
         self._digest = StreamDigest(is_possible=not self.size)
         self._published: Manifest | None = None
+        self.condition: Precondition | None = None
+        """What must hold at `path` when the upload is committed."""
+        self.published_version = 0
+        """The version that a commit has published, or 0 if the file awaits inspection."""
         self.saves = Saves(writer, self.table, budget, self.id, window, self._saved)
         self.checkpoints = Checkpoints(self, is_kept=not self.file)
 
@@ -327,9 +332,12 @@ class Upload:
         await asyncio.gather(self.writer.sync(), self.saves.acknowledged())
         request = Publish(
             self.session, self.id, self.path, manifest, self._copied_digest or digest.hex(chunk_count(self.size)),
-            Attrs(**self.attrs), base=self.version if self.appended_from is not None else 0, goes_on=goes_on)
+            Attrs(**self.attrs), base=self.version if self.appended_from is not None else 0, goes_on=goes_on,
+            condition=self.condition)
         published = await self.link.request(request, self._operation_id)
-        if published is not None:
+        if published is not None and not goes_on:
+            self.published_version = published.version
+        elif published is not None:
             self._published, self.reports_close = manifest, published.reports_close
             self._goes_on(manifest, published.file, published.version, self.mode & ~MODE_BITS | published.mode,
                           published.mtime)

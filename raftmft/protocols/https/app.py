@@ -8,6 +8,7 @@ from raftmft.files.errors import FILE_ERRORS
 from raftmft.protocols.host import Host
 from raftmft.protocols.https import account, api_keys, branding, openapi, pages
 from raftmft.protocols.https.errors import http_error
+from raftmft.protocols.https.files import routes as file_routes
 from raftmft.protocols.https.http.messages import Request, Response, json_response
 from raftmft.protocols.https.http.routing import Route, Router
 from raftmft.protocols.https.site import Site
@@ -20,6 +21,7 @@ def all_routes(site: Site) -> list[Route]:
         *tus.routes(site),
         *account.routes(site),
         *api_keys.routes(site),
+        *file_routes.routes(site),
         *pages.routes(),
         *branding.routes(site),
     ]

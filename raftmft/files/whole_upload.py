@@ -1,0 +1,115 @@
+"""Uploads that are published completely or not at all, and never leave a partial upload.
+
+Such an upload has no checkpoints, which is where other uploads meet their quota. It asks for the free space instead,
+before its first byte and again whenever it outgrows the answer.
+"""
+
+from __future__ import annotations
+
+from types import TracebackType
+from typing import NamedTuple
+
+from raftmft.core.fs.commands import Precondition
+from raftmft.core.fs.inline_uploads import MAX_INLINE_BYTES
+from raftmft.core.retention.kept_items import KeptContent
+from raftmft.errors import RaftmftError
+from raftmft.files.attrs import FileAttrs
+from raftmft.files.errors import FILE_ERRORS
+from raftmft.files.handles import REPLACE, Handle, InlineHandle, WriteHandle
+from raftmft.files.session import FileSession
+from raftmft.files.write.saves import SessionOver
+from raftmft.files.write.upload import Upload
+from raftmft.wire.worker.failures import UPLOAD
+from raftmft.wire.worker.whole_files import CheckUpload, CopyFromKept
+
+
+class Stored(NamedTuple):
+    """A committed upload. `version` is 0 if the file awaits inspection. `is_new` is as of the upload's beginning."""
+
+    version: int
+    size: int
+    is_new: bool
+
+
+class WholeUpload:
+    """An asynchronous context manager. Leaving it without a successful `commit` discards the upload.
+
+    `size` is the announced size in bytes, or None. With `is_checked_first`, even a small upload is refused before its
+    first byte if it exceeds a limit. All methods raise one of FILE_ERRORS, and report it for the audit log.
+    """
+
+    _handle: Handle
+
+    def __init__(self, files: FileSession, path: bytes, size: int | None, condition: Precondition | None = None, *,
+                 mode: int | None = None, is_checked_first: bool = False) -> None:
+        self._files, self._path, self._condition, self._mode = files, path, condition, mode
+        parts = files.parts()
+        self._lookup, self._failures = parts.lookup, parts.failures
+        self._announced = size or 0
+        self._is_checked_first = is_checked_first or condition is not None or self._announced > MAX_INLINE_BYTES
+        self._space_bytes = MAX_INLINE_BYTES
+        self._size = 0
+        self._is_open = False
+
+    async def __aenter__(self) -> WholeUpload:
+        files = self._files
+        if self._is_checked_first:
+            try:
+                await self._check(self._announced, self._condition)
+            except FILE_ERRORS as error:
+                await self._failures.report(UPLOAD, self._path, error)
+                raise
+        files.keeps_partials = False
+        self._handle = await files.open_write(self._path, REPLACE, self._mode)
+        self._is_open = True
+        return self
+
+    async def __aexit__(self, _: object, error: BaseException | None, __: TracebackType | None) -> None:
+        if self._is_open:
+            if (upload := self._ordinary()) is not None:  # the report names this cause, and nothing more is stored
+                upload.saves.poison(error if isinstance(error, RaftmftError) else SessionOver("the upload was cut"))
+            await self._files.suspend(self._handle)
+
+    async def write(self, data: memoryview) -> None:
+        """Appends at most MAX_DATA bytes."""
+        offset = self._size
+        self._size += len(data)
+        if self._size > self._space_bytes:
+            await self._files.upload_of(self._handle)
+            await self._check(self._size, None)
+        if not self._files.try_write(self._handle, offset, data):
+            await self._files.write(self._handle, offset, data)
+
+    async def copy_from(self, source: Handle) -> None:
+        """Gives the empty upload the content of an open file, without moving any bytes."""
+        await self._files.copy(source, 0, 0, self._handle, 0)
+
+    async def copy_from_kept(self, version: int, kept: KeptContent) -> None:
+        """Gives the empty upload the content of a deleted file or a previous version."""
+        upload = await self._files.upload_of(self._handle)
+        await self._lookup.ask(CopyFromKept(upload.session, upload.id, version, kept.content))
+        upload.adopt(kept.content, kept.digest)
+
+    async def commit(self, mtime: int | None = None) -> Stored:
+        """Publishes the file if the precondition still holds. When this returns, the file is durable."""
+        files, handle = self._files, self._handle
+        if mtime is not None:
+            await files.set_attrs_of(handle, FileAttrs(atime=mtime, mtime=mtime))
+        if self._condition is not None:
+            (await files.upload_of(handle)).condition = self._condition
+        if isinstance(handle, InlineHandle):
+            handle.reports_version = True
+        self._is_open = False
+        await files.commit(handle)
+        if (upload := self._ordinary()) is not None:
+            return Stored(upload.published_version, upload.size, not upload.file)
+        assert isinstance(handle, InlineHandle)
+        return Stored(handle.published_version, handle.size, not handle.target.file)
+
+    async def _check(self, size: int, condition: Precondition | None) -> None:
+        path = await self._lookup.resolve(self._path)
+        self._space_bytes = await self._lookup.ask(CheckUpload(self._files.user.id, path, size, condition))
+
+    def _ordinary(self) -> Upload | None:
+        handle = self._handle.ordinary if isinstance(self._handle, InlineHandle) else self._handle
+        return handle.upload if isinstance(handle, WriteHandle) else None

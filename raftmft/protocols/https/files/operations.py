@@ -1,0 +1,130 @@
+"""Describes the routes of the file API in OpenAPI. The routes of a link reuse these descriptions."""
+
+from __future__ import annotations
+
+from raftmft.core.identity.access.rights import WORDS
+from raftmft.protocols.https.files import listings, retention
+from raftmft.protocols.https.files.changes import ACTIONS
+from raftmft.protocols.https.files.formats import LATEST_TIME_S
+from raftmft.protocols.https.files.zips import FORM_TYPE
+from raftmft.protocols.https.openapi import (
+    BINARY,
+    BOOLEAN,
+    INTEGER,
+    TEXT,
+    TIME,
+    Json,
+    answer,
+    array_of,
+    nullable,
+    object_of,
+    operation,
+    parameter,
+)
+
+_OCTETS = "application/octet-stream"
+_TYPE: Json = {"type": "string", "enum": ["file", "directory", "link"]}
+_RIGHTS = array_of({"type": "string", "enum": list(WORDS)})
+_SHOWN: Json = {**TEXT, "description": "For display. Bytes that are not UTF-8 are replaced."}
+_HREF: Json = {**TEXT, "description": "The address, percent-encoded. It is exact for any name."}
+_NEXT: Json = {**nullable(TEXT), "description": "The value of `after` for the next page, or null on the last page."}
+_LISTING = object_of(path=_SHOWN, rights=_RIGHTS, next=_NEXT, entries=array_of(
+    object_of(name=_SHOWN, href=_HREF, type=_TYPE, size=INTEGER, modified=TIME)))
+_PENDING: Json = {**BOOLEAN, "description": "Whether the upload awaits inspection."}
+_DESCRIPTION = object_of(path=_SHOWN, href=_HREF, type=_TYPE, size=INTEGER, modified=TIME, rights=_RIGHTS,
+                         pending=_PENDING, etag=nullable(TEXT), blake3=nullable(TEXT))
+_CREATED = object_of(path=_SHOWN, href=_HREF, pending=_PENDING)
+
+_PATH = parameter("path", "path", "The path in the user's view. Its slashes are not encoded.",
+                  {**TEXT, "examples": ["report.csv"]})
+_ID = parameter("id", "path", "The id from the list.", {**TEXT, "pattern": f"^{retention.ID_PATTERN}$"})
+_TO = parameter("to", "query", "The full path of the target.")
+_PRECONDITIONS = [
+    parameter("If-Match", "header", "`*`, or entity tags of which the file must have one."),
+    parameter("If-None-Match", "header", "`*` if the file must not exist, or entity tags that it must not have."),
+    parameter("If-Unmodified-Since", "header", "An HTTP date.")]
+_UNMET = "A precondition does not hold."
+_STORED: dict[int, Json | str] = {
+    201: answer("The file was created. `ETag` has its entity tag.", _CREATED),
+    202: answer("The file is stored and awaits inspection. It is published if the inspection accepts it.", _CREATED),
+    204: "The file was replaced. `ETag` has its entity tag.",
+    409: "The target exists or is a directory, or another change interfered.",
+    413: "The file exceeds the user's size limit.", 422: "Inspection has rejected the file.",
+    507: "A quota is used up, or the cluster has no space."}
+
+
+def _flag(name: str, description: str) -> Json:
+    return {**parameter(name, "query", f"{description} The value may be omitted.", BOOLEAN), "allowEmptyValue": True}
+
+
+def _paging(default: int, most: int, cursor_pattern: str) -> list[Json]:
+    return [parameter("after", "query", "`next` of the previous page.", {**TEXT, "pattern": f"^{cursor_pattern}$"}),
+            parameter("limit", "query", "The size of a page.",
+                      {**INTEGER, "minimum": 1, "maximum": most, "default": default})]
+
+
+_OVERWRITE = _flag("overwrite", "Replaces a file at the target.")
+_READING = [_PATH, _flag("stat", "Describes the path instead."),
+            *_paging(listings.DEFAULT_LIMIT, listings.MAX_LIMIT, listings.CURSOR_PATTERN), *_PRECONDITIONS,
+            parameter("If-Modified-Since", "header", "An HTTP date.")]
+_NOT_SENT = {304: "The client has the current version.", 412: _UNMET}
+
+GET = operation(
+    "Download a file, list a directory, or describe a path",
+    {200: {"description": "A file's content, a page of a directory in byte order, or with `stat` a description.",
+           "content": {_OCTETS: {"schema": BINARY},
+                       "application/json": {"schema": {"oneOf": [_LISTING, _DESCRIPTION]}}}},
+     206: answer("The range that was asked for.", BINARY, _OCTETS), **_NOT_SENT, 416: "The range is outside the file."},
+    parameters=[*_READING, parameter("Range", "header", "One range of bytes, such as `bytes=1000-`."),
+                parameter("If-Range", "header", "The entity tag for which `Range` applies.")], tags=["files"])
+HEAD = operation("Get a file's size, entity tag and modification time without downloading it",
+                 {200: "The headers of the GET.", **_NOT_SENT}, parameters=_READING, tags=["files"])
+HEAD["responses"] = {status: answer(one["description"]) for status, one in HEAD["responses"].items()}
+PUT = operation(
+    "Upload a file, completely or not at all", {**_STORED, 412: _UNMET, 415: "The body has a Content-Encoding."},
+    parameters=[_PATH, _flag("parents", "Creates missing directories."),
+                parameter("mtime", "query", "The modification time, in seconds since 1970.",
+                          {**INTEGER, "minimum": 0, "maximum": LATEST_TIME_S}), *_PRECONDITIONS],
+    body={"content": {_OCTETS: {"schema": BINARY}}}, tags=["files"])
+DELETE = operation(
+    "Delete a file, a link or a directory",
+    {204: "It was deleted.", 409: "The directory is not empty, or has to stay.", 412: _UNMET},
+    parameters=[_PATH, _flag("recursive", "Deletes a directory with everything in it."), *_PRECONDITIONS],
+    tags=["files"])
+POST = operation(
+    "Create a directory, move, or copy a file",
+    {**_STORED, 201: answer("The directory or the target was created.", _CREATED),
+     204: "A copy has replaced a file, or with `parents` the directory already exists."},
+    parameters=[_PATH, parameter("action", "query", "What to do.", {**TEXT, "enum": list(ACTIONS)}, is_required=True),
+                _TO, _OVERWRITE, _flag("parents", "With `mkdir`, also creates the directories above.")], tags=["files"])
+
+_ZIP: dict[int, Json | str] = {200: answer("The archive.", BINARY, "application/zip"),
+                               413: "The archive would have too many entries."}
+_ZIP_FIELDS = {"dir": ("The directory. The default is the top directory.", TEXT),
+               "name": ("The entries of `dir` to include. The default is all of them.", array_of(TEXT))}
+GET_ZIP = operation("Download files and directories as a zip archive", _ZIP, tags=["files"],
+                    parameters=[parameter(name, "query", *field) for name, field in _ZIP_FIELDS.items()])
+POST_ZIP = operation(
+    "Download a zip archive of more names than fit into an address", {**_ZIP, 415: "The body is not a form."},
+    body={"content": {FORM_TYPE: {"schema": {"type": "object", "properties": {
+        name: {**schema, "description": text} for name, (text, schema) in _ZIP_FIELDS.items()}}}}}, tags=["files"])
+SPACE = operation(
+    "Get the quota and the free space in bytes",
+    {200: answer("Where no quota applies, these are the cluster's.", object_of(total=INTEGER, free=INTEGER))},
+    parameters=[parameter("path", "query", "A path in the home or folder.")], tags=["files"])
+
+TRASH = operation(
+    "List the deleted files in the user's view, newest first",
+    {200: answer("A page, which may be short although `next` is set.", object_of(next=_NEXT, items=array_of(object_of(
+        id=TEXT, path=_SHOWN, href=_HREF, type=_TYPE, size=INTEGER, modified=TIME, deleted=TIME, expires=TIME,
+        name_taken=BOOLEAN))))},
+    parameters=_paging(retention.DEFAULT_LIMIT, retention.MAX_LIMIT, retention.CURSOR_PATTERN), tags=["trash"])
+RESTORE_DELETED = operation("Restore a deleted file, by default at its former path", _STORED,
+                            parameters=[_ID, _TO, _OVERWRITE], tags=["trash"])
+VERSIONS = operation(
+    "List the previous versions of a file, newest first",
+    {200: answer("The versions.", object_of(versions=array_of(
+        object_of(id=TEXT, size=INTEGER, modified=TIME, replaced=TIME))))},
+    parameters=[parameter("path", "query", "The path of the file.", is_required=True)], tags=["trash"])
+RESTORE_VERSION = operation("Restore a previous version, by default over its file", _STORED,
+                            parameters=[_ID, _TO, _OVERWRITE], tags=["trash"])

@@ -1,0 +1,39 @@
+"""The routes of the file API, for a user's whole view."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+from raftmft.protocols.https.files import changes, downloads, operations, retention, zips
+from raftmft.protocols.https.http.messages import Request, Response
+from raftmft.protocols.https.http.routing import Handler, Route
+from raftmft.protocols.https.scope import Scope
+from raftmft.protocols.https.site import Site
+
+ScopedHandler = Callable[[Request, Scope], Awaitable[Response | None]]
+
+
+def routes(site: Site) -> list[Route]:
+    """Returns the routes. Each authenticates its request first."""
+    def served(handler: ScopedHandler, *, changes_nothing: bool = False) -> Handler:
+        async def serve(request: Request) -> Response | None:
+            request.is_safe |= changes_nothing
+            return await site.access.serve(request, lambda files: handler(request, Scope(files)))
+
+        return serve
+
+    return [
+        Route("GET", "/files{path}", served(downloads.get), operations.GET),
+        Route("HEAD", "/files{path}", served(downloads.get), operations.HEAD),
+        Route("PUT", "/files{path}", served(changes.put), operations.PUT),
+        Route("DELETE", "/files{path}", served(changes.delete), operations.DELETE),
+        Route("POST", "/files{path}", served(changes.post), operations.POST),
+        Route("GET", "/zip", served(zips.get_zip), operations.GET_ZIP),
+        # An HTML form cannot send the web client's header, which only requests that change something need.
+        Route("POST", "/zip", served(zips.get_zip, changes_nothing=True), operations.POST_ZIP),
+        Route("GET", "/api/space", served(retention.space), operations.SPACE),
+        Route("GET", "/api/trash", served(retention.list_trash), operations.TRASH),
+        Route("POST", "/api/trash/{id}/restore", served(retention.restore_deleted), operations.RESTORE_DELETED),
+        Route("GET", "/api/versions", served(retention.list_versions), operations.VERSIONS),
+        Route("POST", "/api/versions/{id}/restore", served(retention.restore_version), operations.RESTORE_VERSION),
+    ]

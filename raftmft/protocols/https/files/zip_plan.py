@@ -1,0 +1,140 @@
+"""Decides what goes into a zip archive, and under which names, before its first byte is sent.
+
+Symbolic links are never followed, so the walk cannot loop or leave the directory. An entry's name consists of parts
+that are safe on POSIX systems and on Windows, so that no extracting program can be led out of its target directory.
+"""
+
+from __future__ import annotations
+
+import re
+import stat
+import unicodedata
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from raftmft.core.outcome import Code
+from raftmft.files.errors import Refused
+from raftmft.files.failures import message_of
+from raftmft.files.paths import BadPath, Path, path_bytes
+from raftmft.files.whole_files import WholeFiles
+from raftmft.protocols.https.files.formats import name_for_saving
+from raftmft.protocols.https.http.messages import HttpError
+from raftmft.wire.worker.whole_files import Described
+
+MAX_ENTRIES = 20_000
+MAX_NAME_CHARS = 2 << 20
+"""Limits the names of all entries together, which stay in memory until the central directory is written."""
+REPORT_NAME = "FILES-LEFT-OUT.txt"
+_RESERVED_CHARACTERS = re.compile(r'[<>:"|?*]|[. ]\Z')
+"""Windows refuses these, takes ":" for a drive or a stream, and drops a final dot or space, so that ".. " is ".."."""
+_DEVICE = re.compile(r"(con|prn|aux|nul|conin\$|conout\$|(com|lpt)[0-9¹²³]) *(\.|\Z)", re.IGNORECASE)
+_ABOUT_ONE_PATH = frozenset({Code.NOT_FOUND, Code.NOT_A_DIRECTORY, Code.IS_A_DIRECTORY, Code.PERMISSION, Code.LOOP,
+                             Code.NAME_TOO_LONG, Code.BAD_NAME})
+
+
+class Planned(NamedTuple):
+    """A file or directory. `name` is its path in the archive, which ends with a slash for a directory."""
+
+    name: str
+    directory: Path
+    last: bytes
+    mtime: int
+
+    @property
+    def path(self) -> Path:
+        """The path in the user's view, without links."""
+        return (*self.directory, self.last)
+
+
+class EntryNames:
+    """Gives the entries of one directory names that are safe, and distinct even where letter case is ignored."""
+
+    def __init__(self) -> None:
+        self._counts: dict[str, int] = {}
+
+    def add(self, name: bytes) -> str:
+        """Returns the name in the archive, such as "a_b (2).txt" for the second name that becomes "a_b.txt"."""
+        safe = _RESERVED_CHARACTERS.sub("_", name_for_saving(name))
+        unique = safe = f"_{safe}" if _DEVICE.match(safe) else safe
+        stem, dot, suffix = safe.rpartition(".") if "." in safe[1:] else (safe, "", "")
+        key = _folded(safe)
+        while _folded(unique) in self._counts:
+            self._counts[key] += 1
+            unique = f"{stem} ({self._counts[key]}){dot}{suffix}"
+        self._counts[_folded(unique)] = 1
+        return unique
+
+
+def _folded(name: str) -> str:
+    return unicodedata.normalize("NFD", name).casefold()
+
+
+def concerns_one_path(error: Exception) -> bool:
+    """Returns whether an archive can continue without the entry that has caused this error."""
+    return isinstance(error, BadPath) or (isinstance(error, Refused) and error.code in _ABOUT_ONE_PATH)
+
+
+@dataclass(slots=True)
+class Plan:
+    """The entries of an archive, and a line for each name that is left out."""
+
+    entries: list[Planned] = field(default_factory=list)
+    left_out: list[str] = field(default_factory=list)
+    top_names: EntryNames = field(default_factory=EntryNames)
+    name_chars: int = 0
+
+    def leave_out(self, name: str, why: str) -> None:
+        """Records that an entry is not in the archive."""
+        self.left_out.append(f"{name}: {why}")
+
+    def add(self, entry: Planned, kind: str) -> None:
+        """Adds a name of the kind "file", "dir" or "link". Raises HttpError if the archive would be too large."""
+        self.name_chars += len(entry.name)
+        if len(self.entries) + len(self.left_out) >= MAX_ENTRIES or self.name_chars > MAX_NAME_CHARS:
+            raise HttpError(413, f"a zip archive has at most {MAX_ENTRIES:,} entries, or fewer if their paths are "
+                                 "long; select fewer files or directories", "too_large")
+        if kind == "link":
+            self.leave_out(entry.name, "it is a symbolic link")
+        else:
+            self.entries.append(entry._replace(name=entry.name + "/") if kind == "dir" else entry)
+
+
+async def plan_of(whole: WholeFiles, directory: Described, selection: list[bytes]) -> Plan:
+    """Returns the plan for some names of a directory, or for all if none are selected, with everything below them."""
+    plan = Plan()
+    if not selection:
+        await _add_directory(whole, plan, directory, "", plan.top_names)
+    for last in dict.fromkeys(selection):
+        await _add_selected(whole, plan, directory.path, last)
+    for entry in plan.entries:  # the list grows meanwhile
+        if entry.name.endswith("/"):
+            try:
+                found = await whole.describe_readable(path_bytes(entry.path), is_download=False)
+                if found.path != entry.path:
+                    raise Refused(Code.LOOP, "it has become a symbolic link")
+                await _add_directory(whole, plan, found, entry.name, EntryNames())
+            except (Refused, BadPath) as error:
+                if not concerns_one_path(error):
+                    raise
+                plan.leave_out(entry.name, message_of(error))
+    return plan
+
+
+async def _add_selected(whole: WholeFiles, plan: Plan, directory: Path, last: bytes) -> None:
+    name = plan.top_names.add(last)
+    try:
+        entry = (await whole.describe(path_bytes((*directory, last)), follow=False)).entry
+    except (Refused, BadPath) as error:
+        if not concerns_one_path(error):
+            raise
+        return plan.leave_out(name, message_of(error))
+    if entry is None:
+        return plan.leave_out(name, "there is no such file or directory")
+    return plan.add(Planned(name, directory, last, entry.mtime), entry.kind)
+
+
+async def _add_directory(whole: WholeFiles, plan: Plan, directory: Described, prefix: str, names: EntryNames) -> None:
+    async for rows, _ in whole.pages(directory):
+        for last, _, _, _, mode, _, mtime, _ in rows:
+            kind = "dir" if stat.S_ISDIR(mode) else "link" if stat.S_ISLNK(mode) else "file"
+            plan.add(Planned(prefix + names.add(last), directory.path, last, mtime), kind)
