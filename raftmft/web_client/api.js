@@ -21,7 +21,8 @@ function parsed(body) {
 /** Returns an Error for a failed response, with `status`, `code`, and `details` (the JSON of the response). */
 export function errorOf(status, body) {
   const details = parsed(body) ?? {};
-  const message = (typeof details.error === "string" && details.error) || `the server could not handle the request (status ${status}); try again later`;
+  const message = (typeof details.error === "string" && details.error)
+    || `the server could not handle the request (status ${status}); try again later`;
   return Object.assign(new Error(sentence(message)), { status, code: details.code, details });
 }
 

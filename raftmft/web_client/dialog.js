@@ -14,8 +14,10 @@ function useModal() {
     element.showModal();
     return () => {
       element.close();
-      const isFocusLost = () => document.activeElement === document.body;
-      requestAnimationFrame(() => isFocusLost() && (opener.isConnected ? opener : document.querySelector("h1"))?.focus());
+      requestAnimationFrame(() => {
+        if (document.activeElement !== document.body) return;
+        (opener.isConnected ? opener : document.querySelector("h1"))?.focus({ preventScroll: true });
+      });
     };
   }, []);
   return dialog;

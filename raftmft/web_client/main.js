@@ -13,7 +13,7 @@ import { errorNotice, icon, lazy, text, Toast } from "./widgets.js";
 const SignIn = lazy(() => import("./account/signin.js"), "SignIn");
 const VisitorPage = lazy(() => import("./links/visitor.js"), "VisitorPage");
 
-/** A page gets `me` (the answer of /api/me), `onChanged` (loads `me` again), and `rest` (the address after its name). */
+/** A page gets `me` (from /api/me), `onChanged` (loads `me` again), and `rest` (the address after its name). */
 const PAGES = {
   files: { label: "Files", icon: "dir", Page: FilesPage, setsTitle: true },
   links: { label: "Links", icon: "share", Page: lazy(() => import("./links/page.js"), "LinksPage"),
@@ -99,7 +99,9 @@ function Client() {
     refresh();
   };
 
-  if (me) return html`<${SignedIn} key=${me.user} me=${me} onChanged=${refresh} signOut=${signOut} /><${UploadPanel} />`;
+  if (me) {
+    return html`<${SignedIn} key=${me.user} me=${me} onChanged=${refresh} signOut=${signOut} /><${UploadPanel} />`;
+  }
   if (error) {
     return html`
       <${Card} title="Not available">${errorNotice(error)}<button onClick=${refresh}>Try again</button><//>`;

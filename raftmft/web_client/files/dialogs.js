@@ -87,7 +87,8 @@ function useBatch(folder, entries) {
       <div role="alert" class="notice bad">
         ${failures.slice(0, MAX_LISTED_FAILURES).map(({ entry, error }) => html`
           <p><strong>${text(entry.name)}</strong>: ${text(error.message)}</p>`)}
-        ${failures.length > MAX_LISTED_FAILURES && html`<p>${number(failures.length - MAX_LISTED_FAILURES)} more failed.</p>`}
+        ${failures.length > MAX_LISTED_FAILURES && html`
+          <p>${number(failures.length - MAX_LISTED_FAILURES)} more failed.</p>`}
       </div>`}`;
   return { run, status };
 }
@@ -115,8 +116,8 @@ function FolderPicker({ path, rootName, listing, excluded, onOpen }) {
     heading.current.focus();
   }, [path]);
   const entries = listing.value?.entries;
-  const folders = useMemo(() => sorted(
-    (entries ?? []).filter((entry) => entry.type === "directory" && !excluded.has(entry.path)), { key: "name" }), [entries]);
+  const isOffered = (entry) => entry.type === "directory" && !excluded.has(entry.path);
+  const folders = useMemo(() => sorted((entries ?? []).filter(isOffered), { key: "name" }), [entries]);
   const shown = filtered(folders, filter);
   return html`
     <div class="folder-picker">

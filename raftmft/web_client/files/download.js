@@ -12,7 +12,8 @@ export function download(url) {
 
 /** Sends a form from a new tab, which closes when the download begins. Uploads continue in this tab. */
 function post(action, names) {
-  const form = Object.assign(document.createElement("form"), { method: "post", action, target: "_blank", hidden: true });
+  const form = document.createElement("form");
+  Object.assign(form, { method: "post", action, target: "_blank", hidden: true });
   for (const value of names) {
     form.append(Object.assign(document.createElement("input"), { type: "hidden", name: "name", value }));
   }

@@ -41,7 +41,8 @@ export async function loadFolder(base, path, report, signal) {
   let [entries, reported] = [[], 0];
   for (;;) {
     entries = entries.concat(page.entries.map((entry) => entryOf(path, entry)));
-    if (!page.next || entries.length >= MAX_ENTRIES || signal.aborted) return { rights, entries, isComplete: !page.next };
+    const isComplete = !page.next;
+    if (isComplete || entries.length >= MAX_ENTRIES || signal.aborted) return { rights, entries, isComplete };
     if (entries.length >= 2 * reported) { // each report costs a sort
       reported = entries.length;
       report({ rights, entries, isLoading: true });

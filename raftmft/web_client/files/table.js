@@ -27,7 +27,8 @@ function useRange(body, count) {
     const shownRows = Math.ceil(innerHeight / rowPx) + 2 * EXTRA_ROWS + step;
     const first = Math.max(0, Math.min(top - EXTRA_ROWS, count - shownRows));
     const end = first + shownRows;
-    if (first !== range.first || end !== range.end || Math.abs(rowPx - range.rowPx) > 0.5) setRange({ rowPx, first, end });
+    const isSame = first === range.first && end === range.end && Math.abs(rowPx - range.rowPx) < 0.5;
+    if (!isSame) setRange({ rowPx, first, end });
   }
   useEvent("scroll", measure);
   useEvent("resize", measure);
@@ -66,7 +67,8 @@ export function FileTable({ entries, order, onOrder, selected, onSelect, linkOf,
   const indexOf = (event) => Number(event.target.closest("tr").dataset.index);
   function onKeyDown(event) {
     const page = Math.floor(innerHeight / event.target.closest("tr").offsetHeight) - 3;
-    const step = { ArrowDown: 1, ArrowUp: -1, PageDown: page, PageUp: -page, End: Infinity, Home: -Infinity }[event.key];
+    const steps = { ArrowDown: 1, ArrowUp: -1, PageDown: page, PageUp: -page, End: Infinity, Home: -Infinity };
+    const step = steps[event.key];
     if (!step || event.altKey || event.metaKey) return;
     event.preventDefault();
     const index = Math.max(0, Math.min(entries.length - 1, indexOf(event) + step));

@@ -15,6 +15,11 @@ const MAX_TRASH_PAGES = 200;
 const MAX_COPY_NUMBER = 20;
 const ROWS_PER_STEP = 100;
 
+const tableHead = (...names) => html`
+  <thead><tr>
+    ${names.map((name) => html`<th>${name}</th>`)}<th><span class="visually-hidden">Actions</span></th>
+  </tr></thead>`;
+
 async function loadTrash(report, signal) {
   let [items, next] = [[], null];
   for (let pages = 0; pages < MAX_TRASH_PAGES && items.length < MAX_TRASH_ITEMS && !signal.aborted; pages++) {
@@ -82,17 +87,16 @@ export function TrashPage() {
     </div>
     ${shown.length ? html`
       <div class="list"><table class="rows">
-        <thead><tr>
-          <th>Name</th><th>Size</th><th>Deleted</th><th>Kept until</th><th><span class="visually-hidden">Actions</span></th>
-        </tr></thead>
+        ${tableHead("Name", "Size", "Deleted", "Kept until")}
         <tbody>
           ${shown.slice(0, limit).map((item) => html`
             <${TrashRow} key=${item.id} item=${item} onRestored=${onRestored(item)} />`)}
         </tbody>
       </table></div>` : emptyState("search", "No name matches the filter")}
-    ${shown.length > limit && html`<p><button onClick=${() => setLimit(limit + ROWS_PER_STEP)}>Show more</button></p>`}`;
+    ${shown.length > limit && html`
+      <p><button onClick=${() => setLimit(limit + ROWS_PER_STEP)}>Show more</button></p>`}`;
   const empty = () => emptyState("trash", "The trash is empty",
-                                 "Deleted files appear here if your administrator has enabled the trash for their folder.");
+    "Deleted files appear here if your administrator has enabled the trash for their folder.");
   return html`
     <h1 tabindex="-1">Trash</h1>
     <p class="intro">A restored file returns to the folder from which it was deleted.</p>
@@ -110,7 +114,7 @@ export function VersionsDialog({ folder, entry, onClose }) {
   });
   const table = () => html`
     <div class="list"><table class="rows">
-      <thead><tr><th>Modified</th><th>Size</th><th>Replaced</th><th><span class="visually-hidden">Actions</span></th></tr></thead>
+      ${tableHead("Modified", "Size", "Replaced")}
       <tbody>
         <tr>
           <th scope="row">${when(entry.modified)}</th>

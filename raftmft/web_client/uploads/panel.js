@@ -94,7 +94,8 @@ export function UploadList({ items, isPanel }) {
   useLayoutEffect(() => { // a button disappears when its upload changes state
     if (!focused.current || focused.current.isConnected) return;
     focused.current = null;
-    if (document.activeElement === document.body) (heading.current ?? document.querySelector("h1"))?.focus({ preventScroll: true });
+    if (document.activeElement !== document.body) return;
+    (heading.current ?? document.querySelector("h1"))?.focus({ preventScroll: true });
   });
 
   const summary = summarize(items);
@@ -102,7 +103,8 @@ export function UploadList({ items, isPanel }) {
   const isOver = !active && !paused && !conflict;
   const isOpen = !isCollapsed || conflict > 0;
   const rows = ranked.flatMap((group) => group.slice(0, limit)).slice(0, limit);
-  const announcement = [headline(summary), active && conflict && "Some files already exist.", active && failed && "Some failed."];
+  const announcement = [
+    headline(summary), active && conflict && "Some files already exist.", active && failed && "Some have failed."];
   return html`
     <p role="status" class="visually-hidden">${items.length > 0 && announcement.filter(Boolean).join(" ")}</p>
     ${items.length > 0 && html`
@@ -117,15 +119,18 @@ export function UploadList({ items, isPanel }) {
           ${(active > 0 || paused > 0) && (active
             ? iconButton("pause", "Pause all", () => uploads.pause(items))
             : iconButton("resume", "Resume all", () => uploads.resume(items)))}
-          ${isOver && failed > 1 && html`<button class="quiet" onClick=${() => uploads.retry(items)}>Retry all</button>`}
+          ${isOver && failed > 1 && html`
+            <button class="quiet" onClick=${() => uploads.retry(items)}>Retry all</button>`}
           ${!isOver && html`
             <button class="quiet" onClick=${() => uploads.remove(items.filter((item) => item.state !== "done"))}>
               Cancel all
             </button>`}
-          ${isPanel && iconButton(isOpen ? "down" : "up", isOpen ? "Hide the list" : "Show the list", () => setCollapsed(isOpen))}
+          ${isPanel && iconButton(isOpen ? "down" : "up", `${isOpen ? "Hide" : "Show"} the list`,
+                                  () => setCollapsed(isOpen))}
           ${isPanel && isOver && iconButton("bad", "Close the uploads", () => uploads.remove(items))}
         </div>
-        ${!isOver && total > 0 && items.length > 1 && html`<progress max=${total} value=${sent} aria-label="All uploads" />`}
+        ${!isOver && total > 0 && items.length > 1 && html`
+          <progress max=${total} value=${sent} aria-label="All uploads" />`}
         ${conflict > 1 && html`
           <div class="conflicts warn">
             <p>${number(conflict)} files already exist.</p>${decisions(ranked[RANKS.conflict], " all")}

@@ -128,7 +128,8 @@ function renumber(item) {
 }
 
 // Only the errors of tus requests have a `method`, and the response to HEAD has no `code`.
-const isNameTaken = ({ method, status, code }) => status === 409 && (method === "HEAD" || (method && code === "exists"));
+const isNameTaken = ({ method, status, code }) =>
+  status === 409 && (method === "HEAD" || (method && code === "exists"));
 const isUploadGone = ({ method, status }) => [404, 410].includes(status) && ["HEAD", "PATCH"].includes(method);
 const isOutOfStep = ({ method, code }) => method && code === "conflict";
 
@@ -187,7 +188,8 @@ export const uploads = {
       throw new Error(`At most ${MAX_ITEMS.toLocaleString()} files can be uploaded at a time. Choose fewer files.`);
     }
     const folders = new Map();
-    const unfinished = new Map(items.filter((item) => item.state !== "done").map((item) => [item.base + item.path, item]));
+    const unfinished = new Map(items.filter((item) => item.state !== "done")
+      .map((item) => [item.base + item.path, item]));
     const superseded = [];
     for (const { file, path: label } of files) {
       const path = pathFrom([...segmentsOf(directory), ...segmentsOf(encodedPath(label))]);
@@ -210,7 +212,11 @@ export const uploads = {
   pause: action(["waiting", "sending", "retrying"], (item) => setState(item, "paused")),
   resume: action(["paused"], (item) => setState(item, "waiting")),
   retry: action(["failed"], (item) => setState(item, "waiting")),
-  replace: action(["conflict"], (item) => item.mayReplace && setState(Object.assign(item, { replaces: true }), "waiting")),
+  replace: action(["conflict"], (item) => {
+    if (!item.mayReplace) return;
+    item.replaces = true;
+    setState(item, "waiting");
+  }),
   keepBoth: action(["conflict"], (item) => {
     renumber(item);
     setState(item, "waiting");
@@ -227,7 +233,8 @@ export const uploads = {
     return Promise.all(told);
   },
 
-  cancelAll: () => Promise.race([uploads.remove(items), new Promise((resolve) => setTimeout(resolve, MAX_SIGN_OUT_WAIT_MS))]),
+  cancelAll: () =>
+    Promise.race([uploads.remove(items), new Promise((resolve) => setTimeout(resolve, MAX_SIGN_OUT_WAIT_MS))]),
 
   /** Stops sending until `release`, because the sign-in has ended or may have changed. */
   hold() {

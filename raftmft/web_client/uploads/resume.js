@@ -32,7 +32,8 @@ export async function keyOf(owner, path, file) {
 }
 
 export const recall = (key) => (key && stored(key)?.id) ?? null;
-export const remember = (key, id) => key && tolerant(() => localStorage.setItem(key, JSON.stringify({ id, time: Date.now() })));
+export const remember = (key, id) =>
+  key && tolerant(() => localStorage.setItem(key, JSON.stringify({ id, time: Date.now() })));
 export const forget = (key) => key && tolerant(() => localStorage.removeItem(key));
 export const forgetAll = () => tolerant(() => storedKeys().forEach(forget));
 
