@@ -33,6 +33,8 @@ from raftmft.wire.worker.resumable import (
     Resumed,
 )
 
+QUICK_PUBLISH_BYTES = 8 << 20
+"""A file up to this size is published without a last checkpoint, because even its inspection is quick."""
 _TEMPORARY = frozenset({"unavailable", "conflict", "error", "no space", LOST})
 
 
@@ -180,9 +182,11 @@ class Writer:
 
     async def _publish(self) -> None:
         upload = self._upload
-        if self._digest.size < upload.size:
-            await upload.checkpoints.now()  # so that no byte has to be sent again if the client stops waiting
-            await self._digest.catch_up(upload)
+        # A client that stops waiting would revoke this writer, unless the checkpoint has all bytes.
+        if upload.checkpoints.size < upload.size and (upload.size > QUICK_PUBLISH_BYTES
+                                                      or self._digest.size < upload.size):
+            await upload.checkpoints.now()
+        await self._digest.catch_up(upload)
         upload.set_digest(self._digest.hex(upload.size))
         await upload.publish()
         self._parts.traffic.ended(True, OK, self._handle.began_s)

@@ -79,9 +79,12 @@ def test_an_overwrite_continues_on_another_member_as_one_transfer_with_one_event
     w.ok(c.MemberBoot("id-n2", b"again", "1.0", w.machine.settings.level))  # it died just before the publish
     assert (w.state_of(), w.stat("f/a")["size"], w.partial_bytes()) == ((100, False), 7, 100)
 
-    last = w.resume(100)
-    assert w.refused(w.last_publish(last, 99)) == Code.INVALID
-    w.ok(w.last_publish(last))
+    slow, *retries = (w.resume(100) for _ in range(resumable.MAX_WRITERS + 1))
+    assert "revoked" not in w.ok(c.ResumableRevoke(w.ann, key("k")))
+    assert w.machine.uploads.count() == resumable.MAX_WRITERS
+    assert w.refused(w.last_publish(slow, 99)) == Code.INVALID
+    w.ok(w.last_publish(slow))
+    assert {w.refused(w.last_publish(retry)) for retry in retries} == {Code.STALE_UPLOAD}
     assert (w.state_of(), w.stat("f/a")["size"], w.partial_bytes()) == ((100, True), 100, 0)
     assert w.refused(c.ResumableOpen(w.ann, key("k"), 100, None)) == Code.CONFLICT
     assert "upload" not in w.ok(c.ResumableCreate(w.ann, spec("k"), True))

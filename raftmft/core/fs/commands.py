@@ -224,7 +224,7 @@ class ResumableOpen(Command):
 
 @command(293, ELEVENTH)
 class ResumableRevoke(Command):
-    """Revokes the writer of a resumable upload, so that its offset is stable. Value: as for ResumableCreate."""
+    """Revokes the writers of a resumable upload, so that its offset is stable. Value: as for ResumableCreate."""
 
     session: int
     key: bytes

@@ -4,13 +4,16 @@ A partial upload (partials.py) is found by its name, so it cannot exist beside a
 found by its key. It has a row of its own with its checkpoint, and is invisible to every operation that takes a path. It
 is bound to a directory and a name, and replaces whatever file has that name when its last byte arrives.
 
-Each request that sends bytes gets a *writer*: an ordinary live upload (uploads.py) that is marked as RESUMABLE. It
-stores chunks, checkpoints and publishes with the ordinary commands, so inspection, rules and retention apply unchanged.
-An upload has at most one writer. A new request revokes the previous one in the same entry, after which none of its
-commands is accepted. No request therefore has to wait until a failed member is declared dead.
+Each request that sends bytes gets a *writer*: an ordinary live upload (uploads.py) that refers to the row. It stores
+chunks, checkpoints and publishes with the ordinary commands, so inspection, rules and retention apply unchanged. A new
+request revokes the previous writer in the same entry, after which none of that writer's commands is accepted. No
+request therefore has to wait until a failed member is declared dead.
 
-The entry that publishes the file also marks the row as complete. A client that has missed the reply can thus learn the
-result, and the file is never published twice.
+Once the checkpoint has all bytes, writers can only publish the same content, and a new one leaves the others running.
+Otherwise, a client that retries more often than an inspection takes would never let one finish.
+
+The entry that publishes the file also marks the row as complete, and revokes the other writers. A client that has
+missed the reply can thus learn the result, and the file is never published twice.
 """
 
 from __future__ import annotations
@@ -36,7 +39,7 @@ from raftmft.core.fs.commands import (
 from raftmft.core.fs.inline_uploads import MAX_INLINE_BYTES
 from raftmft.core.fs.namespace import FILE, FILE_MODE, Place, Resolved
 from raftmft.core.fs.resumable_store import Owner, Resumable, ResumableStore
-from raftmft.core.fs.uploads import RESUMABLE, Upload
+from raftmft.core.fs.uploads import Upload
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.access.permissions import Principal, reader, session_of, writer
 from raftmft.core.identity.access.rights import WRITE, need
@@ -52,6 +55,8 @@ MAX_UNFINISHED = 1000
 """Limits the unfinished uploads of a user, and those of each link."""
 REPLACEABLE_AFTER_MS = 3600 * 1000
 """At that limit, a new upload replaces one that has been idle for this long."""
+MAX_WRITERS = 3
+"""Limits the concurrent attempts to publish an upload. A further one replaces the latest."""
 EXPIRE_AT_ONCE = 256
 WRONG_OFFSET = "the upload is at offset"
 Value = dict[str, Any]
@@ -82,9 +87,9 @@ class ResumableUploads:
             raise missing()
         return row
 
-    def has_writer(self, row: Resumable) -> bool:
-        """Returns whether a request may still change the upload."""
-        return bool(row.upload) and self._uploads.is_live(row.upload)
+    def is_growing(self, row: Resumable) -> bool:
+        """Returns whether a writer may still change the upload's offset."""
+        return row.offset != row.length and bool(self._store.writers(row))
 
     def check_open(self, command: ResumableOpen) -> tuple[Principal, Resumable, Place]:
         """Checks that a request may continue an unfinished upload. Returns the row with the request's length."""
@@ -156,12 +161,12 @@ class ResumableUploads:
         principal, row, place = self.check_open(command)
         if row.session != principal.session:
             self._record_open(principal, place, row.size)
-        revoked = self._end_writer(row)
+        revoked = self._end_writers(row, keep=MAX_WRITERS - 1 if row.size == row.length else 0)
         return self._begin_writer(principal, row) | revoked
 
     def _revoke(self, command: ResumableRevoke) -> Value:
         row = self.find(command.session, command.key)
-        return self._value(row) | self._end_writer(row)
+        return self._value(row) | (self._end_writers(row) if self.is_growing(row) else {})
 
     def _delete(self, command: ResumableDelete) -> Value:
         row = self.find(command.session, command.key)
@@ -171,14 +176,12 @@ class ResumableUploads:
 
     def _checkpoint(self, inner: Handler, command: Checkpoint) -> Value:
         upload = self._uploads.get(command.upload)
-        if upload is None or upload.base != RESUMABLE:
+        if upload is None or upload.base >= 0:
             return inner(command)
         principal = writer(self._state, command.session, self._check_visitor)
         self._uploads.live(upload.id, principal.session)
         self._uploads.check_content(command.manifest, command.placement)
-        if (row := self._store.written_by(upload.id)) is None:
-            raise Refuse(Code.NOT_FOUND, "the directory was removed while the file was being written")
-        size = command.manifest.size
+        row, size = self._row_of(upload), command.manifest.size
         if size < row.size or (row.length is not None and size > row.length):
             raise Refuse(Code.INVALID, "a resumable upload only grows, and only up to its length")
         self._check_size(principal, row, size)
@@ -187,14 +190,16 @@ class ResumableUploads:
 
     def _finish(self, inner: Handler, command: Any) -> Value:
         """Completes the upload if its writer publishes it, or leaves it pending inspection."""
+        # A writer outlives its row only if its directory or its link is gone, and `inner` then refuses it.
         if self._settings.level < ELEVENTH or not self._state.cache.may_have_rows["resumable"] or (
-                row := self._store.written_by(command.upload)) is None:
+                upload := self._uploads.get(command.upload)) is None or upload.base >= 0:
             return inner(command)
-        self._uploads.live(command.upload, command.session)
+        row = self._row_of(self._uploads.live(upload.id, command.session))
         if command.manifest.size != row.length or command.goes_on:
             raise Refuse(Code.INVALID, "a resumable upload is published only when it has reached its length")
         self._store.complete(row)  # first, so that its bytes do not count twice toward the quota
         value = inner(command)
+        self._end_writers(row)
         if "refused" in value:
             self._store.delete(row)
         else:
@@ -245,7 +250,7 @@ class ResumableUploads:
             if refusal.rejection.code != Code.QUOTA or owner.link:
                 raise
         for earlier in self._store.at(owner, row.parent, row.name):
-            if not self.has_writer(earlier):
+            if not self._store.writers(earlier):
                 self._drop(earlier, principal.user, Failure("connection lost", "the client started the upload again"))
         return self._check_size(principal, row, row.length or 0)
 
@@ -268,7 +273,7 @@ class ResumableUploads:
         return place
 
     def _writer_of(self, principal: Principal, row: Resumable) -> Upload:
-        return Upload(self._state.index, principal.session, principal.uid, row.parent, row.name, file=0, base=RESUMABLE,
+        return Upload(self._state.index, principal.session, principal.uid, row.parent, row.name, file=0, base=-row.id,
                       truncate=1, exclusive=int(not row.overwrite), append=0, mode=FILE_MODE)
 
     def _begin_writer(self, principal: Principal, row: Resumable) -> Value:
@@ -282,12 +287,18 @@ class ResumableUploads:
             "placement": self._settings.placement,
             "most": self._namespace.profiles.of(principal.user).max_upload_bytes}
 
-    def _end_writer(self, row: Resumable) -> Value:
-        if not self.has_writer(row):
-            return {}
-        self._uploads.revoke(row.upload)
-        self._namespace.releases += 1
-        return {"revoked": row.upload}
+    def _end_writers(self, row: Resumable, keep: int = 0) -> Value:
+        """Revokes all but the `keep` oldest writers. Only the latest is notified; the others are about to publish."""
+        revoked = self._store.writers(row)[keep:]
+        for upload in revoked:
+            self._uploads.revoke(upload)
+            self._namespace.releases += 1
+        return {"revoked": revoked[-1]} if revoked else {}
+
+    def _row_of(self, upload: Upload) -> Resumable:
+        if (row := self._store.by_id(-upload.base)) is None:
+            raise Refuse(Code.NOT_FOUND, "the directory was removed while the file was being written")
+        return row
 
     def _drop(self, row: Resumable, user: str, failure: Failure | None) -> Value:
         """Deletes an upload. If it is unfinished, `failure` is recorded in the audit log."""
@@ -297,7 +308,7 @@ class ResumableUploads:
             place = self._namespace.place(user, row.parent, row.name)
             self._audit.record(UPLOAD_FAILED, user=user, path=place.text, target=place.label, address=row.address,
                                session=row.session, size=row.size, outcome=failure.text)
-        return self._end_writer(row)
+        return self._end_writers(row)
 
     def _record_open(self, principal: Principal, place: Place, size: int) -> None:
         self._audit.record("open", user=principal.user, path=place.text, target=place.label, member=principal.member,

@@ -82,9 +82,15 @@ class ResumableStore:
         """Returns the owner's upload with this key."""
         return next(iter(self._select("uid = ? AND link = ? AND key = ?", *owner, key)), None)
 
-    def written_by(self, upload: int) -> Resumable | None:
-        """Returns the unfinished upload whose last writer is this one."""
-        return next(iter(self._select("upload = +? AND upload > 0", upload)), None)
+    def by_id(self, number: int) -> Resumable | None:
+        """Returns the upload with this ID."""
+        return next(iter(self._select("id = ?", number)), None)
+
+    def writers(self, row: Resumable) -> list[int]:
+        """Returns the live uploads that write to it, oldest first."""
+        rows = self._state.db.execute("SELECT id FROM uploads WHERE file = 0 AND parent = ? AND name = ? AND base = ? "
+                                      "ORDER BY id", (row.parent, row.name, -row.id))
+        return [upload for upload, in rows]
 
     def unfinished(self, owner: Owner) -> int:
         """Returns the number of the owner's unfinished uploads."""

@@ -120,7 +120,6 @@ _RESUMABLE = (
     "CREATE UNIQUE INDEX resumable_by_key ON resumable (uid, link, key)",
     "CREATE INDEX resumable_by_owner ON resumable (uid, link, is_complete, touched_ms)",
     "CREATE INDEX resumable_by_name ON resumable (parent, name)",
-    "CREATE INDEX resumable_by_upload ON resumable (upload) WHERE upload > 0",
     "CREATE INDEX resumable_by_version ON resumable (version) WHERE version > 0",
     "CREATE INDEX resumable_by_age ON resumable (touched_ms)",
     f"CREATE TRIGGER resumable_resized AFTER UPDATE OF size ON resumable BEGIN {_charge('new.size - old.size')} END",

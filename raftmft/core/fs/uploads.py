@@ -38,14 +38,15 @@ from raftmft.core.state import Refuse, State
 
 MAX_UPLOADS_PER_SESSION = 1024
 MAX_SOURCES_PER_UPLOAD = 256
-RESUMABLE = -1
-"""The `base` of the writer of a resumable upload (resumable.py). Its session does not see it at its name."""
 _COLUMNS = "id, session, uid, parent, name, file, base, truncate, exclusive, append, mode"
 
 
 class Upload(NamedTuple):
     """A live upload. `file` and `base` (the base version) are 0 for a new name. The flags are 0 or 1, and `mode` has no
     file type bits.
+
+    The writer of a resumable upload (resumable.py) has that upload's negated ID as its `base`. Its session does not see
+    it at its name.
     """
 
     id: int

@@ -74,7 +74,7 @@ class ResumableUploads:
     async def _query(self, worker: Worker, request: resumable.QueryResumable) -> resumable.Progress:
         row = await self._find(worker, request.session, request.key)
         progress = _progress_of(row)
-        if self._machine.resumable.has_writer(row):
+        if self._machine.resumable.is_growing(row):
             progress = _progress(await self._epoch.value(c.ResumableRevoke(request.session, request.key)))
         progress.metadata = row.metadata
         return progress

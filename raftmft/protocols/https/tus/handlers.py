@@ -50,7 +50,7 @@ async def create(request: Request, scope: Scope) -> Response:
     if isinstance(result, Writer):
         result = await _receive(request, result, 0, received, is_known=bool(target.idempotency_key))
     elif has_body:  # a repeated request. Browsers do not read a reply before they have sent everything.
-        await _skip(request, length)
+        await _skip(request, result.length)
     return Response(201, headers={"location": f"{scope.base}/uploads/{upload_id}", **_headers(result)})
 
 
