@@ -202,3 +202,19 @@ def test_an_upgrade_that_could_leave_a_pod_pending_is_refused_until_a_choice_is_
         assert host_spread(stateful_set("minHosts=2", *options))["minDomains"] == 2
     with installed(tmp_path, 3, ["a", "b", None]) as options:  # a pod that is down is not a shared machine
         assert host_spread(stateful_set("replicas=3", *options))["minDomains"] == 3
+
+
+@pytest.mark.slow
+@needs_helm
+def test_the_chart_serves_https_with_the_certificate_of_a_secret():
+    assert "https" not in json.dumps(specs_of(helm_template("https=null"))["Service", "files"])  # --reuse-values
+    specs = render("https.enabled=true,https.certificateSecret=tls")
+    pod = specs["StatefulSet", "files"]["template"]["spec"]
+    (container,) = pod["containers"]
+    given = {one["name"]: one["value"] for one in container["env"]}
+    settings = read(given | SECRET | {"RAFTMFT_SET_NAME": "files-0"}).settings
+    assert {"name": "https", "port": 443, "targetPort": "https"} in specs["Service", "files"]["ports"]
+    assert {"name": "https", "containerPort": settings.https_port} in container["ports"]
+    (volume,) = [one["name"] for one in pod["volumes"] if one.get("secret", {}).get("secretName") == "tls"]
+    (mount,) = [one["mountPath"] for one in container["volumeMounts"] if one["name"] == volume]
+    assert (settings.https_certificate, settings.https_key) == (f"{mount}/tls.crt", f"{mount}/tls.key")

@@ -248,6 +248,8 @@ class Worker:
     @handles
     async def _kill_connections(self, connections: Connections, request: KillConnections) -> None:
         connections.kill_half_open(request.connections, request.reason)
+        if "_https" in vars(self):
+            self._https.kill_half_open(request.connections)
 
     @handles
     async def _revoke_upload(self, connections: Connections, request: RevokeUpload) -> None:

@@ -69,7 +69,8 @@ EVERY_SETTING = {
     "drain_timeout_s": 90, "log_level": "debug", "log_format": "json", "log_file": "node.log", "zone": "rack-2",
     "heal": False, "admin_url": "https://files.example:7481", "admin_certificate": "/tls/tls.crt",
     "admin_key": "/tls/tls.key", "traces_endpoint": "http://127.0.0.1:4318", "stop_notice_s": 10,
-    "commands": ("/opt/import", "/opt/hooks/"), "command_user": "10022"}
+    "commands": ("/opt/import", "/opt/hooks/"), "command_user": "10022", "https_port": 8443,
+    "https_certificate": "/tls/https.crt", "https_key": "/tls/https.key"}
 
 
 def test_every_host_setting_can_be_set_by_a_variable():

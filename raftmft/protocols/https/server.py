@@ -73,6 +73,12 @@ class HttpsServer:
         for connection in list(self._connections):
             connection.close_when_idle()
 
+    def kill_half_open(self, numbers: list[int]) -> None:
+        """Ends those of the given connections that are not serving a request."""
+        for connection in list(self._connections):
+            if connection.idle_since is not None and connection.client.number in numbers:
+                connection.abort()
+
     def _make_space(self, client: Client) -> bool:
         """Returns whether there is space for another connection, after closing an idle one if necessary."""
         if len(self._connections) < self._capacity:
