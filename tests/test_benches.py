@@ -225,6 +225,15 @@ def test_compare(tmp_path: Path) -> None:
 
 
 @pytest.mark.soak
+def test_https(tmp_path: Path) -> None:
+    printed = subprocess.run(["scripts/bench", "https", "--rounds", "1", "--mib", "8", "--files", "5", "--memory-gb",
+                              "0.02", "--dir", tmp_path], cwd=CHECKOUT, stdout=subprocess.PIPE, check=True).stdout
+    result = json.loads(printed)
+    assert {row["subject"] for row in result["rows"] if row["per_s"] > 0} == {"https", "tus", "sftp", "nginx"}
+    assert [row["operation"] for row in result["memory"]] == ["put", "zip"] * 2
+
+
+@pytest.mark.soak
 def test_file_cost(tmp_path: Path) -> None:
     (line,) = run("file-cost", "--nodes", "1", "--files", "50", "--profile", "3", "--dir", str(tmp_path))
     put, get = json.loads(line)["rows"]
