@@ -12,7 +12,7 @@ from raftmft.core.identity.commands import SessionKill, UserAdd, UserKeyAdd, Use
 from raftmft.core.identity.config_changes import ConfigChanges
 from raftmft.core.identity.credentials.api_keys import ApiKeys
 from raftmft.core.identity.credentials.bans import Bans
-from raftmft.core.identity.credentials.commands import ApiKeyAdd, ApiKeyRevoke, UserTotp
+from raftmft.core.identity.credentials.commands import ApiKeyAdd, ApiKeyRevoke, OwnApiKeyAdd, UserTotp
 from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY, HostKeys
 from raftmft.core.identity.credentials.totp import Totp
 from raftmft.core.identity.credentials.user_cas import UserCas
@@ -75,6 +75,7 @@ class IdentityDomain:
         self.handlers |= combine(self.api_keys, self.user_sign_ins, self.self_service)
         self.handlers[SessionKill] = self.user_sign_ins.with_sign_out(self.handlers[SessionKill])
         self.handlers[UserTotp] = self.self_service.with_requirement(self.handlers[UserTotp])
+        self.handlers[OwnApiKeyAdd] = self.self_service.with_confirmation(self.handlers[OwnApiKeyAdd])
         for kind in _FOR_MANAGERS:
             self.handlers[kind] = self.managers.guarded(self.handlers[kind])
 

@@ -31,7 +31,8 @@ KEYS = "/api/api-keys"
 _KEY = {"id": INTEGER, "name": TEXT, "created": TIME, "expires": nullable(TIME), "last_used": nullable(TIME)}
 _ERRORS: dict[Code | str, tuple[int, str]] = {
     Code.BAD_NAME: (400, "invalid"), Code.INVALID: (400, "invalid"), Code.PERMISSION: (403, "permission"),
-    Code.NOT_FOUND: (404, "not_found"), Code.EXISTS: (409, "exists"), Code.LIMIT: (409, "limit")}
+    Code.NOT_FOUND: (404, "not_found"), Code.EXISTS: (409, "exists"), Code.LIMIT: (409, "limit"),
+    Code.STALE_CREDENTIAL: (403, "confirmation_required")}
 """The rejections that keep their own text, which the file layer's mapping would replace."""
 _Handler = Callable[[Site, Request, int], Awaitable[Response]]
 

@@ -182,6 +182,13 @@ class SelfService:
         return {"sessions": ended + self._sign_ins.end_all_of(user.uid, "second factor changed", keep=sign_in)}
 
     # --- for other handlers --------------------------------------------------------------------------------------
+    def with_confirmation(self, inner: Handler) -> Handler:
+        """Wraps the handler of a command with which a session's user creates another credential."""
+        def handler(command: Any) -> dict[str, Any]:
+            self.confirmed(command.session, self._state.stamp_ms)
+            return inner(command)
+        return handler
+
     def with_requirement(self, set_totp: Handler) -> Handler:
         """Wraps the handler of an administrator's UserTotp: it overrides the user's choice, and signs the user out."""
         def handler(command: UserTotp) -> dict[str, Any]:

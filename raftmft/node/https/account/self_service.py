@@ -50,16 +50,16 @@ class SelfService:
         if session is None or user is None:
             raise Rejected(Code.NO_SESSION, "the session has ended")
         try:
-            is_permitted = bool(rules.permitted(session.id))
+            is_owner = bool(rules.owner(session.id))
         except Refuse:
-            is_permitted = False
-        is_local = rules.is_local(user.name)
+            is_owner = False
+        is_permitted, is_local = is_owner and rules.is_on, rules.is_local(user.name)
         return m.Account(
             user.name, session.method, has_password=bool(user.password_hash) or not is_local,
             has_second_factor=machine.totp.get(user.name) is not None,
             is_second_factor_required=rules.is_totp_required(user), has_self_service=is_permitted,
             can_change_password=is_permitted and is_local and bool(user.password_hash),
-            can_change_keys=is_permitted and is_local, links=[])
+            can_change_keys=is_permitted and is_local, links=machine.share_links.records.kinds_of(user.name))
 
     @handles
     async def _confirm(self, _: Worker, request: m.ConfirmPassword) -> None:

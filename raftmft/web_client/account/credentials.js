@@ -1,0 +1,86 @@
+// The password and the second factor, on the account page.
+
+import { api } from "../api.js";
+import { FormDialog } from "../dialog.js";
+import { Field, useAttempt } from "../fields.js";
+import { html, useState } from "../preact.js";
+import { errorNotice, toast } from "../widgets.js";
+import { checkRepeated, codeField, newPasswordFields } from "./forms.js";
+import { Section } from "./section.js";
+
+const FACTOR = "/api/account/second-factor";
+
+function aboutPassword(me) {
+  if (!me.has_password) return "Your account has no password.";
+  const isInDirectory = me.has_self_service && !me.can_change_password;
+  return isInDirectory ? "Your password is managed in your organization's directory."
+    : "The same password is valid here and for SFTP.";
+}
+
+export function Password({ me, onChanged }) {
+  const [isOpen, setOpen] = useState(false);
+  async function save(values) {
+    checkRepeated(values);
+    await api("PUT", "/api/account/password", { password: values.password, new_password: values.new_password });
+    await onChanged();
+    toast("Your password has been changed.");
+  }
+  return html`
+    <${Section} title="Password" about=${aboutPassword(me)}
+      buttons=${me.can_change_password && html`<button onClick=${() => setOpen(true)}>Change password</button>`} />
+    ${isOpen && html`
+      <${FormDialog} title="Change password" submit="Change password" onSubmit=${save} onClose=${() => setOpen(false)}>
+        <p>Other browsers are signed out. Your SSH keys and API keys remain valid.</p>
+        <input hidden readonly autocomplete="username" value=${me.user} />
+        <${Field} label="Current password" name="password" type="password" autocomplete="current-password" required />
+        ${newPasswordFields()}
+      <//>`}`;
+}
+
+function aboutSecondFactor(me) {
+  if (!me.has_second_factor) return "Off. A second factor adds a code from an authenticator app to each sign-in.";
+  return `On. You need a code from your authenticator app to sign in.${
+    me.is_second_factor_required ? " An administrator requires this." : ""}`;
+}
+
+export function SecondFactor({ me, onChanged, change }) {
+  const [seed, setSeed] = useState();
+  const [isRemoving, setRemoving] = useState(false);
+  const { error, isBusy, attempt } = useAttempt();
+  async function save({ code }) {
+    await change("PUT", FACTOR, { secret: seed.secret, code });
+    await onChanged();
+    toast("Your second factor is on.");
+  }
+  async function remove() {
+    await change("DELETE", FACTOR);
+    await onChanged();
+    toast("Your second factor is off.");
+  }
+  const buttons = me.has_self_service && html`
+    <button aria-disabled=${isBusy} onClick=${attempt(async () => setSeed(await change("POST", FACTOR)))}>
+      ${me.has_second_factor ? "Replace second factor" : "Set up second factor"}
+    </button>
+    ${me.has_second_factor && !me.is_second_factor_required && html`
+      <button class="danger" onClick=${() => setRemoving(true)}>Turn off</button>`}`;
+  return html`
+    <${Section} title="Second factor" about=${aboutSecondFactor(me)} buttons=${buttons}>${errorNotice(error)}<//>
+    ${seed && html`
+      <${FormDialog} title="Set up second factor" submit="Turn on" onSubmit=${save} onClose=${() => setSeed()}>
+        <p>Scan this code with an authenticator app, or enter the secret there.</p>
+        <div class="seed">
+          <img src=${seed.picture} alt="QR code of the secret" />
+          <code>${seed.secret.match(/.{1,4}/g).join(" ")}</code>
+        </div>
+        <p>
+          Every SFTP login will need a code too, even with an SSH key, which can stop your scripts. API keys need no
+          code.
+        </p>
+        ${codeField({ hint: "The six digits that the app shows now.", required: true })}
+      <//>`}
+    ${isRemoving && html`
+      <${FormDialog} title="Turn off the second factor?" submit="Turn off" danger onSubmit=${remove}
+        onClose=${() => setRemoving(false)}>
+        <p>You will no longer need a one-time code to sign in.</p>
+      <//>`}`;
+}
