@@ -333,7 +333,7 @@ class Components:
                                        lambda: self.view.can_store(self.space.takes), self.view.has_witness)
         self.failures = Failures(self.state.machine, self.epoch, self.me)
         self.https_services = HttpsServices(self.state, self.epoch, self.me, self.logins, self.bandwidth,
-                                            self.keys.present)
+                                            self.keys.present, self.settings)
         self.https_services.handlers.append(ResumableUploads(self.state, self.epoch, self.chunks, inline_uploads))
         self.https_services.handlers.append(WholeFiles(self.state, self.epoch, self.chunks, self.reads))
         self.dispatch = Dispatch(self.epoch, self.logins, self.files, self.chunks, self.bandwidth, self._greet,

@@ -35,7 +35,9 @@ class ShareLinkRevoke(Command):
 class ShareLinkDownload(Command):
     """Admits one request for content, and counts it unless it continues a download.
 
-    `span` is the requested range of bytes, without its end, or None for a whole file or a zip. Value: {"download": ID}.
+    `span` is the requested range of bytes, without its end, or None for a whole file or a zip.
+
+    Value: {"download": the ID for ShareLinkDelivered, or 0 if the reply already counts as delivered}.
     """
 
     session: int

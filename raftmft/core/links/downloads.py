@@ -9,7 +9,8 @@ request for a range *continues* a download, and is not counted, if all of these 
 
 Resuming and downloading in segments thus count once, but fetching the file again counts again, with or without ranges.
 Only a reply that has arrived completely counts as delivered, because the server cannot know how much of an interrupted
-one the client has kept. A download therefore allows only MAX_UNDELIVERED such requests.
+one the client has kept. A download therefore allows only MAX_UNDELIVERED such requests. A reply of up to
+SMALL_REPLY_BYTES counts as delivered at once, because the client would have it long before the report.
 """
 
 from __future__ import annotations
@@ -33,6 +34,7 @@ MAX_UNDELIVERED = 32
 MAX_UNFINISHED = 200
 """How many unfinished downloads of one link are remembered. The oldest are forgotten first."""
 MAX_RANGES = 64
+SMALL_REPLY_BYTES = 64 << 10
 
 
 class DownloadCounter:
@@ -51,7 +53,7 @@ class DownloadCounter:
         if content and span and span != (0, size) and (download := self._continued(visit, version, span)):
             state.db.execute("UPDATE share_link_downloads SET requests = requests + 1, has_start = has_start OR ? "
                              "WHERE id = ?", (span[0] == 0, download))
-            return {"download": download}
+            return self._admitted(download, span, size)
         if link.is_used_up:
             raise Refuse(Code.LIMIT, USED_UP)
         state.db.execute("UPDATE share_links SET downloads = downloads + 1, used_ms = ? WHERE id = ?",
@@ -65,7 +67,14 @@ class DownloadCounter:
         self._records.record(link, f"ok: link {link.id} download {number}{visit.by}", path=found.path,
                              member=who.member, address=who.address, session=who.session,
                              size=size if content else None)
-        return {"download": state.index}
+        return self._admitted(state.index, span, size) if content else {"download": state.index}
+
+    def _admitted(self, download: int, span: Range | None, size: int) -> dict[str, Any]:
+        start, end = span or (0, size)
+        if end - start > SMALL_REPLY_BYTES:
+            return {"download": download}
+        self._delivered(ShareLinkDelivered(download, span))
+        return {"download": 0}
 
     def _continued(self, visit: Visit, version: int, span: Range) -> int:
         """Returns the ID of the download that a request for this range continues, or 0."""

@@ -33,7 +33,7 @@ SOURCE = "link"
 """The kind of credential in the `source` of a visitor's session."""
 DAY_MS = 86_400_000
 MAX_OUTCOME_CHARS = 1024
-EXPIRED = "the link has expired"
+NO_DOWNLOADS_LEFT = "the maximum number of downloads is reached"
 UNAVAILABLE = "this link does not exist or is no longer valid; ask its sender for a new one"
 """The only reason that a visitor gets."""
 USED_UP = "this link has reached its maximum number of downloads; ask its sender for a new one"
@@ -131,7 +131,9 @@ class ShareLinkRecords:
         """Returns why a link cannot be used, or "". The time is `now_ms` or the state's time, whichever is later."""
         profiles, now_ms = self._namespace.profiles, max(now_ms, self._state.now_ms)
         if now_ms >= link.expires_ms:
-            return EXPIRED
+            return "the link has expired"
+        if self._settings.is_paused:  # the backup may have links that were revoked or used up since
+            return "the cluster is paused after a restore"
         enabled, read_only = self._state.db.execute(
             "SELECT enabled, read_only FROM users WHERE uid = ?", (link.uid,)).fetchone()
         expires = profiles.of(link.user).own.get("expires")
@@ -150,6 +152,10 @@ class ShareLinkRecords:
         if rights_needed(link.kind, found) & ~found.rights or (link.kind == REQUEST and read_only):
             return "the owner has lost the rights that the link needs"
         return ""
+
+    def status(self, link: ShareLink, now_ms: int) -> str:
+        """Like `problem`, but also reports a link that can only finish the downloads that it has begun."""
+        return self.problem(link, now_ms) or (NO_DOWNLOADS_LEFT if link.is_used_up else "")
 
     def record(self, link: ShareLink, outcome: str, *, path: Path | None = None, member: str | None = None,
                address: str | None = None, session: int | None = None, size: int | None = None) -> None:

@@ -26,7 +26,7 @@ from raftmft.core.identity.access.permissions import VISITOR_METHOD, Principal, 
 from raftmft.core.identity.access.rights import LIST, READ, WRITE
 from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.inspection.commands import ScreenedPublish
-from raftmft.core.links.records import UNAVAILABLE, USED_UP, ShareLink, ShareLinkRecords
+from raftmft.core.links.records import SOURCE, UNAVAILABLE, ShareLink, ShareLinkRecords
 from raftmft.core.names import MAX_NAME_BYTES, check_path, text_of
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
@@ -47,13 +47,18 @@ class Visit(NamedTuple):
 
     @property
     def visitor(self) -> str:
-        """Identifies the visitor across sessions and nodes."""
-        return f"{parse_host(self.who.address)} {self.email}"
+        """See `visitor_of`."""
+        return visitor_of(self.who.address, self.email)
 
     @property
     def by(self) -> str:
         """The end of an audit record's outcome."""
         return self.email and f" by {self.email}"
+
+
+def visitor_of(address: str, email: str) -> str:
+    """Returns what identifies a visitor across sessions and nodes."""
+    return f"{parse_host(address)} {email}"
 
 
 def method_of(link: int, email: str) -> str:
@@ -79,6 +84,12 @@ class Visitors(VisitorPolicy):
         """Returns a live session, whether or not it is a visitor's. Raises Refuse."""
         return session_of(self._state, session)
 
+    def link_of(self, session: int) -> int:
+        """Returns the ID of the link that a session visits, or 0."""
+        row = self._state.db.execute("SELECT source FROM sessions WHERE id = ?", (session,)).fetchone()
+        kind, _, number = (row[0] if row else "").partition(":")
+        return int(number) if kind == SOURCE else 0
+
     def visit(self, who: Principal, kind: str | None = None, now_ms: int = 0) -> Visit:
         """Returns the visit of a session whose link is usable, and is of this kind if one is given. Raises Refuse."""
         if not who.is_visitor:
@@ -96,13 +107,18 @@ class Visitors(VisitorPolicy):
         self.visit(who)
 
     # --- share links ---------------------------------------------------------------------------------------------
+    def may_continue(self, link: ShareLink, visitor: str) -> bool:
+        """Returns whether the visitor has an unfinished download."""
+        return self._state.db.execute(
+            "SELECT 1 FROM share_link_downloads WHERE link = ? AND visitor = ? AND since_ms > ? LIMIT 1",
+            (link.id, visitor, self._state.now_ms - CONTINUE_FOR_MS)).fetchone() is not None
+
     def find(self, visit: Visit, path: Path, *, follow: bool = True) -> Resolved:
-        """Resolves the path of something that a share link shows. Raises Refuse."""
+        """Resolves the path of something that a share link shows. Raises Refuse.
+
+        A link without downloads left still shows its files, because the last download opens them after it is counted.
+        """
         link = visit.link
-        if link.is_used_up and not self._state.db.execute(
-                "SELECT 1 FROM share_link_downloads WHERE link = ? AND visitor = ? AND since_ms > ? LIMIT 1",
-                (link.id, visit.visitor, self._state.now_ms - CONTINUE_FOR_MS)).fetchone():
-            raise Refuse(Code.LIMIT, USED_UP)
         check_path(path)
         try:
             found = self._namespace.find(link.user, path, follow=follow)

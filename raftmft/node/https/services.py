@@ -4,25 +4,31 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+import trio
+
 from raftmft.node.epoch import Epoch
+from raftmft.node.host.settings import Settings
 from raftmft.node.https.account.self_service import SelfService
 from raftmft.node.https.account.sign_ins import SignIns
 from raftmft.node.https.account.single_sign_on import SingleSignOn
 from raftmft.node.https.api_keys import ApiKeyService
 from raftmft.node.https.branding import BrandingService
 from raftmft.node.https.logins import HttpsLogins
+from raftmft.node.https.share_links.owners import LinkOwners
+from raftmft.node.https.share_links.proofs import Proofs
+from raftmft.node.https.share_links.visitors import LinkVisitors
 from raftmft.node.keys.vault import Vault
 from raftmft.node.services.bandwidth import Bandwidth
 from raftmft.node.services.logins import Logins
 from raftmft.node.state import ReplicatedState
-from raftmft.wire.worker.https_logins import API_KEY, SIGN_IN
+from raftmft.wire.worker.https_logins import API_KEY, LINK, SIGN_IN
 
 
 class HttpsServices:
     """The services of the HTTPS port. `handlers` are the objects whose `@handles` methods Dispatch routes to."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, member: str, logins: Logins, bandwidth: Bandwidth,
-                 cluster_key: Callable[[], bytes]) -> None:
+                 cluster_key: Callable[[], bytes], settings: Settings) -> None:
         self.logins = HttpsLogins(state, epoch, member, logins, bandwidth)
         self.handlers: list[object] = [self.logins, BrandingService(state)]
         api_keys = ApiKeyService(state, epoch, logins)
@@ -32,3 +38,7 @@ class HttpsServices:
         self.logins.verifiers[SIGN_IN] = self.sign_ins.verify
         self.handlers += [self.sign_ins, SelfService(state, epoch, logins, self.sign_ins, vault),
                           SingleSignOn(state, epoch, logins, self.sign_ins, vault, cluster_key)]
+        hashing = trio.CapacityLimiter(1)  # apart from the threads of logins, which visitors must not delay
+        self.link_visitors = LinkVisitors(state.machine, epoch, member, Proofs(cluster_key), vault, settings, hashing)
+        self.logins.verifiers[LINK] = self.link_visitors.verify
+        self.handlers += [self.link_visitors, LinkOwners(state.machine, epoch, hashing)]

@@ -25,9 +25,10 @@ class Scope:
     """The path in the session's view that the client sees as "/", or b"" for the whole view."""
     base: str = ""
     """The beginning of the scope's URLs, such as "/s/TOKEN"."""
-    before_download: Callable[[bytes], Awaitable[None]] | None = None
+    before_download: Callable[[bytes, tuple[int, int] | None], Awaitable[None]] | None = None
     """Called once before a reply sends content, with the path in the view of the file or of the zipped directory.
 
+    The second argument is the range of bytes that was requested, or None for everything.
     It may refuse the download by raising an error. It is not called for HEAD, or for a reply without content.
     """
 

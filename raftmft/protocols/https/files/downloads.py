@@ -45,9 +45,9 @@ async def get(request: Request, scope: Scope) -> Response | None:
             reply = await request.respond(200, _headers(path, entry.version, entry.mtime, found.digest), entry.size)
             await reply.finish()
             return None
-        conditions.range_of(headers, entry.version, entry.size)
+        part = conditions.range_of(headers, entry.version, entry.size)
         if scope.before_download is not None:
-            await scope.before_download(path)
+            await scope.before_download(path, part)
     if (file := await whole.open_file(path)) is None:
         return await listings.list_directory(request, scope, await whole.describe_readable(path, is_download=False))
     return await _send_file(request, scope.files, file, path)

@@ -60,7 +60,7 @@ async def get_zip(request: Request, scope: Scope) -> None:
             raise HttpError(404, f"none of the selected names can be put into an archive: {plan.left_out[0]}",
                             "not_found")
         if scope.before_download is not None:
-            await scope.before_download(path)
+            await scope.before_download(path, None)
         await _Archive(scope.files, await request.respond(200, headers), plan).send()
 
 

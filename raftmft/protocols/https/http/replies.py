@@ -36,6 +36,8 @@ class Reply:
         self._sent = 0
         self._is_pipelined = False
         self.is_finished = False
+        self.was_delivered = False
+        """The last result of `is_delivered`."""
 
     async def write(self, data: bytes | bytearray | memoryview) -> None:
         """Sends a part of the body. The caller may reuse its buffer afterwards."""
@@ -68,6 +70,10 @@ class Reply:
 
     async def is_delivered(self) -> bool:
         """Waits for evidence that the client has read the finished response, and returns whether there is any."""
+        self.was_delivered = await self._await_evidence()
+        return self.was_delivered
+
+    async def _await_evidence(self) -> bool:
         if not self.is_finished:
             return False
         quiet_s = min(BROWSER_QUIET_S if self._is_for_browser else MOST_QUIET_S,

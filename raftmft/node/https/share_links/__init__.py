@@ -1,0 +1,7 @@
+"""The node's part of share links. core/links/ makes the decisions.
+
+    proofs.py     tokens, proofs and codes
+    owners.py     creates, lists and revokes a user's links
+    visitors.py   finds and unlocks a link, and counts its downloads
+    mailer.py     sends one-time codes
+"""

@@ -1,0 +1,194 @@
+"""The routes below /s/TOKEN, which need no account.
+
+The page is the same for every token. Every other request first asks the node for the link. If that is unlocked, the
+handlers of files, zips and tus serve the request in a session that the state machine confines to the link
+(core/links/visitors.py), so nothing here is a security boundary except for the download count.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from functools import partial
+
+from raftmft.core.audit.formats import iso
+from raftmft.core.identity.access.fields import REQUEST, SHARE
+from raftmft.core.links.records import UNAVAILABLE, USED_UP
+from raftmft.core.outcome import Code
+from raftmft.errors import RaftmftError
+from raftmft.files.errors import Refused
+from raftmft.files.paths import path_bytes
+from raftmft.files.session import FileSession
+from raftmft.protocols.https import pages
+from raftmft.protocols.https.access import Credential
+from raftmft.protocols.https.access.credentials import parse_authorization
+from raftmft.protocols.https.files import changes, conditions, downloads, zips
+from raftmft.protocols.https.files.formats import text_of
+from raftmft.protocols.https.http.messages import CLIENT_HEADER, HttpError, Request, Response, json_response
+from raftmft.protocols.https.http.routing import Route
+from raftmft.protocols.https.links import operations
+from raftmft.protocols.https.scope import Scope
+from raftmft.protocols.https.site import Site
+from raftmft.protocols.https.tus import routes as tus
+from raftmft.protocols.https.tus.routes import ScopedHandler
+from raftmft.wire.worker import https_logins
+from raftmft.wire.worker import share_links as m
+
+PREFIX = "/s/{token}"
+PROOF_COOKIE = "__Secure-raftmft-link"
+
+
+@dataclass(frozen=True, slots=True)
+class CodeWanted:
+    """The body that asks for a one-time code."""
+
+    email: str
+    password: str = field(default="", repr=False)
+
+
+@dataclass(frozen=True, slots=True)
+class Unlocking:
+    """The body that unlocks a link."""
+
+    password: str = field(default="", repr=False)
+    email: str = ""
+    code: str = field(default="", repr=False)
+
+
+def routes(site: Site) -> list[Route]:
+    """Returns the routes of visitors."""
+    visitors = _Visitors(site)
+    get, get_zip = (partial(visitors.serve, SHARE, handler=handler) for handler in (downloads.get, zips.get_zip))
+    return [
+        Route("GET", PREFIX, pages.page), Route("GET", f"{PREFIX}/", pages.page),
+        Route("GET", f"{PREFIX}/info", visitors.describe, operations.INFO),
+        Route("POST", f"{PREFIX}/code", visitors.send_code, operations.send_code(CodeWanted)),
+        Route("POST", f"{PREFIX}/unlock", visitors.unlock, operations.unlock(Unlocking)),
+        Route("GET", f"{PREFIX}/files{{path}}", get, operations.GET),
+        Route("PUT", f"{PREFIX}/files{{path}}", partial(visitors.serve, REQUEST, handler=_put), operations.PUT),
+        Route("GET", f"{PREFIX}/zip", get_zip, operations.ZIP), Route("POST", f"{PREFIX}/zip", get_zip),
+        *tus.mount(PREFIX, partial(visitors.serve, REQUEST)),
+    ]
+
+
+class _Visitors:
+    """The handlers."""
+
+    def __init__(self, site: Site) -> None:
+        self._site = site
+
+    async def describe(self, request: Request) -> Response:
+        """Returns what a locked link needs, or what an unlocked one offers. It does not name the owner or the path."""
+        link = await self._open(request)
+        about = {"locked": not link.secret, "needs_password": link.needs_password, "needs_code": link.needs_code}
+        if not link.secret:
+            return json_response(about)
+        return json_response({
+            **about, "kind": link.kind, "name": text_of(link.path[-1]) if link.path else "",
+            "type": "directory" if link.file_size is None else "file", "size": link.file_size,
+            "expires": iso(link.expires_ms), "downloads_left": link.downloads_left})
+
+    async def send_code(self, request: Request) -> Response:
+        """Asks for a code. The answer is the same for every address."""
+        _check_origin(request)
+        body = await request.json(CodeWanted)
+        with _for_visitor():
+            await self._site.ask(m.SendCode(request.params["token"], request.client.address, body.password, body.email))
+        return Response(204)
+
+    async def unlock(self, request: Request) -> Response:
+        """Exchanges the password and the code for a cookie, which browsers send only to this link."""
+        _check_origin(request)
+        body, token = await request.json(Unlocking), request.params["token"]
+        with _for_visitor():
+            proof = await self._site.ask(
+                m.UnlockLink(token, request.client.address, body.password, body.email, body.code))
+        return Response(204, headers={"set-cookie": f"{PROOF_COOKIE}={proof}; Path=/s/{token}; Secure; HttpOnly; "
+                                                    f"SameSite=Strict; Max-Age={m.PROOF_LIFETIME_S}"})
+
+    async def serve(self, kind: str, request: Request, handler: ScopedHandler) -> Response | None:
+        """Runs a handler for the visitor of an unlocked link of this kind."""
+        _check_origin(request)
+        link = await self._open(request)
+        if not link.secret:
+            raise _locked(request, "this link needs a one-time code; open it in a browser" if link.needs_code else
+                          "this link needs its password; open it in a browser, or use curl -u :PASSWORD",
+                          offers_basic=not link.needs_code)
+        if link.kind != kind:
+            raise HttpError(403, f"this link is only for {'downloads' if link.kind == SHARE else 'uploads'}",
+                            "permission")
+        if link.file_size is not None and request.rest[1:] == link.path[-1]:  # lets curl -O choose the right name
+            request.rest = b"/"
+        with _for_visitor():
+            return await self._site.access.serve(request, partial(self._run, request, link, handler),
+                                                 Credential(https_logins.LINK, "", link.secret))
+
+    async def _run(self, request: Request, link: m.OpenedLink, handler: ScopedHandler,
+                   files: FileSession) -> Response | None:
+        counted: m.ReportDelivery | None = None
+
+        async def count(path: bytes, span: tuple[int, int] | None) -> None:
+            nonlocal counted
+            if download := await self._site.ask(m.CountDownload(files.user.id, await files.resolve(path), span)):
+                counted = m.ReportDelivery(download, span)
+
+        response = await handler(request, Scope(files, path_bytes(link.path), f"/s/{request.params['token']}", count))
+        if counted is not None and request.reply is not None and request.reply.was_delivered:
+            with suppress(RaftmftError):  # the download then looks interrupted, and can be continued
+                await self._site.ask(counted)
+        return response
+
+    async def _open(self, request: Request) -> m.OpenedLink:
+        header = request.headers.get("authorization", "")
+        basic = parse_authorization(header) if header.lower().startswith("basic ") else None
+        try:
+            with _for_visitor():
+                return await self._site.ask(m.OpenLink(request.params["token"], request.client.address,
+                                                       request.cookie(PROOF_COOKIE), basic.secret if basic else ""))
+        except HttpError as error:
+            if error.code != m.WRONG_GUESS:
+                raise
+            raise _locked(request, str(error), offers_basic=True) from None
+
+
+async def _put(request: Request, scope: Scope) -> Response:
+    """Every upload of a visitor creates a new file, whose name the visitor does not learn."""
+    for name in conditions.CONDITIONAL_HEADERS:
+        request.headers.pop(name, None)
+    response = await changes.put(request, scope)
+    return json_response({"name": text_of(request.rest.lstrip(b"/")), "pending": response.status == 202},
+                         response.status)
+
+
+def _check_origin(request: Request) -> None:
+    """Refuses a change that another site makes a browser request. A download may be linked from anywhere."""
+    if not request.is_safe:
+        request.is_safe = True  # programs need not send the web client's header, because the token is a secret too
+        request.check_same_origin()
+
+
+def _locked(request: Request, message: str, *, offers_basic: bool) -> HttpError:
+    is_web_client = CLIENT_HEADER in request.headers or request.headers.get("sec-fetch-site") == "same-origin"
+    challenge = 'Basic realm="link", charset="UTF-8"' if offers_basic and not is_web_client else 'Cookie realm="link"'
+    return HttpError(401, message, "locked", {"www-authenticate": challenge})
+
+
+@contextmanager
+def _for_visitor() -> Iterator[None]:
+    """Translates the refusals that only links have, and those that would describe the owner's account."""
+    try:
+        yield
+    except Refused as refusal:
+        if refusal.code == m.WRONG_GUESS:
+            raise HttpError(403, str(refusal), m.WRONG_GUESS) from None
+        if refusal.code == https_logins.UNAVAILABLE:
+            raise HttpError(503, str(refusal), "unavailable") from None
+        if refusal.code == Code.QUOTA:
+            raise HttpError(507, "the recipient has no space for this file; tell the sender of the link",
+                            "quota") from None
+        if str(refusal) == USED_UP:
+            raise HttpError(410, USED_UP, "used_up") from None
+        if str(refusal) == UNAVAILABLE or refusal.code == Code.DISABLED:
+            raise HttpError(404, UNAVAILABLE, "link_unavailable") from None
+        raise

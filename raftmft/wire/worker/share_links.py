@@ -1,0 +1,144 @@
+"""Messages about share links (protocols/https/links/). Each is answered after a read barrier."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from raftmft.core.command import Path
+from raftmft.wire.worker.message import Request, message
+
+WRONG_GUESS = "wrong_guess"
+"""The code of the rejection for a wrong password or one-time code."""
+PROOF_LIFETIME_S = 3600
+
+
+@dataclass(slots=True)
+class OwnLink:
+    """A link as its owner sees it. `problem` says why it cannot be used at the moment, or is ""."""
+
+    id: int
+    kind: str
+    path: Path
+    is_file: bool
+    created_ms: int
+    expires_ms: int
+    has_password: bool
+    emails: tuple[str, ...]
+    max_downloads: int
+    downloads: int
+    uploads: int
+    used_ms: int
+    problem: str
+
+
+@dataclass(slots=True)
+class OwnLinks:
+    """A user's links, and what new ones may have."""
+
+    links: list[OwnLink]
+    kinds: list[str]
+    max_days: int
+    can_send_codes: bool
+
+
+@dataclass(slots=True)
+class CreatedLink:
+    """A new link. `public_url` is the option https.public_url."""
+
+    link: OwnLink
+    public_url: str
+    token: str = field(repr=False)
+
+
+@dataclass(slots=True)
+class OpenedLink:
+    """A link as a visitor finds it. `downloads_left` is None without a limit.
+
+    `secret` logs the visitor in as a credential of the kind LINK. It is "" while the link is locked, and the worker
+    must then reveal only whether a password or a code is needed.
+    """
+
+    kind: str
+    path: Path
+    file_size: int | None
+    expires_ms: int
+    downloads_left: int | None
+    needs_password: bool
+    needs_code: bool
+    secret: str = field(repr=False)
+
+
+@message("share_links.create")
+class CreateLink(Request[CreatedLink]):
+    """`expires` is a time or a duration, or "" for the default."""
+
+    session: int
+    kind: str
+    path: Path
+    expires: str
+    password: str = field(repr=False)
+    emails: list[str]
+    max_downloads: int
+
+
+@message("share_links.list")
+class ListLinks(Request[OwnLinks]):
+    """Lists the unexpired links of the session's user."""
+
+    session: int
+
+
+@message("share_links.revoke")
+class RevokeLink(Request[None]):
+    """Revokes a link of the session's user."""
+
+    session: int
+    link: int
+
+
+@message("share_links.open")
+class OpenLink(Request[OpenedLink]):
+    """Looks up the link of a request. `proof` is the visitor's cookie, and `password` that of Basic authentication."""
+
+    token: str = field(repr=False)
+    address: str
+    proof: str = field(repr=False)
+    password: str = field(repr=False)
+
+
+@message("share_links.send_code")
+class SendCode(Request[None]):
+    """Mails a code if the address is listed and the limits allow it. The reply does not depend on either."""
+
+    token: str = field(repr=False)
+    address: str
+    password: str = field(repr=False)
+    email: str
+
+
+@message("share_links.unlock")
+class UnlockLink(Request[str]):
+    """Checks the password and the code, as far as the link has them, and returns a proof."""
+
+    token: str = field(repr=False)
+    address: str
+    password: str = field(repr=False)
+    email: str
+    code: str = field(repr=False)
+
+
+@message("share_links.count")
+class CountDownload(Request[int]):
+    """Commits ShareLinkDownload, and returns the download's ID, or 0 if no report of its delivery is needed."""
+
+    session: int
+    path: Path
+    span: tuple[int, int] | None
+
+
+@message("share_links.delivered")
+class ReportDelivery(Request[None]):
+    """Commits ShareLinkDelivered."""
+
+    download: int
+    span: tuple[int, int] | None
