@@ -27,12 +27,16 @@ LEVELS = {
     "fs.setstat": logging.INFO, "fs.symlink": logging.INFO, "fs.link": logging.INFO, "fs.copy": logging.INFO,
     "auth.password": logging.INFO, "auth.login": logging.INFO, "session.end": logging.INFO,
     "fs.put": logging.INFO, "fs.register": logging.INFO, "fs.checkpoint": logging.DEBUG,
+    "resumable.create": logging.INFO, "resumable.put": logging.INFO, "resumable.open": logging.INFO,
+    "resumable.delete": logging.INFO,
     "fs.remove_if": logging.INFO,
 }
 """The requests that are logged, with their levels. Checkpoints are too frequent for the info level."""
 NAMES = {"fs.remove_if": "remove",
          "fs.open": "open", "fs.begin": "open to write", "fs.end": "end upload", "auth.password": "login",
-         "auth.login": "login", "session.end": "logout", "fs.put": "publish", "fs.register": "open to write"}
+         "auth.login": "login", "session.end": "logout", "fs.put": "publish", "fs.register": "open to write",
+         "resumable.create": "create upload", "resumable.put": "upload inline", "resumable.open": "resume upload",
+         "resumable.delete": "delete upload"}
 MAX_ID_CHARS = 32
 
 
@@ -94,6 +98,8 @@ def _fields(request: Any, operation_id: str, who: tuple[str, str], reply: object
     """Returns the fields of the line. They are read by name from whichever requests and replies have them."""
     has = request.__dataclass_fields__
     path = request.path if "path" in has else request.source if "source" in has else None
+    if "spec" in has:
+        path = request.spec.path
     fields: dict[str, Any] = {
         "op": operation_id[:MAX_ID_CHARS],
         "session": "session" in has and request.session or getattr(reply, "session", None),
