@@ -37,6 +37,7 @@ nav:
       - guides/import.md
       - guides/clients.md
       - guides/uploads.md
+      - guides/resumable-uploads.md
       - guides/transfers.md
       - guides/failures.md
       - guides/expected-files.md
