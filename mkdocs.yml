@@ -36,6 +36,7 @@ nav:
       - guides/directories.md
       - guides/import.md
       - guides/clients.md
+      - guides/https-logins.md
       - guides/uploads.md
       - guides/resumable-uploads.md
       - guides/transfers.md

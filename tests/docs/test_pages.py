@@ -43,6 +43,7 @@ HERE = (
     "docs/guides/configuration.md",
     "docs/guides/evidence.md",
     "docs/guides/expected-files.md",
+    "docs/guides/https-logins.md",
     "docs/guides/import.md",
     "docs/guides/limits.md",
     "docs/guides/panel.md",
@@ -237,6 +238,7 @@ def test_tutorial(hosts: Hosts) -> None:
 def test_users(hosts: Hosts) -> None:
     key = hosts.run("a", "ssh-keygen -lf laptop.key.pub").split()[1]
     run_all(hosts.terminal("a", **{"SHA256:uNiVztksCsDhcc0u9e8BrSl1wnxDp8a9hxBBnMeF9nM": key}), "docs/guides/users.md")
+    run_all(hosts.terminal("a"), "docs/guides/https-logins.md")
 
 
 @pytest.mark.parametrize("page", [f"docs/guides/{name}.md"
