@@ -177,6 +177,10 @@ def test_the_less_usual_actions(page, cluster):
     assert (user["read_only"], user["quota_bytes"], user["keys"][0]["expires"]) == (True, 5, "2099-01-01T00:00:00.000Z")
     do(page, f"Remove key: {user['keys'][0]['fingerprint']}")
     expect(page.get_by_text("No public keys")).to_be_visible()
+    api_key = do(page, "Create API key: a #1?", {"Name of the key": "<b>job"})
+    assert api_key.startswith(f"raftmft-key-{told(cluster, 'user', 'api-key', 'list', 'a #1?')[0]['id']}-")
+    do(page, "Revoke API key: <b>job")
+    expect(page.get_by_text("No API keys")).to_be_visible()
     visit(page, "bans")
     do(page, "Ban address", {"Address or network": "192.0.2.0/24", "Valid for": "7 days"})
     assert told(cluster, "ban", "list")[0]["until"]
