@@ -18,7 +18,7 @@ from raftmft.core.features import NINTH
 from raftmft.core.identity.credentials.host_keys import HostKey
 from raftmft.node.admin.api import V1, Caller
 from raftmft.node.admin.documents import DocumentsApi
-from raftmft.node.admin.sheet import SheetApi
+from raftmft.node.admin.sheet import SheetApi, sheet_of
 from raftmft.node.keys.hashes import password_matches
 from raftmft.node.panel import names
 from raftmft.node.panel.onboarding import Onboarding
@@ -171,6 +171,20 @@ async def test_the_address_of_a_sheet_is_given_or_the_option_or_that_of_the_memb
     assert await hosts(address="sftp://[2001:db8::1]:2022/") == (
         "given", "[2001:db8::1]:2022", "2022 'acme@[2001:db8::1]'")
     assert "HOST:PORT" in (await world.panel.refused("GET", f"{V1}/users/acme/sheet?address=a;b"))[1]
+
+
+async def test_a_sheet_describes_only_the_protocols_that_its_user_may_use(world: Panel) -> None:
+    urls = {member.id: f"https://{member.name}.example" for member in world.machine.members.list()}
+
+    async def sheet_for(protocols: str, urls: dict[str, str]) -> dict[str, Any]:
+        await world.do("PATCH", "/users/acme", protocols=protocols)
+        return sheet_of(world.machine, world.machine.users.get("acme"), [], "", urls)
+
+    assert "https://" not in (await sheet_for("sftp", urls))["text"]
+    sheet = await sheet_for("https", urls)
+    assert sheet["https_urls"] == sorted(urls.values()) and "https://" in sheet["text"]
+    assert "sftp" not in sheet["text"].lower()
+    assert "no member has the setting https_port" in " ".join((await sheet_for("https", {}))["warnings"])
 
 
 async def test_below_level_10_only_remembering_the_address_is_refused(tmp_path: Path) -> None:
