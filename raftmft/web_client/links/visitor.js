@@ -1,0 +1,115 @@
+// The page at /s/TOKEN: the form that unlocks a link, and then its file, its folder or its upload area.
+
+import { api, useAnswer, useEvent } from "../api.js";
+import { Field, useAttempt } from "../fields.js";
+import { download } from "../files/download.js";
+import { FileList } from "../files/list.js";
+import { size } from "../format.js";
+import { counted } from "../phrases.js";
+import { html, useEffect, useRef, useState } from "../preact.js";
+import { Card, Frame } from "../site.js";
+import { UploadArea } from "../uploads/area.js";
+import { errorNotice, icon, text, when } from "../widgets.js";
+
+/** The browser's download manager gives no sign that it has begun, so the count is read again after this time. */
+const RECOUNT_MS = 2000;
+
+function Unlock({ base, link, onUnlocked }) {
+  const { error, isBusy, attempt } = useAttempt();
+  const [asked, setAsked] = useState();
+  const form = useRef();
+  useEffect(() => form.current.querySelector("input").focus(), [asked]);
+
+  async function submit(values) {
+    if (link.needs_code && !asked) {
+      await api("POST", `${base}/code`, values);
+      setAsked(values);
+    } else {
+      await api("POST", `${base}/unlock`, { ...asked, ...values });
+      onUnlocked();
+    }
+  }
+  const firstStep = html`
+    <p>${link.needs_code ? "To open this link, enter the email address to which it was sent."
+                         : "To open this link, enter the password that its sender gave you."}</p>
+    ${link.needs_code && html`<${Field} label="Email address" name="email" type="email" autocomplete="email" required />`}
+    ${link.needs_password && html`
+      <${Field} label="Password" name="password" type="password" autocomplete="off" required />`}`;
+  const secondStep = html`
+    <p role="status">
+      If ${text(asked?.email)} is an address of this link, a code was sent to it. It is valid for 10 minutes.
+    </p>
+    <${Field} label="Code" name="code" inputmode="numeric" autocomplete="one-time-code" required
+      hint="You can ask for another code after a minute." />`;
+  return html`
+    <${Card} title="This link is protected">
+      <form key=${!asked} ref=${form} class="unlock" onSubmit=${attempt(submit)}>
+        ${asked ? secondStep : firstStep}
+        ${errorNotice(error)}
+        <button class="primary" aria-disabled=${isBusy}>${link.needs_code && !asked ? "Send code" : "Open"}</button>
+        ${asked && html`<button type="button" onClick=${attempt(() => setAsked())}>Ask for another code</button>`}
+      </form>
+    <//>`;
+}
+
+const terms = ({ expires, downloads_left }) => html`
+  This link works until ${when(expires)}.
+  ${downloads_left !== null && ` It has ${counted(downloads_left, "download")} left.`}`;
+
+function SharedFile({ base, link, reload, recount }) {
+  const { error, attempt } = useAttempt();
+  async function save() {
+    // A refused download would only appear in the browser's list, so the link is checked first.
+    if ((await api("GET", `${base}/info`)).locked) return reload();
+    download(`${base}/files`);
+    recount();
+  }
+  return html`
+    <${Card} title="A file was shared with you">
+      <div class="shared-file">${icon("file")}<p><strong>${text(link.name)}</strong><small>${size(link.size)}</small></p></div>
+      ${errorNotice(error)}
+      <button class="primary" onClick=${attempt(save)}>${icon("download")}Download</button>
+      <p class="note">${terms(link)}</p>
+    <//>`;
+}
+
+function Unavailable({ error, hasDownloaded, reload }) {
+  if (error.status === 410 && hasDownloaded) {
+    return html`<${Card} title="Your download has started"><p>It was the last one that this link allows.</p><//>`;
+  }
+  const isFinal = [404, 410].includes(error.status);
+  return html`
+    <${Card} title="This link is not available">
+      ${isFinal ? html`<p>${text(error.message)}</p>`
+                : html`${errorNotice(error)}<button onClick=${reload}>Try again</button>`}
+    <//>`;
+}
+
+export function VisitorPage({ base }) {
+  const { value: link, error, reload } = useAnswer(`${base}/info`);
+  const [downloads, setDownloads] = useState(0);
+  const recount = () => setDownloads((count) => count + 1);
+  useEvent("unauthorized", () => link && reload()); // the proof has expired
+  useEffect(() => {
+    const timer = downloads && link?.downloads_left && setTimeout(reload, RECOUNT_MS);
+    return () => clearTimeout(timer);
+  }, [downloads]);
+
+  if (error) return html`<${Unavailable} error=${error} hasDownloaded=${downloads > 0} reload=${reload} />`;
+  if (!link) return null;
+  if (link.locked) return html`<${Unlock} base=${base} link=${link} onUnlocked=${reload} />`;
+  if (link.type === "file") return html`<${SharedFile} base=${base} link=${link} reload=${reload} recount=${recount} />`;
+  if (link.kind === "request") {
+    return html`
+      <${Frame} title="Send files">
+        <div class="page-head"><h1 tabindex="-1">Send files</h1></div>
+        <p class="intro">Other visitors of this link cannot see the files that you send. ${terms(link)}</p>
+        <${UploadArea} base=${base} mayCreateFolders=${false} />
+      <//>`;
+  }
+  const name = link.name || "Shared files";
+  return html`
+    <${Frame} title=${name}>
+      <${FileList} base=${base} rootName=${name} onDownload=${recount}><p class="intro">${terms(link)}</p><//>
+    <//>`;
+}
