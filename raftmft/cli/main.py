@@ -42,6 +42,7 @@ HEADINGS: dict[str, dict[str, tuple[str, str, str]]] = {
         "directory": ("raftmft.cli.directory", "directory", "Authenticate users with LDAP or Active Directory."),
         "user-ca": ("raftmft.cli.user_ca", "user_ca", "Authenticate users with OpenSSH certificates."),
         "sessions": ("raftmft.cli.sessions", "sessions", "List and end client sessions."),
+        "link": ("raftmft.cli.link", "link", "List and revoke share links and request links."),
         "ban": ("raftmft.cli.ban", "ban", "Block client addresses and networks."),
         "admin": ("raftmft.cli.admin", "admin", "Manage administrator accounts for the control panel."),
         "admin-token": ("raftmft.cli.admin_token", "admin_token", "Manage tokens for the admin API."),

@@ -62,7 +62,7 @@ def list_transfers(client: Client, output: str, failed: bool, **filters: Any) ->
         print_json(page)
         return
     print_table(("id", "time", "kind", "protocol", "user", "path", "size", "result", "delivery", "reason"), [
-        [one["id"], one["time"], one["kind"], one.get("protocol") or None, one["user"] or None, one["path"] or None,
+        [one["id"], one["time"], one["kind"], one.get("protocol") or None, _user(one), one["path"] or None,
          _size(one), _result(one), one["delivery"] or None, clipped(_reason(one), MAX_REASON_CHARS) or None]
         for one in page["transfers"]])
     if page["next"]:
@@ -90,7 +90,7 @@ def show(client: Client, output: str, id_: str) -> None:
     first = one["timeline"][0]["transfer"]
     facts = {
         "transfer": f"{one['id']} ({one['kind']})", "result": ": ".join(filter(None, (_result(one), _reason(one)))),
-        "delivery": one["delivery"], "time": one["time"], "user": one["user"], "path": one["path"], "size": _size(one),
+        "delivery": one["delivery"], "time": one["time"], "user": _user(one), "path": one["path"], "size": _size(one),
         "digest": one["digest"], "from": one["address"], "protocol": one.get("protocol"), "client": one["client"],
         "member": one["member"], "upload": first if first != one["id"] else None,
         "now at": ", ".join(one["locations"]) or (
@@ -122,6 +122,10 @@ def _complete(client: Client, path: str, *, warns: bool = True, **query: Any) ->
     for warning in answer["warnings"] if warns else ():
         click.echo(f"warning: {warning}", err=True)
     return answer
+
+
+def _user(one: dict[str, Any]) -> str | None:
+    return f"{one['user']} (link {one['link']})" if one.get("link") else one["user"] or None
 
 
 def _size(one: dict[str, Any]) -> str | None:

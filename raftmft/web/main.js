@@ -15,6 +15,7 @@ import { Event, Events } from "./pages/events.js";
 import { Expectation, Expectations } from "./pages/expectations.js";
 import { File, Files } from "./pages/files.js";
 import { Held, PendingFile } from "./pages/held.js";
+import { Links } from "./pages/links.js";
 import { Rule, Rules } from "./pages/rules.js";
 import { Onboard } from "./pages/onboard.js";
 import { Reports } from "./pages/reports.js";
@@ -50,6 +51,7 @@ const MENU = {
     groups: [Groups, "group"],
     directories: [Directories, "tree"],
     authorities: [Authorities, "certificate"],
+    links: [Links, "link"],
     bans: [Bans, "ban"],
   },
   storage: {
@@ -99,7 +101,7 @@ const NEEDS = {
   rules: "operator", admins: "admin", tokens: "admin", directories: "admin", documents: "operator",
   onboard: "operator",
 };
-const OF_MANAGERS = ["onboard", "users", "user", "sheet", "groups", "group", "sessions"];
+const OF_MANAGERS = ["onboard", "users", "user", "sheet", "groups", "group", "sessions", "links"];
 
 function App() {
   const [{ page, query }, setPlace] = useState(place);

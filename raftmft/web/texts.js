@@ -9,6 +9,7 @@ import { FORMS } from "./texts/forms.js";
 import { OVERVIEW } from "./texts/overview.js";
 import { REPORTS } from "./texts/reports.js";
 import { RULES } from "./texts/rules.js";
+import { LINK_TEXTS } from "./texts/links.js";
 import { SHELL } from "./texts/shell.js";
 import { USERS } from "./texts/users.js";
 
@@ -239,7 +240,8 @@ const COMMON = {
     managers: "Managers", max_directories: "Directory limit", max_files: "File limit", max_sessions: "Session limit",
     max_upload_bytes: "Maximum upload size", names: "File name patterns", networks: "Networks", of: "Source",
     quota_bytes: "Quota", rights: "Rights", subdirectory: "Subdirectory", upload_rate: "Upload rate",
-    used_bytes: "Used", with_files: "Also delete its files", protocol: "Protocol", protocols: "Protocols", links: "Allowed links",
+    used_bytes: "Used", with_files: "Also delete its files", protocol: "Protocol", protocols: "Protocols",
+    links: "Allowed links",
     // LDAP directories
     base: "Search base", bind_dn: "Bind DN", bind_password: "Bind password", bind_pattern: "Bind pattern",
     ca_certificate: "CA certificate", cache_seconds: "Cache lifetime (seconds)", directory: "LDAP directory",
@@ -527,6 +529,7 @@ const COMMON = {
 /** The text of each area is in a file below texts/, in the same shape as COMMON. */
 export const T = merged(
   COMMON,
+  LINK_TEXTS,
   SHELL,
   FORMS,
   USERS,

@@ -54,6 +54,7 @@ from raftmft.node.admin.reuse import ReuseChecks
 from raftmft.node.admin.rules import RulesApi
 from raftmft.node.admin.scrub import ScrubApi
 from raftmft.node.admin.sessions import SessionsApi
+from raftmft.node.admin.share_links import ShareLinksApi
 from raftmft.node.admin.sharing import SharingApi
 from raftmft.node.admin.sheet import SheetApi
 from raftmft.node.admin.status import status_of
@@ -85,6 +86,7 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
         *ApiKeysApi(state, epoch).operations(),
         *UserOidcApi(state, epoch, node.vault).operations(),
         *SessionsApi(state, epoch).operations(),
+        *ShareLinksApi(state, epoch).operations(),
         *SharingApi(state, epoch).operations(),
         *DocumentsApi(state, epoch, node.vault).operations(),
         *UserCasApi(state, epoch).operations(),

@@ -29,6 +29,7 @@ from raftmft.node.admin.api import ADMIN, OPERATOR, V1, Call, Operation
 from raftmft.node.admin.api_keys import KEY_ID
 from raftmft.node.admin.fields import Field
 from raftmft.node.admin.retention import POLICY_TERMS, TREE
+from raftmft.node.admin.share_links import LINK_ID, visible_link
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest, Rejected
 from raftmft.node.impact import access, cluster, data, retention
@@ -69,6 +70,7 @@ class ImpactApi:
             route("user disable", OPERATOR, self._user_disable, name_of(USER), managers=True),
             route("user key remove", OPERATOR, self._key_remove, name_of(USER), _FINGERPRINT, managers=True),
             route("user api-key revoke", OPERATOR, self._api_key_revoke, name_of(USER), KEY_ID, managers=True),
+            route("link revoke", OPERATOR, self._link_revoke, LINK_ID, managers=True),
             route("user-ca remove", OPERATOR, partial(self._by_name, access.authority_removal),
                   name_of("certificate authority")),
             route("group remove", OPERATOR, self._group_remove, name_of(GROUP)),
@@ -147,6 +149,9 @@ class ImpactApi:
         if key is None or key.user != user.name:
             raise Rejected(Code.NOT_FOUND, "the user has no API key with this id; see raftmft user api-key list")
         return await self._scan(access.api_key_revocation, key)
+
+    async def _link_revoke(self, call: Call) -> Impact:
+        return await self._scan(access.link_revocation, visible_link(self._machine, call.query["id"], call.actor))
 
     async def _group_remove(self, call: Call) -> Impact:
         name = composed(call.query["name"])

@@ -27,7 +27,8 @@ from raftmft.text.display import clipped
 MAX_GLOB_CHARS = 1024
 TRANSFER = {"id": str, "kind": str, "time": str, "user": str, "name": str, "path": str, "location": str,
             "size": (int, None), "digest": (str, None), "result": str, "reason": str, "detail": str, "times": int,
-            "delivery": str, "address": str, "client": str, "member": str, "session": (int, None), "protocol": str}
+            "delivery": str, "address": str, "client": str, "member": str, "session": (int, None), "protocol": str,
+            "link": (int, None)}
 STEP = {"time": str, "index": int, "step": str, "text": str, "state": str, "user": str, "location": str,
         "address": str, "client": str, "rule": str, "event": (int, None), "transfer": (str, None)}
 _COMPLETENESS = {"indexing": ({"done": int, "total": int, "error": str}, None), "warnings": [str]}

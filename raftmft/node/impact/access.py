@@ -12,7 +12,9 @@ from raftmft.core.identity.access.fields import DIRECTORY, GROUP, USER
 from raftmft.core.identity.access.rights import rights_of
 from raftmft.core.identity.credentials.api_keys import SOURCE_KIND, ApiKeyRow
 from raftmft.core.identity.credentials.bans import Network, covers, danger_of, parse_host
+from raftmft.core.links.records import ShareLink
 from raftmft.core.machine.state_machine import Machine
+from raftmft.core.names import path_text
 from raftmft.core.options import OPTIONS, PROTOCOLS_KEY
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import PROTOCOLS, is_allowed, parse_protocols
@@ -177,6 +179,14 @@ def api_key_revocation(view: StateView, key: ApiKeyRow) -> Impact:
     use = f"last logged in at {iso(key.used_ms)}" if key.used_ms else "has never been used"
     impact = Impact(lines=[f"The API key '{key.name}' {use}."])
     add_ended_sessions(view, impact, "source = ?", f"{SOURCE_KIND}:{key.id}")
+    return impact
+
+
+def link_revocation(view: StateView, link: ShareLink) -> Impact:
+    """Previews the revocation of a share link."""
+    use = f"was last used at {iso(link.used_ms)}" if link.used_ms else "has never been used"
+    impact = Impact(lines=[f"The {link.kind} link of {link.user} to {path_text(link.path)} {use}."])
+    add_ended_sessions(view, impact, "source = ?", link.source)
     return impact
 
 

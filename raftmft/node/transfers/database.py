@@ -22,7 +22,7 @@ from raftmft.errors import RaftmftError
 from raftmft.node.transfers.indexing.indexer import NONSENSE
 
 APPLICATION_ID = int.from_bytes(b"rmTi", "big")
-FORMAT = 6
+FORMAT = 7
 """Increase this with every change to the tables or to how records are interpreted. The index is then rebuilt."""
 BUSY_LIMIT_S = 10.0
 FAILURES = (sqlite3.Error, RaftmftError, OSError, *NONSENSE)
@@ -47,8 +47,9 @@ _TABLES = (
         reason TEXT, detail TEXT, times INTEGER, delivery TEXT DEFAULT '', origin TEXT, last_idx INTEGER,
         merged INTEGER, took_records INTEGER, took_ms INTEGER)""",
     "CREATE INDEX downloads ON transfers (upload, idx) WHERE upload IS NOT NULL",
-    # `protocol` is NULL for SFTP.
-    "CREATE TABLE sessions (id INTEGER PRIMARY KEY, address TEXT, member TEXT, client TEXT, protocol TEXT)",
+    # `protocol` is NULL for SFTP. `link` is the share link whose visitor had the session.
+    """CREATE TABLE sessions (
+        id INTEGER PRIMARY KEY, address TEXT, member TEXT, client TEXT, protocol TEXT, link INTEGER)""",
     # What happened to the file of the transfer `owner`. indexing/steps.py explains `what`.
     """CREATE TABLE steps (
         owner INTEGER, no INTEGER, what TEXT, idx INTEGER, time INTEGER, user TEXT, session INTEGER, location TEXT,

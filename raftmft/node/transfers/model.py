@@ -60,7 +60,8 @@ class Transfer:
     """An upload or download. `member` is a member id, and `times` counts the failures that share the row.
 
     `record_index` and `record_hash` name the audit record with the result. Only `Transfers.get` provides the hash.
-    `protocol` is empty for a row that sums up the failures of several sessions.
+    `protocol` is empty for a row that sums up the failures of several sessions. `link` is the ID of the share link
+    whose visitor made the transfer; `user` is then the link's owner.
     """
 
     id: str
@@ -84,6 +85,7 @@ class Transfer:
     record_index: int
     record_hash: str = ""
     protocol: str = ""
+    link: int | None = None
 
 
 class Step(NamedTuple):

@@ -15,7 +15,7 @@ from raftmft.node.transfers.model import FAILED, Page, Transfer, TransferQuery, 
 
 MAX_MERGES = 8
 _SELECT = """SELECT idx, ordinal, kind, time, user, path, label, size, digest, result, reason, detail, times, delivery,
-    address, client, member, session, last_idx, protocol
+    address, client, member, session, last_idx, protocol, link
     FROM transfers LEFT JOIN sessions ON id = session WHERE no = ?"""
 
 
@@ -54,14 +54,14 @@ def key_of(db: sqlite3.Connection, transfer_id: str) -> int | None:
 def transfer_at(db: sqlite3.Connection, no: int) -> Transfer:
     """Returns the transfer with a key, which must exist."""
     (index, ordinal, kind, time, user, path, label, size, digest, result, reason, detail, times, delivery, address,
-     client, member, session, last_index, protocol) = db.execute(_SELECT, (no,)).fetchone()
+     client, member, session, last_index, protocol, link) = db.execute(_SELECT, (no,)).fetchone()
     if result == FAILED:
         delivery = ""  # a rule may have reported the failure, but "done" would suggest that the file was delivered
     session = session if session and session > 0 else None
     return Transfer(
         id_text(index, ordinal), kind, time, user, path.rpartition("/")[2], path, label or (path and f"/{user}{path}"),
         size, _hex(digest), result, reason or "", detail or "", times or 1, delivery, address or "", client or "",
-        member or "", session, last_index or index, protocol=(protocol or SFTP) if session else "")
+        member or "", session, last_index or index, protocol=(protocol or SFTP) if session else "", link=link)
 
 
 def _hex(digest: Any) -> str | None:

@@ -71,7 +71,7 @@ export function Transfers({ query }) {
         file: (_, { id, name, path }) => html`
           <a href=${href("transfer", { id })} title=${path}>${text(name || WORDS.unnamed)}</a>`,
         time: (time) => when(time),
-        user: null,
+        user: (user, { link: id }) => (id ? T.links.visitorOf(id, user) : user),
         kind: (kind) => html`${icon(kind)}${word(kind)}`,
         protocol: null,
         size: (bytes) => (bytes === null ? "" : size(bytes)),
@@ -116,6 +116,7 @@ export function Transfer({ query: { id = "?" } }) {
     const values = {
       time: when(one.time), user: one.user && link(one.user, "user", { name: one.user }), path: one.path,
       size: one.size !== null && T.exactly(size(one.size), one.size), locations: whereNow(one),
+      link: one.link && String(one.link),
       client_address: one.address, protocol: one.protocol, client: one.client, member: one.member,
       digest: code(one.digest), id: one.id,
     };

@@ -20,6 +20,7 @@ from raftmft.core.audit.kinds import (
     PROTOCOL,
     UPLOAD_FAILED,
 )
+from raftmft.core.identity.access.permissions import VISITOR_METHOD
 from raftmft.core.options import TEMPORARY_KEY
 from raftmft.node.transfers.indexing.actions import Actions
 from raftmft.node.transfers.indexing.changes import Changes
@@ -78,6 +79,8 @@ class Indexer:
     def _login(self, record: Record) -> None:
         if record.session is not None:
             self._writer.sessions.begin(record.session)
+            if (record.target or "").startswith(VISITOR_METHOD):
+                self._writer.session(record).link = int(str(record.target).split()[1])
 
     def _client(self, record: Record) -> None:
         self._writer.session(record).client = record.target or ""

@@ -23,6 +23,7 @@ class Session:
     """
 
     client: str = ""
+    link: int | None = None
     ended: int = 0
     is_stored: bool = False
     writes: dict[str, list[Any]] = field(default_factory=dict)

@@ -156,8 +156,8 @@ class Writer:
         number, session = record.session or -record.no, self.session(record)
         if not session.is_stored:
             session.is_stored = True
-            self.db.execute("INSERT OR IGNORE INTO sessions VALUES (?,?,?,?,NULL)",
-                            (number, record.address, record.member, session.client))
+            self.db.execute("INSERT OR IGNORE INTO sessions VALUES (?,?,?,?,NULL,?)",
+                            (number, record.address, record.member, session.client, session.link))
         return number
 
     # --- steps ---------------------------------------------------------------------------------------------------
