@@ -1,6 +1,6 @@
 // Requests to the server, and a hook that loads data for a page.
 
-import { sentence } from "./phrases.js";
+import { messageOf } from "./messages.js";
 import { useEffect, useState } from "./preact.js";
 
 const READ_LIMIT_MS = 30_000;
@@ -21,9 +21,7 @@ function parsed(body) {
 /** Returns an Error for a failed response, with `status`, `code`, and `details` (the JSON of the response). */
 export function errorOf(status, body) {
   const details = parsed(body) ?? {};
-  const message = (typeof details.error === "string" && details.error)
-    || `the server could not handle the request (status ${status}); try again later`;
-  return Object.assign(new Error(sentence(message)), { status, code: details.code, details });
+  return Object.assign(new Error(messageOf(status, details)), { status, code: details.code, details });
 }
 
 /**

@@ -9,8 +9,6 @@ import { html, useMemo, useState } from "../preact.js";
 import { emptyState, errorNotice, icon, loading, text, toast, when } from "../widgets.js";
 import { fileUrl, filtered } from "./listing.js";
 
-const PAGE_ITEMS = 1000;
-const MAX_TRASH_ITEMS = 20_000;
 const MAX_TRASH_PAGES = 200;
 const MAX_COPY_NUMBER = 20;
 const ROWS_PER_STEP = 100;
@@ -22,11 +20,12 @@ const tableHead = (...names) => html`
 
 async function loadTrash(report, signal) {
   let [items, next] = [[], null];
-  for (let pages = 0; pages < MAX_TRASH_PAGES && items.length < MAX_TRASH_ITEMS && !signal.aborted; pages++) {
-    const page = await api("GET", `/api/trash?limit=${PAGE_ITEMS}&after=${encodeURIComponent(next ?? "")}`);
+  for (let pages = 0; pages < MAX_TRASH_PAGES && !signal.aborted; pages++) {
+    const page = await api("GET", `/api/trash?after=${encodeURIComponent(next ?? "")}`);
     items = items.concat(page.items.map((item) => ({ ...item, name: item.path })));
     next = page.next;
     if (!next) break;
+    if (items.length) report({ items, isLoading: true });
   }
   return { items, isComplete: !next };
 }
@@ -82,7 +81,7 @@ export function TrashPage() {
       </div>
       <p role="status" class="note">
         ${filter && `${number(shown.length)} of `}${number(items.length)} in the trash${
-          !value.isComplete && ". It contains more than this page can show."}
+          value.isLoading ? ", loading more…" : !value.isComplete && ". It contains more than this page can show."}
       </p>
     </div>
     ${shown.length ? html`

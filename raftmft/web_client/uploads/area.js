@@ -8,6 +8,7 @@ import { icon, text, toast } from "../widgets.js";
 import { UploadList } from "./panel.js";
 import { MAX_ITEMS, uploads, useUploads } from "./queue.js";
 
+const RELEASE_MS = 5000;
 const NO_FOLDERS = "Folders cannot be uploaded here. Choose the files in them instead.";
 
 /** Adds the files and empty folders below a dropped FileSystemEntry to `found`. */
@@ -82,6 +83,12 @@ export function UploadArea({ base = "", directory = "/", mayReplace = false, may
   const target = { base, directory, mayReplace, mayCreateFolders };
   const isOver = useDrop(target);
   const items = useUploads().filter((item) => item.base === base && item.directory === directory);
+  const release = useRef();
+  useEvent("unauthorized", () => { // a link's page removes this area if the visitor must unlock the link again
+    clearTimeout(release.current);
+    if (base) release.current = setTimeout(uploads.release, RELEASE_MS);
+  });
+  useEffect(() => () => clearTimeout(release.current), []);
   useEffect(() => {
     if (base) uploads.release();
     const show = (detail) => dispatchEvent(new CustomEvent("uploadarea", { detail }));

@@ -125,8 +125,8 @@ export function UploadList({ items, isPanel }) {
             <button class="quiet" onClick=${() => uploads.remove(items.filter((item) => item.state !== "done"))}>
               Cancel all
             </button>`}
-          ${isPanel && iconButton(isOpen ? "down" : "up", `${isOpen ? "Hide" : "Show"} the list`,
-                                  () => setCollapsed(isOpen))}
+          ${isPanel && !conflict && iconButton(isOpen ? "down" : "up", `${isOpen ? "Hide" : "Show"} the list`,
+                                               () => setCollapsed(isOpen))}
           ${isPanel && isOver && iconButton("bad", "Close the uploads", () => uploads.remove(items))}
         </div>
         ${!isOver && total > 0 && items.length > 1 && html`

@@ -19,12 +19,12 @@ const MAX_PARALLEL = 4;
 export const MAX_ITEMS = 100_000;
 const RETRY_DELAYS_MS = [250, 500, 1000, 2000, 2000, 4000, 4000, 8000, 15_000];
 const MAX_OUTAGE_MS = 30 * 60_000;
-/** How often an upload may have vanished from the server, or be at another offset there. */
+/** How often in a row an upload may have vanished from the server, or be at another offset there. */
 const MAX_RESTARTS = 5;
 const MAX_COPY_NUMBER = 100;
 const MAX_SIGN_OUT_WAIT_MS = 3000;
 const RENDER_MS = 150;
-const NO_SPACE = 507;
+const [TOO_MANY, NO_SPACE] = [429, 507];
 const TEMPORARY_STATUSES = new Set([0, 408, 423, 429, 500, 502, 503, 504, 520, 521, 522, 523, 524]);
 
 const UNREADABLE = "The file cannot be read. It may have been changed or moved since you chose it.";
@@ -131,12 +131,13 @@ function renumber(item) {
 const isNameTaken = ({ method, status, code }) =>
   status === 409 && (method === "HEAD" || (method && code === "exists"));
 const isUploadGone = ({ method, status }) => [404, 410].includes(status) && ["HEAD", "PATCH"].includes(method);
-const isOutOfStep = ({ method, code }) => method && code === "conflict";
+// Browsers repeat a request by themselves when its connection is reset, so an offset can be outdated after a failover.
+const isOutOfStep = ({ code }) => code === "wrong_offset";
 
 /** Sends an item until it is done, needs the user, or the signal stops it. */
 async function run(item, signal) {
   let [failures, restarts, lastAdvance] = [0, 0, Date.now()];
-  const onAdvance = () => ([failures, lastAdvance] = [0, Date.now()]);
+  const onAdvance = () => ([failures, restarts, lastAdvance] = [0, 0, Date.now()]);
   while (!signal.aborted) {
     const error = await attempt(item, signal, onAdvance).then(() => null, (error) => error);
     if (signal.aborted) return;
@@ -163,7 +164,7 @@ async function run(item, signal) {
     } else if (Date.now() - lastAdvance > MAX_OUTAGE_MS) {
       setState(item, "failed", error.status ? error.message : GAVE_UP);
     } else {
-      Object.assign(item, { state: "retrying", error: error.status ? error.message : null });
+      Object.assign(item, { state: "retrying", error: error.status === TOO_MANY ? error.message : null });
       changed();
       await delay(RETRY_DELAYS_MS[failures++] ?? RETRY_DELAYS_MS.at(-1), signal);
     }

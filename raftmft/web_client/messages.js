@@ -1,0 +1,30 @@
+// Puts the server's errors into plain words. Its own messages are written for programs and administrators.
+
+import { size } from "./format.js";
+import { sentence } from "./phrases.js";
+
+const UNAVAILABLE = "The server is temporarily unavailable.";
+
+/** `[code, pattern, text]`: the first line whose code and pattern match an error gives its text. */
+const TEXTS = [
+  ["exists", /exists$/, "A file or folder with this name already exists."],
+  ["permission", /^no grant gives|^the user is read-only/, "You do not have permission to do this here."],
+  ["retention", /legal hold/, "This file is under a legal hold, so it cannot be changed or deleted."],
+  ["retention", /write-once/, "Files in this folder cannot be changed or deleted."],
+  ["quota", /^the quota of (\d+) bytes/, (bytes) => `There is not enough space. The quota is ${size(bytes)}.`],
+  ["too_large", /at most (\d+) bytes$/, (bytes) => `The file is too large. The limit is ${size(bytes)}.`],
+  ["unavailable", /no quorum/, UNAVAILABLE],
+  ["outcome_unknown", /^/, "The server did not confirm the change. Check whether it was made."],
+];
+
+/** Returns the text for a failed response. `error` and `code` are missing if the response came from a proxy. */
+export function messageOf(status, { error, code }) {
+  if (typeof error !== "string" || !error) {
+    return status >= 502 ? UNAVAILABLE : `The server refused the request (status ${status}).`;
+  }
+  for (const [known, pattern, text] of TEXTS) {
+    const match = code === known && error.match(pattern);
+    if (match) return typeof text === "string" ? text : text(Number(match[1]));
+  }
+  return /^\S*[./]/.test(error) ? error : sentence(error); // a file name keeps its case
+}
