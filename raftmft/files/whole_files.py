@@ -31,8 +31,6 @@ MAX_REMOVED = 100_000
 MAX_TRASH_QUERIES = 20
 """Limits the requests to the node for one page of the trash."""
 ABSENT = Precondition(must_be_absent=True)
-_MODE = 4
-"""The index of the mode in a Row."""
 
 
 class WholeFiles:
@@ -140,11 +138,11 @@ class WholeFiles:
             if not rows:
                 await self._files.rmdir(path_bytes(path))
                 path = path[:-1]
-            for row in rows:
-                if stat.S_ISDIR(row[_MODE]):
-                    path = (*path, row[0])
+            for name, _, _, _, mode, _, _, _ in rows:
+                if stat.S_ISDIR(mode):
+                    path = (*path, name)
                     break
-                await self._remove_if_present((*path, row[0]))
+                await self._remove_if_present((*path, name))
                 steps += 1
 
     async def copy(self, source: bytes, target: bytes, *, replace: bool) -> Stored:
