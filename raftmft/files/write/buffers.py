@@ -145,6 +145,14 @@ class WorkerBudget:
         self._budgets.add(made)
         return made
 
+    def release(self, budget: Budget) -> None:
+        """Stops counting the budget of a session that has ended, unless it still has slots in memory.
+
+        The garbage collector would do so later, but until then, thousands of short sessions would slow the sums above.
+        """
+        if not budget.held:
+            self._budgets.discard(budget)
+
     def window_bytes(self) -> int:
         """Returns the window for a new channel. The first few dozen get the maximum, and later ones get less."""
         left = (WINDOWS_BYTES - self.windows_bytes) // 16

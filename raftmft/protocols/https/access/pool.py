@@ -76,6 +76,7 @@ class PooledSession:
             await files.close()
         finally:
             del self._running[files]
+            self._host.memory.release(files.user.budget)
             self._used_s = time.monotonic()
             if not self.is_open and not self._running:
                 self._host.disconnected(self, [])
