@@ -14,7 +14,7 @@ function aboutPassword(me) {
   if (!me.has_password) return "Your account has no password.";
   const isInDirectory = me.has_self_service && !me.can_change_password;
   return isInDirectory ? "Your password is managed in your organization's directory."
-    : "The same password is valid here and for SFTP.";
+    : "You use the same password for every way of logging in.";
 }
 
 export function Password({ me, onChanged }) {

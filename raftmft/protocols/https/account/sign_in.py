@@ -7,7 +7,6 @@ its choice. The exception is the provider's callback, which works only with the 
 from __future__ import annotations
 
 from collections import Counter
-from contextlib import suppress
 from dataclasses import dataclass, field
 
 from raftmft.core.identity.credentials.saslprep import composed
@@ -21,8 +20,10 @@ from raftmft.protocols.https.site import Reply, Site
 from raftmft.wire.worker import accounts as m
 from raftmft.wire.worker import message
 
-MAX_WAITING, MAX_WAITING_OF_HOST = 64, 16
-"""Limits the anonymous requests that wait for the node. Each occupies a slot on the link, which sessions need too."""
+MAX_WAITING_OF_HOST, MAX_WAITING, MAX_HOSTS_WAITING = 16, 48, 128
+"""Limits the anonymous requests that wait for the node, because each occupies a slot on the link, which sessions need
+too. Between the last two numbers, only a host with none waiting may add one, so that a few cannot lock others out.
+"""
 MAX_FIELD_CHARS = 1024
 _CALLBACK_FIELDS = ("state", "code", "error")
 _OUTCOMES = {403: "refused", 429: "limit"}
@@ -74,8 +75,11 @@ class SignIn:
 
     async def _sign_out(self, request: Request) -> Response:
         request.check_same_origin()
-        with suppress(RaftmftError):  # without a quorum, the browser still forgets its cookie, and the sign-in expires
+        try:
             await self._ask(request, m.SignOut(request.cookie(SIGN_IN_COOKIE)))
+        except HttpError as error:
+            if error.status != 503:  # without a quorum, the browser still forgets its cookie, and the sign-in expires
+                raise
         return json_response({}, headers={"set-cookie": sign_in_cookie("")})
 
     async def _begin_oidc(self, request: Request) -> Response:
@@ -89,8 +93,8 @@ class SignIn:
             return Response(303, headers={"location": "/?oidc=failed"})
         try:
             step = await self._ask(request, m.FinishOidc(request.client.address, sealed, query))
-        except (HttpError, RaftmftError) as error:
-            outcome = _OUTCOMES.get(getattr(error, "status", 0), "failed")
+        except HttpError as error:
+            outcome = _OUTCOMES.get(error.status, "failed")
             return Response(303, headers={"location": f"/?oidc={outcome}", "set-cookie": oidc_cookie("")})
         if step.cookie:
             return Response(303, headers={"location": "/", "set-cookie": _signed_in(step)})
@@ -106,11 +110,15 @@ class SignIn:
 
     async def _ask(self, request: Request, question: message.Request[Reply]) -> Reply:
         host = request.client.address.rpartition(":")[0]
-        if self._waiting.total() >= MAX_WAITING or self._waiting[host] >= MAX_WAITING_OF_HOST:
+        of_host, total = self._waiting[host], self._waiting.total()
+        if of_host >= MAX_WAITING_OF_HOST or total >= (MAX_WAITING if of_host else MAX_HOSTS_WAITING):
             raise HttpError(429, "too many sign-ins at once; try again", "limit", RETRY_AFTER)
         self._waiting[host] += 1
         try:
             return await ask(self._site, question)
+        except RaftmftError:  # its text may name a directory or its servers
+            raise HttpError(503, "signing in is not possible at the moment; try again later", "unavailable",
+                            RETRY_AFTER) from None
         finally:
             self._waiting -= Counter([host])
 
