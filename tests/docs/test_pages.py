@@ -51,6 +51,7 @@ HERE = (
     "docs/guides/rules.md",
     "docs/guides/sharing.md",
     "docs/guides/users.md",
+    "docs/guides/web-accounts.md",
     "docs/operations/availability.md",
     "docs/operations/recovery.md",
     "docs/operations/upgrade.md",
@@ -239,6 +240,8 @@ def test_users(hosts: Hosts) -> None:
     key = hosts.run("a", "ssh-keygen -lf laptop.key.pub").split()[1]
     run_all(hosts.terminal("a", **{"SHA256:uNiVztksCsDhcc0u9e8BrSl1wnxDp8a9hxBBnMeF9nM": key}), "docs/guides/users.md")
     run_all(hosts.terminal("a"), "docs/guides/https-logins.md")
+    hosts.run("a", "echo secret > secret.txt")
+    run_all(hosts.terminal("a"), "docs/guides/web-accounts.md")
 
 
 @pytest.mark.parametrize("page", [f"docs/guides/{name}.md"
