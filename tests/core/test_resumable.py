@@ -7,8 +7,8 @@ from transfers_world import Indexed
 from raftmft.core import commands as c
 from raftmft.core.command import Verdict
 from raftmft.core.fs import resumable, resumable_store
+from raftmft.core.links.visitors import method_of
 from raftmft.core.outcome import Code
-from raftmft.core.retention.commands import HoldAdd
 from raftmft.core.state import Refuse
 
 
@@ -153,7 +153,7 @@ def test_rights_names_and_holds_are_checked_at_the_creation_and_at_the_end(w):
     assert w.refused(w.last_publish(exclusive)) == Code.EXISTS
     assert w.refused(c.ResumableCreate(w.ann, spec("new", overwrite=False), False)) == Code.EXISTS
     assert w.refused(c.ResumableCreate(w.ann, spec("new", "f/d"), False)) == Code.IS_A_DIRECTORY
-    w.ok(HoldAdd("case", "/:f/a"))
+    w.ok(c.HoldAdd("case", "/:f/a"))
     w.denied(w.last_publish(replacing))
     w.denied(c.ResumableCreate(w.ann, spec("new"), False))
     w.release("case")
@@ -209,3 +209,27 @@ def test_the_unfinished_and_the_remembered_uploads_of_a_user_are_bounded(w, monk
     w.now_ms += HOUR_MS
     w.pause("f")
     assert [w.state_of(name) for name in "def"] == [None, (40, False), (40, False)]
+
+
+def test_an_upload_through_a_link_belongs_to_that_link(w):
+    w.do("set group all", links="request", protocols="all")
+
+    def visitor(link):
+        return w.ok(c.ProtocolLogin(
+            "id-n1", w.machine.members.epoch("id-n1"), "ann", "192.0.2.9:1", method_of(link, ""),
+            w.machine.users.get("ann").credential, protocol="https", source=f"link:{link}"))["session"]
+
+    one, two = (w.ok(c.ShareLinkCreate(w.ann, "request", path("f"), digit * 64, w.now_ms + HOUR_MS))["id"]
+                for digit in "12")
+    first, later = visitor(one), visitor(one)
+    w.pause("own")
+    for name in ("k", "left"):
+        w.create(name, 40, first)
+    w.ok(c.Logout(first, "closed"))
+    assert [w.state_of(session=session) for session in (later, visitor(two), w.ann)] == [(40, False), None, None]
+    assert w.state_of("own", later) is None
+    w.send("f/a", 7)
+    w.publish(later, w.resume(40, session=later), 100)
+    assert w.sizes("f") == {"a": 7, "a (2)": 100}
+    w.ok(c.ShareLinkRevoke(one, w.ann))
+    assert w.partial_bytes() == 40

@@ -187,6 +187,15 @@ def test_bad_requests_are_refused_and_change_nothing(one, tus):
     assert published(one, "bad") == [blake3(b"x").hexdigest()]
 
 
+def test_a_file_beyond_the_size_limit_is_refused_when_its_size_is_known(one, tus):
+    one.run("user", "set", "demo", "--max-upload", "1MiB")
+    assert refusal(tus.create(b"/large", MIB + 1)) == (413, "too_large")
+    url = tus.new(b"/large", None, bytes(MIB))
+    assert refusal(tus.append(url, MIB, b"x")) == (413, "too_large")
+    assert offset(tus.head(url)) == (404, -1)
+    one.run("user", "set", "demo", "--max-upload", "0")
+
+
 def test_tus_js_client_finishes_an_overwrite_through_another_node(cluster, tmp_path):
     data, source = os.urandom(9 * MIB), tmp_path / "source"
     source.write_bytes(data)

@@ -12,6 +12,7 @@ from typing import Any
 
 from blake3 import blake3
 
+from raftmft.core.command import Command
 from raftmft.core.fs import commands as c
 from raftmft.core.fs.namespace import FILE_MODE, S_IFREG
 from raftmft.core.fs.resumable import missing
@@ -93,7 +94,7 @@ class ResumableUploads:
                 raise missing()
         return row
 
-    async def _begin(self, worker: Worker, command: c.Command) -> tuple[resumable.Progress, uploads.Begun | None]:
+    async def _begin(self, worker: Worker, command: Command) -> tuple[resumable.Progress, uploads.Begun | None]:
         with self._chunks.in_use.asking():
             value = await self._epoch.value(command)
             if "upload" not in value:
