@@ -40,6 +40,7 @@ nav:
       - guides/web-accounts.md
       - guides/uploads.md
       - guides/resumable-uploads.md
+      - guides/links.md
       - guides/transfers.md
       - guides/failures.md
       - guides/expected-files.md

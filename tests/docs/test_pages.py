@@ -46,6 +46,7 @@ HERE = (
     "docs/guides/https-logins.md",
     "docs/guides/import.md",
     "docs/guides/limits.md",
+    "docs/guides/links.md",
     "docs/guides/panel.md",
     "docs/guides/retention.md",
     "docs/guides/rules.md",

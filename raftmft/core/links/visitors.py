@@ -35,6 +35,7 @@ MAX_NUMBERED_NAMES = 20
 """How many names like "report (2).pdf" are tried, before the Raft index serves as the number."""
 CONTINUE_FOR_MS = 86_400_000
 """How long a counted download can be continued."""
+_NUMBER = re.compile(rb"(?<=.) \(\d\d?\)\Z", re.DOTALL)
 _EXTENSION = re.compile(rb"(?<=.)((\.[A-Za-z]\w{0,3})?\.\w{1,16})?\Z", re.DOTALL)
 
 
@@ -221,7 +222,7 @@ class Visitors(VisitorPolicy):
     def _free_name(self, link: ShareLink, name: bytes) -> bytes:
         extension = _EXTENSION.search(name)
         assert extension is not None, "the pattern matches the end of any name"
-        stem, candidate = name[:extension.start()], name
+        stem, candidate = _NUMBER.sub(b"", name[:extension.start()]), name
         for number in (*range(2, MAX_NUMBERED_NAMES + 1), self._state.index, 0):
             if self._is_free(link, candidate):
                 return candidate

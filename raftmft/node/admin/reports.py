@@ -83,7 +83,8 @@ class ReportsApi:
         (count, root, proofs), settings = await self._reader.read(prove), self._machine.settings
         checkpoint = sign(key, cluster=settings.cluster, cluster_id=settings.cluster_id, time=iso(now_ms()),
                           records=count, root=root.hex())
-        return receipts.issue(key, transfer.id, checkpoint, proofs, computed, transfer.protocol)._asdict()
+        return receipts.issue(key, transfer.id, checkpoint, proofs, computed, transfer.protocol,
+                              transfer.link)._asdict()
 
     async def _compute_digest(self, transfer: Transfer) -> str | None:
         """Returns the digest of an upload that recorded none, if its version is still stored. Raises RaftmftError."""

@@ -3,8 +3,8 @@
 A receipt is an inclusion proof (audit/signing.py) for the audit records of one transfer, with four more keys:
 
 - `transfer` is what the records say. If the upload recorded no digest, the issuer computes one from the stored file and
-  sets `digest_computed`. Such a digest is covered by the signature, but not by the inclusion proof. So is
-  `protocol`, which is derived from the session's login.
+  sets `digest_computed`. Such a digest is covered by the signature, but not by the inclusion proof. So are
+  `protocol` and `link`, which are derived from the session's login.
 - `key` is the fingerprint of the audit key. The key itself is left out, because a verifier must not trust it from here.
 - `page_sha256` is the hash of the page without its data block. It lets a later version, whose pages look different,
   detect a change to the visible text.
@@ -42,7 +42,7 @@ FORMAT = "raftmft receipt 1"
 ALGORITHM = "BLAKE3"
 TRANSFER = {"id": str, "kind": str, "name": str, "path": str, "uploaded_as": (str, None), "size": (int, None),
             "digest": (str, None), "digest_computed": bool, "algorithm": str, "time": str, "user": str,
-            "address": (str, None), "protocol": (str, None)}
+            "address": (str, None), "protocol": (str, None), "link": (int, None)}
 BEGIN, END = "-----BEGIN RAFTMFT RECEIPT-----", "-----END RAFTMFT RECEIPT-----"
 NO_DIGEST = "the file was not uploaded in one piece from start to end, for example because the upload was resumed"
 READ_BYTES = 1 << 20
@@ -61,11 +61,11 @@ class Issued(NamedTuple):
 
 
 def issue(key: Ed25519PrivateKey, transfer_id: str, checkpoint: dict[str, Any], proofs: list[dict[str, Any]],
-          computed_digest: str | None = None, protocol: str = "") -> Issued:
+          computed_digest: str | None = None, protocol: str = "", link: int | None = None) -> Issued:
     """Returns the receipt for the proofs of an upload and its final renames, or of a download's open and end."""
     transfer = _summary(transfer_id, [proof["record"] for proof in proofs])
     transfer |= {"digest": computed_digest or transfer["digest"], "digest_computed": bool(computed_digest),
-                 "protocol": protocol or None}
+                 "protocol": protocol or None, "link": link}
     name = pages.filename("receipt", transfer_id, transfer["name"], extension="html")
     receipt = {"format": FORMAT, "transfer": transfer, "key": _fingerprint(signing.public_line(key)),
                "checkpoint": checkpoint, "proofs": proofs}
@@ -147,7 +147,8 @@ def _page(receipt: Receipt) -> str:
              (f"{ALGORITHM} digest", tag("code", digest) if digest else f"Not recorded, because {NO_DIGEST}"),
              *[("Source of the digest", "The stored file, when this receipt was issued")] * transfer["digest_computed"],
              ("Completed", _time(transfer["time"])),
-             ("Uploaded by" if is_upload else "Downloaded by", transfer["user"]),
+             ("Uploaded by" if is_upload else "Downloaded by",
+              f"A visitor of link {link} of {transfer['user']}" if (link := transfer["link"]) else transfer["user"]),
              ("Client address", transfer["address"] or "Not recorded"),
              ("Protocol", (transfer["protocol"] or "").upper() or "Not recorded"), ("Transfer ID", transfer["id"])]
     command = "raftmft transfer verify THIS_RECEIPT --key audit.pub" + " --file YOUR_FILE" * bool(digest)
