@@ -25,7 +25,7 @@ from raftmft.core.machine.view import StateView
 from raftmft.core.outcome import Code
 from raftmft.files.board import BoardReader
 from raftmft.files.errors import Refused
-from raftmft.node.host.memory_file import create_memory_file
+from raftmft.memory_file import create_memory_file
 from raftmft.node.state import ReplicatedState
 from raftmft.node.workers.board import Board
 from raftmft.store import shared_places

@@ -35,10 +35,10 @@ from raftmft.core.audit.log import AuditLog
 from raftmft.core.identity.commands import PlanStep
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.logs.lines import fields
+from raftmft.memory_file import memory_file
 from raftmft.node.audit.reading import AuditReader
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
-from raftmft.node.host.memory_file import memory_file
 from raftmft.node.keys.vault import Vault
 from raftmft.node.state import ReplicatedState
 from raftmft.outbound import tls

@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives import serialization as pem
 
 from raftmft.cluster.certificates import Issued
 from raftmft.errors import ConfigError
-from raftmft.node.host.memory_file import memory_file
+from raftmft.memory_file import memory_file
 from raftmft.text.encodings import text_of_bytes
 
 MAX_FILE_BYTES = 1 << 20

@@ -30,10 +30,10 @@ from raftmft.core.identity.commands import Arrange, PlanStep
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
+from raftmft.memory_file import create_memory_file
 from raftmft.node import oplog
 from raftmft.node.chunks.inuse import InUse
 from raftmft.node.errors import Rejected
-from raftmft.node.host.memory_file import create_memory_file
 from raftmft.node.services.reads import End, Reads
 from raftmft.node.state import ReplicatedState
 from raftmft.node.workers.workers import Worker
