@@ -24,7 +24,7 @@ def settle(running: Mapping[str, Path], *, copies: bool = True) -> None:
     Copies that are owed to a stopped member are not waited for. AssertionError names what is missing after LIMIT_S.
     """
     clients = {name: Client(str(data_dir), None) for name, data_dir in running.items()}
-    began, committed = time.monotonic(), None
+    began, committed, order = time.monotonic(), None, list(clients)
     while True:
         try:
             if committed is None:
@@ -33,11 +33,7 @@ def settle(running: Mapping[str, Path], *, copies: bool = True) -> None:
                 # Not the commit index: it counts the empty entry of a new leader, which no state machine applies.
                 committed = max(member["applied_index"] for client in clients.values()
                                 for member in client.get("/api/v1/status")["members"])
-            if copies:
-                for client in clients.values():
-                    client.call("GET", "/readyz")
-            statuses = {name: client.get("/api/v1/status") for name, client in clients.items()}
-            pending = next(filter(None, (_pending(name, statuses, committed, copies) for name in statuses)), "")
+            pending = _first_pending(clients, order, committed, copies)
         except RaftmftError as error:
             pending = str(error)
         if not pending:
@@ -45,6 +41,23 @@ def settle(running: Mapping[str, Path], *, copies: bool = True) -> None:
         waited_s = time.monotonic() - began
         assert waited_s < LIMIT_S, f"the cluster has not settled within {LIMIT_S:.0f} s: {pending}"
         time.sleep(min(0.25, 0.05 + waited_s / 20))
+
+
+def _first_pending(clients: Mapping[str, Client], order: list[str], committed: int, copies: bool) -> str:
+    """What has not settled at some node; "" if everything has at all of them.
+
+    A round ends at the first such node, and the next round begins with it, because answering costs the nodes CPU time.
+    """
+    statuses = {}
+    for name in list(order):
+        order.remove(name)
+        order.insert(0, name)
+        if copies:
+            clients[name].call("GET", "/readyz")
+        statuses[name] = clients[name].get("/api/v1/status")
+        if pending := _pending(name, dict.fromkeys(clients, statuses[name]) | statuses, committed, copies):
+            return pending
+    return ""
 
 
 def _pending(name: str, statuses: Mapping[str, Any], committed: int, copies: bool) -> str:
