@@ -7,11 +7,12 @@ import os
 import signal
 from collections import Counter
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import hypothesis
 import pytest
 
-from tests import ports, tiers
+from tests import ports, slow_results, tiers
 
 pytest_plugins = ["tests.durations", "tests.e2e.fixtures", "tests.repository.fixtures"]
 
@@ -40,6 +41,10 @@ def pytest_configure(config: pytest.Config) -> None:
                                          suppress_health_check=[hypothesis.HealthCheck.too_slow])
     hypothesis.settings.load_profile("raftmft")
     ports.claim()
+    if not tiers.IN_SOAK:
+        results = TemporaryDirectory(prefix="raftmft-results-", ignore_cleanup_errors=True)
+        config.add_cleanup(results.cleanup)
+        slow_results.reuse(Path(results.name))
 
 
 def _has_real_clusters(path: Path) -> bool:

@@ -4,7 +4,7 @@ Interpreter start-up and imports are most of what such a process costs in a test
 its own arguments, environment, streams, signals and exit code. `tests/e2e/test_processes.py`, the README's commands,
 the demo, the soaks and the benchmarks start the program as users do.
 
-A *fork server* has the modules loaded, and the caches filled that depend on nothing but the code, and forks on request.
+A *fork server* has the modules loaded, and the caches filled that depend on nothing but the code (warm_up.py).
 A long-lived fork must be a child of the process that asked for it, so that `wait` and the workers' parent-death signal
 work: the server forks twice while that process is a subreaper (prctl(2)). A node has threads and locks and cannot fork
 safely, so its first workers are forked before it starts, and wait for their arguments.
@@ -186,17 +186,22 @@ def _server(name: str) -> socket.socket:
 
 def _start_server(name: str, env: Mapping[str, str]) -> socket.socket:
     """The connection to a new fork server, which ends when the connection is closed."""
+    from tests import slow_results
+
     ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+    results = str(slow_results.folder or "")
     with theirs:
-        os.posix_spawn(sys.executable, [sys.executable, "-P", __file__, name], env, file_actions=[
+        os.posix_spawn(sys.executable, [sys.executable, "-P", __file__, name, results], env, file_actions=[
             (os.POSIX_SPAWN_DUP2, theirs.fileno(), 0), (os.POSIX_SPAWN_OPEN, 1, os.devnull, os.O_WRONLY, 0),
             (os.POSIX_SPAWN_DUP2, 1, 2)])
     return ours
 
 
 # --- in the fork server and its forks -------------------------------------------------------------
-def _serve(name: str) -> None:
+def _serve(name: str, results: str = "") -> None:
+    gc.disable()  # nearly all objects that are created before the first fork live until the end
     from raftmft.cli.main import COMMANDS
+    from tests import slow_results, warm_up
 
     os.closerange(3, os.sysconf("SC_OPEN_MAX"))  # an inherited pipe would never be closed, and its reader would hang
     warnings.filterwarnings("ignore", "DSA is deprecated")
@@ -207,12 +212,12 @@ def _serve(name: str) -> None:
         modules += ["raftmft.cli.node", "raftmft.node.process", WORKER_MODULE]
     for module in [*modules, "raftmft.node.host.restart", "tests.e2e.injection"]:
         importlib.import_module(module)
-    _build_validators()
-    if name != "commands":
-        _compile_routes()
-        _fill_node_caches()
+    warm_up.for_commands() if name == "commands" else warm_up.for_nodes()
+    if results:
+        slow_results.reuse(Path(results))
     gc.collect()
     gc.freeze()
+    gc.enable()
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # nobody waits for the forks here
     requests = socket.socket(fileno=os.dup(0))
     while received := _receive(requests):
@@ -226,41 +231,6 @@ def _serve(name: str) -> None:
             _run(request, fds)
         for fd in fds:
             os.close(fd)
-
-
-def _build_validators() -> None:
-    """Builds the validators of the settings and the loaded models, which each fork would build at their first use."""
-    from raftmft.node.host import settings
-    from raftmft.node.resources.common.model import Resource
-
-    settings._model()
-    models = [Resource]
-    for model in models:
-        models += model.__subclasses__()
-        model.model_rebuild()
-
-
-def _compile_routes() -> None:
-    """Leaves the patterns of the admin API's paths in the cache of `re`."""
-    from unittest.mock import MagicMock
-
-    from raftmft.node.admin.api import build
-    from raftmft.node.admin.app import admin_api
-
-    build(*admin_api(MagicMock()))
-
-
-def _fill_node_caches() -> None:
-    """Reads the panel's files, and the signatures of the methods that handle the messages of workers."""
-    from raftmft.node.panel.pages import static_files
-    from raftmft.wire.worker.routing import _marked_methods
-
-    static_files()
-    for name, module in list(sys.modules.items()):
-        if name.startswith(("raftmft.node.services.", "raftmft.node.chunks.chunks", WORKER_MODULE)):
-            for _, service in inspect.getmembers(module, inspect.isclass):
-                if service.__module__ == name:
-                    _marked_methods(service)
 
 
 def _receive(requests: socket.socket) -> tuple[Request, list[int]] | None:
@@ -366,4 +336,4 @@ def _fork_workers(data_dir: Path) -> None:
 
 
 if __name__ == "__main__":
-    _serve(sys.argv[1])
+    _serve(*sys.argv[1:])

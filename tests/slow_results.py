@@ -1,0 +1,64 @@
+"""Computes two slow cryptographic results only once for a test process and its forks (forked.py), except in soaks.
+
+- scrypt takes about half a second. Its result is reused for the same salt, passphrase and cost, so a repository or key
+  export is still created with the real cost, and a process that is not a fork can open it.
+- Generating an RSA key takes as long. New clusters therefore share their RSA host key, as the copies of a template do.
+  Their other host keys are new, and so are the keys that a restore or a rotation generates.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+
+from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
+
+from raftmft.cluster import keyexport
+from raftmft.core.identity.credentials.host_keys import ECDSA, ED25519, RSA
+from raftmft.node.keys.sshkeys import SSHKey, make_ssh_key
+from raftmft.node.offline import bootstrap
+from raftmft.repository import keys
+
+folder: Path | None = None
+"""Has the results. It is None unless they are reused in this process."""
+
+
+def reuse(results: Path) -> None:
+    """Makes this process, and those that it forks, keep the results in a folder."""
+    global folder
+    folder = results
+    keyexport.Scrypt = keys.Scrypt = _RememberingScrypt
+    bootstrap.make_host_keys = _host_keys
+
+
+class _RememberingScrypt:
+    def __init__(self, *parameters: bytes | int) -> None:
+        self._parameters = parameters
+
+    def derive(self, passphrase: bytes) -> bytes:
+        name = hashlib.sha256(repr((self._parameters, passphrase)).encode()).hexdigest()
+        return _remembered(name, lambda: Scrypt(*self._parameters).derive(passphrase))
+
+
+def _host_keys() -> tuple[SSHKey, ...]:
+    def generate() -> bytes:
+        private, line = make_ssh_key(RSA)
+        return line.encode() + b"\0" + private
+
+    line, _, private = _remembered("rsa", generate).partition(b"\0")
+    return make_ssh_key(ED25519), make_ssh_key(ECDSA), (private, line.decode())
+
+
+def _remembered(name: str, compute: Callable[[], bytes]) -> bytes:
+    with suppress(OSError):
+        return (folder / name).read_bytes()
+    result = compute()
+    with suppress(OSError):  # a fork may run as another user
+        staged = folder / f"{name}.{os.getpid()}.{threading.get_ident()}"
+        staged.write_bytes(result)
+        staged.replace(folder / name)
+    return result
