@@ -38,7 +38,7 @@ async function restoreDeleted({ id, href }) {
       await api("POST", `/api/trash/${id}/restore${copy ? `?to=${copy}` : ""}`);
       return copy;
     } catch (error) {
-      if (error.code !== "exists" || number === MAX_COPY_NUMBER) throw error;
+      if (error.status !== 409 || number === MAX_COPY_NUMBER) throw error;
     }
   }
 }

@@ -1,0 +1,245 @@
+"""The web client's daily work, in a browser: on a desktop and a phone, by mouse and by keyboard."""
+
+import io
+import json
+import re
+import zipfile
+from urllib.parse import parse_qs, urlsplit
+
+import pytest
+from playwright.sync_api import expect
+
+from tests.e2e.harness import wait_for
+from tests.e2e.https import Session, demo_login
+from tests.panel.client_steps import (
+    act,
+    button,
+    check_accessibility,
+    choose,
+    client_tab,
+    confirm,
+    drop,
+    names,
+    sign_in,
+    upload_rows,
+)
+from tests.panel.steps import picture
+
+LOGO = b"""<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 32 32" onload="localStorage.ran = 1">
+<circle cx="16" cy="16" r="16" fill="#0b7a75"/><path d="M16 6l7 19-7-4-7 4z" fill="#fff"/></svg>"""
+SITE = "Example Logistics"
+MARKUP = "<img src=x onerror=alert(1)> 100% #1?+&.txt"
+CONFIGURATION = {
+    "folders": {"inbox": {}, "manuals": {}},
+    "users": {"partner": {"protocols": "https", "max_upload_bytes": 1000, "names": "!*.exe", "grants": [
+        {"folder": "inbox", "rights": "drop-box"}, {"folder": "manuals", "rights": "read-only"}]}}}
+
+
+@pytest.fixture(scope="module")
+def node(module_clusters, tmp_path_factory):
+    node, logo = module_clusters(1), tmp_path_factory.mktemp("logo") / "logo.svg"
+    logo.write_bytes(LOGO)
+    node.run("logo", "set", str(logo))
+    node.run("config", "set", "https.site_name", SITE)
+    node.run("retention", "set", "/demo", "--versions", "3", "--trash", "30d")
+    return node
+
+
+@pytest.fixture(scope="module")
+def api(node):
+    with Session(node) as session:
+        yield session
+
+
+@pytest.fixture(scope="module")
+def tab(browser, node):
+    with client_tab(browser, node.https_url()) as page:
+        expect(page).to_have_title(f"Sign in – {SITE}")
+        sign_in(page, *demo_login(node))
+        yield page
+
+
+def open_folder(tab, api, path, files):
+    """Creates a folder with these files, and shows it."""
+    api.post(f"/files{path}?action=mkdir&parents").raise_for_status()
+    for name, content in files.items():
+        api.put(f"/files{path}/{name}?parents", data=content).raise_for_status()
+    tab.goto(f"/#/files{path}")
+    expect(button(tab, "Upload files")).to_be_visible()
+    return tab
+
+
+def downloaded(page, start):
+    with page.expect_download() as download:
+        start()
+    return download.value.path().read_bytes()
+
+
+def zip_content(archive):
+    with zipfile.ZipFile(io.BytesIO(archive)) as files:
+        return {name: files.read(name) for name in files.namelist() if not name.endswith("/")}
+
+
+def test_files_are_browsed_downloaded_renamed_moved_deleted_and_restored(tab, api):
+    page = open_folder(tab, api, "/Shipments", {
+        "Archive/old.csv": b"old", "Customs/form.pdf": b"form", "Invoice 10.pdf": bytes(48_000),
+        "Invoice 9.pdf": bytes(131_000), "Packing list.xlsx": b"list" * 5000, "Rates.csv": b"rates"})
+    expect(page).to_have_title(f"Shipments – {SITE}")
+    expect(names(page)).to_have_text(["Archive", "Customs", "Invoice 9.pdf", "Invoice 10.pdf", "Packing list.xlsx",
+                                      "Rates.csv"])
+    assert page.locator(".brand img").evaluate("(logo) => logo.decode().then(() => localStorage.ran)") is None
+    button(page, "Size").click()
+    expect(names(page).nth(2)).to_have_text("Invoice 9.pdf")
+    button(page, "Size").click()
+    expect(names(page).nth(2)).to_have_text("Rates.csv")
+    button(page, "Name").click()
+    assert downloaded(page, page.get_by_role("link", name="Rates.csv").click) == b"rates"
+
+    page.get_by_label("Select Customs").click()
+    page.get_by_label("Select Invoice 10.pdf").click(modifiers=["Shift"])
+    assert set(zip_content(downloaded(page, button(page, "Download as zip").click))) == {
+        "Customs/form.pdf", "Invoice 9.pdf", "Invoice 10.pdf"}
+    check_accessibility(page, "selection", "desktop", "phone")
+    picture(page, "web-client")
+    page.get_by_label("Filter by name").fill("INVOICE")  # the hidden folder is no longer selected
+    button(page, "Move").click()
+    expect(button(page, "Move here")).to_be_disabled()
+    button(page.get_by_role("dialog"), "Archive").click()
+    expect(button(page, "Move here")).to_be_enabled()
+    check_accessibility(page, "move", "desktop")
+    confirm(page, "Move here")
+    page.get_by_label("Filter by name").fill("")
+    expect(names(page)).to_have_text(["Archive", "Customs", "Packing list.xlsx", "Rates.csv"])
+
+    dialog = act(page, "Rates.csv", "Rename")
+    dialog.get_by_label("New name").fill("Packing list.xlsx")
+    page.keyboard.press("Enter")
+    expect(dialog.get_by_role("alert")).to_have_text("A file or folder with this name already exists.")
+    dialog.get_by_label("New name").fill(MARKUP)
+    confirm(page, "Rename")
+    assert downloaded(page, page.get_by_role("link", name=MARKUP).click) == b"rates"
+
+    act(page, "Archive", "Delete")
+    confirm(page, "Delete")
+    expect(page.get_by_role("link", name="Archive")).to_have_count(0)
+    api.post("/files/Shipments/Archive/old.csv?action=mkdir&parents").raise_for_status()
+    page.get_by_role("link", name="Trash").click()
+    expect(button(page, "Restore old.csv")).to_be_visible()
+    check_accessibility(page, "trash", "phone")
+    button(page, "Restore Invoice 9.pdf").click()
+    expect(page.get_by_text("Restored “Invoice 9.pdf”.")).to_be_visible()
+    button(page, "Restore old.csv").click()
+    expect(page.get_by_text("Restored as “old (2).csv”")).to_be_visible()
+    page.goto("/#/files/Shipments/Archive")
+    expect(names(page)).to_have_text(["old.csv", "Invoice 9.pdf", "old (2).csv"])
+    page.get_by_role("navigation", name="Folders above").get_by_role("link", name="Shipments").click()
+    expect(page.get_by_role("heading", name="Shipments")).to_be_focused()
+
+
+def test_folders_are_dropped_and_nothing_is_replaced_without_asking(tab, api, tmp_path):
+    page = open_folder(tab, api, "/Drops", {"a.txt": b"old a", "b.txt": b"old b", "b (2).txt": b"", "c.txt": b"old c"})
+    tree = {f"tree/{number % 3}/{'long name ' * 12}{number}": str(number).encode() for number in range(12)}
+    for name, content in {**tree, "a.txt": b"new a", "b.txt": b"new b", "c.txt": b"new c", "empty": b""}.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_bytes(content)
+    (tmp_path / "tree/hollow").mkdir()
+    drop(page, *tmp_path.iterdir())
+    expect(page.get_by_role("heading", name="Waiting for your decision")).to_be_visible()
+    expect(upload_rows(page, "conflict")).to_have_count(3)
+    check_accessibility(page, "conflicts", "phone")
+    for name, decision in (("a.txt", "Replace"), ("b.txt", "Keep both"), ("c.txt", "Skip")):
+        button(upload_rows(page, "conflict").filter(has_text=name), decision).click()
+    expect(page.get_by_role("heading", name="16 uploads complete")).to_be_visible()
+    button(page, "Close the uploads").click()
+    expect(names(page)).to_have_text(["tree", "a.txt", "b (2).txt", "b (3).txt", "b.txt", "c.txt", "empty"])
+    assert zip_content(api.get("/zip?dir=/Drops").content) == {
+        **tree, "a.txt": b"new a", "b.txt": b"old b", "b (2).txt": b"", "b (3).txt": b"new b", "c.txt": b"old c",
+        "empty": b""}
+    assert api.get("/files/Drops/tree/hollow/").ok
+
+    dialog = act(page, "a.txt", "Versions")
+    expect(button(dialog, "Restore")).to_be_visible()
+    check_accessibility(page, "versions", "desktop")
+    confirm(page, "Restore")
+    assert api.get("/files/Drops/a.txt").content == b"old a"
+
+
+def test_names_stay_text_and_keep_their_bytes(tab, api, tmp_path):
+    long_names = {f"{number:02}{'%C3%A9' * 100}": b"" for number in range(12)}
+    page = open_folder(tab, api, "/caf%E9", {"a%E2%80%AEtxt.exe": b"bidi", "b%FF": b"latin", "c%0Ad": b"lines",
+                                             "z": b"not selected", **long_names})
+    expect(names(page).filter(has_text="txt.exe")).to_have_text("a\\u202etxt.exe")
+    assert downloaded(page, page.get_by_role("link", name="b\ufffd").click) == b"latin"
+    page.get_by_label("Select all").click()
+    page.get_by_label("Select z").click()
+    with page.context.expect_event("request", lambda request: request.method == "POST"):  # too long for an address
+        archive = downloaded(page, button(page, "Download as zip").click)
+    assert sorted(zip_content(archive).values()) == [*long_names.values(), b"bidi", b"latin", b"lines"]
+
+    (tmp_path / "ü.txt").write_text("sent")
+    choose(page, tmp_path / "ü.txt")
+    button(page, "Close the uploads").click()
+    assert api.get("/files/caf%E9/%C3%BC.txt").text == "sent"
+    button(page, "New folder").click()
+    page.keyboard.insert_text("a/b")
+    page.keyboard.press("Enter")
+    expect(page.get_by_role("alert")).to_have_text("A name cannot contain a slash (/).")
+    page.keyboard.press("Escape")
+    expect(button(page, "New folder")).to_be_focused()
+
+
+def test_a_long_folder_renders_few_rows_and_the_keyboard_reaches_all(tab):
+    total = 12_000
+
+    def listing(route):
+        query = parse_qs(urlsplit(route.request.url).query)
+        start = int(query.get("after", [0])[0])
+        end = min(total, start + int(query["limit"][0]))
+        route.fulfill(json={"rights": ["list", "read"], "next": str(end) if end < total else None, "entries": [
+            {"name": f"n{at}", "href": f"/files/long/n{at}", "type": "file", "size": at,
+             "modified": "2026-01-31T09:00:00Z"} for at in range(start, end)]})
+
+    page = tab
+    with page.route(re.compile("/files/long/"), listing):
+        page.goto("/#/files/long")
+        expect(page.get_by_text("12,000 items")).to_be_visible()
+    expect(page.get_by_role("table")).to_have_attribute("aria-rowcount", "12001")
+    assert names(page).count() < 100
+    page.get_by_role("link", name="n0", exact=True).focus()
+    for key, name in (("End", "n11999"), ("ArrowUp", "n11998"), ("Home", "n0")):
+        page.keyboard.press(key)
+        expect(page.locator(":focus")).to_have_text(name)
+        expect(page.locator(":focus")).to_be_in_viewport()
+    page.evaluate("scrollTo(0, document.documentElement.scrollHeight / 2)")
+    expect(page.get_by_role("link", name="n6005")).to_be_in_viewport()
+    expect(page.locator(":focus")).to_have_text("n0")
+    page.get_by_label("Filter by name").fill("1199")
+    expect(page.get_by_text("12 of 12,000 items")).to_be_visible()
+    expect(names(page).last).to_have_text("n11999")
+
+
+def test_a_drop_box_shows_what_was_sent_and_buttons_follow_the_rights(browser, node, api, tmp_path):
+    (tmp_path / "users.json").write_text(json.dumps(CONFIGURATION))
+    node.run("apply", "-f", str(tmp_path / "users.json"))
+    node.run("user", "set", "partner", "--password-stdin", input=b"sesame\n")
+    node.run("folder", "grant", "manuals", "--user", "demo", "--rights", "all")
+    wait_for("the grant", lambda: api.put("/files/manuals/guide.pdf", data=b"guide").ok)
+    files = {tmp_path / "order-1042.csv": 640, tmp_path / "setup.exe": 10, tmp_path / "scan.tiff": 2000}
+    for path, size in files.items():
+        path.write_bytes(bytes(size))
+    with client_tab(browser, node.https_url()) as page:
+        sign_in(page, "partner", "sesame")
+        page.get_by_role("link", name="manuals").click()
+        button(page, "Actions for guide.pdf").click()
+        expect(page.get_by_role("dialog").get_by_role("button")).to_have_text(["Download", "Versions"])
+        check_accessibility(page, "menu", "phone")
+        page.keyboard.press("Escape")
+        expect(page.locator(".page-head button")).to_have_count(0)
+
+        page.goto("/#/files/inbox")
+        choose(page, *files, label="Choose files")
+        expect(upload_rows(page, "failed")).to_contain_text(["setup.exe is not allowed", "The limit is 1,000 B."])
+        expect(upload_rows(page, "done")).to_contain_text("order-1042.csv")
+        check_accessibility(page, "drop box", "desktop")
+        picture(page, "web-client-drop-box")
+    assert b"order-1042.csv" in node.run("file", "list", "/:inbox").stdout
