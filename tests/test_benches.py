@@ -108,6 +108,12 @@ def test_panel(tmp_path: Path) -> None:
 
 
 @pytest.mark.soak
+def test_web_listing(tmp_path: Path) -> None:
+    (line,) = run("web-listing", "--files", "20", "--rounds", "1", "--dir", str(tmp_path))
+    assert json.loads(line)["open, ms"] > 0
+
+
+@pytest.mark.soak
 def test_catch_up(tmp_path: Path) -> None:
     (line,) = run("catch-up", "--stop", "1", "--proposers", "4", "--dir", str(tmp_path))
     rows = json.loads(line)["rows"]
