@@ -37,6 +37,7 @@ nav:
       - guides/import.md
       - guides/clients.md
       - guides/https-logins.md
+      - guides/web-client.md
       - guides/web-accounts.md
       - guides/uploads.md
       - guides/resumable-uploads.md
