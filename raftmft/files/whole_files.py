@@ -5,6 +5,7 @@ They see only what is published. A partial upload, a pending file or a tombstone
 
 from __future__ import annotations
 
+import asyncio
 import stat
 from collections.abc import AsyncIterator, Callable, Sequence
 
@@ -25,7 +26,8 @@ from raftmft.wire.worker.names import ListDirectory, RemoveDirectory, Row
 from raftmft.wire.worker.whole_files import Described
 
 PAGE_NAMES = 1000
-REMOVAL_PAGE_NAMES = 100
+MAX_CONCURRENT = 32
+"""Limits the opens or removals that are requested together, so that they share a sync of the Raft log."""
 MAX_REMOVED = 100_000
 """Limits the names that one `remove_tree` removes."""
 MAX_TRASH_QUERIES = 20
@@ -83,6 +85,10 @@ class WholeFiles:
             raise FileError(Reason.NOT_FOUND)
         return None
 
+    async def open_files(self, paths: Sequence[Path]) -> list[ReadFile | BaseException | None]:
+        """Opens up to MAX_CONCURRENT files together. Returns the result or the error of each `open_file`."""
+        return await asyncio.gather(*(self.open_file(path_bytes(path)) for path in paths), return_exceptions=True)
+
     def close_archived(self, file: ReadFile, path: Path) -> ArchivedFile:
         """Closes a file that was sent in an archive. Its download ends with `end_archive`. `path` has no links."""
         self._files.try_commit(file, downloads.ARCHIVED)
@@ -120,7 +126,7 @@ class WholeFiles:
     async def remove_tree(self, top: Path, is_wanted: Callable[[], bool]) -> None:
         """Removes a directory with everything in it, while `is_wanted`. `top` must have its links resolved.
 
-        Links are removed and never followed. It stops at the first error, and what was removed by then stays removed.
+        Links are removed and never followed. It stops after an error, and what was removed by then stays removed.
         Only the current path is kept in memory, because a directory's first page always shows what is left.
         """
         async with self._failures.of("rmdir", path_bytes(top)):
@@ -134,16 +140,15 @@ class WholeFiles:
             if steps >= MAX_REMOVED:
                 raise FileError(Reason.FAILED, f"one request removes about {MAX_REMOVED:,} names; send it again")
             rows = await self._first_rows(path)
-            steps += 1
-            if not rows:
+            files = [(*path, name) for name, _, _, _, mode, _, _, _ in rows if not stat.S_ISDIR(mode)]
+            steps += len(files) or 1
+            if files:
+                await self._remove_files(files)
+            elif rows:
+                path = (*path, rows[0][0])
+            else:
                 await self._files.rmdir(path_bytes(path))
                 path = path[:-1]
-            for name, _, _, _, mode, _, _, _ in rows:
-                if stat.S_ISDIR(mode):
-                    path = (*path, name)
-                    break
-                await self._remove_if_present((*path, name))
-                steps += 1
 
     async def copy(self, source: bytes, target: bytes, *, replace: bool) -> Stored:
         """Copies a file on the server, sharing its chunks. Without `replace`, the target has to be absent."""
@@ -203,11 +208,10 @@ class WholeFiles:
         found = await self._lookup.ask(messages.Describe(self._session, directory))
         if found.path != directory:
             raise FileError(Reason.FAILED, "a directory was replaced by a link meanwhile; try again")
-        return (await self._lookup.ask(ListDirectory(self._session, directory, b"", REMOVAL_PAGE_NAMES))).rows
+        return (await self._lookup.ask(ListDirectory(self._session, directory, b"", MAX_CONCURRENT))).rows
 
-    async def _remove_if_present(self, path: Path) -> None:
-        try:
-            await self._files.remove(path_bytes(path))
-        except Refused as refusal:
-            if refusal.code != Code.NOT_FOUND:
-                raise
+    async def _remove_files(self, paths: list[Path]) -> None:
+        for error in await asyncio.gather(*(self._files.remove(path_bytes(path)) for path in paths),
+                                          return_exceptions=True):
+            if error is not None and not (isinstance(error, Refused) and error.code == Code.NOT_FOUND):
+                raise error

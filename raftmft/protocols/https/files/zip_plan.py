@@ -9,14 +9,15 @@ from __future__ import annotations
 import re
 import stat
 import unicodedata
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from raftmft.core.outcome import Code
-from raftmft.files.errors import Refused
+from raftmft.files.errors import FileError, Refused
 from raftmft.files.failures import message_of
 from raftmft.files.paths import BadPath, Path, path_bytes
-from raftmft.files.whole_files import WholeFiles
+from raftmft.files.whole_files import MAX_CONCURRENT, WholeFiles
 from raftmft.protocols.https.files.formats import name_for_saving
 from raftmft.protocols.https.http.messages import HttpError
 from raftmft.wire.worker.whole_files import Described
@@ -24,6 +25,7 @@ from raftmft.wire.worker.whole_files import Described
 MAX_ENTRIES = 20_000
 MAX_NAME_CHARS = 2 << 20
 """Limits the names of all entries together, which stay in memory until the central directory is written."""
+BATCH_BYTES = 1 << 20
 REPORT_NAME = "FILES-LEFT-OUT.txt"
 _RESERVED_CHARACTERS = re.compile(r'[<>:"|?*]|[. ]\Z')
 """Windows refuses these, takes ":" for a drive or a stream, and drops a final dot or space, so that ".. " is ".."."""
@@ -39,6 +41,7 @@ class Planned(NamedTuple):
     directory: Path
     last: bytes
     mtime: int
+    size: int
 
     @property
     def path(self) -> Path:
@@ -69,9 +72,9 @@ def _folded(name: str) -> str:
     return unicodedata.normalize("NFD", name).casefold()
 
 
-def concerns_one_path(error: Exception) -> bool:
+def concerns_one_path(error: BaseException) -> bool:
     """Returns whether an archive can continue without the entry that has caused this error."""
-    return isinstance(error, BadPath) or (isinstance(error, Refused) and error.code in _ABOUT_ONE_PATH)
+    return isinstance(error, BadPath | FileError) or (isinstance(error, Refused) and error.code in _ABOUT_ONE_PATH)
 
 
 @dataclass(slots=True)
@@ -86,6 +89,19 @@ class Plan:
     def leave_out(self, name: str, why: str) -> None:
         """Records that an entry is not in the archive."""
         self.left_out.append(f"{name}: {why}")
+
+    def batches(self) -> Iterator[list[Planned]]:
+        """Yields the files in groups to open together. No file is opened long before it is sent."""
+        batch: list[Planned] = []
+        size = 0
+        for entry in self.entries:
+            if not entry.name.endswith("/"):
+                batch.append(entry)
+                size += entry.size
+            if len(batch) == MAX_CONCURRENT or size >= BATCH_BYTES:
+                yield batch
+                batch, size = [], 0
+        yield batch
 
     def add(self, entry: Planned, kind: str) -> None:
         """Adds a name of the kind "file", "dir" or "link". Raises HttpError if the archive would be too large."""
@@ -130,11 +146,11 @@ async def _add_selected(whole: WholeFiles, plan: Plan, directory: Path, last: by
         return plan.leave_out(name, message_of(error))
     if entry is None:
         return plan.leave_out(name, "there is no such file or directory")
-    return plan.add(Planned(name, directory, last, entry.mtime), entry.kind)
+    return plan.add(Planned(name, directory, last, entry.mtime, entry.size), entry.kind)
 
 
 async def _add_directory(whole: WholeFiles, plan: Plan, directory: Described, prefix: str, names: EntryNames) -> None:
     async for rows, _ in whole.pages(directory):
-        for last, _, _, _, mode, _, mtime, _ in rows:
+        for last, size, _, _, mode, _, mtime, _ in rows:
             kind = "dir" if stat.S_ISDIR(mode) else "link" if stat.S_ISLNK(mode) else "file"
-            plan.add(Planned(prefix + names.add(last), directory.path, last, mtime), kind)
+            plan.add(Planned(prefix + names.add(last), directory.path, last, mtime, size), kind)

@@ -17,10 +17,8 @@ from typing import IO, cast
 
 from raftmft.core.fs.commands import ArchivedFile
 from raftmft.errors import RaftmftError
-from raftmft.files.errors import FileError, Refused
 from raftmft.files.failures import message_of
 from raftmft.files.handles import ReadFile
-from raftmft.files.paths import BadPath, path_bytes
 from raftmft.files.session import FileSession
 from raftmft.files.whole_files import WholeFiles
 from raftmft.logs.lines import fields
@@ -105,8 +103,9 @@ class _Archive:
         """Sends the archive, and records for each of its files whether the client has received it."""
         is_delivered = False
         try:
-            for entry in self._plan.entries:
-                await self._add(entry)
+            await self._add_directories()
+            for entries in self._plan.batches():
+                await self._add_files(entries)
             self._add_report()
             self._zip.close()
             await self._output.send()
@@ -119,31 +118,34 @@ class _Archive:
                 log.warning("could not record the end of a zip archive: %s", error,
                             extra=fields(**self._files.user.about))
 
-    async def _add(self, entry: Planned) -> None:
-        if entry.name.endswith("/"):
-            self._zip.writestr(_info(entry.name, entry.mtime, stat.S_IFDIR | 0o755), b"")
-        elif (file := await self._open(entry)) is not None:
-            info = _info(entry.name, file.attrs.mtime or 0, stat.S_IFREG | 0o644)
-            info.file_size = file.size  # zipfile decides by this whether the entry needs ZIP64
-            with self._zip.open(info, "w") as member:
-                async def write(data: memoryview) -> None:
-                    member.write(data)
-                    await self._output.send()
+    async def _add_directories(self) -> None:
+        for entry in self._plan.entries:
+            if entry.name.endswith("/"):
+                self._zip.writestr(_info(entry.name, entry.mtime, stat.S_IFDIR | 0o755), b"")
+        await self._output.send()
 
-                await send_content(self._files, file, 0, file.size, write)
-            self._sent.append(self._whole.close_archived(file, entry.path))
+    async def _add_files(self, entries: list[Planned]) -> None:
+        """After an error, the files that are still open are closed with the session."""
+        for entry, opened in zip(entries, await self._whole.open_files([one.path for one in entries]), strict=True):
+            if isinstance(opened, ReadFile):
+                await self._add_file(entry, opened)
+            elif opened is None:
+                self._plan.leave_out(entry.name, "it has become a directory")
+            elif isinstance(opened, Exception) and concerns_one_path(opened):
+                self._plan.leave_out(entry.name, message_of(opened))
+            else:
+                raise opened
 
-    async def _open(self, entry: Planned) -> ReadFile | None:
-        try:
-            file = await self._whole.open_file(path_bytes(entry.path))
-        except (Refused, BadPath, FileError) as error:
-            if not (concerns_one_path(error) or isinstance(error, FileError)):
-                raise
-            self._plan.leave_out(entry.name, message_of(error))
-            return None
-        if file is None:
-            self._plan.leave_out(entry.name, "it has become a directory")
-        return file
+    async def _add_file(self, entry: Planned, file: ReadFile) -> None:
+        info = _info(entry.name, file.attrs.mtime or 0, stat.S_IFREG | 0o644)
+        info.file_size = file.size  # zipfile decides by this whether the entry needs ZIP64
+        with self._zip.open(info, "w") as member:
+            async def write(data: memoryview) -> None:
+                member.write(data)
+                await self._output.send()
+
+            await send_content(self._files, file, 0, file.size, write)
+        self._sent.append(self._whole.close_archived(file, entry.path))
 
     def _add_report(self) -> None:
         if self._plan.left_out:
