@@ -23,7 +23,6 @@ from raftmft.core.fs.commands import *
 from raftmft.core.identity.admins.commands import *
 from raftmft.core.identity.commands import *
 from raftmft.core.identity.credentials.commands import *
-from raftmft.core.identity.web_accounts.commands import *
 from raftmft.core.inspection.commands import *
 from raftmft.core.links.commands import *
 from raftmft.core.machine.commands import *
@@ -32,6 +31,7 @@ from raftmft.core.restore.commands import *
 from raftmft.core.retention.commands import *
 from raftmft.core.rules.actions.commands import *
 from raftmft.core.rules.commands import *
+from raftmft.core.web_accounts.commands import *
 
 COMMANDS: dict[int, type[Command]] = by_wire_number(globals().values())
 """All commands by their wire numbers."""

@@ -134,6 +134,7 @@ from raftmft.node.services.whole_files import WholeFiles
 from raftmft.node.state import open_journal, open_state
 from raftmft.node.tenants.session_limits import SessionLimitWaiter
 from raftmft.node.transfers.service import Transfers
+from raftmft.node.web_accounts.services import add_web_accounts
 from raftmft.node.workers.board import Board
 from raftmft.node.workers.evictions import Evictions
 from raftmft.node.workers.settings import WorkerSettings
@@ -336,6 +337,7 @@ class Components:
                                             self.keys.present, self.settings)
         self.https_services.handlers.append(ResumableUploads(self.state, self.epoch, self.chunks, inline_uploads))
         self.https_services.handlers.append(WholeFiles(self.state, self.epoch, self.chunks, self.reads))
+        self.sign_ins = add_web_accounts(self.https_services, self.state, self.epoch, self.logins, self.keys.present)
         self.dispatch = Dispatch(self.epoch, self.logins, self.files, self.chunks, self.bandwidth, self._greet,
                                  lambda: self.worker_settings.settled(), self.local_opens, inline_uploads,
                                  self.failures, self.https_services.handlers)

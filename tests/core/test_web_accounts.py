@@ -6,9 +6,9 @@ from tenant_world import Tenants, change
 
 from raftmft.core import commands as c
 from raftmft.core.identity.credentials.totp import STEP_MS
-from raftmft.core.identity.web_accounts.self_service import RECENT_MS
-from raftmft.core.identity.web_accounts.sign_ins import LONGEST_MS, MAX_SIGN_INS
 from raftmft.core.outcome import Code
+from raftmft.core.web_accounts.self_service import RECENT_MS
+from raftmft.core.web_accounts.sign_ins import LONGEST_MS, MAX_SIGN_INS
 
 ADDRESS, ISSUER, IDLE_MS = "192.0.2.1:5000", "https://id.example", 1800_000
 

@@ -42,12 +42,12 @@ from raftmft.core.identity.credentials.commands import (
     UserTotp,
 )
 from raftmft.core.identity.staging import KEPT_MS, Staging
-from raftmft.core.identity.web_accounts.commands import UserProviderSet
 from raftmft.core.outcome import Code
 from raftmft.core.retention.commands import RetentionSet
 from raftmft.core.rules.commands import RuleSet
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
+from raftmft.core.web_accounts.commands import UserProviderSet
 
 CHANGES, COMMANDS, EMPTY = "changes", "commands", "empty"
 MAX_STEP_COST = 200

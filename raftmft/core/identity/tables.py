@@ -118,25 +118,6 @@ _API_KEYS = (
         UNIQUE (uid, name))""",
 )
 
-_WEB_ACCOUNTS = (
-    # See web_accounts/.
-    """CREATE TABLE user_sign_ins (
-        id INTEGER PRIMARY KEY, ticket TEXT NOT NULL UNIQUE, uid INTEGER NOT NULL, method TEXT NOT NULL,
-        confirmed_ms INTEGER NOT NULL, idle_until_ms INTEGER NOT NULL, until_ms INTEGER NOT NULL)""",
-    "CREATE INDEX user_sign_ins_by_user ON user_sign_ins (uid)",
-    "CREATE INDEX user_sign_ins_by_expiry ON user_sign_ins (until_ms)",
-    """CREATE TABLE user_provider (
-        since INTEGER PRIMARY KEY, issuer TEXT NOT NULL, client_id TEXT NOT NULL, sealed_secret BLOB NOT NULL,
-        scope TEXT NOT NULL, claim TEXT NOT NULL)""",
-    """CREATE TABLE user_subjects (
-        uid INTEGER PRIMARY KEY, issuer TEXT NOT NULL, subject TEXT NOT NULL, since_ms INTEGER NOT NULL,
-        UNIQUE (issuer, subject))""",
-    """CREATE TABLE own_keys (
-        uid INTEGER NOT NULL, fingerprint TEXT NOT NULL, sources TEXT NOT NULL, expires_ms INTEGER NOT NULL,
-        is_imposed INTEGER NOT NULL, PRIMARY KEY (uid, fingerprint)) WITHOUT ROWID""",
-    "CREATE TABLE own_totp (uid INTEGER PRIMARY KEY)",
-)
-
 LAYOUTS = {
     FIRST: Layout(_LEVEL_1, [
         Table("host_keys", "line", 3), Table("bans", "network", 4), Table("admin_tokens", "name", 5),
@@ -151,9 +132,7 @@ LAYOUTS = {
     SEVENTH: Layout(_LEVEL_7, [Table("plans", "plan", 1), Table("plan_steps", "step", 2)]),
     NINTH: Layout(_LEVEL_9, [Table("restored_trees", "tree")]),
     TENTH: Layout(_LEVEL_10, [Table("last_logins", "uid")]),
-    ELEVENTH: Layout((*_LEVEL_11, *_API_KEYS, *_WEB_ACCOUNTS), [
+    ELEVENTH: Layout((*_LEVEL_11, *_API_KEYS), [
         Table("api_keys", "id"),
-        Table("user_sign_ins", "id"), Table("user_provider", "since"), Table("user_subjects", "uid"),
-        Table("own_keys", "uid, fingerprint"), Table("own_totp", "uid"),
         Table("ended_sessions", "number")]),
 }

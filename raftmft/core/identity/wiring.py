@@ -12,7 +12,7 @@ from raftmft.core.identity.commands import SessionKill, UserAdd, UserKeyAdd, Use
 from raftmft.core.identity.config_changes import ConfigChanges
 from raftmft.core.identity.credentials.api_keys import ApiKeys
 from raftmft.core.identity.credentials.bans import Bans
-from raftmft.core.identity.credentials.commands import ApiKeyAdd, ApiKeyRevoke, OwnApiKeyAdd, UserTotp
+from raftmft.core.identity.credentials.commands import ApiKeyAdd, ApiKeyRevoke, UserTotp
 from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY, HostKeys
 from raftmft.core.identity.credentials.totp import Totp
 from raftmft.core.identity.credentials.user_cas import UserCas
@@ -23,13 +23,10 @@ from raftmft.core.identity.sessions import Sessions
 from raftmft.core.identity.staging import Staging
 from raftmft.core.identity.subdirectories import Subdirectories
 from raftmft.core.identity.users import Users
-from raftmft.core.identity.web_accounts.commands import UserUnbind
-from raftmft.core.identity.web_accounts.self_service import SelfService
-from raftmft.core.identity.web_accounts.sign_ins import UserSignIns
 from raftmft.core.retention.trash import TrashStore
 from raftmft.core.wiring import Context, combine
 
-_FOR_MANAGERS = (UserAdd, UserSet, UserRemove, UserKeyAdd, UserKeyRemove, UserTotp, SessionKill, UserUnbind,
+_FOR_MANAGERS = (UserAdd, UserSet, UserRemove, UserKeyAdd, UserKeyRemove, UserTotp, SessionKill,
                  ApiKeyAdd, ApiKeyRevoke)
 """A manager may use these commands only on the users of the groups that they manage."""
 
@@ -59,8 +56,6 @@ class IdentityDomain:
         self.sessions = Sessions(state, fs.uploads, fs.opens, fs.failures, self.bans, self.totp, profiles, options,
                                  self.brute_force, audit)
         self.users = Users(state, fs.namespace, fs.partials, self.sessions, audit)
-        self.user_sign_ins = UserSignIns(context, self.users, self.sessions)
-        self.self_service = SelfService(context, profiles.catalog, self.users, self.totp, self.user_sign_ins)
         self.api_keys = ApiKeys(state, settings, self.sessions, audit)
         self.users.forget_api_keys = self.api_keys.forget_user
         self.staging = Staging(state)
@@ -72,10 +67,7 @@ class IdentityDomain:
         self.handlers = combine(self.admin_tokens, self.admins, self.sign_ins, self.host_keys, self.user_cas, self.totp,
                                 self.bans, self.brute_force, self.sessions, self.users, self.staging,
                                 self.config_changes, self.plans, restored_trees)
-        self.handlers |= combine(self.api_keys, self.user_sign_ins, self.self_service)
-        self.handlers[SessionKill] = self.user_sign_ins.with_sign_out(self.handlers[SessionKill])
-        self.handlers[UserTotp] = self.self_service.with_requirement(self.handlers[UserTotp])
-        self.handlers[OwnApiKeyAdd] = self.self_service.with_confirmation(self.handlers[OwnApiKeyAdd])
+        self.handlers |= combine(self.api_keys)
         for kind in _FOR_MANAGERS:
             self.handlers[kind] = self.managers.guarded(self.handlers[kind])
 

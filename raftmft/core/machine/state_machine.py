@@ -68,6 +68,7 @@ from raftmft.core.rules.actions.wiring import ActionsDomain
 from raftmft.core.rules.wiring import RulesDomain
 from raftmft.core.settings import Settings
 from raftmft.core.state import Mark, Refuse, State
+from raftmft.core.web_accounts.wiring import WebAccountsDomain
 from raftmft.core.wiring import Context, combine
 from raftmft.errors import ProgramTooOld, RaftmftError
 
@@ -130,6 +131,8 @@ class Machine:
         members = MembersDomain(context, self._known, fs, identity)
         rules = RulesDomain(context, fs, members)
         handlers |= combine(fs, self.retention, self.audit_archive, identity, members, rules)
+        web_accounts = WebAccountsDomain(context, self.catalog, identity)
+        handlers |= web_accounts.handlers
         self.backups = Backups(context, members.registry)
         self.pause = RestorePause(context, rules, self.retention, self.backups.abandon_jobs)
         self.restore = RestoreSource(context)
@@ -168,8 +171,8 @@ class Machine:
         self.admin_tokens = identity.admin_tokens
         self.admins = identity.admins
         self.sign_ins = identity.sign_ins
-        self.user_sign_ins = identity.user_sign_ins
-        self.self_service = identity.self_service
+        self.user_sign_ins = web_accounts.sign_ins
+        self.self_service = web_accounts.self_service
         self.managers = identity.managers
         self.host_keys = identity.host_keys
         self.user_cas = identity.user_cas

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from raftmft.core.identity.credentials.saslprep import composed
-from raftmft.core.identity.web_accounts.commands import UserProviderSet, UserUnbind
 from raftmft.core.options import PUBLIC_URL_KEY
+from raftmft.core.web_accounts.commands import UserProviderSet, UserUnbind
 from raftmft.node.admin.api import ADMIN, OPERATOR, V1, Call, Operation
 from raftmft.node.admin.audit import iso
 from raftmft.node.admin.fields import Field, fields_of, limit_field, read_resource

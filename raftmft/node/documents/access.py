@@ -12,7 +12,7 @@ from raftmft.core.identity.access.fields import Fields, told
 from raftmft.core.identity.admins.commands import ProviderSet
 from raftmft.core.identity.credentials.bans import MAX_REASON_CHARS
 from raftmft.core.identity.credentials.public_keys import parse_key
-from raftmft.core.identity.web_accounts.commands import UserProviderSet
+from raftmft.core.web_accounts.commands import UserProviderSet
 from raftmft.errors import ConfigError
 from raftmft.node.audit.syslog import IDENTITY, tls_context
 from raftmft.node.documents.export import provider_fields, receiver_fields, user_provider_fields

@@ -13,13 +13,13 @@ from raftmft.core.expectations.store import ExpectationStore
 from raftmft.core.features import ELEVENTH, FIFTH, THIRD
 from raftmft.core.identity.admins.accounts import Provider
 from raftmft.core.identity.credentials.user_cas import UserCaRow, UserCas
-from raftmft.core.identity.web_accounts.provider import UserProvider
 from raftmft.core.options import INLINE_KEY, OPTIONS, OptionRow, Options
 from raftmft.core.retention.enforcement.policies import OFF, Policy
 from raftmft.core.retention.keepers import Keepers
 from raftmft.core.rules.registry import Rule
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
+from raftmft.core.web_accounts.provider import UserProvider
 from raftmft.node.impact.view import StateView
 
 

@@ -8,9 +8,6 @@ import trio
 
 from raftmft.node.epoch import Epoch
 from raftmft.node.host.settings import Settings
-from raftmft.node.https.account.self_service import SelfService
-from raftmft.node.https.account.sign_ins import SignIns
-from raftmft.node.https.account.single_sign_on import SingleSignOn
 from raftmft.node.https.api_keys import ApiKeyService
 from raftmft.node.https.branding import BrandingService
 from raftmft.node.https.logins import HttpsLogins
@@ -21,7 +18,7 @@ from raftmft.node.keys.vault import Vault
 from raftmft.node.services.bandwidth import Bandwidth
 from raftmft.node.services.logins import Logins
 from raftmft.node.state import ReplicatedState
-from raftmft.wire.worker.https_logins import API_KEY, LINK, SIGN_IN
+from raftmft.wire.worker.https_logins import API_KEY, LINK
 
 
 class HttpsServices:
@@ -34,10 +31,7 @@ class HttpsServices:
         api_keys = ApiKeyService(state, epoch, logins)
         self.logins.verifiers[API_KEY] = api_keys.verify
         self.handlers.append(api_keys)
-        self.sign_ins, vault = SignIns(state, epoch, logins), Vault(state, epoch, cluster_key)
-        self.logins.verifiers[SIGN_IN] = self.sign_ins.verify
-        self.handlers += [self.sign_ins, SelfService(state, epoch, logins, self.sign_ins, vault),
-                          SingleSignOn(state, epoch, logins, self.sign_ins, vault, cluster_key)]
+        vault = Vault(state, epoch, cluster_key)
         hashing = trio.CapacityLimiter(1)  # apart from the threads of logins, which visitors must not delay
         self.link_visitors = LinkVisitors(state.machine, epoch, member, Proofs(cluster_key), vault, settings, hashing)
         self.logins.verifiers[LINK] = self.link_visitors.verify

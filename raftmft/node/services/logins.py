@@ -32,10 +32,10 @@ from raftmft.core.identity.credentials.password_policy import MUST_CHANGE, probl
 from raftmft.core.identity.credentials.saslprep import decomposed, password_forms, password_of
 from raftmft.core.identity.credentials.user_certificates import is_certificate
 from raftmft.core.identity.sessions import MAX_CLIENT_CHARS
-from raftmft.core.identity.web_accounts.sign_ins import OIDC
 from raftmft.core.options import KINDS_KEY, LENGTH_KEY, Options
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import HTTPS, SFTP
+from raftmft.core.web_accounts.sign_ins import OIDC
 from raftmft.errors import OutcomeUnknown
 from raftmft.logs.lines import fields
 from raftmft.node import meters

@@ -1,4 +1,4 @@
-"""Signs existing users in through their OpenID Connect provider (core/identity/web_accounts/provider.py).
+"""Signs existing users in through their OpenID Connect provider (core/web_accounts/provider.py).
 
 The provider replaces the password and nothing else. A user who has a second factor here must also enter a one-time
 code, and until then the confirmed identity is only sealed into a cookie. No node keeps any state between the steps.
@@ -14,15 +14,14 @@ from functools import partial
 from raftmft.cluster.limited_log import LimitedLog
 from raftmft.core.identity.admins.accounts import Provider
 from raftmft.core.identity.credentials.saslprep import composed
-from raftmft.core.identity.web_accounts.sign_ins import OIDC
 from raftmft.core.options import PUBLIC_URL_KEY
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import HTTPS
 from raftmft.core.state import Refuse
+from raftmft.core.web_accounts.sign_ins import OIDC
 from raftmft.node.admin.api import TOO_OFTEN
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
-from raftmft.node.https.account.sign_ins import SignIns
 from raftmft.node.keys.vault import Vault
 from raftmft.node.panel.attempts import Attempts
 from raftmft.node.panel.claims import user_in
@@ -31,6 +30,7 @@ from raftmft.node.resources.access import USER_CLIENT_SECRET
 from raftmft.node.services.failed_logins import BY_DIRECTORY
 from raftmft.node.services.logins import Logins
 from raftmft.node.state import ReplicatedState
+from raftmft.node.web_accounts.sign_ins import SignIns
 from raftmft.node.workers.workers import Worker
 from raftmft.text.display import clipped
 from raftmft.wire.worker.accounts import OIDC_CALLBACK, BeginOidc, EnterOidcCode, FinishOidc, HasProvider, OidcStep

@@ -1,4 +1,4 @@
-"""Shows users their own accounts, and prepares their changes. core/identity/web_accounts/self_service.py decides.
+"""Shows users their own accounts, and prepares their changes. core/web_accounts/self_service.py decides.
 
 The local state is current, because the session of each request has just been confirmed behind a read barrier.
 """
@@ -14,19 +14,19 @@ from contextlib import contextmanager
 import trio
 
 from raftmft.core.identity.credentials.totp import STEP_MS
-from raftmft.core.identity.web_accounts import commands as c
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import HTTPS
 from raftmft.core.state import Refuse
+from raftmft.core.web_accounts import commands as c
 from raftmft.node.admin.users import described_key, key_line
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest, Rejected, value_of
 from raftmft.node.host.clock import now_ms
-from raftmft.node.https.account.sign_ins import SignIns
 from raftmft.node.keys.vault import Vault
 from raftmft.node.services import totp
 from raftmft.node.services.logins import Logins, hash_password, password_problem
 from raftmft.node.state import ReplicatedState
+from raftmft.node.web_accounts.sign_ins import SignIns
 from raftmft.node.workers.workers import Worker
 from raftmft.wire.worker import accounts as m
 from raftmft.wire.worker.routing import handles

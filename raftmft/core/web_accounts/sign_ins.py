@@ -18,12 +18,12 @@ from raftmft.core.identity.access.fields import USER
 from raftmft.core.identity.commands import ProtocolLogin, SessionKill
 from raftmft.core.identity.sessions import Ids, Sessions
 from raftmft.core.identity.users import Users
-from raftmft.core.identity.web_accounts import commands as c
-from raftmft.core.identity.web_accounts.provider import UserProvider
 from raftmft.core.options import USER_IDLE_KEY
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import HTTPS
 from raftmft.core.state import Refuse
+from raftmft.core.web_accounts import commands as c
+from raftmft.core.web_accounts.provider import UserProvider
 from raftmft.core.wiring import Context
 from raftmft.text.display import clipped
 

@@ -12,10 +12,10 @@ from typing import NamedTuple
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import ELEVENTH
 from raftmft.core.identity.admins.accounts import Provider
-from raftmft.core.identity.web_accounts.commands import UserProviderSet
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
+from raftmft.core.web_accounts.commands import UserProviderSet
 from raftmft.text.display import clipped
 
 MAX_SUBJECT_CHARS = 255

@@ -1,4 +1,4 @@
-"""Signs users in to the web client and out again, and verifies their cookies (core/identity/web_accounts/sign_ins.py).
+"""Signs users in to the web client and out again, and verifies their cookies (core/web_accounts/sign_ins.py).
 
 A password, a one-time code and a required password change are checked by the same code as for SSH. As there, all
 refusals look alike, and only the audit log has the reason. A cookie has the format of an admin token, and its hash is
@@ -18,10 +18,10 @@ from raftmft.core.command import ELEVENTH, Command
 from raftmft.core.identity.commands import Login
 from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.identity.credentials.password_policy import MUST_CHANGE
-from raftmft.core.identity.web_accounts.commands import UserSignIn, UserSignInsExpire, UserSignOut
-from raftmft.core.identity.web_accounts.sign_ins import UserSignInRow
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import HTTPS
+from raftmft.core.web_accounts.commands import UserSignIn, UserSignInsExpire, UserSignOut
+from raftmft.core.web_accounts.sign_ins import UserSignInRow
 from raftmft.errors import RaftmftError
 from raftmft.node.admin.tokens import Tokens, make_secret, render
 from raftmft.node.directory.revocations import revoked_among

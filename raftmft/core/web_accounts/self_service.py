@@ -24,12 +24,12 @@ from raftmft.core.identity.credentials.commands import UserTotp
 from raftmft.core.identity.credentials.key_restrictions import parse_key_line, with_limits
 from raftmft.core.identity.credentials.totp import Totp, check_step
 from raftmft.core.identity.users import MAX_KEYS, UserRow, Users
-from raftmft.core.identity.web_accounts import commands as c
-from raftmft.core.identity.web_accounts.sign_ins import UserSignInRow, UserSignIns
 from raftmft.core.options import ON, SELF_SERVICE_KEY
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import HTTPS
 from raftmft.core.state import Refuse
+from raftmft.core.web_accounts import commands as c
+from raftmft.core.web_accounts.sign_ins import UserSignInRow, UserSignIns
 from raftmft.core.wiring import Context
 
 RECENT_MS = 10 * 60_000

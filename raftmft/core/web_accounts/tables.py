@@ -1,0 +1,31 @@
+"""The tables of users' sign-ins, their identity provider, and the credentials that they have set themselves."""
+
+from __future__ import annotations
+
+from raftmft.core.command import ELEVENTH
+from raftmft.core.layout import Layout, Table
+
+_LEVEL_11 = (
+    """CREATE TABLE user_sign_ins (
+        id INTEGER PRIMARY KEY, ticket TEXT NOT NULL UNIQUE, uid INTEGER NOT NULL, method TEXT NOT NULL,
+        confirmed_ms INTEGER NOT NULL, idle_until_ms INTEGER NOT NULL, until_ms INTEGER NOT NULL)""",
+    "CREATE INDEX user_sign_ins_by_user ON user_sign_ins (uid)",
+    "CREATE INDEX user_sign_ins_by_expiry ON user_sign_ins (until_ms)",
+    """CREATE TABLE user_provider (
+        since INTEGER PRIMARY KEY, issuer TEXT NOT NULL, client_id TEXT NOT NULL, sealed_secret BLOB NOT NULL,
+        scope TEXT NOT NULL, claim TEXT NOT NULL)""",
+    """CREATE TABLE user_subjects (
+        uid INTEGER PRIMARY KEY, issuer TEXT NOT NULL, subject TEXT NOT NULL, since_ms INTEGER NOT NULL,
+        UNIQUE (issuer, subject))""",
+    # See self_service.py.
+    """CREATE TABLE own_keys (
+        uid INTEGER NOT NULL, fingerprint TEXT NOT NULL, sources TEXT NOT NULL, expires_ms INTEGER NOT NULL,
+        is_imposed INTEGER NOT NULL, PRIMARY KEY (uid, fingerprint)) WITHOUT ROWID""",
+    "CREATE TABLE own_totp (uid INTEGER PRIMARY KEY)",
+)
+
+LAYOUTS = {
+    ELEVENTH: Layout(_LEVEL_11, [
+        Table("user_sign_ins", "id"), Table("user_provider", "since"), Table("user_subjects", "uid"),
+        Table("own_keys", "uid, fingerprint"), Table("own_totp", "uid")]),
+}
