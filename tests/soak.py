@@ -47,8 +47,9 @@ KINDS: dict[str, tuple[str, Callable[[], Rounds]]] = {
                 lambda: repeat(["tests.e2e.package"])),
     "table": ("what each session sees of a name, by random operations", seeds("tests.table", 50)),
     "fuzz": ("hostile bytes for every decoder, a minute each", lambda: repeat(["tests.fuzz", "--seconds", "60"])),
-    "api": ("right and wrong requests to each route of the admin API", lambda: (
-        ["pytest", "-q", "tests/e2e/test_api_fuzz.py", f"--hypothesis-seed={seed}"] for seed in count())),
+    "api": ("right and wrong requests to each route of the admin API and of the HTTPS port", lambda: (
+        ["pytest", "-q", "tests/e2e/test_api_fuzz.py", "tests/e2e/test_https_files.py", f"--hypothesis-seed={seed}"]
+        for seed in count())),
     "hiccups": ("all tests, while each process stands still now and then", lambda: repeat(
         ["pytest", "-q", "-p", "tests.hiccups", *SEVERAL_PROCESSES])),
     "mutants": ("each rule of the consensus broken: some seed must fail", lambda: repeat(["tests.sim.mutate"])),
