@@ -38,6 +38,7 @@ def test_a_sign_in_is_valid_on_every_node_until_it_is_ended_on_any(cluster, tmp_
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key], check=True)
     rfc_4716 = subprocess.run(["ssh-keygen", "-e", "-f", key], check=True, capture_output=True, text=True).stdout
     assert second.post(KEYS, json={"key": key.read_text()}).status_code == 400
+    assert second.put("/api/account/second-factor", json={"secret": "otpauth://[", "code": "1"}).status_code == 400
     fingerprint = second.post(KEYS, json={"key": rfc_4716}).json()["fingerprint"]
     subprocess.run(cluster.sftp_command("n3", key=str(key)), input=b"ls\n", check=True, capture_output=True)
     program = Session(cluster, "n1", auth=(user, second.post("/api/api-keys", json={"name": "k"}).json()["key"]))

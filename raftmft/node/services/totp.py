@@ -125,7 +125,10 @@ def seed_of(secret: str) -> bytes:
 
 def _secret_of(uri: str) -> str:
     """Returns the secret in an otpauth:// URI. Raises BadRequest if the URI describes an unsupported kind of code."""
-    parts = urlsplit(uri)
+    try:
+        parts = urlsplit(uri)
+    except ValueError:
+        raise BadRequest("the otpauth:// URI is malformed; copy it again, or give only its secret") from None
     given = {name.lower(): value for name, value in parse_qsl(parts.query)}
     kind = (parts.netloc.lower(), given.get("algorithm", "SHA1").upper().replace("-", ""), given.get("digits", "6"),
             given.get("period", "30"))
