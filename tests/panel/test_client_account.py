@@ -1,0 +1,86 @@
+"""The sign-in page and the account page of the web client, in a browser."""
+
+from playwright.sync_api import expect
+
+from tests.core.machine_world import key_line
+from tests.e2e.https import Session
+from tests.panel.client_steps import button, check_accessibility, client_tab, confirm
+from tests.panel.people import code
+from tests.panel.provider import CLIENT, SECRET, Provider
+
+NEEDS_CONFIRMATION = {"status": 403, "json": {"error": "confirm your password", "code": "confirmation_required"}}
+
+
+def enter(page, **fields):
+    for label, value in fields.items():
+        page.get_by_role("textbox", name=label.replace("_", " "), exact=True).fill(value)
+
+
+def use_provider(page, provider, name):
+    provider.claims = {"sub": "1", "name": name}
+    button(page, "Use single sign-on").click()
+    page.get_by_role("link", name="Continue").click()
+
+
+def test_a_user_signs_in_and_manages_all_credentials(browser, lone):
+    lone.run("user", "add", "ann", "--password-stdin", "--must-change-password", "--protocols", "https", input=b"first")
+    with Provider("127.0.0.2") as provider, client_tab(browser, lone.https_url()) as page:
+        lone.run("user", "oidc", "set", provider.url, "--client-id", CLIENT, "--secret-file", "-", "--claim", "name",
+                 input=SECRET.encode())
+        enter(page, User_name="ann", Password="wrong")
+        page.keyboard.press("Enter")
+        expect(page.get_by_role("alert")).to_contain_text("incorrect")
+        check_accessibility(page, "sign-in")
+        enter(page, Password="first")
+        page.keyboard.press("Enter")
+        expect(page.get_by_label("New password", exact=True)).to_be_focused()
+        enter(page, New_password="second", Repeat_the_new_password="second")
+        page.keyboard.press("Enter")
+
+        page.get_by_role("link", name="Account").click()
+        button(page, "Change password").click()
+        enter(page, Current_password="second", New_password="third", Repeat_the_new_password="third")
+        confirm(page, "Change password")
+
+        # The server asks for the password after ten minutes, which tests/core/test_web_accounts.py covers.
+        button(page, "Add SSH key").click()
+        enter(page, Public_key=key_line(comment="<b>laptop</b>"))
+        page.route("**/ssh-keys", lambda route: route.fulfill(**NEEDS_CONFIRMATION), times=1)
+        button(page, "Add key").click()
+        enter(page, Password="third")
+        confirm(page, "Confirm")
+        expect(page.get_by_role("rowheader")).to_contain_text("<b>laptop</b>")
+
+        button(page, "Create API key").click()
+        enter(page, Name="nightly")
+        button(page, "Create key").click()
+        program = Session(lone, auth=("ann", page.get_by_role("textbox", name="API key").input_value()))
+        confirm(page, "Done")
+        assert program.get("/api/me").ok
+        expect(button(page, "Revoke nightly")).to_be_visible()
+        check_accessibility(page, "account")
+        button(page, "Revoke nightly").click()
+        confirm(page, "Revoke")
+        assert program.get("/api/me").status_code == 401
+        button(page, "Remove <b>laptop</b>").click()
+        confirm(page, "Remove")
+        expect(page.get_by_text("You have no SSH keys.")).to_be_visible()
+
+        button(page, "Set up second factor").click()
+        seed = page.locator(".seed code").inner_text()
+        expect(page.get_by_role("img", name="QR code")).not_to_have_js_property("naturalWidth", 0)
+        check_accessibility(page, "second-factor")
+        page.get_by_label("One-time code").fill(code(seed))
+        confirm(page, "Turn on")
+
+        button(page, "Sign out").click()
+        use_provider(page, provider, "nobody")
+        expect(page.get_by_role("alert")).to_contain_text("may not sign in here")
+        use_provider(page, provider, "ann")
+        expect(page.get_by_role("heading", name="Enter your one-time code")).to_be_visible()
+        page.get_by_label("One-time code").fill(code(seed, 1))
+        page.keyboard.press("Enter")
+        page.get_by_role("link", name="Account").click()
+        button(page, "Turn off").click()
+        confirm(page, "Turn off")
+        expect(button(page, "Set up second factor")).to_be_visible()
