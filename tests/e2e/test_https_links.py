@@ -23,27 +23,27 @@ CONTENT = os.urandom(300_000)
 
 
 @pytest.fixture(scope="module")
-def pair(module_clusters):
-    """Two nodes, because counts and proofs must hold across them."""
-    return module_clusters(2)
+def nodes(module_clusters):
+    """Several nodes, because counts and proofs must hold across them."""
+    return module_clusters(3)
 
 
 @pytest.fixture(scope="module")
-def owner(pair):
-    with Session(pair, "n1") as session:
+def owner(nodes):
+    with Session(nodes, "n1") as session:
         for name in ("out/a.bin", "out/sub/b.bin", "in/taken.txt", "secret"):
             assert session.put(f"/files/{name}?parents", data=CONTENT).status_code == 201
         yield session
 
 
 @pytest.fixture
-def visitor(pair):
-    with Session(pair, "n2", auth=None) as session:
+def visitor(nodes):
+    with Session(nodes, "n2", auth=None) as session:
         yield session
 
 
 @pytest.fixture
-def mailbox(pair):
+def mailbox(nodes):
     """The queue of a real mail server, through which the cluster sends codes."""
     received = queue.Queue()
 
@@ -55,8 +55,8 @@ def mailbox(pair):
     server = Controller(Handler(), "127.0.0.1", free_port(), server_hostname="post", ready_timeout=TIMEOUT_S)
     server.start()
     address = f"127.0.0.1:{server.port}"
-    pair.run("config", "set", "rules.allowed_hosts", address)
-    pair.run("rule", "add", "codes", "--on", "link-used", "--disabled", "--do",
+    nodes.run("config", "set", "rules.allowed_hosts", address)
+    nodes.run("rule", "add", "codes", "--on", "link-used", "--disabled", "--do",
              f"mail server={address} tls=no from=files@example.org to=ops@example.org")
     yield received
     server.stop()
@@ -73,50 +73,50 @@ def listed(cluster, *words):
     return json.loads(cluster.run(*words, "-o", "json").stdout)
 
 
-def test_the_count_is_exact_on_all_nodes_and_revocation_is_immediate(pair, owner, visitor):
+def test_the_count_is_exact_on_all_nodes_and_revocation_is_immediate(nodes, owner, visitor):
     link, number = create(owner, "/out/a.bin", max_downloads=4, password="sesame")
     assert visitor.get(link).status_code == 200 and visitor.get(f"{link}/info").json() == {
         "locked": True, "needs_password": True, "needs_code": False}
     assert [visitor.get(f"{link}/files", auth=auth).status_code for auth in (None, ("", "guess"))] == [401, 401]
-    curl(pair, f"{link}/files", "--head", auth=("", "sesame"))  # is not counted
-    halves = [curl(pair, f"{link}/files/a.bin", "--range", part, node=node, auth=("", "sesame")).stdout
+    curl(nodes, f"{link}/files", "--head", auth=("", "sesame"))  # is not counted
+    halves = [curl(nodes, f"{link}/files/a.bin", "--range", part, node=node, auth=("", "sesame")).stdout
               for node, part in (("n1", "0-99999"), ("n2", "100000-"))]
     assert b"".join(halves) == CONTENT
 
     def download(node):
-        with Session(pair, node, auth=("", "sesame")) as session:
+        with Session(nodes, node, auth=("", "sesame")) as session:
             answer = session.get(f"{link}/files")
             return answer.status_code, answer.content == CONTENT
 
-    with ThreadPoolExecutor(10) as pool:
-        assert sorted(pool.map(download, ["n1", "n2"] * 5)) == [(200, True)] * 3 + [(410, False)] * 7
-    assert listed(pair, "link", "show", str(number))["downloads"] == 4
+    with ThreadPoolExecutor(9) as pool:
+        assert sorted(pool.map(download, ["n1", "n2", "n3"] * 3)) == [(200, True)] * 3 + [(410, False)] * 6
+    assert listed(nodes, "link", "show", str(number))["downloads"] == 4
 
     link, number = create(owner, "/out")
     assert [entry["href"] for entry in visitor.get(f"{link}/files/").json()["entries"]] == [
         f"{link}/files/a.bin", f"{link}/files/sub"]
-    pair.sftp("n1", "ln -s ../secret out/way\n")
+    nodes.sftp("n1", "ln -s ../secret out/way\n")
     assert visitor.get(f"{link}/files/way").status_code == 404
     assert visitor.put(f"{link}/files/new", data=b"x").status_code == 403
     with zipfile.ZipFile(io.BytesIO(visitor.get(f"{link}/zip?dir=/").content)) as archive:
         assert archive.read("sub/b.bin") == CONTENT and "way" not in archive.namelist()
-    assert {one["id"]: one["downloads"] for one in listed(pair, "link", "list")}[number] == 1
-    pair.run("link", "revoke", str(number), "--yes")
+    assert {one["id"]: one["downloads"] for one in listed(nodes, "link", "list")}[number] == 1
+    nodes.run("link", "revoke", str(number), "--yes")
     revoked, unknown = (visitor.get(f"{one}/files/a.bin") for one in (link, f"/s/{'0' * 48}"))
     assert (revoked.status_code, revoked.text) == (404, unknown.text)
 
 
-def test_a_code_unlocks_a_request_link_on_every_node(pair, owner, visitor, mailbox):
+def test_a_code_unlocks_a_request_link_on_every_node(nodes, owner, visitor, mailbox):
     terms = {"kind": "request", "emails": ["Eve@example.org"]}
     assert owner.post("/api/links", json={"path": "/in", **terms}).status_code == 409
-    pair.run("config", "set", "links.mail_rule", "codes")
+    nodes.run("config", "set", "links.mail_rule", "codes")
     link, number = create(owner, "/in", **terms)
     assert visitor.put(f"{link}/files/x", data=b"x").status_code == 401
     for address in ("other@example.org", "eve@example.org", "eve@example.org"):
         assert visitor.post(f"{link}/code", json={"email": address}).status_code == 204
     recipients, text = mailbox.get(timeout=TIMEOUT_S)
     unlocking = {"email": "eve@example.org", "code": re.search(r"\d{8}", text)[0]}
-    first = pair.https_url("n1") + link
+    first = nodes.https_url("n1") + link
     assert recipients == ["eve@example.org"]
     assert [visitor.post(f"{first}/unlock", json=unlocking).status_code for _ in range(2)] == [204, 403]
 
@@ -129,16 +129,16 @@ def test_a_code_unlocks_a_request_link_on_every_node(pair, owner, visitor, mailb
     upload = visitor.post(f"{link}/uploads", data=b"by ", headers={
         **tus, "upload-length": "6", "upload-metadata": f"filename {base64.b64encode(b'taken.txt').decode()}"})
     assert visitor.put(f"{link}/files/taken.txt", data=CONTENT).status_code == 201
-    assert visitor.patch(pair.https_url("n1") + upload.headers["location"], data=b"tus",
+    assert visitor.patch(nodes.https_url("n1") + upload.headers["location"], data=b"tus",
                          headers={**tus, "upload-offset": "3"}).status_code == 204
     assert [owner.get(f"/files/in/taken{ending}.txt").content for ending in ("", " (2)", " (3)", " (4)")] == [
         CONTENT, b"by PUT", CONTENT, b"by tus"]
     assert visitor.get(f"{link}/files/").status_code == 403
     assert visitor.put(f"{link}/files/x", data=b"x", headers={"origin": "https://example.org"}).status_code == 403
 
-    transfers = listed(pair, "transfer", "list", "--kind", "upload", "--name", "taken*")["transfers"]
+    transfers = listed(nodes, "transfer", "list", "--kind", "upload", "--name", "taken*")["transfers"]
     assert [one["link"] for one in transfers] == [number] * 3 + [None]
-    audit = pair.run("audit", "query", "-o", "json").stdout
+    audit = nodes.run("audit", "query", "-o", "json").stdout
     assert f"ok: link {number} upload by eve@example.org".encode() in audit and mailbox.empty()
-    logs = b"".join(log.read_bytes() for log in Path(pair.node("n1")["data_dir"]).parent.rglob("*.log"))
+    logs = b"".join(log.read_bytes() for log in Path(nodes.node("n1")["data_dir"]).parent.rglob("*.log"))
     assert logs and not any(secret.encode() in audit + logs for secret in (link[3:], unlocking["code"], "sesame"))

@@ -38,7 +38,8 @@ LIMITS = {"note": TEXT, "max_sessions": NUMBER, "max_upload_bytes": NUMBER, "upl
           "download_rate": NUMBER, "names": st.sampled_from(["*.csv; !tmp*", "none"]),
           "networks": st.sampled_from(["10.0.0.0/8, ::1", "!192.0.2.7"]),
           "hours": st.sampled_from(["Mon-Fri 8-18 Europe/Berlin", "22:00-02:00"]),
-          "protocols": st.sampled_from(["HTTPS, sftp", "all", "default"])}
+          "protocols": st.sampled_from(["HTTPS, sftp", "all", "default"]),
+          "links": st.sampled_from(["Request, share", "share", "none"])}
 QUOTAS = {"quota_bytes": NUMBER, "max_files": NUMBER, "max_directories": NUMBER}
 OPTIONS = {"login.limit_s": "1 min", "content.encryption": "off", "proxy.trusted": "10.0.0.0/8 fd00::/8",
            "guess.always": "none", "limit.upload_rate": "1MB/s", "upload.temporary_names": "*.part,!x",

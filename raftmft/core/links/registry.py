@@ -6,6 +6,7 @@ import re
 from typing import Any
 
 from raftmft.core.audit.formats import iso
+from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers
 from raftmft.core.fs.namespace import FILE, VIRTUAL, Namespace, Resolved, not_found
 from raftmft.core.identity.access.fields import REQUEST
@@ -32,9 +33,9 @@ class ShareLinkRegistry:
     """Applies the commands that begin and end links."""
 
     def __init__(self, state: State, records: ShareLinkRecords, namespace: Namespace, sessions: Sessions,
-                 managers: Managers) -> None:
+                 managers: Managers, audit: AuditWriter) -> None:
         self._state, self._records, self._namespace = state, records, namespace
-        self._sessions, self._managers = sessions, managers
+        self._sessions, self._managers, self._audit = sessions, managers, audit
         self.handlers: Handlers = {
             ShareLinkCreate: self._create, ShareLinkRevoke: self._revoke, ShareLinkRefused: self._refused}
 
@@ -119,6 +120,7 @@ class ShareLinkRegistry:
             self._records.record(link, f"link {link.id} revoked by its owner", member=owner.member,
                                  address=owner.address, session=owner.session)
         else:
+            self._audit.admin(f"link revoke {link.id}", actor=command.actor)
             self._records.record(link, f"link {link.id} revoked by {clipped(command.actor) or 'an administrator'}")
         sessions = self._sessions.end_by_source(link.source, "link revoked")
         self._delete(link)

@@ -19,7 +19,8 @@ class ShareLinksDomain:
     def __init__(self, context: Context, fs: FsDomain, identity: IdentityDomain, inner: Handlers) -> None:
         state, namespace = context.state, fs.namespace
         self.records = ShareLinkRecords(context, namespace)
-        self.registry = ShareLinkRegistry(state, self.records, namespace, identity.sessions, identity.managers)
+        self.registry = ShareLinkRegistry(state, self.records, namespace, identity.sessions, identity.managers,
+                                          context.audit)
         self.visitors = Visitors(state, self.records, namespace, fs.uploads, inner)
         self.unlocking = Unlocking(state, self.records, identity.brute_force)
         self.handlers = combine(self.registry, self.visitors, self.unlocking,

@@ -68,7 +68,9 @@ function SharedFile({ base, link, reload, recount }) {
     <${Card} title="A file was shared with you">
       <div class="shared-file">${icon("file")}<p><strong>${text(link.name)}</strong><small>${size(link.size)}</small></p></div>
       ${errorNotice(error)}
-      <button class="primary" onClick=${attempt(save)}>${icon("download")}Download</button>
+      <button class="primary" disabled=${link.downloads_left === 0} onClick=${attempt(save)}>
+        ${icon("download")}Download
+      </button>
       <p class="note">${terms(link)}</p>
     <//>`;
 }

@@ -33,6 +33,7 @@ from raftmft.node.services.batches import Batcher
 from raftmft.node.services.files import own_session
 from raftmft.node.services.logins import verify
 from raftmft.node.services.recent_passwords import RecentPasswords
+from raftmft.node.tenants.session_policy import denial_reason
 from raftmft.node.workers.workers import Worker
 from raftmft.wire.worker import share_links as m
 from raftmft.wire.worker.routing import handles
@@ -148,7 +149,8 @@ class LinkVisitors:
     def _usable(self, token: str, address: str) -> ShareLink:
         link = self._links.records.by_token_hash(token_hash(token))
         if link is not None and now_ms() < link.expires_ms:
-            if not (problem := self._links.records.problem(link, now_ms())):
+            problem = self._links.records.problem(link, now_ms()) or denial_reason(self._machine, link.user, address)
+            if not problem:
                 return link
             self._refused(link.id, address, problem)
         raise Rejected(Code.NOT_FOUND, UNAVAILABLE)
