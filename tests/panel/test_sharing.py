@@ -207,7 +207,7 @@ def test_a_manager_has_its_users_and_nothing_else(stranger, cluster, ann):
     meg.sit_down(page)
     page.goto("/#/audit")
     expect(page.get_by_role("navigation").get_by_role("link")).to_have_text(
-        ["Sessions", "Onboard a partner", "Users", "Groups"])
+        ["Sessions", "Onboard a partner", "Users", "Groups", "Links"])
     do(page, "Add user", {"Name": "supplier", "Quota": "1 GiB"})
     expect(row(page, "")).to_have_text([re.compile("supplier.*hers")])
     visit(page, "user?name=supplier")

@@ -11,12 +11,12 @@ from raftmft.node.host.settings import Settings
 from raftmft.node.https.api_keys import ApiKeyService
 from raftmft.node.https.branding import BrandingService
 from raftmft.node.https.logins import HttpsLogins
-from raftmft.node.https.share_links.owners import LinkOwners
-from raftmft.node.https.share_links.proofs import Proofs
-from raftmft.node.https.share_links.visitors import LinkVisitors
 from raftmft.node.keys.vault import Vault
 from raftmft.node.services.bandwidth import Bandwidth
 from raftmft.node.services.logins import Logins
+from raftmft.node.share_links.owners import LinkOwners
+from raftmft.node.share_links.proofs import Proofs
+from raftmft.node.share_links.visitors import LinkVisitors
 from raftmft.node.state import ReplicatedState
 from raftmft.wire.worker.https_logins import API_KEY, LINK
 

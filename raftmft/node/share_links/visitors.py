@@ -26,13 +26,13 @@ from raftmft.node.errors import Rejected
 from raftmft.node.host.clock import now_ms
 from raftmft.node.host.settings import Settings
 from raftmft.node.https.logins import Verified
-from raftmft.node.https.share_links.mailer import CodeMailer, CodeRequest
-from raftmft.node.https.share_links.proofs import Proofs, code_hash, email_of, token_hash
 from raftmft.node.keys.vault import Vault
 from raftmft.node.services.batches import Batcher
 from raftmft.node.services.files import own_session
 from raftmft.node.services.logins import verify
 from raftmft.node.services.recent_passwords import RecentPasswords
+from raftmft.node.share_links.mailer import CodeMailer, CodeRequest
+from raftmft.node.share_links.proofs import Proofs, code_hash, email_of, token_hash
 from raftmft.node.tenants.session_policy import denial_reason
 from raftmft.node.workers.workers import Worker
 from raftmft.wire.worker import share_links as m
@@ -74,7 +74,7 @@ class LinkVisitors:
             nursery.start_soon(self._recorder.run)
 
     async def verify(self, _user: str, secret: str, address: str) -> Verified:
-        """The verifier of the `secret` of an OpenedLink; see logins.py."""
+        """The verifier of the `secret` of an OpenedLink; see node/https/logins.py."""
         token, _, proof = secret.partition(" ")
         link = self._usable(token, address)
         if (email := self._proofs.verify(link, proof, now_ms())) is None:

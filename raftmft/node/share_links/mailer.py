@@ -26,10 +26,10 @@ from raftmft.node.actions.base import Failed, Job
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
 from raftmft.node.host.settings import Settings
-from raftmft.node.https.share_links.proofs import code_hash, new_code
 from raftmft.node.keys.vault import Vault
 from raftmft.node.resources.rules import Action
 from raftmft.node.rules import specs
+from raftmft.node.share_links.proofs import code_hash, new_code
 from raftmft.wire.worker.https_logins import UNAVAILABLE
 
 log = logging.getLogger(__name__)

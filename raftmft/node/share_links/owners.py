@@ -16,10 +16,10 @@ from raftmft.core.outcome import Code
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
 from raftmft.node.host.clock import now_ms
-from raftmft.node.https.share_links.mailer import NO_SERVER, mail_action
-from raftmft.node.https.share_links.proofs import email_of, new_token, token_hash
 from raftmft.node.services.files import own_session
 from raftmft.node.services.logins import hash_password, password_problem
+from raftmft.node.share_links.mailer import NO_SERVER, mail_action
+from raftmft.node.share_links.proofs import email_of, new_token, token_hash
 from raftmft.node.workers.workers import Worker
 from raftmft.text.amounts import moment_of
 from raftmft.wire.worker import share_links as m
