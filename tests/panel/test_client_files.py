@@ -238,7 +238,7 @@ def test_a_drop_box_shows_what_was_sent_and_buttons_follow_the_rights(browser, n
 
         page.goto("/#/files/inbox")
         choose(page, *files, label="Choose files")
-        expect(upload_rows(page, "failed")).to_contain_text(["setup.exe is not allowed", "The limit is 1,000 B."])
+        expect(upload_rows(page, "failed")).to_contain_text(["The limit is 1,000 B.", "setup.exe is not allowed"])
         expect(upload_rows(page, "done")).to_contain_text("order-1042.csv")
         check_accessibility(page, "drop box", "desktop")
         picture(page, "web-client-drop-box")

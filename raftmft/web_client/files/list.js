@@ -52,6 +52,7 @@ function countText({ entries, isLoading, isComplete }, shown, filter) {
   return isComplete ? count : `${count}. The folder contains more than this page can show.`;
 }
 
+const pathsOf = (entries) => entries.map((entry) => entry.path);
 let lastOrder = { key: "name", isDescending: false };
 
 /**
@@ -66,11 +67,14 @@ export function FolderEntries({ folder, actionsFor = () => [], whenEmpty, onDown
   const [menu, setMenu] = useState();
   const [error, setError] = useState();
   useLayoutEffect(() => void (lastOrder = order), [order]);
+  useEffect(() => { // a later file with the name of a deleted one must not be selected
+    setMarked((last) => (last.size ? new Set(pathsOf(entries).filter((each) => last.has(each))) : last));
+  }, [entries]);
   const all = useMemo(() => sorted(entries, order), [entries, order]);
   const shown = useMemo(() => filtered(all, filter), [all, filter]);
   // An action never applies to an entry that the filter hides.
   const chosen = useMemo(() => (marked.size ? shown.filter((entry) => marked.has(entry.path)) : []), [shown, marked]);
-  const selected = useMemo(() => new Set(chosen.map((entry) => entry.path)), [chosen]);
+  const selected = useMemo(() => new Set(pathsOf(chosen)), [chosen]);
 
   function select(some, isSelected) {
     const next = new Set(marked);

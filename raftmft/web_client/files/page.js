@@ -8,6 +8,7 @@ import { DropOverlay, UploadArea, UploadButtons } from "../uploads/area.js";
 import { emptyState, icon, lazy } from "../widgets.js";
 import { DeleteDialog, MoveDialog, NewFolderDialog, RenameDialog } from "./dialogs.js";
 import { FolderEntries, FolderHead, folderProblem, useFolder } from "./list.js";
+import { stat } from "./listing.js";
 
 const LinkDialog = lazy(() => import("../links/dialog.js"), "LinkDialog");
 const VersionsDialog = lazy(() => import("./trash.js"), "VersionsDialog");
@@ -19,14 +20,17 @@ const RELOAD_MS_PER_ENTRY = 0.5;
 function useArrivals(folder) {
   const timer = useRef();
   useEvent("uploaded", ({ detail: path }) => {
-    if (timer.current || !folder.entries || !isWithin(path, folder.path)) return;
+    if (timer.current || !(folder.entries || folder.error) || !isWithin(path, folder.path)) return;
     timer.current = setTimeout(() => {
       timer.current = null;
       folder.reload();
-    }, RELOAD_MS + folder.entries.length * RELOAD_MS_PER_ENTRY);
+    }, RELOAD_MS + (folder.entries?.length ?? 0) * RELOAD_MS_PER_ENTRY);
   });
   useEffect(() => () => clearTimeout(timer.current), []);
 }
+
+/** A page does not see why a download has failed. If the sign-in has ended, this request shows the sign-in page. */
+const checkSignIn = () => stat("", "/").catch(() => {});
 
 export function FilesPage({ me }) {
   const folder = useFolder("");
@@ -63,7 +67,8 @@ export function FilesPage({ me }) {
         <button onClick=${open(NewFolderDialog)}>${icon("newFolder")}New folder</button>`}
     <//>
     ${folder.entries && html`
-      <${FolderEntries} key=${path} folder=${folder} actionsFor=${actionsFor} whenEmpty=${whenEmpty} />`}
+      <${FolderEntries} key=${path} folder=${folder} actionsFor=${actionsFor} whenEmpty=${whenEmpty}
+        onDownload=${checkSignIn} />`}
     ${mayUpload && html`<${DropOverlay} target=${target} name=${path === "/" ? ROOT_NAME : nameOf(path)} />`}
     ${isDropBox && html`
       <p class="intro">You can send files to this folder, but you cannot see what it contains.</p>

@@ -31,15 +31,17 @@ async function droppedFiles(dataTransfer, { mayCreateFolders }) {
     .map((item) => ({ entry: item.webkitGetAsEntry(), file: item.getAsFile() }));
   const found = [];
   for (const { entry, file } of dropped) {
-    if (!entry?.isDirectory) found.push({ file, path: file.name });
+    if (!entry?.isDirectory) found.push({ file, path: `/${file.name}` });
     else if (!mayCreateFolders) throw new Error(NO_FOLDERS);
     else await walk(entry, found).catch(() => Promise.reject(new Error(`The folder “${entry.name}” cannot be read.`)));
   }
   return found;
 }
 
+const byPath = (a, b) => (a.path > b.path) - (a.path < b.path);
 const enqueue = (target, files) =>
-  Promise.resolve(files).then((found) => uploads.add(target, found)).catch((error) => toast(error.message));
+  Promise.resolve(files).then((found) => uploads.add(target, found.sort(byPath)))
+    .catch((error) => toast(error.message));
 
 /** Uploads what is dropped anywhere on the page. Returns whether files are being dragged over it. */
 function useDrop(target) {

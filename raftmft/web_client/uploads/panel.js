@@ -8,7 +8,7 @@ import { html, useLayoutEffect, useRef, useState } from "../preact.js";
 import { icon, iconButton, text, when } from "../widgets.js";
 import { relativePath, uploads, useUploads } from "./queue.js";
 
-const ROWS_PER_STEP = 50;
+const ROWS_PER_STEP = 20;
 /** Rows that need the user come first. A row keeps its place when it is paused, so that its button keeps the focus. */
 const RANKS = { conflict: 0, failed: 1, sending: 2, retrying: 2, paused: 2, waiting: 2, done: 3 };
 const LOOKS = { conflict: ["warn", "warn"], failed: ["bad", "warn"], done: ["good", "good"], paused: ["idle", "pause"],

@@ -23,7 +23,7 @@ const MAX_OUTAGE_MS = 30 * 60_000;
 const MAX_RESTARTS = 5;
 const MAX_COPY_NUMBER = 100;
 const MAX_SIGN_OUT_WAIT_MS = 3000;
-const RENDER_MS = 150;
+const RENDER_MS = 250;
 const [TOO_MANY, NO_SPACE] = [429, 507];
 const TEMPORARY_STATUSES = new Set([0, 408, 423, 429, 500, 502, 503, 504, 520, 521, 522, 523, 524]);
 
@@ -100,7 +100,8 @@ async function attempt(item, signal, onAdvance) {
   await ensureFolder(item, item.file ? parentOf(item.path) : item.path);
   if (!item.file) return;
   try {
-    await item.file.slice(0, 1).arrayBuffer(); // a request with an unreadable body would fail like the network
+    // A request with an unreadable body fails like the network, so the file is checked before another attempt.
+    if (item.idempotencyKey) await item.file.slice(0, 1).arrayBuffer();
     item.key = await keyOf(item.base || user, item.path, item.file);
   } catch {
     throw new Error(UNREADABLE);
