@@ -95,7 +95,7 @@ class Node(Components):
             nursery.start_soon(self.transfers.run)
             nursery.start_soon(self.failures.run)
             nursery.start_soon(self.sign_ins.run)
-            nursery.start_soon(self.https_services.link_visitors.run)
+            nursery.start_soon(self.link_visitors.run)
             nursery.start_soon(self.outages.run)
             nursery.start_soon(self.directory_monitor.run)
             nursery.start_soon(self.restoring.run)

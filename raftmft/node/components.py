@@ -131,6 +131,7 @@ from raftmft.node.services.logins import Logins
 from raftmft.node.services.reads import Reads
 from raftmft.node.services.resumable import ResumableUploads
 from raftmft.node.services.whole_files import WholeFiles
+from raftmft.node.share_links.services import add_share_links
 from raftmft.node.state import open_journal, open_state
 from raftmft.node.tenants.session_limits import SessionLimitWaiter
 from raftmft.node.transfers.service import Transfers
@@ -333,8 +334,9 @@ class Components:
         inline_uploads = InlineUploads(self.state, self.epoch, self.chunks,
                                        lambda: self.view.can_store(self.space.takes), self.view.has_witness)
         self.failures = Failures(self.state.machine, self.epoch, self.me)
-        self.https_services = HttpsServices(self.state, self.epoch, self.me, self.logins, self.bandwidth,
-                                            self.keys.present, self.settings)
+        self.https_services = HttpsServices(self.state, self.epoch, self.me, self.logins, self.bandwidth)
+        self.link_visitors = add_share_links(self.https_services, self.state, self.epoch, self.me, self.keys.present,
+                                             self.settings)
         self.https_services.handlers.append(ResumableUploads(self.state, self.epoch, self.chunks, inline_uploads))
         self.https_services.handlers.append(WholeFiles(self.state, self.epoch, self.chunks, self.reads))
         self.sign_ins = add_web_accounts(self.https_services, self.state, self.epoch, self.logins, self.keys.present)
