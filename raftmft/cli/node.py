@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import signal
 
@@ -31,6 +32,8 @@ def node(data_dir: str, drain_timeout: int | None, auto: bool) -> int:
     """
     # Until the node runs there is nothing to drain. The first process of a container would ignore the signal.
     signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
+    gc.disable()  # imports create almost no garbage, and searching for it would take a seventh of their time
     from raftmft.node.process import run_auto, run_node
 
+    gc.enable()
     return (run_auto if auto else run_node)(data_dir, drain_timeout)
