@@ -91,6 +91,7 @@ def pytest_collection():
 
 def pytest_collection_finish() -> None:
     gc.freeze()  # else each full collection walks through thousands of tests, and stops the clients in this process
+    gc.set_threshold(20_000)  # most objects die young by their reference count
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -2,7 +2,7 @@
 
 from datetime import UTC, datetime
 
-from machine_world import content, open_machine, path
+from machine_world import content, path
 from rules_world import Ruled
 
 from raftmft.core import commands as c
@@ -88,7 +88,5 @@ class Expecting(Ruled):
         return self.machine.expectations.misses()[0]
 
     def assert_replays(self):
-        """Another member, which applies the log in one batch, reaches the same state."""
-        other = open_machine(":memory:")
-        other.apply_batch(self.entries)
-        assert other.digest() == self.machine.digest()
+        """Another member, which applies the log in large batches, reaches the same state."""
+        assert self.replayed().digest() == self.machine.digest()

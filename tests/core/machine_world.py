@@ -16,6 +16,7 @@ from raftmft.core.machine.state_machine import Entry, Machine
 from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE, IDS_PER_INDEX, INLINE_IDS, Manifest, chunk_count
 from raftmft.core.outcome import Code, Outcome
 from raftmft.wire.commands import decode_outcome, encode_outcome
+from tests import first_raise
 
 HOUR_MS = 3_600_000
 MEMBERS = tuple(
@@ -120,7 +121,17 @@ class World:
         """All members know a feature level, and it is in force: the program's newest one."""
         for member in MEMBERS:
             self.ok(c.MemberBoot(member.id, b"rising %d" % self.index, "1.0", level))
-        self.ok(c.FeatureRaise(level))
+        with first_raise.remembered(self.machine):
+            self.ok(c.FeatureRaise(level))
+
+    def replayed(self) -> Machine:
+        """Another member that has applied the same log. All entries after the first rise are in one batch."""
+        other, first = open_machine(":memory:"), first_raise.NEW_UNTIL_INDEX
+        other.apply_batch(self.entries[:first])
+        with first_raise.remembered(other):
+            other.apply_batch(self.entries[first : first + 1])
+        other.apply_batch(self.entries[first + 1 :])
+        return other
 
     def login(self, user: str = "ann", member: str = "id-n1") -> int:
         """A session of an existing user; the member is booted if it never was."""

@@ -5,7 +5,7 @@ import sqlite3
 from dataclasses import replace
 
 import pytest
-from machine_world import content, open_machine, path
+from machine_world import content, path
 from retention_world import HOUR
 from rules_world import Ruled
 from tenant_world import change
@@ -117,9 +117,7 @@ def test_any_history_is_undone_and_the_plan_predicts_every_outcome(seed):
         moments.append((moment(w), after))
     assert [w.stored("folder f")] == w.machine._db.execute(
         "SELECT count(*), total(size) FROM inodes WHERE uid = ? AND kind = ?", (tree_of(w).uid, FILE)).fetchall()
-    replayed = open_machine(":memory:")
-    replayed.apply_batch(w.entries)
-    assert replayed.digest() == w.machine.digest()
+    assert w.replayed().digest() == w.machine.digest()
 
 
 def test_content_that_is_not_kept_is_reported_and_no_other_version_takes_its_place(r):

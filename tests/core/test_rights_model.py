@@ -5,7 +5,7 @@ import random
 from collections import Counter
 
 import pytest
-from machine_world import content, open_machine, path
+from machine_world import content, path
 from tenant_world import Tenants, change
 
 from raftmft.core import commands as c
@@ -109,6 +109,4 @@ def test_what_is_allowed_is_what_the_paragraph_says(seed):
     for tree in ("user ann", "user bob", "folder f", "folder g"):
         sizes = [size for (whose, _), size in model.files.items() if whose == tree]
         assert w.stored(tree) == (len(sizes), sum(sizes))
-    other = open_machine(":memory:")
-    other.apply_batch(w.entries)
-    assert other.digest() == w.machine.digest(), "what was read in between has changed nothing"
+    assert w.replayed().digest() == w.machine.digest(), "what was read in between has changed nothing"

@@ -3,7 +3,7 @@
 import json
 
 import pytest
-from machine_world import content, open_machine, path
+from machine_world import content, path
 
 from raftmft.core import commands as c
 from raftmft.core.fs.content_registry import all_contents
@@ -18,9 +18,7 @@ from raftmft.core.rules.triggers import INSPECT, TRIGGERS
 def another_member_agrees(w):
     w.grant("group all", "all", at="/in")
     yield
-    other = open_machine(":memory:")
-    other.apply_batch(w.entries)
-    assert other.digest() == w.machine.digest()
+    assert w.replayed().digest() == w.machine.digest()
 
 
 def rule(w, name="r", on=("upload",), actions="a", **more):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -17,6 +18,7 @@ from raftmft.node.admin.guard import App, Authenticate, Guard
 from raftmft.node.errors import value_of
 from raftmft.node.state import ReplicatedState
 from raftmft.wire.commands import decode_envelope, decode_outcome, encode_envelope, encode_outcome
+from tests import first_raise
 
 MEMBERS = tuple(c.MemberSpec(f"id-{name}", name, "127.0.0.1", 7400 + i, 7400 + i, 2222 + i, f"{i:064x}")
                 for i, name in enumerate(("n1", "n2", "n3")))
@@ -54,7 +56,8 @@ class World:
     def apply(self, command: c.Command) -> Outcome:
         """One committed entry."""
         envelope = decode_envelope(encode_envelope(c.Envelope(command)))
-        (outcome,) = self.state.apply_batch([Entry(self.machine.applied + 1, NOW_MS, envelope)])
+        with first_raise.remembered(self.machine) if isinstance(command, c.FeatureRaise) else nullcontext():
+            (outcome,) = self.state.apply_batch([Entry(self.machine.applied + 1, NOW_MS, envelope)])
         return outcome
 
     def ok(self, command: c.Command) -> dict[str, Any]:
