@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import Command, command
-from raftmft.core.features import ELEVENTH
+from raftmft.core.command import ELEVENTH, Command, command
 
 
 @command(325, ELEVENTH)

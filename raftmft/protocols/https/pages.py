@@ -6,10 +6,9 @@ those in SHARED are in the table.
 
 from __future__ import annotations
 
+import hashlib
 from functools import cache
 from pathlib import Path
-
-from blake3 import blake3
 
 from raftmft.protocols.https.http.messages import HttpError, Request, Response
 from raftmft.protocols.https.http.routing import Route
@@ -65,4 +64,4 @@ def static_files() -> dict[bytes, Response]:
 def _response(path: Path) -> Response:
     content = path.read_bytes()
     return Response(200, content, {"content-type": MEDIA_TYPES[path.suffix], "cache-control": "no-cache",
-                                   "etag": f'"{blake3(content).hexdigest(12)}"'})
+                                   "etag": f'"{hashlib.sha256(content).hexdigest()[:24]}"'})
