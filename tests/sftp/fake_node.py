@@ -475,7 +475,7 @@ class FakeNode:
             self.partials[about["user"], about["key"]] = content
 
     def _fs_publish(self, session: int, upload: int, path: Key, content: Manifest, digest: str,
-                    attrs: Attrs, base: int, goes_on: bool) -> Any:
+                    attrs: Attrs, base: int, goes_on: bool, condition: None) -> Any:
         assert content.problem() is None, content.problem()
         about = self._upload(upload)
         tree = self.files[about["user"]]
