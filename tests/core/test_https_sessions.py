@@ -6,7 +6,7 @@ from tenant_world import Tenants, change
 
 from raftmft.core import commands as c
 from raftmft.core.command import TENTH
-from raftmft.core.identity.credentials.api_keys import MAX_API_KEYS
+from raftmft.core.identity.api_keys import MAX_API_KEYS
 from raftmft.core.outcome import Code
 
 HASH = "0" * 64

@@ -13,7 +13,8 @@ from raftmft.core import commands as c
 from raftmft.core.branding.logo import MAX_LOGO_BYTES
 from raftmft.core.features import ELEVENTH
 from raftmft.node.https.branding import BrandingService
-from raftmft.protocols.https import branding, pages
+from raftmft.protocols.https import branding
+from raftmft.protocols.https.common import pages
 from raftmft.protocols.https.http.routing import Router
 from raftmft.wire.worker.routing import Routes
 from tests.https.server import certificates, serving

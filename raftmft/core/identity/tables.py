@@ -111,7 +111,7 @@ _LEVEL_11 = (
 )
 
 _API_KEYS = (
-    # See credentials/api_keys.py.
+    # See api_keys.py.
     """CREATE TABLE api_keys (
         id INTEGER PRIMARY KEY, uid INTEGER NOT NULL, name TEXT NOT NULL, secret_hash TEXT NOT NULL,
         created_ms INTEGER NOT NULL, created_by TEXT NOT NULL, expires_ms INTEGER NOT NULL, used_ms INTEGER NOT NULL,

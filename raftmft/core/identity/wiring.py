@@ -7,10 +7,10 @@ from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.admins.accounts import Admins
 from raftmft.core.identity.admins.sign_ins import SignIns
 from raftmft.core.identity.admins.tokens import AdminTokens
+from raftmft.core.identity.api_keys import ApiKeys
 from raftmft.core.identity.brute_force import BruteForceProtection
 from raftmft.core.identity.commands import SessionKill, UserAdd, UserKeyAdd, UserKeyRemove, UserRemove, UserSet
 from raftmft.core.identity.config_changes import ConfigChanges
-from raftmft.core.identity.credentials.api_keys import ApiKeys
 from raftmft.core.identity.credentials.bans import Bans
 from raftmft.core.identity.credentials.commands import ApiKeyAdd, ApiKeyRevoke, UserTotp
 from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY, HostKeys

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import asdict
 from typing import Any
 
-from raftmft.core.identity.credentials.api_keys import MAX_NAME_CHARS
+from raftmft.core.identity.api_keys import MAX_NAME_CHARS
 from raftmft.core.identity.credentials.commands import ApiKeyAdd, ApiKeyRevoke
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.outcome import Code

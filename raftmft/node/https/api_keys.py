@@ -1,4 +1,4 @@
-"""Verifies API keys, and serves the users who manage their own (core/identity/credentials/api_keys.py)."""
+"""Verifies API keys, and serves the users who manage their own (core/identity/api_keys.py)."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from collections.abc import Callable
 
 from raftmft.core.audit.formats import iso
 from raftmft.core.command import Command
+from raftmft.core.identity.api_keys import EXPIRED, SOURCE_KIND, ApiKeyRow
 from raftmft.core.identity.credentials.api_key_format import parse_api_key, render_api_key
-from raftmft.core.identity.credentials.api_keys import EXPIRED, SOURCE_KIND, ApiKeyRow
 from raftmft.core.identity.credentials.commands import OwnApiKeyAdd, OwnApiKeyRevoke
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse

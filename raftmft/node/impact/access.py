@@ -10,7 +10,7 @@ from raftmft.core.audit.formats import iso
 from raftmft.core.command import FOURTH
 from raftmft.core.identity.access.fields import DIRECTORY, GROUP, USER
 from raftmft.core.identity.access.rights import rights_of
-from raftmft.core.identity.credentials.api_keys import SOURCE_KIND, ApiKeyRow
+from raftmft.core.identity.api_keys import SOURCE_KIND, ApiKeyRow
 from raftmft.core.identity.credentials.bans import Network, covers, danger_of, parse_host
 from raftmft.core.links.records import ShareLink
 from raftmft.core.machine.state_machine import Machine

@@ -11,9 +11,7 @@ from functools import partial
 from raftmft.core.outcome import Code
 from raftmft.files.errors import Refused
 from raftmft.files.session import FileSession
-from raftmft.protocols.https.http.messages import HttpError, Request, Response, json_response
-from raftmft.protocols.https.http.routing import Route
-from raftmft.protocols.https.openapi import (
+from raftmft.protocols.https.common.openapi import (
     INTEGER,
     TEXT,
     TIME,
@@ -24,7 +22,9 @@ from raftmft.protocols.https.openapi import (
     operation,
     parameter,
 )
-from raftmft.protocols.https.site import Site
+from raftmft.protocols.https.common.site import Site
+from raftmft.protocols.https.http.messages import HttpError, Request, Response, json_response
+from raftmft.protocols.https.http.routing import Route
 from raftmft.wire.worker.api_keys import CreateApiKey, ListApiKeys, RevokeApiKey
 
 KEYS = "/api/api-keys"

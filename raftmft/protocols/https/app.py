@@ -6,13 +6,14 @@ from functools import cached_property
 
 from raftmft.files.errors import FILE_ERRORS
 from raftmft.protocols.host import Host
-from raftmft.protocols.https import account, api_keys, branding, openapi, pages
-from raftmft.protocols.https.errors import http_error
+from raftmft.protocols.https import account, api_keys, branding
+from raftmft.protocols.https.common import openapi, pages
+from raftmft.protocols.https.common.errors import http_error
+from raftmft.protocols.https.common.site import Site
 from raftmft.protocols.https.files import routes as file_routes
 from raftmft.protocols.https.http.messages import Request, Response, json_response
 from raftmft.protocols.https.http.routing import Route, Router
 from raftmft.protocols.https.links import owners, visitors
-from raftmft.protocols.https.site import Site
 from raftmft.protocols.https.tus import routes as tus
 
 

@@ -9,10 +9,10 @@ from __future__ import annotations
 import asyncio
 import time
 
+from raftmft.protocols.https.common.pages import revalidated
+from raftmft.protocols.https.common.site import Site
 from raftmft.protocols.https.http.messages import HttpError, Request, Response, json_response
 from raftmft.protocols.https.http.routing import Route
-from raftmft.protocols.https.pages import revalidated
-from raftmft.protocols.https.site import Site
 from raftmft.wire.worker.branding import Branding, GetBranding
 
 DEFAULT_NAME = "File transfer"

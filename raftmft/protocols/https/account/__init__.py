@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from raftmft.protocols.https.account.self_service import SelfService
 from raftmft.protocols.https.account.sign_in import SignIn
+from raftmft.protocols.https.common.site import Site
 from raftmft.protocols.https.http.routing import Route
-from raftmft.protocols.https.site import Site
 
 
 def routes(site: Site) -> list[Route]:

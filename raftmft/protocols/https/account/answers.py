@@ -6,9 +6,9 @@ from raftmft.core.identity.credentials.password_policy import MUST_CHANGE
 from raftmft.core.outcome import Code
 from raftmft.files.errors import Refused
 from raftmft.protocols.https.access import SIGN_IN_COOKIE
-from raftmft.protocols.https.errors import RETRY_AFTER
+from raftmft.protocols.https.common.errors import RETRY_AFTER
+from raftmft.protocols.https.common.site import Reply, Site
 from raftmft.protocols.https.http.messages import HttpError
-from raftmft.protocols.https.site import Reply, Site
 from raftmft.text.wording import reworded
 from raftmft.wire.worker.accounts import OIDC_LIMIT_S, WRONG_CODE, WRONG_PASSWORD
 from raftmft.wire.worker.https_logins import UNAUTHENTICATED, UNAVAILABLE

@@ -9,9 +9,7 @@ from functools import partial
 
 from raftmft.files.session import FileSession
 from raftmft.protocols.https.account.answers import ask, sign_in_cookie
-from raftmft.protocols.https.http.messages import HttpError, Request, Response, json_response
-from raftmft.protocols.https.http.routing import Route
-from raftmft.protocols.https.openapi import (
+from raftmft.protocols.https.common.openapi import (
     BOOLEAN,
     INTEGER,
     TEXT,
@@ -24,7 +22,9 @@ from raftmft.protocols.https.openapi import (
     operation,
     parameter,
 )
-from raftmft.protocols.https.site import Site
+from raftmft.protocols.https.common.site import Site
+from raftmft.protocols.https.http.messages import HttpError, Request, Response, json_response
+from raftmft.protocols.https.http.routing import Route
 from raftmft.wire.worker import accounts as m
 
 _PASSWORD, _KEYS, _FACTOR = "/api/account/password", "/api/account/ssh-keys", "/api/account/second-factor"

@@ -13,10 +13,10 @@ from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.errors import RaftmftError
 from raftmft.protocols.https.access import SIGN_IN_COOKIE
 from raftmft.protocols.https.account.answers import OIDC_COOKIE, ask, oidc_cookie, sign_in_cookie
-from raftmft.protocols.https.errors import RETRY_AFTER
+from raftmft.protocols.https.common.errors import RETRY_AFTER
+from raftmft.protocols.https.common.site import Reply, Site
 from raftmft.protocols.https.http.messages import HttpError, Request, Response, json_response
 from raftmft.protocols.https.http.routing import Route
-from raftmft.protocols.https.site import Reply, Site
 from raftmft.wire.worker import accounts as m
 from raftmft.wire.worker import message
 

@@ -11,11 +11,11 @@ from raftmft.core.outcome import Code
 from raftmft.files.errors import FileError, Reason, Refused
 from raftmft.files.whole_files import WholeFiles
 from raftmft.files.whole_upload import Stored, WholeUpload
+from raftmft.protocols.https.common.scope import Scope
 from raftmft.protocols.https.files import conditions
 from raftmft.protocols.https.files.formats import LATEST_TIME_S, flag, number, text_of
 from raftmft.protocols.https.files.listings import shown_path
 from raftmft.protocols.https.http.messages import HttpError, Request, Response, json_response
-from raftmft.protocols.https.scope import Scope
 
 ACTIONS = ("mkdir", "move", "copy")
 

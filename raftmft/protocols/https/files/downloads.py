@@ -15,10 +15,10 @@ from raftmft.files.handles import ReadFile
 from raftmft.files.limits import MAX_DATA
 from raftmft.files.session import FileSession
 from raftmft.files.whole_files import WholeFiles
+from raftmft.protocols.https.common.scope import Scope
 from raftmft.protocols.https.files import conditions, listings
 from raftmft.protocols.https.files.formats import attachment_headers, flag
 from raftmft.protocols.https.http.messages import ConnectionLost, HttpError, Request, Response
-from raftmft.protocols.https.scope import Scope
 
 _MAY_SEND_NOTHING = conditions.CONDITIONAL_HEADERS | {"range"}
 _BLAKE3 = re.compile("[0-9a-f]{64}")

@@ -10,10 +10,10 @@ from urllib.parse import quote_from_bytes
 
 from raftmft.core.identity.access.rights import words_of
 from raftmft.files.whole_files import WholeFiles
+from raftmft.protocols.https.common.scope import Scope
 from raftmft.protocols.https.files.conditions import entity_tag, precondition_failed, precondition_of
 from raftmft.protocols.https.files.formats import iso_time, number, text_of
 from raftmft.protocols.https.http.messages import HttpError, Request, Response, json_response
-from raftmft.protocols.https.scope import Scope
 from raftmft.wire.worker.whole_files import Described
 
 DEFAULT_LIMIT, MAX_LIMIT = 1000, 10_000

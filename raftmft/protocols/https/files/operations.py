@@ -3,11 +3,7 @@
 from __future__ import annotations
 
 from raftmft.core.identity.access.rights import WORDS
-from raftmft.protocols.https.files import listings, retention
-from raftmft.protocols.https.files.changes import ACTIONS
-from raftmft.protocols.https.files.formats import LATEST_TIME_S
-from raftmft.protocols.https.files.zips import FORM_TYPE
-from raftmft.protocols.https.openapi import (
+from raftmft.protocols.https.common.openapi import (
     BINARY,
     BOOLEAN,
     INTEGER,
@@ -21,6 +17,10 @@ from raftmft.protocols.https.openapi import (
     operation,
     parameter,
 )
+from raftmft.protocols.https.files import listings, retention
+from raftmft.protocols.https.files.changes import ACTIONS
+from raftmft.protocols.https.files.formats import LATEST_TIME_S
+from raftmft.protocols.https.files.zips import FORM_TYPE
 
 _OCTETS = "application/octet-stream"
 _TYPE: Json = {"type": "string", "enum": ["file", "directory", "link"]}

@@ -8,11 +8,11 @@ from typing import Any
 from raftmft.core.retention.kept_items import KeptItem, Position
 from raftmft.files.paths import path_bytes
 from raftmft.files.whole_files import WholeFiles
+from raftmft.protocols.https.common.scope import Scope
 from raftmft.protocols.https.files.changes import if_unmet, name_taken, stored_response
 from raftmft.protocols.https.files.formats import flag, iso_time, number, text_of
 from raftmft.protocols.https.files.listings import shown_path
 from raftmft.protocols.https.http.messages import HttpError, Request, Response, json_response
-from raftmft.protocols.https.scope import Scope
 
 DEFAULT_LIMIT, MAX_LIMIT = 200, 1000
 ID_PATTERN = "-?[0-9]{1,18}"

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
+from raftmft.protocols.https.common.scope import Scope
+from raftmft.protocols.https.common.site import Site
 from raftmft.protocols.https.files import changes, downloads, operations, retention, zips
 from raftmft.protocols.https.http.messages import Request, Response
 from raftmft.protocols.https.http.routing import Handler, Route
-from raftmft.protocols.https.scope import Scope
-from raftmft.protocols.https.site import Site
 
 ScopedHandler = Callable[[Request, Scope], Awaitable[Response | None]]
 

@@ -22,12 +22,12 @@ from raftmft.files.handles import ReadFile
 from raftmft.files.session import FileSession
 from raftmft.files.whole_files import WholeFiles
 from raftmft.logs.lines import fields
+from raftmft.protocols.https.common.scope import Scope
 from raftmft.protocols.https.files.downloads import send_content
 from raftmft.protocols.https.files.formats import attachment_headers
 from raftmft.protocols.https.files.zip_plan import MAX_ENTRIES, REPORT_NAME, Plan, Planned, concerns_one_path, plan_of
 from raftmft.protocols.https.http.heads import checked_path, parse_query
 from raftmft.protocols.https.http.messages import HttpError, Reply, Request
-from raftmft.protocols.https.scope import Scope
 
 log = logging.getLogger(__name__)
 

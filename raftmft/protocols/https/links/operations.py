@@ -5,8 +5,18 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from raftmft.protocols.https import openapi
-from raftmft.protocols.https.openapi import BINARY, BOOLEAN, INTEGER, TEXT, TIME, Json, answer, nullable, object_of
+from raftmft.protocols.https.common import openapi
+from raftmft.protocols.https.common.openapi import (
+    BINARY,
+    BOOLEAN,
+    INTEGER,
+    TEXT,
+    TIME,
+    Json,
+    answer,
+    nullable,
+    object_of,
+)
 
 _TOKEN = openapi.parameter("token", "path", "The last segment of the link's URL.")
 _PATH = openapi.parameter("path", "path", "A path inside the link's folder, or the name of the shared file.")

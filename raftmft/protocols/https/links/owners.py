@@ -11,13 +11,13 @@ from raftmft.core.audit.formats import iso
 from raftmft.core.identity.access.fields import REQUEST, SHARE
 from raftmft.files.paths import path_bytes
 from raftmft.files.session import FileSession
-from raftmft.protocols.https import openapi
+from raftmft.protocols.https.common import openapi
+from raftmft.protocols.https.common.openapi import BOOLEAN, INTEGER, TEXT, TIME, array_of, nullable, object_of
+from raftmft.protocols.https.common.site import Site
 from raftmft.protocols.https.files.formats import text_of
 from raftmft.protocols.https.http.heads import checked_path, decode_path
 from raftmft.protocols.https.http.messages import HttpError, Request, Response, json_response
 from raftmft.protocols.https.http.routing import Route
-from raftmft.protocols.https.openapi import BOOLEAN, INTEGER, TEXT, TIME, array_of, nullable, object_of
-from raftmft.protocols.https.site import Site
 from raftmft.wire.worker.share_links import CreateLink, ListLinks, OwnLink, RevokeLink
 
 _KIND = {**TEXT, "enum": [SHARE, REQUEST]}

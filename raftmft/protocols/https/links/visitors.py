@@ -20,16 +20,16 @@ from raftmft.errors import RaftmftError
 from raftmft.files.errors import Refused
 from raftmft.files.paths import path_bytes
 from raftmft.files.session import FileSession
-from raftmft.protocols.https import pages
 from raftmft.protocols.https.access import Credential
 from raftmft.protocols.https.access.credentials import parse_authorization
+from raftmft.protocols.https.common import pages
+from raftmft.protocols.https.common.scope import Scope
+from raftmft.protocols.https.common.site import Site
 from raftmft.protocols.https.files import changes, conditions, downloads, zips
 from raftmft.protocols.https.files.formats import text_of
 from raftmft.protocols.https.http.messages import CLIENT_HEADER, HttpError, Request, Response, json_response
 from raftmft.protocols.https.http.routing import Route
 from raftmft.protocols.https.links import operations
-from raftmft.protocols.https.scope import Scope
-from raftmft.protocols.https.site import Site
 from raftmft.protocols.https.tus import routes as tus
 from raftmft.protocols.https.tus.routes import ScopedHandler
 from raftmft.wire.worker import https_logins

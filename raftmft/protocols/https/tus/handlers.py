@@ -17,8 +17,8 @@ from raftmft.core.fs.commands import ResumableSpec
 from raftmft.core.fs.resumable import KEY_BYTES
 from raftmft.files.errors import FILE_ERRORS
 from raftmft.files.resumable import Resumables, Writer
+from raftmft.protocols.https.common.scope import Scope
 from raftmft.protocols.https.http.messages import BodyCut, HttpError, Request, Response
-from raftmft.protocols.https.scope import Scope
 from raftmft.protocols.https.tus import fields
 from raftmft.wire.worker.resumable import Progress
 

@@ -12,12 +12,12 @@ from functools import partial
 from raftmft.core.manifest import MAX_FILE_SIZE
 from raftmft.files.errors import FILE_ERRORS
 from raftmft.files.resumable import is_out_of_step, is_temporary
-from raftmft.protocols.https import openapi
-from raftmft.protocols.https.errors import RETRY_AFTER, http_error
+from raftmft.protocols.https.common import openapi
+from raftmft.protocols.https.common.errors import RETRY_AFTER, http_error
+from raftmft.protocols.https.common.scope import Scope
+from raftmft.protocols.https.common.site import Site
 from raftmft.protocols.https.http.messages import HttpError, Request, Response
 from raftmft.protocols.https.http.routing import Route
-from raftmft.protocols.https.scope import Scope
-from raftmft.protocols.https.site import Site
 from raftmft.protocols.https.tus import handlers
 
 VERSION = "1.0.0"

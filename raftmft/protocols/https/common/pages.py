@@ -13,7 +13,7 @@ from pathlib import Path
 from raftmft.protocols.https.http.messages import HttpError, Request, Response
 from raftmft.protocols.https.http.routing import Route
 
-PACKAGE = Path(__file__).parents[2]
+PACKAGE = Path(__file__).parents[3]
 CLIENT, PANEL = PACKAGE / "web_client", PACKAGE / "web"
 MEDIA_TYPES = {".js": "text/javascript; charset=utf-8", ".css": "text/css; charset=utf-8", ".svg": "image/svg+xml",
                ".txt": "text/plain; charset=utf-8"}
