@@ -29,7 +29,7 @@ async def put(request: Request, scope: Scope) -> Response:
         raise problem
     if flag(request, "parents"):
         await WholeFiles(files).make_directories(path.rpartition(b"/")[0])
-    with if_unmet(conditions.precondition_failed()):
+    with if_unmet(conditions.precondition_failed()), _explaining_missing_directory():
         async with WholeUpload(files, path, request.content_length, condition,
                                is_checked_first="expect" in headers) as upload:
             while piece := await request.read():
@@ -104,6 +104,18 @@ def stored_response(scope: Scope, seen: bytes, stored: Stored) -> Response:
     if stored.is_new:
         return json_response(body, 201, {**headers, "location": scope.href(seen)})
     return Response(204, headers=headers)
+
+
+@contextmanager
+def _explaining_missing_directory() -> Iterator[None]:
+    """Rewords the refusal of an upload's path, which names the file although a directory is missing."""
+    try:
+        yield
+    except Refused as refusal:
+        if refusal.code == Code.NOT_FOUND and str(refusal).startswith("no such file or directory"):
+            raise HttpError(404, "the file's directory does not exist; create it, or add ?parents",
+                            "not_found") from None
+        raise
 
 
 def _created(scope: Scope, seen: bytes) -> Response:
