@@ -192,3 +192,14 @@ def test_a_file_that_is_back_is_not_shown_as_deleted(w):
     assert trash(w, w.ann) == []
     w.put(w.ann, "f/a", 34)
     assert {item.is_name_taken for item in w.machine.user_trash.trash(w.ann, None, 10)[0]} == {True}
+
+
+def test_a_held_file_is_neither_replaced_by_a_version_nor_removed_on_a_condition(w):
+    w.policy(versions=2)
+    old = w.put(w.ann, "f/a", 1)["version"]
+    current = w.put(w.ann, "f/a", 2)["version"]
+    upload = w.begin(w.ann, "f/a", truncate=True)["upload"]
+    w.ok(c.CopyKept(w.ann, upload, old, content(1)))
+    w.ok(c.HoldAdd("case", "/:f/a"))
+    w.denied(c.Publish(w.ann, upload, content(1), w.placement))
+    w.denied(c.ConditionalRemove(w.ann, path("f/a"), matching(current)))

@@ -14,6 +14,7 @@ from socketserver import ThreadingTCPServer
 import pytest
 from blake3 import blake3
 
+from raftmft.files.write.checkpoint import MAX_BEHIND_BYTES
 from tests.e2e.harness import wait_for
 from tests.e2e.https import Session, connect, curl, demo_login
 from tests.e2e.https_fuzz import fuzz
@@ -134,10 +135,10 @@ def test_of_racing_conditional_uploads_exactly_one_wins(cluster, one):
 def test_a_cut_or_refused_upload_leaves_nothing_and_is_audited(cluster, one):
     one.put("/files/small/old", data=b"old")
     free = one.get("/api/space?path=/small").json()["free"]
-    for path in ("/small/old", "/small/new"):
-        connection = start_request(cluster, f"PUT /files{path}", "Content-Length: 900000", "Expect: 100-continue")
+    for path, size in (("/small/old", 800_000), ("/small/new", 800_000), ("/long", MAX_BEHIND_BYTES + 1)):
+        connection = start_request(cluster, f"PUT /files{path}", f"Content-Length: {size + 1}", "Expect: 100-continue")
         assert status_of(connection) == 100
-        connection.sendall(BIG[:800_000])
+        connection.sendall(bytes(size))
         connection.close()
     for status, path, header in [(507, "/small/full", "Content-Length: 2000000"), (404, "/no/a", "Content-Length: 1"),
                                  (400, "/part", "Content-Length: 1\r\nContent-Range: bytes 0-0/2")]:
@@ -147,12 +148,13 @@ def test_a_cut_or_refused_upload_leaves_nothing_and_is_audited(cluster, one):
         connection.sendall(b"%x\r\n%b\r\n" % (1_200_000, BIG[:1_200_000]))
         assert status_of(connection) == 507, "it is refused although it has not ended"
     expected = {"/small/old": "connection lost", "/small/new": "connection lost", "/small/full": "quota",
-                "/no/a": "not found", "/part": "invalid", "/small/endless": "quota"}
+                "/no/a": "not found", "/part": "invalid", "/small/endless": "quota", "/long": "connection lost"}
     wait_for("the audit records", lambda: expected.items() <= {
         record["path"]: record["outcome"].partition(":")[0] for record in cluster.audit("--kind", "upload_failed")
     }.items())
     assert (names(one, "/small"), one.get("/files/small/old").content) == (["old"], b"old")
     assert one.get("/api/space?path=/small").json()["free"] == free == 2**20 - 3
+    assert not cluster.audit("--kind", "partial"), "over SFTP, the long upload would have had a checkpoint"
 
 
 def test_directories_are_listed_moved_and_removed(cluster, one, two):
