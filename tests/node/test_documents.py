@@ -332,3 +332,14 @@ def test_plain_commands_and_workers_do_not_import_pydantic() -> None:
     modules = ["worker.main", "node.host.settings", *(f"cli.{name}" for name in ("user", "rule", "apply", "status"))]
     code = f"import sys, {', '.join(f'raftmft.{name}' for name in modules)}; sys.exit('pydantic' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0
+
+
+async def test_the_condition_protocols_is_stored_only_if_it_is_set_and_never_limits_an_inspection(cluster):
+    rule = {"name": "r", "on": ["upload"], "actions": ["delete"]}
+    await cluster.do("POST", "/rules", **rule, protocols="HTTPS")
+    assert cluster.machine.rules.all["r"].spec["protocols"] == "https" and "protocols: https" in await cluster.export()
+    await cluster.do("PATCH", "/rules/r", protocols="all")
+    assert "protocols" not in cluster.machine.rules.all["r"].spec
+    assert (await cluster.api.get("/api/v1/rules/r"))["protocols"] == ""
+    scan = {"name": "scan", "on": ["inspect"], "actions": ["command run=/bin/true"], "protocols": "https"}
+    assert "does not apply to the trigger inspect" in (await cluster.api.refused("POST", "/api/v1/rules", scan))[1]
