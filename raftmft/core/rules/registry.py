@@ -85,8 +85,9 @@ class RuleRegistry:
         for condition, holds in conditions:
             if spec[condition] and not holds(spec[condition]):
                 return condition
-        # Rules from before feature level 11 have no such condition, and only a client's operation has a protocol.
-        if (protocols := spec.get("protocols")) and facts.get("protocol") not in protocols.split(","):
+        # Programs that do not know feature level 11 ignore this condition. Only a client's operation has a protocol.
+        protocols = spec.get("protocols") if self._settings.level >= ELEVENTH else ""
+        if protocols and facts.get("protocol") not in protocols.split(","):
             return "protocols"
         return ""
 
@@ -139,7 +140,7 @@ class RuleRegistry:
         elif before is None and len(self.all) >= MAX_RULES:
             raise Refuse(Code.LIMIT, f"there are {MAX_RULES} rules already; remove some")
         else:
-            _check(command.spec)
+            _check(command.spec, self._settings.level)
             state.db.execute("INSERT INTO rule_specs VALUES (?,?)", (state.index, command.spec))
             state.db.execute("INSERT INTO rules (name, version, since_ms) VALUES (?1,?2,?3) ON CONFLICT (name) DO "
                              "UPDATE SET version = ?2, since_ms = ?3", (name, state.index, state.stamp_ms))
@@ -168,12 +169,12 @@ class RuleRegistry:
             self._state.db.execute(f"DELETE FROM {table} WHERE {column} = ?", (name,))
 
 
-def _check(text: str) -> None:
+def _check(text: str, level: int) -> None:
     """Raises Refuse(INVALID) if a rule's JSON is malformed. Storing such a rule would make every upload fail."""
     try:
         spec = json.loads(text)
         is_sound = spec["actions"] and all(type(spec[field]) is type(value) for field, value in READ_HERE.items())
-        ",".join([*spec["groups"], spec["names"], spec.get("protocols", "")]).encode()
+        ",".join([*spec["groups"], spec["names"], spec.get("protocols", "") if level >= ELEVENTH else ""]).encode()
     except (ValueError, TypeError, KeyError):
         is_sound = False
     if not is_sound or (spec["networks"] and ",".join(parse_sources(spec["networks"])) != spec["networks"]):
