@@ -26,7 +26,8 @@ BULK_BYTES = 256 << 10
 MAX_UNSENT_BYTES = 512 << 10
 YIELD_EVERY_BYTES = 1 << 20
 """Sending lets other tasks run at least this often, even if it never has to wait."""
-ACKNOWLEDGED_POLL_S = 0.05
+ACKNOWLEDGED_POLL_S, SLOWEST_POLL_S = 0.05, 1.0
+"""A long wait polls less often, so that many stalled clients cost little CPU time."""
 _TLS_HANDSHAKE, _TCP_CLOSE = 0x16, 7
 _RECEIVED = memoryview(bytearray(BULK_BYTES))
 """Shared by all connections, because each copies it into its BIO before the next one reads."""
@@ -195,7 +196,7 @@ class TlsStream(asyncio.BufferedProtocol):
     async def wait_until_acknowledged(self, patience_s: float, least_bytes: int) -> None:
         """Waits until the peer's TCP has acknowledged everything. It raises as `drain` does."""
         before, deadline = self.unacknowledged_bytes(), time.monotonic() + patience_s
-        poll_s = ACKNOWLEDGED_POLL_S / 16
+        poll_s, began_s = ACKNOWLEDGED_POLL_S / 16, time.monotonic()
         while left := self.unacknowledged_bytes():
             if time.monotonic() >= deadline:
                 if before - left < least_bytes:
@@ -203,7 +204,12 @@ class TlsStream(asyncio.BufferedProtocol):
                 before, deadline = left, time.monotonic() + patience_s
             with suppress(TooSlow):
                 await self._wait(time.monotonic() + poll_s)
-            poll_s = min(2 * poll_s, ACKNOWLEDGED_POLL_S)
+            poll_s = min(2 * poll_s, max(ACKNOWLEDGED_POLL_S, (time.monotonic() - began_s) / 8), SLOWEST_POLL_S)
+
+    @property
+    def has_backlog(self) -> bool:
+        """Whether data waits in this process, because the kernel's buffer is full."""
+        return not self.is_lost and self._transport.get_write_buffer_size() > 0
 
     def unacknowledged_bytes(self) -> int:
         """Returns how much is buffered here or in the kernel. Raises ConnectionLost, also after a reset."""

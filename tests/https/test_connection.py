@@ -32,7 +32,7 @@ def site():
         return json_response({"rest": request.rest.decode("latin-1"), "params": request.params})
 
     async def put(request):
-        digest = hashlib.sha256()
+        digest, request.is_authenticated = hashlib.sha256(), "authorization" in request.headers
         events.put("reading")
         try:
             while piece := await request.read():
@@ -220,6 +220,21 @@ def test_the_connection_that_was_idle_longest_makes_space(site):
             rest_of(idle)
         busy.sendall(b"x")
         assert answer(busy).status == 200
+
+
+def test_slow_anonymous_requests_make_space_but_authenticated_ones_do_not(site):
+    site.server._capacity = 2
+    with site.connect() as user, site.connect() as anonymous:
+        for connection, headers in ((user, ["Authorization: yes"]), (anonymous, [])):
+            connection.sendall(request("PUT /put", "Content-Length: 1", *headers))
+            assert site.events.get() == "reading"
+        assert ask(site, request("GET /files")).status == 200 and site.events.get() == "cut"
+        user.sendall(b"x")
+        assert answer(user).status == 200
+
+
+def test_a_length_that_no_message_can_carry_is_refused(site):
+    assert ask(site, request("PUT /put", f"Content-Length: {1 << 64}")).status == 413
 
 
 def test_a_drain_lets_a_request_finish(site):

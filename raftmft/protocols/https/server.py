@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import resource
 import socket
 import ssl
+from collections import Counter
 from functools import partial
 
 from raftmft.logs.lines import fields
@@ -80,17 +82,22 @@ class HttpsServer:
                 connection.abort()
 
     def _make_space(self, client: Client) -> bool:
-        """Returns whether there is space for another connection, after closing an idle one if necessary."""
+        """Returns whether there is space for another connection, after closing one if necessary.
+
+        Anyone can keep a connection busy with a slow anonymous request, so only authenticated requests are spared.
+        """
         if len(self._connections) < self._capacity:
             return True
-        idle = [connection for connection in self._connections if connection.idle_since is not None]
-        if not idle:
+        candidates = [connection for connection in self._connections if not connection.is_authenticated]
+        if not candidates:
             self._full.say("refused %s: this worker is serving its maximum of %d HTTPS requests", client.address,
                            self._capacity, extra=fields(address=client.address))
             return False
-        longest = min(idle, key=lambda connection: connection.idle_since or 0)
-        self._connections.discard(longest)
-        longest.abort()
+        counts = Counter(connection.client_host for connection in candidates)
+        chosen = min(candidates, key=lambda one: (-counts[one.client_host], one.idle_since or math.inf,
+                                                  one.client.number))
+        self._connections.discard(chosen)
+        chosen.abort()
         return True
 
     def _context_for(self, certificate: bytes) -> ssl.SSLContext:

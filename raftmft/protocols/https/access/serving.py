@@ -69,7 +69,7 @@ class Access:
     async def _serve_once(self, request: Request, work: Callable[[FileSession], Awaitable[_Result]],
                           credential: Credential) -> _Result:
         session, files = await self._begin(request, credential)
-        self._logins[files] = session.login
+        self._logins[files], request.is_authenticated = session.login, True
         request.on_abort(files.connection_lost)
         try:
             return await work(files)

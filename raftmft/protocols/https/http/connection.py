@@ -32,13 +32,18 @@ class Connection:
     def __init__(self, stream: TlsStream, client: Client, handle: Handler,
                  on_first_request: Callable[[], None]) -> None:
         self._stream, self._input, self._handle = stream, Input(stream), handle
-        self.client = client
+        self.client, self.client_host = client, client.address.rpartition(":")[0]
         self._on_first_request: Callable[[], None] | None = on_first_request
         self._request: Request | None = None
         self._is_closing = False
         self.idle_since: float | None = time.monotonic()
         """When it began to wait for a request or for its end, or None while it serves a request."""
         stream.on_lost = self._lost
+
+    @property
+    def is_authenticated(self) -> bool:
+        """Whether it is serving a request whose credential was accepted."""
+        return self._request is not None and self._request.is_authenticated
 
     async def serve(self) -> None:
         """Serves requests until the connection has ended."""
@@ -86,6 +91,8 @@ class Connection:
             if request.is_last:
                 return
             await request.skip_body()
+            if self._stream.has_backlog and not request.is_authenticated:  # otherwise, unread responses would pile up
+                await self._stream.wait_until_acknowledged(limits.STALL_LIMIT_S, limits.LEAST_BYTES_PER_S)
             if self._input.buffered:
                 await asyncio.sleep(0)  # a client that sends many requests at once must not keep others waiting
             else:

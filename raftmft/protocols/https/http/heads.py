@@ -61,6 +61,8 @@ def parse_head(data: bytes) -> Head:
         raise HttpError(400, "the path must begin with a slash")
     path, _, query = target.partition("?")
     length = None if is_chunked else int(headers.get("content-length", 0))
+    if (length or 0) > limits.MAX_CONTENT_LENGTH:
+        raise HttpError(413, "the Content-Length is larger than any file can be", "too_large")
     return Head(event.method.decode(), path, query, headers, length, parser if is_chunked else None, is_http_1_0)
 
 

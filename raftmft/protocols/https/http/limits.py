@@ -1,12 +1,14 @@
 """The limits that protect the HTTPS port. docs/operations/https.md lists them."""
 
 MAX_CONNECTIONS = 2048
-"""For each worker, and at most half of its file descriptors. One more closes the one that has been idle longest."""
+"""For each worker, and at most half of its file descriptors. One more closes an idle or anonymous one."""
 MAX_TARGET_BYTES = 16 << 10
 """The path and the query, percent-encoded."""
 MAX_HEAD_BYTES = 32 << 10
 MAX_HEADERS = 100
 MAX_QUERY_FIELDS = 1000
+MAX_CONTENT_LENGTH = 1 << 53
+"""Far above the largest file. It keeps sizes within the integers of messages and of the state."""
 MAX_JSON_BYTES = 64 << 10
 MAX_CHUNK_HEAD_BYTES = 4 << 10
 """The size line of a chunk in a chunked body, or the trailers."""

@@ -43,6 +43,8 @@ class Request:
         """The pattern of the route. Log this instead of the path, which may contain a token."""
         self.is_safe = head.method in ("GET", "HEAD", "OPTIONS")
         """Whether the request changes nothing, for `check_same_origin`."""
+        self.is_authenticated = False
+        """Whether it has a session. Until then, its connection may be closed to make space for another."""
         self.reply: Reply | None = None
         self.is_last = head.is_http_1_0 or "close" in head.headers.get("connection", "").lower()
         """Whether the connection ends after the response."""
