@@ -38,13 +38,15 @@ MAX_ARCHIVES, MAX_ARCHIVES_OF_USER = 16, 4
 JOINED_BYTES = 16 << 10
 """Headers and small files are joined into pieces of about this size. Larger content is sent without a copy."""
 _FIRST_DOS_TIME_S, _LAST_DOS_TIME_S = 315_532_800, 4_354_819_198
-_in_progress: list[int] = []
-"""The uid of the user of each archive that this worker is sending."""
+_in_progress: list[tuple[int, bool]] = []
+"""For each archive that this worker is sending: the uid, and whether it is for the visitor of a link. Visitors are
+counted separately, so that they cannot use up the owner's limit.
+"""
 
 
 async def get_zip(request: Request, scope: Scope) -> None:
     """Answers GET and POST. The field `dir` is a directory, and each field `name` selects one of its entries."""
-    with _counted(scope.files.user.uid):
+    with _counted((scope.files.user.uid, bool(scope.base))):
         seen, selection = await _selection_of(request)
         whole, path = WholeFiles(scope.files), scope.path(seen)
         directory = await (whole.describe(path) if selection else whole.describe_readable(path, is_download=True))
@@ -164,15 +166,15 @@ def _info(name: str, mtime: int, mode: int) -> zipfile.ZipInfo:
 
 
 @contextmanager
-def _counted(uid: int) -> Iterator[None]:
-    if len(_in_progress) >= MAX_ARCHIVES or _in_progress.count(uid) >= MAX_ARCHIVES_OF_USER:
+def _counted(who: tuple[int, bool]) -> Iterator[None]:
+    if len(_in_progress) >= MAX_ARCHIVES or _in_progress.count(who) >= MAX_ARCHIVES_OF_USER:
         raise HttpError(429, "too many zip archives are being sent; try again when one has finished", "limit",
                         {"retry-after": "10"})
-    _in_progress.append(uid)
+    _in_progress.append(who)
     try:
         yield
     finally:
-        _in_progress.remove(uid)
+        _in_progress.remove(who)
 
 
 async def _selection_of(request: Request) -> tuple[bytes, list[bytes]]:
