@@ -105,7 +105,10 @@ async def test_a_user_who_may_not_log_in_gets_the_answer_of_a_wrong_password(nod
 
 
 async def test_a_password_that_must_be_changed_opens_no_session_but_a_key_does(node):
+    earlier = await node.log_in()
     node.change("set user ann", must_change_password=True)
+    assert not await node.confirms(earlier)
+    node.worker.sessions.clear()
     assert (await node.log_in())[1] == https_logins.CHANGE_PASSWORD and not node.worker.sessions
     key = await node.api.do("POST", KEYS.format("ann"), {"name": "job"})
     assert (await node.log_in(key["key"], "", "api-key")).source == f"api-key:{key['id']}"

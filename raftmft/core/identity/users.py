@@ -238,10 +238,10 @@ class Users:
         if fields.get("enabled") is False:
             return self._sessions.end_all_of(uid, "user disabled") + self.end_sign_ins(uid, "user disabled")
         has_new_password = not is_new and fields.keys() & {"password_hash", "directory"}
-        ended = self._sessions.end_by_password(uid, "password changed") if has_new_password else []
-        if has_new_password or fields.get("must_change_password"):
-            ended += self.end_sign_ins(uid, "password changed" if has_new_password else "password must be changed")
-        return ended
+        if not has_new_password and not fields.get("must_change_password"):
+            return []
+        why = "password changed" if has_new_password else "password must be changed"
+        return self._sessions.end_by_password(uid, why) + self.end_sign_ins(uid, why)
 
     def _insert_key(self, uid: int, fingerprint: str, line: str, limits: KeyRestrictions) -> None:
         now_ms = self._state.now_ms
