@@ -121,6 +121,12 @@ async def test_wrong_passwords_get_the_address_banned(tmp_path: Path, nursery: t
     assert await node.sign_in() == ("permission", "this address is banned")
 
 
+async def test_a_forged_cookie_is_refused_without_waiting(tmp_path: Path, autojump_clock: trio.abc.Clock) -> None:
+    node = Node(tmp_path)
+    assert await node.user_of(f"raftmft-{node.machine.applied + 1000}-{'a' * 43}") is None
+    assert autojump_clock.current_time() == 0
+
+
 async def test_below_the_feature_level_nothing_is_proposed(tmp_path: Path) -> None:
     node = Node(tmp_path, TENTH)
     assert "needs feature level 11" in (await node.sign_in())[1]
@@ -181,6 +187,7 @@ async def test_single_sign_on_needs_a_verified_claim_that_names_a_user_and_the_u
             assert (await returns(**claims))[0] == "permission"
         assert (await returns(nonce="old"))[0] == "unavailable"
         assert len(await node.refusals()) == 4 and node.machine.users.get("new@example.com") is None
+        assert (await returns(sub="\0"))[0] == "permission"
         assert await node.user_of((await returns()).cookie) == "eve@example.com"
         assert (await returns(sub="2"))[0] == (await returns(email="ann"))[0] == "permission"
 

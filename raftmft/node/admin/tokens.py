@@ -39,6 +39,12 @@ def render(index: int, secret: str) -> str:
     return f"raftmft-{index}-{secret}"
 
 
+def hash_of_token(given: bytes, salt: str = "") -> str:
+    """Returns the hash that is stored for a token, or "" if the text does not have the form of one."""
+    match = _SHAPE.fullmatch(given)
+    return "" if match is None else _hash(salt.encode() + match[2])
+
+
 class Tokens:
     """Authenticates tokens for guard.py. `barrier()` waits until this node has applied every acknowledged change."""
 

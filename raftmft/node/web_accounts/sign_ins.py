@@ -23,7 +23,7 @@ from raftmft.core.protocols import HTTPS
 from raftmft.core.web_accounts.commands import UserSignIn, UserSignInsExpire, UserSignOut
 from raftmft.core.web_accounts.sign_ins import UserSignInRow
 from raftmft.errors import RaftmftError
-from raftmft.node.admin.tokens import Tokens, make_secret, render
+from raftmft.node.admin.tokens import Tokens, hash_of_token, make_secret, render
 from raftmft.node.directory.revocations import revoked_among
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
@@ -104,7 +104,9 @@ class SignIns:
 
     async def verify(self, _user: str, cookie: str, _address: str) -> Verified:
         """The verifier of sign-in cookies. It ends the sign-in of a user whom their directory has disabled."""
-        ticket = await self._ticket_of(cookie)
+        # The caller's barrier has made the state current. Waiting for the cookie's index would let forged cookies
+        # occupy a worker's logins.
+        ticket = hash_of_token(cookie.encode(), self._state.machine.settings.cluster_id)
         if (found := self._find(ticket)) is None:
             raise Rejected(UNAUTHENTICATED, ENDED)
         if reason := (await revoked_among(self._logins.directories, [found.user])).get(found.user):

@@ -76,6 +76,8 @@ class SingleSignOn:
         with self._asking_provider(address):
             claims = await self._flow.finish(provider, request.sealed, request.query)
             user, subject = self._account(user_in(claims, provider)), str(claims["sub"])
+            if not subject.isprintable():  # a lone surrogate could be neither looked up nor stored
+                raise Rejected(Code.PERMISSION, "single sign-on: the identity's subject is not printable text")
         credential = await self._admitted(user, address, provider.since, subject)
         if self._logins.codes.is_needed(user):
             confirmed = {"user": user, "subject": subject, "uid": self._uid(user), "provider": provider.since}
