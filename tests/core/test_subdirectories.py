@@ -36,6 +36,14 @@ def test_a_login_creates_it_so_that_others_can_deliver_there(r):
     assert r.names("data", "bob") == [b"report"]
 
 
+def test_an_https_login_creates_it_so_that_the_user_can_request_files_into_it(r):
+    r.do("set user bob", protocols="https", links="request")
+    session = r.ok(c.ProtocolLogin("id-n1", r.machine.members.epoch("id-n1"), "bob", "192.0.2.1:5000", "password",
+                                   r.machine.users.get("bob").credential, protocol="https"))["session"]
+    assert r.names("t/partners", "clerk") == [b"bob"]
+    r.ok(c.ShareLinkCreate(session, "request", path("data"), "hash", r.now_ms + 60_000))
+
+
 @pytest.mark.parametrize("at", ["/", "/data"])
 def test_it_is_created_again_by_any_command_that_needs_it(r, at):
     r.do("grant user ann", **GRANT | {"at": at})

@@ -17,7 +17,7 @@ from raftmft.core.fs.commands import BeginUpload, Link, Mkdir, Rename, Resumable
 from raftmft.core.fs.namespace import VIRTUAL, Namespace
 from raftmft.core.identity.access.permissions import Principal, session_of
 from raftmft.core.identity.access.views import Mount, View
-from raftmft.core.identity.commands import ClientLogin, Login
+from raftmft.core.identity.commands import ClientLogin, Login, ProtocolLogin
 from raftmft.core.inspection.commands import ScreenedRename
 from raftmft.core.names import path_text
 from raftmft.core.retention.trash import TrashStore
@@ -37,7 +37,7 @@ class Subdirectories:
         self._state, self._namespace, self._trash_store = state, namespace, trash_store
         self._audit, self._inner = audit, dict(inner)
         self.handlers: Handlers = {**dict.fromkeys(_NEW_NAME, self._before_write),
-                                   Login: self._login, ClientLogin: self._login}
+                                   **dict.fromkeys((Login, ClientLogin, ProtocolLogin), self._login)}
 
     def _before_write(self, command: Any) -> dict[str, Any]:
         if self._namespace.profiles.has_subdirectories():
@@ -50,6 +50,8 @@ class Subdirectories:
         value = self._inner[type(command)](command)
         if self._namespace.profiles.has_subdirectories():
             who = session_of(self._state, self._state.index)
+            if who.is_visitor:  # a link only leads to what exists
+                return value
             mounts = [mount for mount in self._namespace.view(who.user).mounts.values() if mount.below]
             for mount in mounts[:MAX_CREATED_AT_LOGIN]:
                 with suppress(Refuse):  # a file is in the way: the user can still use everything else
