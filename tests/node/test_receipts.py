@@ -53,6 +53,16 @@ async def test_a_partner_verifies_the_page_and_its_own_file_offline(w, tmp_path,
     assert "was changed" in str(run("audit verify --proof r.html").exception)
 
 
+async def test_a_visitors_transfer_is_not_attributed_to_the_links_owner(w, tmp_path):
+    answer, _, key = await issued(w, w.upload(w.acme, b"a"))
+    proof = answer["receipt"]
+    page = receipts.issue(await w.evidence.signing_key("test"), "1", proof["checkpoint"], proof["proofs"], link=17).html
+    (tmp_path / "page").write_text(page)
+    (tmp_path / "key").write_text(key)
+    done = CliRunner().invoke(cli, ["transfer", "verify", str(tmp_path / "page"), "--key", str(tmp_path / "key")])
+    assert "A visitor of link 17 of acme" in page and "a visitor of link 17 of acme uploaded /a" in done.output
+
+
 async def test_mail_may_change_the_encoding_but_nobody_the_text(w):
     _, page, key = await issued(w, w.upload(w.acme, "ä.csv".encode()))
     windows = page.replace("\n", "\r\n")

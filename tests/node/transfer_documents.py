@@ -36,7 +36,7 @@ class Partners(World):
         self.acme, self.bolt = self.login("acme"), self.login("bolt")
         self.reader, self.vault = AuditReader(self.machine.path, None), Vault(self.state, self, lambda: bytes(32))
         self.transfers = Transfers(folder / "transfers.db", self.state, self.barrier, self.reader)
-        evidence = EvidenceApi(self.state, self, self.reader, self.vault)
+        self.evidence = evidence = EvidenceApi(self.state, self, self.reader, self.vault)
         self.api = Client([*evidence.operations(),
                            *ReportsApi(self.state, self.transfers, self.reader, evidence.signing_key,
                                        self.read).operations()])
