@@ -43,6 +43,14 @@ def is_temporary(error: Exception) -> bool:
     return reason_of(error) in _TEMPORARY
 
 
+def is_content_missing(error: Exception) -> bool:
+    """Returns whether no reachable member has some of the bytes that the upload received earlier.
+
+    The link to the node does not carry the class of this error (cluster/fetcher.py), so its text is matched.
+    """
+    return str(error).startswith("none of ") and " reachable members has an intact copy " in str(error)
+
+
 def is_out_of_step(error: Exception) -> bool:
     """Returns whether a request had the wrong offset or was taken over, so that the client must ask for the offset."""
     return isinstance(error, Refused) and (

@@ -11,7 +11,7 @@ from functools import partial
 
 from raftmft.core.manifest import MAX_FILE_SIZE
 from raftmft.files.errors import FILE_ERRORS
-from raftmft.files.resumable import is_out_of_step, is_temporary
+from raftmft.files.resumable import is_content_missing, is_out_of_step, is_temporary
 from raftmft.protocols.https.common import openapi
 from raftmft.protocols.https.common.errors import RETRY_AFTER, http_error
 from raftmft.protocols.https.common.scope import Scope
@@ -70,8 +70,7 @@ async def _handle(serve: Serve, by_method: dict[str, ScopedHandler], request: Re
     except HttpError as error:
         response = _refusal(method, error, may_succeed_later=error.status in (429, 503))
     except FILE_ERRORS as error:
-        refusal = HttpError(409, str(error), "wrong_offset") if is_out_of_step(error) else http_error(error)
-        response = _refusal(method, refusal, may_succeed_later=is_temporary(error))
+        response = _refusal(method, _http_error(error), may_succeed_later=is_temporary(error))
     if response is not None:
         response.headers = {**response.headers, "tus-resumable": VERSION}
     return response
@@ -82,6 +81,15 @@ async def _in_version(handler: ScopedHandler, request: Request, scope: Scope) ->
         raise HttpError(412, f"this address speaks tus; send the header Tus-Resumable: {VERSION}", "invalid",
                         {"tus-version": VERSION})
     return await handler(request, scope)
+
+
+def _http_error(error: Exception) -> HttpError:
+    if is_out_of_step(error):
+        return HttpError(409, str(error), "wrong_offset")
+    if is_content_missing(error):  # The upload is kept, because a member or a disk that has the bytes may return.
+        return HttpError(500, "the server cannot read the part of this file that it received earlier; try again later, "
+                              "or cancel the upload and send the file again", "content_missing")
+    return http_error(error)
 
 
 def _refusal(method: str, error: HttpError, *, may_succeed_later: bool) -> Response:
