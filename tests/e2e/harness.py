@@ -35,7 +35,7 @@ def wait_for(what: str, condition: Callable[[], T], timeout_s: float = 60.0) -> 
             return value
         waited_s = time.monotonic() - began
         assert waited_s < timeout_s, f"{what}: not within {timeout_s} s"
-        time.sleep(min(0.25, 0.02 + waited_s / 20))  # asking takes the processor from what is waited for
+        time.sleep(settling.pause_s(waited_s, 0.02))
 
 
 class Cluster:

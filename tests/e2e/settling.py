@@ -9,8 +9,17 @@ from typing import Any
 
 from raftmft.cli.client import Client
 from raftmft.errors import RaftmftError
+from tests import tiers
 
 LIMIT_S = 120.0
+
+
+def pause_s(waited_s: float, first_s: float) -> float:
+    """The pause before a wait asks again. It grows, because asking takes the processor from what is waited for.
+
+    It grows more slowly in the timing soak, which measures how long the waits take.
+    """
+    return min(0.25, first_s + waited_s / (20 if tiers.IS_TIMED else 4))
 
 
 def settle(running: Mapping[str, Path], *, copies: bool = True) -> None:
@@ -40,7 +49,7 @@ def settle(running: Mapping[str, Path], *, copies: bool = True) -> None:
             return
         waited_s = time.monotonic() - began
         assert waited_s < LIMIT_S, f"the cluster has not settled within {LIMIT_S:.0f} s: {pending}"
-        time.sleep(min(0.25, 0.05 + waited_s / 20))
+        time.sleep(pause_s(waited_s, 0.05))
 
 
 def _first_pending(clients: Mapping[str, Client], order: list[str], committed: int, copies: bool) -> str:

@@ -35,7 +35,8 @@ class ForkedCluster(Cluster):
         dev = DevCluster(self.folder)
         dev.prepare(0, 0, 0)  # only reads the plan
         self._starting = [self.start_node(name) for name in dev._plan["nodes"]]
-        dev.announce(self)
+        with patch("raftmft.cli.dev.POLL_S", 0.15):  # an election takes longer than that
+            dev.announce(self)
         self.read_about()
         del self.about["pid"]  # of this process
         self.settle()
