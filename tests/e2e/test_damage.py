@@ -97,19 +97,21 @@ def test_flipped_bits_and_a_deleted_segment_are_healed_while_clients_read(cluste
     cluster.restart(hurt)
     cluster.settle()
     chance = random.Random(5)
-    hit = set()
+    hit, damaged_copies = set(), set()
     for _ in range(20):
         at = chance.randrange(len(content) - 64)
         for path, offset in places(cluster, hurt, content[at : at + 64]):
             assert (path.parent / hint_name(path.name)).exists()
             flip(path, offset + 7)
             hit.add((at + 7) // MIB)
+            # A slow upload also leaves checkpoints' copies of the beginnings of chunks.
+            damaged_copies.add((path, offset + 7 - (at + 7) % MIB))
     assert len(hit) > 5
     with reading(cluster, hurt, "healed", content, tmp_path) as was_right:
         told = scrubbed(cluster)
     assert all(was_right)
     # A reader may have come upon some of them first.
-    assert told[hurt]["last"]["bad"] <= len(hit) and told[hurt]["missing"] == 0, told
+    assert told[hurt]["last"]["bad"] <= len(damaged_copies) and told[hurt]["missing"] == 0, told
     assert told[hurt]["last"]["bad"] == told[hurt]["last"]["repaired"]
     assert scrubbed(cluster, "--member", hurt)[hurt]["last"]["bad"] == 0
 
