@@ -24,7 +24,7 @@ class Form:
 class Stream:
     """Stands in for TlsStream: it delivers the pieces, and then ends."""
 
-    is_lost = is_bulk = False
+    is_lost = is_bulk = has_backlog = False
 
     def __init__(self, pieces):
         self.pieces, self.sent = [piece for piece in pieces if piece], bytearray()
