@@ -152,9 +152,11 @@ def by_tus(web: Web, files: Files) -> Figures:
             *tus, "--request", "POST", "--header", f"Upload-Length: {size}", "--header",
             f"Upload-Metadata: filename {name}", "--output", os.devnull, "--write-out", "%header{location}",
             f"{web.url}/uploads"), text=True)
-        for offset, part in parts.items():
-            web.curl(*tus, "--request", "PATCH", "--header", "Content-Type: application/offset+octet-stream",
-                     "--header", f"Upload-Offset: {offset}", "--upload-file", str(part), web.url + location)
+        patches = [web.command(*tus, "--request", "PATCH", "--header", "Content-Type: application/offset+octet-stream",
+                               "--header", f"Upload-Offset: {offset}", "--upload-file", str(part), web.url + location)
+                   for offset, part in parts.items()]
+        further = [word for patch in patches[1:] for word in ("--next", *patch[1:])]  # on the same connection
+        subprocess.run([*patches[0], *further], check=True)
 
     found = {"put, MB": timed(web.server, files.mb, upload)}
     web.curl("--output", str(files.back), f"{web.url}/files/{files.large.name}")
