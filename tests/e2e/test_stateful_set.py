@@ -18,14 +18,23 @@ from tests.kubernetes_api import Wanted, stateful_set_api
 pytestmark = pytest.mark.skipif(bool(why_not()), reason=why_not())
 
 
-@pytest.fixture
-def pods(tmp_path_factory):
+@pytest.fixture(scope="module")
+def shared_pods(tmp_path_factory):
+    """One set for all tests, because pods cannot be forked and each start is expensive."""
     with stateful_set(tmp_path_factory.mktemp("set")) as pods:
         begin(pods, 1)
         subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", pods.folder / "key"], check=True)
         pods.hosts.json(pods[0], "user", "add", "ann", "--key", str(pods.folder / "key.pub"))
-        pods.settle()
         yield pods
+
+
+@pytest.fixture
+def pods(shared_pods):
+    """Pods 0 to 2, settled. A test must leave no other pod, and must undo its changes of options."""
+    shared_pods.start(*(ordinal for ordinal in range(3) if ordinal not in shared_pods.running))
+    shared_pods.one_cluster()
+    shared_pods.settle()
+    return shared_pods
 
 
 def sftp(pods, ordinal, batch):
@@ -105,6 +114,7 @@ def test_pod_0_with_an_empty_volume_makes_no_second_cluster_and_replaces_itself(
 def test_a_pod_that_is_scaled_in_leaves_after_its_content_and_can_come_again(pods):
     pods.start(3)
     cluster = pods.one_cluster()
+    replicas = str(pods.hosts.json(pods[0], "config", "get", "replicas")["value"])
     pods.hosts.json(pods[0], "config", "set", "replicas", "1")  # so that some chunks are on it alone
     pods.settle()
     put(pods, 3, "spread")
@@ -114,6 +124,9 @@ def test_a_pod_that_is_scaled_in_leaves_after_its_content_and_can_come_again(pod
     assert pods.one_cluster() == cluster and is_whole(pods, 1, "spread")
     pods.start(3)
     assert pods.one_cluster() == cluster
+    pods.settle()
+    assert "has left" in pre_stop(pods, 3, replicas=3) and pods.end(3, None) == 6
+    pods.hosts.json(pods[0], "config", "set", "replicas", replicas)
 
 
 @pytest.mark.soak
