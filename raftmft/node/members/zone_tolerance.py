@@ -9,10 +9,12 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from raftmft.core.members.registry import MemberRow
 from raftmft.text.display import counted
+
+if TYPE_CHECKING:  # `raftmft status` imports this module, and the state machine would double its start-up time
+    from raftmft.core.members.registry import MemberRow
 
 
 def zones(members: Sequence[MemberRow], voters: Sequence[str], states: Mapping[str, str], replicas: int,
