@@ -49,8 +49,8 @@ def first_line(name: str) -> str:
 
 
 def apply(name: str, tree: Path) -> None:
-    """Copies what the simulation needs to `tree`, and breaks it."""
-    skip = shutil.ignore_patterns("__pycache__", "*.pyc")
+    """Copies what the simulation needs to `tree`, and breaks it. Unpatched modules keep their bytecode."""
+    skip = shutil.ignore_patterns("*.pyc.*", *(f"{Path(file).stem}.*.pyc" for file in patched_files(name)))
     shutil.copytree(ROOT / "raftmft", tree / "raftmft", ignore=skip)
     shutil.copytree(ROOT / "tests" / "sim", tree / "tests" / "sim", ignore=skip)
     (tree / "tests" / "__init__.py").touch()
