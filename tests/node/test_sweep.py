@@ -5,6 +5,7 @@ under random operations, crashes and changes of members. Each part of the rule i
 from __future__ import annotations
 
 import random
+import warnings
 from collections.abc import Callable
 from contextlib import nullcontext
 from pathlib import Path
@@ -154,6 +155,8 @@ def test_each_part_of_the_rule_is_needed(tmp_path, monkeypatch, mutant):
     seeds = dict.fromkeys([likely, *range(MUTANT_SEEDS)])
     seed = next((seed for seed in seeds if is_wrong(tmp_path / str(seed), seed)), None)
     assert seed is not None, "no seed noticed"
+    if seed != likely:
+        warnings.warn(f"seed {likely} misses {mutant!r} and the search is slow; put {seed} in MUTANTS", stacklevel=1)
     monkeypatch.setattr(*change[:2], sound)
     assert not is_wrong(tmp_path / "sound", seed), f"seed {seed} fails without the mutant, too"
 
