@@ -12,7 +12,6 @@ from tests.e2e.https import Session, demo_login
 from tests.panel.balancer import Balancer
 from tests.panel.client_steps import button, choose, client_tab, names, sign_in, upload_rows
 from tests.panel.steps import ONE_NODE
-from tests.tiers import scaled
 
 MB = 1_000_000
 
@@ -26,10 +25,10 @@ def wait_until_stalled(page, balancer):
     wait_for("the upload to reach the balancer's limit", lambda: page.title() and balancer.is_stalled, 180)
 
 
-def test_a_large_upload_finishes_although_its_node_is_killed_after_100_mb(browser, cluster, tmp_path):
+def test_an_upload_of_200_mb_finishes_although_its_node_is_killed_halfway(browser, cluster, tmp_path):
     source, copy = tmp_path / "large.bin", tmp_path / "copy.bin"
     with source.open("wb") as file:
-        for _ in range(scaled(110, 200)):
+        for _ in range(200):
             file.write(os.urandom(MB))
     first = cluster.leader()
     second, third = (name for name in cluster.names if name != first)
