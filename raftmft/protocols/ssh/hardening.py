@@ -98,7 +98,7 @@ class HardenedConnection(EncryptedConnection):
     def _next_turn(self) -> None:
         self._turn_left_s = TURN_S
         self.resume_for("turn")
-        if self._transport is not None:
+        if self._transport is not None and self._inpbuf:  # _recv_data counts as input and restarts the keepalive timer
             self._recv_data()
 
     def _recv_data(self) -> None:
