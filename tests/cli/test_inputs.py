@@ -7,7 +7,6 @@ import json
 import os
 import pty
 import re
-import select
 import subprocess
 import sys
 import termios
@@ -24,6 +23,7 @@ from raftmft.cli.audit_export import verify_file
 from raftmft.cli.client import Client
 from raftmft.core.audit.log import FIELDS, GENESIS, chain
 from raftmft.node.impact.report import Impact
+from tests.readiness import readable
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA me@here"
 Sent = list[tuple[str, str, Any]]
@@ -153,7 +153,7 @@ def test_a_terminal_asks_twice_and_shows_nothing() -> None:
         shown = ""
         for wait_for, answer in (("Password: ", "se cret\n"), ("Repeat password: ", f"{second}\n"), (said, "")):
             while wait_for not in shown:
-                assert select.select([screen], [], [], 120)[0], shown
+                assert readable(screen, timeout_s=120), shown
                 shown += os.read(screen, 4096).decode()
             os.write(screen, answer.encode())
         process.kill()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import select
 import socket
 import socketserver
 import subprocess
@@ -22,6 +21,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from raftmft.node.directory.ldap import escape_rdn, ldap3
 from tests.e2e.harness import Cluster, wait_for
+from tests.readiness import readable
 
 ROOT = next((root for root in (Path(sys.prefix) / "slapd", Path("/")) if (root / "usr/sbin/slapd").exists()), None)
 HOST, OTHER_HOST = "127.0.38.9", "127.0.38.10"
@@ -158,7 +158,7 @@ def slowed(port: int, delay_s: float, piece_bytes: int = 1 << 16) -> Iterator[in
         def handle(self) -> None:
             with suppress(OSError), socket.create_connection((HOST, port)) as server:
                 while True:
-                    source = select.select([self.request, server], [], [])[0][0]
+                    source = readable(self.request, server, timeout_s=None)[0]
                     time.sleep(delay_s if source is server else 0)
                     if not (data := source.recv(piece_bytes)):
                         return

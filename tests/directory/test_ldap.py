@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import select
 import socket
 from pathlib import Path
 from typing import Any
@@ -15,6 +14,7 @@ from raftmft.node.directory import ldap
 from raftmft.node.directory.entries import NOBODY, SEVERAL, Entry
 from raftmft.node.resources.directories import Directory, DirectoryModel
 from tests.directory.slapd import GROUPS, HOST, MAX_FOUND, OTHER_HOST, PEOPLE, SECRET, Slapd, public_key, slowed
+from tests.readiness import readable
 
 PATTERN = f"uid={{user}},{PEOPLE}"
 WAYS = ({}, {"bind_dn": ""}, {"bind_dn": "", "bind_pattern": PATTERN}, {"bind_pattern": PATTERN})
@@ -122,7 +122,7 @@ def test_referrals_are_not_followed(slapd: Slapd) -> None:
         assert ask(slapd, "anna").is_proven
         with pytest.raises(NotApplied, match="with referral"):
             ask(slapd, "anna", base=away)
-        assert not select.select([other], [], [], 0)[0]
+        assert not readable(other)
 
 
 @pytest.mark.slow

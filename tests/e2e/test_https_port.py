@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import http.client
 import json
-import select
 import socket
 import ssl
 from contextlib import ExitStack, suppress
@@ -19,6 +18,7 @@ from tests.e2e import https
 from tests.e2e.fixtures import Clusters
 from tests.e2e.harness import Cluster, wait_for
 from tests.https.test_port_certificates import issue
+from tests.readiness import readable
 
 pytestmark = pytest.mark.timings({"node.listener.ports.CHECK_FILES_S": 0.2,
                                   "node.listener.client_listener.PATIENCE_S": 0.5,
@@ -110,6 +110,6 @@ def test_idle_connections_make_way_for_new_ones_and_for_sftp(lone: Cluster) -> N
         lone.sftp("n1", "ls\n")
         with https.connect(lone) as connection:
             assert status_of(connection) == 404
-        (dropped,) = wait_for("the end of an idle connection", lambda: select.select(idle, [], [], 0)[0])
+        (dropped,) = wait_for("the end of an idle connection", lambda: readable(*idle))
         with suppress(ConnectionError):
             assert dropped.recv(1) == b""

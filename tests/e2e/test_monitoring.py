@@ -4,7 +4,6 @@ import json
 import os
 import pty
 import re
-import select
 import shutil
 import ssl
 import subprocess
@@ -25,6 +24,7 @@ from raftmft.cli.dev import free_ports
 from raftmft.cluster.certificates import write_file
 from tests import forked, tiers
 from tests.e2e.harness import RAFTMFT, wait_for
+from tests.readiness import readable
 
 ROOT = Path(__file__).parents[2]
 RULES = ROOT / "deploy/prometheus"
@@ -210,7 +210,7 @@ def terminal(node, line):
     def read(until=None):
         seen = b""
         while until is None or until.encode() not in seen:
-            assert select.select([ours], [], [], 60)[0], seen
+            assert readable(ours, timeout_s=60), seen
             try:
                 seen += os.read(ours, 1 << 16)
             except OSError:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import select
 import shutil
 import signal
 import socket
@@ -17,6 +16,7 @@ from tests.e2e.harness import wait_for
 from tests.e2e.hosts import Host, Hosts, port_options, refused
 from tests.e2e.injection import FAST_REPAIR, FAST_SWEEP
 from tests.e2e.test_recover import add_user, get, put
+from tests.readiness import readable
 
 SWEPT = "nobody needs any more were deleted"
 FAST_TASKS = {"node.chunks.sweep.SETTLE_S": 0.05, "node.rules.scheduler.LOOK_EVERY_S": 0.1,
@@ -24,7 +24,7 @@ FAST_TASKS = {"node.chunks.sweep.SETTLE_S": 0.05, "node.rules.scheduler.LOOK_EVE
 
 
 def was_called(listener: socket.socket) -> bool:
-    return bool(select.select([listener], [], [], 0)[0])
+    return bool(readable(listener))
 
 
 @pytest.mark.timings(FAST_REPAIR, FAST_SWEEP, FAST_TASKS)

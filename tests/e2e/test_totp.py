@@ -7,7 +7,6 @@ import fcntl
 import json
 import os
 import pty
-import select
 import signal
 import subprocess
 import termios
@@ -26,6 +25,7 @@ from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.hosts import Host, Hosts, port_options
 from tests.e2e.test_recover import recover, sftp_port
 from tests.e2e.test_secrets import where
+from tests.readiness import readable
 
 PASSWORD = "a password for this test only"
 ONE_TRY = ("-o", "NumberOfPasswordPrompts=1", "-o", "PreferredAuthentications=keyboard-interactive")
@@ -60,7 +60,7 @@ class Terminal:
                 place, text = min(found)
                 self.shown = self.shown[place + len(text):]
                 return text
-            assert select.select([self._screen], [], [], max(0, deadline - time.monotonic()))[0], (texts, self.shown)
+            assert readable(self._screen, timeout_s=max(0, deadline - time.monotonic())), (texts, self.shown)
             try:
                 self.shown += os.read(self._screen, 4096).decode(errors="replace")
             except OSError:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import select
 import socket
 import struct
 from collections.abc import AsyncIterator, Callable, Collection
@@ -24,6 +23,7 @@ from raftmft.node.listener.https_listener import TLS_ALERT, HttpsListener
 from raftmft.node.workers.workers import Worker
 from raftmft.wire.preface import HEAD_SIZE, MAC_SIZE, MAGIC, Preface, decode_preface, encode_preface
 from tests.node.test_client_listener import FakeRules
+from tests.readiness import readable, writable
 from tests.sim.steady import GUARD_S
 
 KEY = b"k" * 32
@@ -215,13 +215,13 @@ async def test_a_close_reaches_the_server_only_once_the_client_has_all_data(read
         client = await connect()
         with (await serving.taken.receive())[1] as server:
             sent = 0
-            while select.select([], [server], [], 0)[1]:
+            while writable(server):
                 sent += await server.send(bytes(1 << 20))
                 await trio.testing.wait_all_tasks_blocked()
             await client.send(CLOSE_NOTIFY)
             client.shutdown(socket.SHUT_WR)
             await trio.testing.wait_all_tasks_blocked()
-            assert not select.select([server], [], [], 0)[0]
+            assert not readable(server)
             if reads_on:
                 while sent:
                     sent -= len(await client.recv(1 << 20))

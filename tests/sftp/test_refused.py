@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import select
 import socket
 import subprocess
 from collections.abc import Iterator
@@ -15,6 +14,7 @@ import pytest
 from asyncssh.constants import MSG_REQUEST_FAILURE
 from asyncssh.packet import Boolean, String, UInt32
 
+from tests.readiness import readable
 from tests.sftp.fake_node import FakeNode, wait_for
 from tests.sftp.raw_client import RawSftp
 
@@ -45,7 +45,7 @@ def target() -> Iterator[int]:
     """The port that forwarding is requested to. Nothing may connect to it."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         yield listener.getsockname()[1]
-        assert not select.select([listener], [], [], 0)[0], "a connection was forwarded"
+        assert not readable(listener), "a connection was forwarded"
 
 
 def test_each_request_is_refused_and_the_session_goes_on(node: FakeNode, target: int, tmp_path: Path) -> None:
