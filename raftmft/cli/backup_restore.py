@@ -17,6 +17,8 @@ FIRST_POLL_S, LAST_POLL_S = 0.1, 1.0
 RESTART_LIMIT_S = 120.0
 """How long a node may be unreachable during the wait."""
 RETRY_LIMIT_S = 180.0
+REPORTS_LIMIT_S = 10.0
+"""How long the members' reports may lag behind the end of a restore before they are shown as they are."""
 
 
 def wait_until_restored(client: Client, began: float, timeout_s: float) -> None:
@@ -35,7 +37,7 @@ def wait_until_restored(client: Client, began: float, timeout_s: float) -> None:
                     raise
             else:
                 if not document.get("restore"):
-                    return _require_complete(document.get("last_restore"))
+                    break
                 shown(text := document["restore"]["text"])
                 if document["restore"]["on_demand"]:
                     raise RaftmftError(f"{text}; to copy it before that, run raftmft backup retry-restore")
@@ -43,17 +45,28 @@ def wait_until_restored(client: Client, began: float, timeout_s: float) -> None:
             if waited_s >= timeout_s:
                 raise RaftmftError(f"not restored after {timeout_s:.0f} s: {text}")
             time.sleep(min(LAST_POLL_S, FIRST_POLL_S + waited_s / 100))
+    if last := document.get("last_restore"):
+        if last["outcome"] != "complete":
+            raise RaftmftError(_failure(last))
+        _wait_for_reports(client, document, min(began + timeout_s, time.monotonic() + REPORTS_LIMIT_S))
+
+
+def _wait_for_reports(client: Client, document: dict[str, Any], deadline: float) -> None:
+    """Returns once no member's count of missing chunks predates `document`, or at the monotonic time `deadline`.
+
+    The counts arrive by gossip, so a count from before the end of the restore can still include restored chunks.
+    """
+    index = document["commit_index"]
+    while time.monotonic() < deadline and any(member["missing_chunks"] and member["applied_index"] < index
+                                              for member in document["members"]):
+        time.sleep(FIRST_POLL_S)
+        document = client.get("/api/v1/status")
 
 
 def restore_lines(document: dict[str, Any]) -> list[str]:
     """Returns the line of `raftmft status` for a restore that has left content missing, if there is one."""
     last = document.get("last_restore")
     return [_failure(last)] if last and last["outcome"] != "complete" and document["under_replicated"] else []
-
-
-def _require_complete(last: dict[str, Any] | None) -> None:
-    if last is not None and last["outcome"] != "complete":
-        raise RaftmftError(_failure(last))
 
 
 def _failure(last: dict[str, Any]) -> str:

@@ -316,7 +316,7 @@ class Components:
                                                  self.keys, in_use, uploader), self.state, self.links, access)
         self.restoring = Restoring(self.me, self.state, self.epoch, self.links, self.view, self.restore_source,
                                    self.storage, self.space, self.fetcher, self.repair_mark, access, self.vault,
-                                   self.logged.is_here, self._copies_on_any)
+                                   self.logged.is_here, self._copies_on_any, self.repairer.check_all)
         self.reads = Reads(self.state, self.epoch, self.me)
         self.inspection_runner = InspectionRunner(self.me, self.state, self.epoch, self.vault, self.contents,
                                                   self.settings,

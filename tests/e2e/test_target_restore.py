@@ -25,8 +25,9 @@ from tests.e2e.test_backup import host_key
 from tests.e2e.test_recover import PASSWORD, add_user, get, put, sftp_port
 from tests.repository.proxy import SLOW_DOWN, STALL, FaultyProxy, Request
 
-pytestmark = pytest.mark.timings({**FAST_REPAIR, "node.restore.copier.FIRST_RETRY_S": 0.1,
-                                  "node.restore.copier.LAST_RETRY_S": 0.3, "node.restore.copier.LOOK_EVERY_S": 0.1})
+FAST_COPY = {"node.restore.copier.FIRST_RETRY_S": 0.1, "node.restore.copier.LAST_RETRY_S": 0.3,
+             "node.restore.copier.LOOK_EVERY_S": 0.1}
+pytestmark = pytest.mark.timings({**FAST_REPAIR, **FAST_COPY})
 FILES = {"small": b"a small file", "medium": random.Random(1).randbytes(3_000_000),
          "indexed": random.Random(2).randbytes(2_000_000)}
 INDEXED_BYTES = 65 << 20
@@ -205,6 +206,24 @@ def test_a_damaged_pack_is_named_and_can_be_retried_or_abandoned(hosts: Hosts, b
     assert wait_restored(hosts, a).returncode == 0
     assert hosts.json(a, "check", "sync")["lacking"] == []
     assert "no unfinished restore" in refused(run(hosts, a, "backup", "retry-restore"))
+
+
+@pytest.mark.timings(FAST_COPY)  # The repairer keeps its usual pauses, so a retry ends before its next pass.
+def test_a_complete_retry_leaves_no_member_reporting_the_chunks_that_were_missing(hosts: Hosts, backup: Backup,
+                                                                                  copied: Path) -> None:
+    flip(largest_pack(copied), 2_000_000)
+    a = hosts._made("a", run_restore(hosts, backup, copied))
+    hosts.start(a)
+    hosts.wait_ready(a)
+    b = hosts.join("b", hosts.token(a))
+    hosts.start(b)
+    assert "could not supply 1 chunk" in refused(wait_restored(hosts, a))
+    wait_for("both members to report the chunk",
+             lambda: [member["missing_chunks"] for member in status(a)["members"]] == [1, 1])
+
+    hosts.json(a, "backup", "retry-restore", "--from", "nas")
+    shown = wait_restored(hosts, a)
+    assert shown.returncode == 0 and "; 0 copies missing;" in shown.stdout.decode(), shown.stdout.decode()
 
 
 def reads_many_chunks(request: Request) -> bool:

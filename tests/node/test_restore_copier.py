@@ -26,6 +26,7 @@ class World:
         self.windows, self.members = [], ["a"]
         self.has_space, self.is_busy, self.outage = True, False, ""
         self.after_window = lambda: None
+        self.repair_pass_s, self.rechecked_with = 0, []
         self.settings = SimpleNamespace(placement=9)
         state = SimpleNamespace(machine=SimpleNamespace(settings=self.settings), manifests_since=lambda after, limit: [
             item for item in sorted(self.files.items()) if item[0] > after][:1])
@@ -36,7 +37,7 @@ class World:
                                  is_deferred=False, copy=self.copy)
         self.copier = copier.Copier(
             "a", state, view, source, SimpleNamespace(sync=lambda: None), self, SimpleNamespace(losses=0),
-            is_here=self.here.__contains__, copies=self.copies, has_space=lambda: self.has_space)
+            is_here=self.here.__contains__, copies=self.copies, has_space=lambda: self.has_space, recheck=self.recheck)
 
     async def copy(self, ids, advance):
         if self.outage:
@@ -53,6 +54,10 @@ class World:
 
     async def fetch(self, chunk_id):
         self.here.add(chunk_id)
+
+    async def recheck(self):
+        self.rechecked_with.append(set(self.here))
+        await trio.sleep(self.repair_pass_s)
 
     async def done(self):
         await self.copier.next_done.wait()
@@ -122,6 +127,13 @@ async def test_a_new_placement_invalidates_the_share(world, autojump_clock):
     world.settings.placement = 10
     assert not world.copier.share.is_done
     assert (await world.done()).placement == 10 and world.here == set(IDS)
+
+
+async def test_a_share_is_complete_only_after_the_repairer_has_seen_the_copied_chunks(world, autojump_clock):
+    world.repair_pass_s, began = 60, trio.current_time()
+    world.start()
+    await world.done()
+    assert world.rechecked_with == [set(IDS)] and trio.current_time() - began > world.repair_pass_s
 
 
 async def test_the_copy_rests_while_clients_are_busy(world, autojump_clock):

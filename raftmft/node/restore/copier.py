@@ -9,12 +9,15 @@ Members start at different positions, and then walk once more from the beginning
 different parts of the backup, and get the rest from each other.
 
 A chunk counts as *missing* only if two walks in a row found it neither on a member nor intact in the backup.
+
+A share is complete only after the repairer has checked the content again. Until its next pass, the repairer still
+counts the chunks that an earlier, incomplete restore left missing, and the member would report them after this one.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from math import inf
 
@@ -84,14 +87,16 @@ class Copier:
     """Copies this member's share. `run` must be running.
 
     `is_here` returns whether a chunk is stored on this node, and `copies` counts its copies on other members.
+    `recheck` waits for a new pass of the repairer.
     """
 
     def __init__(self, me: str, state: ReplicatedState, view: ClusterView, source: BackupSource, storage: SegmentStore,
                  fetcher: Fetcher, marker: Marker, *, is_here: Callable[[bytes], bool], copies: Copies,
-                 has_space: Callable[[], bool]) -> None:
+                 has_space: Callable[[], bool], recheck: Callable[[], Awaitable[None]]) -> None:
         self._me, self._state, self._view, self._source = me, state, view, source
         self._storage, self._fetcher, self._marker = storage, fetcher, marker
         self._is_here, self._copies, self._has_space = is_here, copies, has_space
+        self._recheck = recheck
         self.next_done = trio.Event()
         """Is set, and replaced, when the share has become complete."""
         self._share, self._begun_with = Share(), (0, 0)
@@ -145,6 +150,7 @@ class Copier:
             pause_s = min(2 * pause_s, LAST_RETRY_S)
         await trio.to_thread.run_sync(self._storage.sync)  # for the chunks that were fetched one by one
         self._report("")
+        await self._recheck()
         self._share.missing, self._share.missing_ids = walk.missing, list(walk.missing_ids)
 
     # --- walking ---------------------------------------------------------------------------------------------------

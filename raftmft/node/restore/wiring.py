@@ -29,10 +29,11 @@ class Restoring:
 
     def __init__(self, me: str, state: ReplicatedState, epoch: Epoch, links: PeerLinks, view: ClusterView,
                  source: BackupSource, storage: SegmentStore, space: DiskSpace, fetcher: Fetcher, marker: Marker,
-                 access: TargetAccess, vault: Vault, is_here: Callable[[bytes], bool], copies: Copies) -> None:
+                 access: TargetAccess, vault: Vault, is_here: Callable[[bytes], bool], copies: Copies,
+                 recheck: Callable[[], Awaitable[None]]) -> None:
         self._source = source
         self._copier = Copier(me, state, view, source, storage, fetcher, marker, is_here=is_here, copies=copies,
-                              has_space=space.has_space)
+                              has_space=space.has_space, recheck=recheck)
         service = RestoreService(me, state, epoch, links, view, source, self._copier, space.takes,
                                  lambda ids: files_of(ids, state, fetcher.read))
         self.describe = service.describe
