@@ -14,6 +14,7 @@ import trio.testing
 from raftmft.core import commands as c
 from raftmft.core.features import ELEVENTH, TENTH
 from raftmft.core.identity.access.fields import Change, encode
+from raftmft.core.identity.credentials.totp import MAX_TRIES
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.web_accounts.sign_ins import LONGEST_MS
 from raftmft.node.admin.directories import DirectoriesApi
@@ -119,6 +120,26 @@ async def test_wrong_passwords_get_the_address_banned(tmp_path: Path, nursery: t
     while not node.machine.bans.list():
         await trio.sleep(0.01)
     assert await node.sign_in() == ("permission", "this address is banned")
+
+
+async def test_a_code_that_is_not_checked_counts_like_a_wrong_password(tmp_path: Path) -> None:
+    """Otherwise, the delay of the next attempt would reveal that the password was correct."""
+    node = Node(tmp_path)
+    node.ok(c.ConfigSet("guess.ban_after", "100"))
+    seed = (await node.logins.codes.enable("ann", None, ""))["secret"]
+
+    async def count_after(**given: str) -> int:
+        assert await node.sign_in(**given) == ("unauthenticated", sign_ins.REFUSED)
+        await node.logins._failed_logins._unreported.finish()
+        return sum(count for _, _, count, _ in node.machine.brute_force.attempts(9))
+
+    assert await count_after(password="wrong", code="x") == 1
+    assert await count_after(code="x") == 2
+    credential = node.machine.users.get("ann").credential
+    for _ in range(MAX_TRIES):
+        node.ok(c.TotpTry("id-n1", node.number, "ann", ADDRESS, credential))
+    assert await count_after(code=code(seed)) == 3
+    assert (await node.refusals())[-1].startswith("too many wrong one-time codes")
 
 
 async def test_a_forged_cookie_is_refused_without_waiting(tmp_path: Path, autojump_clock: trio.abc.Clock) -> None:

@@ -8,6 +8,7 @@ from contextlib import suppress
 import trio
 
 from raftmft.core.identity.commands import Guessed
+from raftmft.core.identity.credentials.totp import NO_TRIES_LEFT
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
@@ -16,12 +17,13 @@ from raftmft.node.errors import Rejected
 from raftmft.node.host.clock import now_ms
 from raftmft.node.services.batches import Batcher
 
-NO_SECOND_FACTOR = "password without second factor"
-"""It counts as a failure, because otherwise the delays would reveal that the password was correct."""
+NO_SECOND_FACTOR, MALFORMED_CODE = "password without second factor", "no one-time code"
+UNCHECKED_CODE = frozenset({NO_SECOND_FACTOR, MALFORMED_CODE, NO_TRIES_LEFT})
+"""These count as failures, because otherwise the delays would reveal that the password was correct."""
 WRONG_SECRET = "unknown credential: "
 """The prefix of the reason for a guessed API key or other token."""
 WRONG = frozenset({"unknown user", "disabled", "wrong password", "wrong one-time code", "no key of this user",
-                   NO_SECOND_FACTOR})
+                   *UNCHECKED_CODE})
 """The refusals that count as failed logins. A client that authenticates and then hits a limit is not counted."""
 BY_DIRECTORY = "directory: "
 """The prefix of the reasons for which an LDAP directory refuses a user regardless of credentials. These count too."""

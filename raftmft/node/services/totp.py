@@ -28,6 +28,7 @@ from raftmft.logs.lines import fields
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest, Rejected
 from raftmft.node.keys.vault import Vault
+from raftmft.node.services.failed_logins import MALFORMED_CODE
 from raftmft.node.state import ReplicatedState
 
 log = logging.getLogger(__name__)
@@ -62,7 +63,7 @@ class Codes:
         """
         code = "".join(code.split())
         if len(code) != DIGITS or not code.isascii() or not code.isdigit():
-            raise Rejected(Code.INVALID, "no one-time code")  # for any first factor; it does not use up an attempt
+            raise Rejected(Code.INVALID, MALFORMED_CODE)  # for any first factor; it does not use up an attempt
         tried = await self._epoch.value(TotpTry(self._member, self._epoch.number, user, address, credential))
         row = self._state.machine.totp.get(user)
         if row is None:

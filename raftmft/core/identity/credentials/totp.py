@@ -36,6 +36,7 @@ EARLY_LATE_STEPS = 1
 """The number of steps by which a code may be early or late."""
 MAX_TRIES = 10
 TRY_EVERY_MS = 3_600_000
+NO_TRIES_LEFT = "too many wrong one-time codes; wait an hour, or change the user's password"
 MAX_SEALED_BYTES = 512
 MAX_VAULT_BYTES = 64 << 10
 
@@ -105,7 +106,7 @@ class Totp:
         step, busy_ms, proven = row
         busy_ms = busy_after_try(busy_ms if proven == credential else 0, now)
         if busy_ms is None:
-            raise Refuse(Code.LIMIT, "too many wrong one-time codes; wait an hour, or change the user's password")
+            raise Refuse(Code.LIMIT, NO_TRIES_LEFT)
         self._state.db.execute("UPDATE totp SET busy_ms = ?, credential = ? WHERE uid = ?", (busy_ms, credential, uid))
         return {"time_ms": now, "step": step}
 
