@@ -1,0 +1,99 @@
+"""The interface of every client of a partner's server.
+
+The calls block, so they run in a child process of the node. A path is bytes with "/" between its names, and a relative
+one begins at `Endpoint.directory`. The server is not trusted: every reply has a size limit and every wait a time limit.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterator
+from enum import StrEnum
+from typing import NamedTuple, Protocol
+
+from raftmft.errors import RaftmftError
+
+
+class Step(StrEnum):
+    """The steps of using a connection, in order. `connection test` reports the first one that fails."""
+
+    RESOLVE = "resolve"
+    CONNECT = "connect"
+    HANDSHAKE = "handshake"
+    VERIFY = "verify"
+    LOGIN = "login"
+    DIRECTORY = "directory"
+    LIST = "list"
+    TRANSFER = "transfer"
+
+
+class RemoteError(RaftmftError):
+    """A failure at `step`. The text is one line with the cause and the next step, and contains no secret.
+
+    `presented` is the fingerprint of a host key or certificate that was not trusted.
+    """
+
+    def __init__(self, step: Step, text: str, presented: str = "") -> None:
+        super().__init__(text)
+        self.step, self.presented = step, presented
+
+
+class FileError(RemoteError):
+    """The server refused an operation on one file. The connection remains usable."""
+
+    def __init__(self, text: str) -> None:
+        super().__init__(Step.TRANSFER, text)
+
+
+class NotFound(FileError):
+    """The file or directory does not exist."""
+
+
+class Changed(FileError):
+    """The file is not the one that the listing showed."""
+
+
+class CannotResume(FileError):
+    """The server does not send a file from an offset."""
+
+
+class Entry(NamedTuple):
+    """A regular file or a directory. `name` is as the server sent it, and must be checked before it is used.
+
+    `mtime` is in seconds since 1970, or None if the server does not report it. `etag` is "" except in S3. An unchanged
+    file has the same size, mtime and etag in every listing and in `stat`, also months later.
+    """
+
+    name: bytes
+    is_directory: bool
+    size: int
+    mtime: int | None
+    etag: str = ""
+
+
+class Remote(Protocol):
+    """A connection that has logged in. Methods raise RemoteError. Unless that is a FileError, close the connection."""
+
+    def entries(self, directory: bytes) -> Iterator[Entry]:
+        """Yields the content of a directory, without ".", "..", symbolic links and special files.
+
+        Consume it completely before the next call.
+        """
+
+    def stat(self, path: bytes) -> Entry | None:
+        """Returns the entry of a file, or None if it does not exist."""
+
+    def read(self, path: bytes, expected: Entry, offset: int = 0) -> Generator[bytes, None, None]:
+        """Yields the content from `offset`.
+
+        It ends without an error only if it has yielded exactly the bytes up to `expected.size`, and the file still
+        matches `expected` afterwards. Closing the generator early leaves the connection usable.
+        """
+
+    def delete(self, path: bytes, expected: Entry) -> None:
+        """Deletes a file. Raises Changed instead if it does not match `expected`."""
+
+    def move(self, path: bytes, target: bytes, expected: Entry) -> None:
+        """Like `delete`, but moves the file, and creates missing directories. It never replaces a different file."""
+
+    def close(self) -> None:
+        """Ends the connection. Raises nothing."""

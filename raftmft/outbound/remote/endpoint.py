@@ -1,0 +1,48 @@
+"""Describes a partner's server and how to log in. It imports no client library, so a node can use it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+SFTP, FTPS, S3 = "sftp", "ftps", "s3"
+KINDS = (SFTP, FTPS, S3)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Endpoint:
+    """A connection with its secrets unsealed. A node sends it to a child process as JSON (`dataclasses.asdict`).
+
+    A client dials only `addresses`, which the node has resolved and checked. It uses `host` to verify certificates and
+    to sign requests.
+    """
+
+    kind: str
+    host: str
+    port: int
+    addresses: list[str]
+    directory: str = ""
+    """Where relative paths begin. It is a key prefix in S3, and otherwise "" is the directory of the login."""
+    user: str = ""
+    """In S3, the access key ID."""
+    password: str = field(default="", repr=False)
+    """In S3, the secret access key."""
+    key: str = field(default="", repr=False)
+    """The private key: an SSH key, or the key of `client_certificate`."""
+    passphrase: str = field(default="", repr=False)
+
+    host_keys: list[str] = field(default_factory=list)
+    """SFTP: the pinned host keys, as `outbound.sftp.pins.pins_in` returns them."""
+    allows_ssh_rsa: bool = False
+
+    ca: str = ""
+    """FTPS and S3: the only trusted CAs in PEM format. Without this or `fingerprints`, the system's CAs are trusted."""
+    fingerprints: list[str] = field(default_factory=list)
+    """FTPS and S3: SHA-256 fingerprints in lowercase hex. If there are any, the server's certificate must have one."""
+    client_certificate: str = ""
+    is_implicit_tls: bool = False
+
+    bucket: str = ""
+    region: str = ""
+    is_path_style: bool = True
+    uses_tls: bool = True
+    """S3: False for an http:// endpoint."""
