@@ -1,0 +1,1 @@
+"""Real servers of partners for any test, and the tests of their clients (raftmft/outbound)."""
