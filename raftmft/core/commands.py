@@ -17,6 +17,7 @@ from raftmft.core.command import MemberSpec as MemberSpec
 from raftmft.core.command import Path as Path
 from raftmft.core.command import Verdict as Verdict
 from raftmft.core.command import by_wire_number
+from raftmft.core.connections.commands import *
 from raftmft.core.expectations.commands import *
 from raftmft.core.fs import commands as _file_commands
 from raftmft.core.fs.commands import *

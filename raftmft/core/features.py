@@ -36,6 +36,7 @@ from raftmft.core.command import TENTH as TENTH
 from raftmft.core.command import THIRD as THIRD
 from raftmft.core.command import TWELFTH as TWELFTH
 from raftmft.core.command import Command
+from raftmft.core.connections import tables as connections
 from raftmft.core.expectations import tables as expectations
 from raftmft.core.fs import tables as fs
 from raftmft.core.identity import tables as identity
@@ -92,7 +93,7 @@ class Features:
 def _collect(number: int, brings: str) -> Level:
     """Returns a level with the layouts that the domains declare for it."""
     domains = (machine, members, identity, fs, audit, retention, rules, inspection, backup, expectations, links,
-               web_accounts)
+               web_accounts, connections)
     layouts = [domain.LAYOUTS[number] for domain in domains if number in domain.LAYOUTS]
     changes = tuple(statement for layout in layouts for statement in layout.statements)
     tables = sorted((table for layout in layouts for table in layout.tables),

@@ -28,6 +28,7 @@ from typing import Any
 from raftmft.core.audit.commands import SyslogSet
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import SEVENTH, Command, Handlers
+from raftmft.core.connections.commands import ConnectionSet
 from raftmft.core.expectations.commands import ExpectationSet
 from raftmft.core.identity.access.fields import Change
 from raftmft.core.identity.admins.commands import ProviderSet
@@ -58,8 +59,8 @@ STOPPED = ". Because of this concurrent change, only a part was done: "
 Step = Change | Command
 _COMMANDS = {kind.__name__: kind for kind in (
     RuleSet, RetentionSet, ProviderSet, SyslogSet, UserTotp, UserCaAdd, UserCaRemove, UserCaRevoke, BanAdd,
-    BanRemove, UserProviderSet, ExpectationSet)}
-_ALONE = (RuleSet, RetentionSet, ProviderSet, UserProviderSet, SyslogSet, ExpectationSet)
+    BanRemove, UserProviderSet, ExpectationSet, ConnectionSet)}
+_ALONE = (RuleSet, RetentionSet, ProviderSet, UserProviderSet, SyslogSet, ExpectationSet, ConnectionSet)
 """These commands use the Raft index of their entry as an id, so each needs its own step."""
 
 

@@ -24,6 +24,7 @@ from raftmft.core.audit.log import AuditLog, AuditWriter
 from raftmft.core.backup.registry import Backups
 from raftmft.core.branding.logo import Logo
 from raftmft.core.command import Command, Envelope, Handlers
+from raftmft.core.connections.registry import Connections
 from raftmft.core.expectations.registry import Expectations
 from raftmft.core.features import Features
 from raftmft.core.fs.archives import Archives
@@ -142,10 +143,13 @@ class Machine:
         self.expectations = Expectations(context, fs.namespace, rules)
         self.resumable = ResumableUploads(context, fs)
         handlers |= combine(self.file_restore, self.expectations, self.resumable)
+        self.connections = Connections(context)
+        handlers |= self.connections.handlers
 
         # Each layer wraps the handlers before it, so a command passes through the last layer first. The order decides
         # which refusal a command gets, and must therefore be the same in all versions.
         handlers |= rules.with_triggers(handlers)
+        handlers |= self.connections.wrap(handlers)
         inspection = InspectionDomain(context, fs, identity, rules, handlers)
         handlers |= inspection.handlers
         actions = ActionsDomain(context, fs, rules, inspection, handlers)

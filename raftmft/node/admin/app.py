@@ -25,6 +25,7 @@ from raftmft.node.admin.check import CheckApi
 from raftmft.node.admin.cluster import NodeApi
 from raftmft.node.admin.collectors import measure, measure_targets
 from raftmft.node.admin.config import ConfigApi
+from raftmft.node.admin.connections import ConnectionsApi
 from raftmft.node.admin.context import NodeContext
 from raftmft.node.admin.directories import DirectoriesApi
 from raftmft.node.admin.doctor import doctor_operation
@@ -94,6 +95,7 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
         *RulesApi(state, epoch, node.vault, node.audit_service.reader, node.settings, node.transfers).operations(),
         *EventsApi(state, epoch, reuse, node.audit_service.reader).operations(),
         *ExpectationsApi(state, epoch).operations(),
+        *ConnectionsApi(machine, epoch, node.vault, node.settings).operations(),
         *InspectionApi(state, epoch, reuse).operations(),
         *BansApi(state, epoch).operations(),
         *ConfigApi(state, epoch).operations(),

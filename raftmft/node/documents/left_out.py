@@ -23,7 +23,7 @@ from raftmft.text.display import counted, one_line
 
 EXPORTED = ("settings", "users", "user_keys", "totp", "terms", "folders", "memberships", "grants", "rules",
             "rule_specs", "policies", "user_cas", "revoked_proofs", "bans", "provider", "syslog", "expectations",
-            "user_provider")
+            "user_provider", "connections")
 
 
 class Omission(NamedTuple):

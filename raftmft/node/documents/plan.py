@@ -27,6 +27,7 @@ class Phase(Enum):
 
     FOLDERS = auto()
     OPTIONS = auto()
+    CONNECTIONS = auto()
     PROTECTIONS = auto()
     """Bans, retention policies, rules, second factors of existing users."""
     GROUPS = auto()
@@ -40,6 +41,7 @@ class Phase(Enum):
     EXPECTATIONS = auto()
     REMOVED_TENANTS = auto()
     REMOVED_PROTECTIONS = auto()
+    REMOVED_CONNECTIONS = auto()
     LAST_OPTIONS = auto()
     """Options that are checked against the users as they are in the end."""
 

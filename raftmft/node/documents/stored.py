@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from raftmft.core.audit.archive import Receiver
 from raftmft.core.audit.log import AuditWriter
+from raftmft.core.connections.store import Connection, ConnectionStore
 from raftmft.core.expectations.records import Expectation
 from raftmft.core.expectations.store import ExpectationStore
 from raftmft.core.features import ELEVENTH, FIFTH, THIRD
@@ -69,6 +70,16 @@ class Stored:
         rows = self.view.rows("SELECT name, version, since_ms, spec FROM rules JOIN rule_specs USING (version) "
                               "ORDER BY name", level=FIFTH)
         return {name: Rule(name, version, since_ms, json.loads(spec)) for name, version, since_ms, spec in rows}
+
+    @cached_property
+    def connection_store(self) -> ConnectionStore:
+        """Reads the connections, and the rules that refer to them."""
+        return ConnectionStore(self._state, self.settings)
+
+    @cached_property
+    def connections(self) -> dict[str, Connection]:
+        """The connections, by name."""
+        return {one.name: one for one in self.connection_store.all()}
 
     @cached_property
     def expectations(self) -> dict[str, Expectation]:

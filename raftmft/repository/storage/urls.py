@@ -115,7 +115,7 @@ def names_host(url: str) -> bool:
     return not url.startswith("//", 3) and ("." in first or first == "localhost")
 
 
-def server_of(url: str) -> Server:
+def server_of(url: str, default_port: int = 22) -> Server:
     """Parses an SFTP location. The path is absolute unless it starts with /~/. Raises ConfigError."""
     if scp := _SCP.fullmatch(url):
         parts, path = _split(f"sftp://{scp['login']}"), scp["path"]
@@ -131,7 +131,7 @@ def server_of(url: str) -> Server:
     steps = [step for step in path.split("/") if step not in ("", ".")]
     is_absolute = path.startswith("/") and steps[:1] != ["~"]
     path = "/" * is_absolute + "/".join(steps[1:] if steps[:1] == ["~"] else steps)
-    return Server(_decoded(parts.username), _host(parts), parts.port or 22, path or ".")
+    return Server(_decoded(parts.username), _host(parts), parts.port or default_port, path or ".")
 
 
 def _decoded(text: str) -> str:

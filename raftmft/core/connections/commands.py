@@ -1,0 +1,31 @@
+"""Commands for connections to partners' servers."""
+
+from __future__ import annotations
+
+from raftmft.core.command import TWELFTH, Command, command
+
+
+@command(350, TWELFTH)
+class ConnectionSet(Command):
+    """Sets a connection to `spec`, which is JSON without secrets, or removes it if `spec` is "". `sealed` has its
+    secrets. `version` must be its current version, or 0 for a new one. Value: {}.
+    """
+
+    name: str
+    spec: str
+    sealed: bytes = b""
+    version: int = 0
+    actor: str = ""
+
+
+@command(351, TWELFTH)
+class ConnectionUsed(Command):
+    """Reports the latest use of a connection by `purpose`, such as "test" or "rule orders". `error` is "" if it
+    succeeded. Nothing happens unless the connection still has this `version`. Value: {}.
+    """
+
+    name: str
+    version: int
+    purpose: str
+    member: str
+    error: str = ""

@@ -1,0 +1,145 @@
+"""Adds, changes and removes connections, and keeps those that are needed."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial
+from typing import Any
+
+from raftmft.core.command import TWELFTH, Handlers
+from raftmft.core.connections import rule_references
+from raftmft.core.connections.commands import ConnectionSet, ConnectionUsed
+from raftmft.core.connections.store import Connection, ConnectionStore, Reference, missing
+from raftmft.core.identity.access.fields import MAX_TEXT
+from raftmft.core.names import NAME_RULE, user_name_problem
+from raftmft.core.outcome import Code
+from raftmft.core.rules.commands import RuleSet
+from raftmft.core.state import Refuse
+from raftmft.core.wiring import Context
+from raftmft.text.display import clipped
+
+MAX_CONNECTIONS = 5000
+MAX_ERROR_CHARS = 500
+MAX_NAMED_REFERENCES = 5
+MAX_VALUE_CHARS = 1000
+"""A longer value, such as a certificate, is audited as its length and hash."""
+
+
+class Connections(ConnectionStore):
+    """The domain of connections."""
+
+    def __init__(self, context: Context) -> None:
+        super().__init__(context.state, context.settings)
+        self._audit = context.audit
+        self._finders: list[Callable[[], Iterable[Reference]]] = [
+            partial(rule_references.of_rules, self), partial(rule_references.of_waiting_events, self)]
+        self.handlers: Handlers = {ConnectionSet: self._set, ConnectionUsed: self._used}
+
+    def add_references(self, find: Callable[[], Iterable[Reference]]) -> None:
+        """Lets a higher domain prevent the removal of the connections that `find` returns, in a deterministic order."""
+        self._finders.append(find)
+
+    def references(self) -> dict[str, list[Reference]]:
+        """Returns what needs each connection, by its name. A connection that nothing needs is omitted."""
+        found: dict[str, list[Reference]] = {}
+        for reference in dict.fromkeys(one for find in self._finders for one in find()):
+            found.setdefault(reference.connection, []).append(reference)
+        return found
+
+    def require(self, name: str) -> Connection:
+        """Returns a connection. Raises Refuse if it does not exist."""
+        if (connection := self.get(name)) is None:
+            raise Refuse(Code.NOT_FOUND, missing(name))
+        return connection
+
+    # --- apply ---------------------------------------------------------------------------------------------------
+    def wrap(self, inner: Handlers) -> Handlers:
+        """Returns a wrapper for the `inner` handler of RuleSet, which refuses a rule whose connection is missing."""
+        set_rule = inner[RuleSet]
+
+        def checked(command: RuleSet) -> dict[str, Any]:
+            value = set_rule(command)  # first, because it refuses a malformed rule
+            if command.spec and self._settings.level >= TWELFTH:
+                for name in rule_references.connections_of(json.loads(command.spec)):
+                    self.require(name)
+            return value
+
+        return {RuleSet: checked}
+
+    def note_use(self, name: str, purpose: str, member: str, error: str = "") -> None:
+        """Records the latest use of a connection, if it exists. `error` must not contain secrets."""
+        self._state.db.execute(
+            "INSERT OR REPLACE INTO connection_uses SELECT name, ?, ?, ?, ? FROM connections WHERE name = ?",
+            (self._state.now_ms, clipped(purpose), clipped(member), clipped(error, MAX_ERROR_CHARS), name))
+
+    def _used(self, command: ConnectionUsed) -> dict[str, Any]:
+        if self.rows("SELECT 1 FROM connections WHERE name = ? AND version = ?", command.name, command.version):
+            self.note_use(command.name, command.purpose, command.member, command.error)
+        return {}
+
+    def _set(self, command: ConnectionSet) -> dict[str, Any]:
+        name = command.name
+        before = self.require(name) if command.version or not command.spec else self.get(name)
+        if before is not None and before.version != command.version:
+            raise (Refuse(Code.CONFLICT, f"the connection {name} was changed concurrently; try again")
+                   if command.version else Refuse(Code.EXISTS, f"the connection {name} already exists"))
+        if before is not None and not command.spec:
+            self._remove(before, command.actor)
+        elif user_name_problem(name) is not None:
+            raise Refuse(Code.BAD_NAME, f"a connection's name must have {NAME_RULE}")
+        elif before is None and self.rows("SELECT count(*) FROM connections")[0][0] >= MAX_CONNECTIONS:
+            raise Refuse(Code.LIMIT, f"there are already {MAX_CONNECTIONS} connections; remove some")
+        else:
+            self._audit.admin(_audit_text(command, before), actor=command.actor)
+            self._state.db.execute("INSERT OR REPLACE INTO connections VALUES (?,?,?,?,?)",
+                                   (name, self._state.index, self._state.stamp_ms, command.spec, command.sealed))
+        self._state.db.execute("DELETE FROM connection_uses WHERE name = ?", (name,))
+        return {}
+
+    def _remove(self, connection: Connection, actor: str) -> None:
+        if references := self.references().get(connection.name):
+            raise Refuse(Code.CONFLICT, in_use(connection.name, references))
+        self._state.db.execute("DELETE FROM connections WHERE name = ?", (connection.name,))
+        self._audit.admin(clipped(f"connection remove {connection.name}: {connection.url}", MAX_TEXT), actor=actor)
+
+
+def in_use(name: str, references: Sequence[Reference]) -> str:
+    """Returns the error message for the removal of a connection that is needed."""
+    named = ", ".join(map(str, references[:MAX_NAMED_REFERENCES]))
+    more = f" and {len(references) - MAX_NAMED_REFERENCES} more" if len(references) > MAX_NAMED_REFERENCES else ""
+    only_events = all(one.kind == rule_references.WAITING_EVENTS for one in references)
+    advice = ("wait until they are done, or drop them with raftmft event drop" if only_events else
+              "change or remove what uses it first")
+    return f"the connection {name} is used by {named}{more}; {advice}"
+
+
+def _parsed(text: str) -> dict[str, Any]:
+    try:
+        spec = json.loads(text)
+        json.dumps(spec, ensure_ascii=False).encode()
+        if isinstance(spec["url"], str):
+            return dict(spec)
+    except (ValueError, TypeError, KeyError, RecursionError):
+        pass
+    raise Refuse(Code.INVALID, "the definition of the connection is malformed")
+
+
+def _audit_text(command: ConnectionSet, before: Connection | None) -> str:
+    old, new = before.spec if before else {}, _parsed(command.spec)
+    changed = sorted((field for field in old.keys() | new.keys() if (old.get(field) or "") != (new.get(field) or "")),
+                     key=lambda field: (field != "url", field))
+    details = [f"{field}: {_value(old.get(field))} -> {_value(new.get(field))}" if before else
+               f"{field}={_value(new[field])}" for field in changed]
+    if before is not None and before.sealed != command.sealed:
+        details.append("secrets replaced")
+    verb = "set" if before else "add"
+    return clipped(f"connection {verb} {command.name}: {'; '.join(details) or 'nothing changed'}", MAX_TEXT)
+
+
+def _value(value: Any) -> str:
+    text = json.dumps(value, ensure_ascii=False) if value else "none"
+    if len(text) <= MAX_VALUE_CHARS:
+        return text
+    return f"({len(str(value))} characters, SHA-256 {hashlib.sha256(str(value).encode()).hexdigest()})"

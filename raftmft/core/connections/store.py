@@ -1,0 +1,87 @@
+"""Reads connections and their latest uses."""
+
+from __future__ import annotations
+
+import json
+from typing import Any, NamedTuple
+
+from raftmft.core.command import TWELFTH
+from raftmft.core.settings import Settings
+from raftmft.core.state import State
+from raftmft.text.display import clipped
+
+
+class Connection(NamedTuple):
+    """A connection. `version` is the Raft index at which it was last set, and `since_ms` is the time of that change.
+
+    `spec` has no secrets, only their names in "secrets". `sealed` has their values, or is empty if `apply` lacked them.
+    """
+
+    name: str
+    version: int
+    since_ms: int
+    spec: dict[str, Any]
+    sealed: bytes
+
+    @property
+    def url(self) -> str:
+        """The server and the directory on it."""
+        return str(self.spec["url"])
+
+
+class Use(NamedTuple):
+    """The latest use of a connection since it was last changed. `error` is "" if it succeeded."""
+
+    time_ms: int
+    purpose: str
+    member: str
+    error: str
+
+
+class Reference(NamedTuple):
+    """Something that needs a connection, such as the `kind` "rule" with its `name`."""
+
+    connection: str
+    kind: str
+    name: str
+
+    def __str__(self) -> str:
+        return f"{self.kind} {self.name}"
+
+
+class ConnectionStore:
+    """The stored connections. Below feature level 12, there are none."""
+
+    def __init__(self, state: State, settings: Settings) -> None:
+        self._state, self._settings = state, settings
+
+    def rows(self, query: str, *values: Any) -> list[Any]:
+        """Runs a query. Returns no rows if the tables of this package do not exist yet."""
+        return self._state.db.execute(query, values).fetchall() if self._settings.level >= TWELFTH else []
+
+    def all(self) -> list[Connection]:
+        """Returns all connections, sorted by name."""
+        return [_connection(*row) for row in self.rows("SELECT * FROM connections ORDER BY name")]
+
+    def names(self) -> list[str]:
+        """Returns the names of all connections, sorted."""
+        return [name for name, in self.rows("SELECT name FROM connections ORDER BY name")]
+
+    def get(self, name: str) -> Connection | None:
+        """Returns a connection, or None if it does not exist."""
+        rows = self.rows("SELECT * FROM connections WHERE name = ?", name)
+        return _connection(*rows[0]) if rows else None
+
+    def last_use(self, name: str) -> Use | None:
+        """Returns the latest use, or None if there was none since the connection was last changed."""
+        rows = self.rows("SELECT time_ms, purpose, member, error FROM connection_uses WHERE name = ?", name)
+        return Use(*rows[0]) if rows else None
+
+
+def missing(name: str) -> str:
+    """Returns the error message for a connection that does not exist."""
+    return f"there is no connection {clipped(name, 64)}; see raftmft connection list"
+
+
+def _connection(name: str, version: int, since_ms: int, spec: str, sealed: bytes) -> Connection:
+    return Connection(name, version, since_ms, json.loads(spec), sealed)

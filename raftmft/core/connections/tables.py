@@ -1,0 +1,18 @@
+"""The tables of connections. store.py describes the columns."""
+
+from __future__ import annotations
+
+from raftmft.core.command import TWELFTH
+from raftmft.core.layout import Layout, Table
+
+_LEVEL_12 = (
+    """CREATE TABLE connections (
+        name TEXT PRIMARY KEY, version INTEGER NOT NULL, since_ms INTEGER NOT NULL, spec TEXT NOT NULL,
+        sealed BLOB NOT NULL)""",
+    # Separate from the definition, which can be large, because uses change this row.
+    """CREATE TABLE connection_uses (
+        name TEXT PRIMARY KEY, time_ms INTEGER NOT NULL, purpose TEXT NOT NULL, member TEXT NOT NULL,
+        error TEXT NOT NULL) WITHOUT ROWID""",
+)
+
+LAYOUTS = {TWELFTH: Layout(_LEVEL_12, [Table("connections", "name"), Table("connection_uses", "name")])}

@@ -1,0 +1,1 @@
+"""Connections to partners' servers: their stored form, their endpoints, and their tests."""

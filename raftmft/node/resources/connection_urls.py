@@ -1,0 +1,64 @@
+"""Parses the URL of a connection, as backup locations are parsed. Errors never repeat the URL."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Any
+
+from raftmft.errors import ConfigError
+from raftmft.outbound.remote.endpoint import FTPS, S3, SFTP, Endpoint
+from raftmft.repository.storage import urls
+
+FORMS = "give sftp://USER@HOST/PATH, ftps://USER@HOST/PATH or s3://BUCKET/PREFIX"
+FTP_PORT, IMPLICIT_TLS_PORT = 21, 990
+_WORDING = {urls.FORMS: FORMS, "the location": "the URL", "--sftp-password-file": "--password-file"}
+
+
+def kind_of(url: str) -> str:
+    """Returns SFTP, FTPS or S3. Raises ValueError."""
+    if url.lower().startswith("ftp:"):
+        raise ValueError("plain FTP sends passwords and files unencrypted and is not supported; write ftps:// if the "
+                         "server offers TLS, or ask its operator for FTPS or SFTP")
+    is_ftps = re.match(r"(?i)ftpe?s://", url)
+    try:
+        kind = urls.kind_of(f"sftp://{url[is_ftps.end():]}" if is_ftps else url)
+    except ConfigError as error:
+        raise _reworded(error) from None
+    if kind not in (SFTP, S3):
+        raise ValueError(f"this kind of URL is not supported; {FORMS}")
+    return FTPS if is_ftps else kind
+
+
+def server_of(spec: Mapping[str, Any]) -> Endpoint:
+    """Returns where a connection leads, without addresses, trust and secrets. Raises ValueError."""
+    url = spec["url"]
+    kind = kind_of(url)
+    try:
+        if kind == S3:
+            return _bucket(url, spec)
+        is_implicit = bool(spec.get("implicit_tls"))
+        server = urls.server_of(url, 22 if kind == SFTP else IMPLICIT_TLS_PORT if is_implicit else FTP_PORT)
+    except ConfigError as error:
+        raise ValueError(str(_reworded(error)).replace("user; give sftp:", f"user; give {kind}:")) from None
+    is_explicit = url.lower().startswith("ftpes:")
+    if is_explicit and is_implicit:
+        raise ValueError("ftpes:// means explicit TLS; write ftps://, or omit --implicit-tls")
+    return Endpoint(
+        kind=kind, host=server.host, port=server.port, addresses=[], user=server.user,
+        directory="" if server.path == "." else server.path,
+        is_implicit_tls=kind == FTPS and not is_explicit and (is_implicit or server.port == IMPLICIT_TLS_PORT))
+
+
+def _bucket(url: str, spec: Mapping[str, Any]) -> Endpoint:
+    bucket = urls.bucket_of(url, *(spec.get(f"s3_{name}", "") for name in ("endpoint", "region", "addressing")))
+    return Endpoint(kind=S3, host=bucket.host, port=bucket.port, addresses=[], directory=bucket.prefix.rstrip("/"),
+                    bucket=bucket.name, region=bucket.region, is_path_style=not bucket.is_virtual,
+                    uses_tls=bucket.is_tls)
+
+
+def _reworded(error: ConfigError) -> ValueError:
+    text = str(error)
+    for old, new in _WORDING.items():
+        text = text.replace(old, new)
+    return ValueError(text)
