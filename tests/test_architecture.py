@@ -190,7 +190,7 @@ def test_folders_import_each_other_in_no_circle() -> None:
 def test_no_protocol_imports_another() -> None:
     assert_no_violations((path, line, f"imports {name}") for path in (ROOT / "protocols").glob("*/**/*.py")
                          for line, name in imports(path) if name.startswith("raftmft.protocols.")
-                         and name.split(".")[2] not in ("host", "tls", path.relative_to(ROOT).parts[1]))
+                         and name.split(".")[2] not in ("host", "tls", "tls_contexts", path.relative_to(ROOT).parts[1]))
 
 
 def test_protocols_reach_files_only_through_a_file_session() -> None:

@@ -20,7 +20,7 @@ import click
 
 from raftmft.cli.client import Client, NotFound
 from raftmft.cluster.certificates import write_file
-from raftmft.core.command import ELEVENTH
+from raftmft.core.command import TWELFTH
 from raftmft.core.identity.credentials.host_keys import CURRENT, ED25519, PREVIOUS
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.interpreter import python_command
@@ -44,7 +44,7 @@ PORTS_VARIABLE = "RAFTMFT_DEV_PORTS"
 """Overrides PORTS with LOW-HIGH, so that clusters created at the same time do not choose the same ports."""
 PLAN, PLAN_KIND, PLAN_FORMAT = "dev.json", "dev plan", 1
 USER = "demo"
-PORTS_PER_NODE = 5
+PORTS_PER_NODE = 6
 CA_FILE = "https-ca.crt"
 
 
@@ -154,7 +154,7 @@ class DevCluster:
             first.get(f"/api/v1/users/{USER}")
         except NotFound:
             public = (self.folder / f"{USER}.key.pub").read_text().strip()
-            self._wait(lambda: first.get("/api/v1/status")["feature_level"] >= ELEVENTH, stop)  # for `protocols`
+            self._wait(lambda: first.get("/api/v1/status")["feature_level"] >= TWELFTH, stop)  # for FTPS
             if stop.wanted:
                 return
             first.call("POST", "/api/v1/users",
@@ -182,6 +182,8 @@ class DevCluster:
                    f"admin --data-dir {shlex.quote(about['nodes'][0]['data_dir'])}")
         if url := about["nodes"][0]["https"]:
             click.echo(f"web client: {url}; sign in as {USER} with the password in cluster.json")
+        if address := about["nodes"][0]["ftp"]:
+            click.echo(f"FTPS with explicit TLS: {address}; clients must trust {about['ca']}")
         click.echo(f"try: sftp -F {shlex.quote(str(self.folder / 'ssh_config'))} {about['nodes'][0]['name']}")
 
     def reap(self) -> None:
@@ -248,6 +250,7 @@ class DevCluster:
                     gossip_port=next(ports),
                     admin_port=next(ports),
                     https_port=next(ports),
+                    ftp_port=next(ports),
                     workers=workers,
                 ),
             )
@@ -278,6 +281,7 @@ class DevCluster:
                     "gossip": f"{LOOPBACK}:{settings.gossip_port}",
                     "admin": f"http://{LOOPBACK}:{settings.admin_port}",
                     "https": f"https://{LOOPBACK}:{settings.https_port}" if settings.https_port else None,
+                    "ftp": f"{LOOPBACK}:{settings.ftp_port}" if settings.ftp_port else None,
                 }
             )
         return {
@@ -286,7 +290,7 @@ class DevCluster:
             "nodes": nodes,
             "host_key": host_key,
             "known_hosts": str(self.folder / "known_hosts"),
-            "ca": str(self.folder / CA_FILE) if any(node["https"] for node in nodes) else None,
+            "ca": str(self.folder / CA_FILE) if any(node["https"] or node["ftp"] for node in nodes) else None,
             "admin_token_file": str(self.folder / "admin.token"),
             "users": [{"name": USER, "password": self._plan["password"], "key": str(self.folder / f"{USER}.key")}],
         }

@@ -14,6 +14,7 @@ from raftmft.errors import ConfigError
 from raftmft.node.host.settings import FILE_NAME, Settings, load, parse, render
 from raftmft.text.addresses import host_of, is_ipv6
 from raftmft.text.display import clipped
+from raftmft.text.passive import DEFAULT_PORTS
 
 F = TypeVar("F", bound=Callable[..., Any])
 PORT = click.IntRange(1, 65535)
@@ -37,6 +38,15 @@ def host_options(command: F) -> F:
     @click.option("--sftp-port", type=PORT, default=2222, show_default=True, help="TCP port for SFTP clients.")
     @click.option("--https-port", type=click.IntRange(0, 65535), default=0,
                   help="TCP port for the web client, links and the file API.  [default: off]")
+    @click.option("--ftp-port", type=click.IntRange(0, 65535), default=0,
+                  help="TCP port for FTPS with explicit TLS, usually 21.  [default: off]")
+    @click.option("--ftp-implicit-port", type=click.IntRange(0, 65535), default=0,
+                  help="TCP port for FTPS with implicit TLS, usually 990.  [default: off]")
+    @click.option("--ftp-passive-ports", metavar="LOW-HIGH", default=DEFAULT_PORTS, show_default=True,
+                  help="TCP ports for FTP's data connections.")
+    @click.option("--ftp-advertise", metavar="[NETWORK=]HOST", multiple=True,
+                  help="The IPv4 address or DNS name for FTP's data connections, such as that of a NAT gateway. Repeat "
+                       "it for different client networks.  [default: the address that the client has dialed]")
     @click.option("--peer-port", type=PORT, default=7400, show_default=True,
                   help="TCP port for traffic between members.")
     @click.option("--gossip-port", type=PORT, default=7400, show_default=True,
@@ -45,22 +55,24 @@ def host_options(command: F) -> F:
                   help="TCP port for the admin API and control panel, bound to loopback.")
     @functools.wraps(command)
     def wrapped(data_dir: str, name: str | None, advertise: str | None, zone: str, listen: str | None,
-                sftp_port: int, peer_port: int, gossip_port: int, admin_port: int, https_port: int,
-                **rest: Any) -> Any:
+                sftp_port: int, peer_port: int, gossip_port: int, admin_port: int, https_port: int, ftp_port: int,
+                ftp_implicit_port: int, ftp_passive_ports: str, ftp_advertise: tuple[str, ...], **rest: Any) -> Any:
         if advertise is None:
             if not rest.get("replace") or not (Path(data_dir) / FILE_NAME).exists():
                 raise click.UsageError("Missing option '--advertise'.")
             return command(data_dir=Path(data_dir).absolute(), settings=load(Path(data_dir)), **rest)
         settings = host_settings(name, advertise, listen, sftp_port=sftp_port, peer_port=peer_port,
-                                 gossip_port=gossip_port, admin_port=admin_port, zone=zone, https_port=https_port)
+                                 gossip_port=gossip_port, admin_port=admin_port, zone=zone, https_port=https_port,
+                                 ftp_port=ftp_port, ftp_implicit_port=ftp_implicit_port,
+                                 ftp_passive_ports=ftp_passive_ports, ftp_advertise=", ".join(ftp_advertise))
         return command(data_dir=Path(data_dir).absolute(), settings=settings, **rest)
 
     return wrapped  # type: ignore[return-value]
 
 
 def host_settings(name: str | None, advertise: str, listen: str | None, *, sftp_port: int, peer_port: int,
-                  gossip_port: int, admin_port: int, zone: str = "", https_port: int = 0) -> Settings:
-    """Returns the settings for these options. Raises ConfigError."""
+                  gossip_port: int, admin_port: int, **others: Any) -> Settings:
+    """Returns the settings for these options. `others` are further fields of Settings. Raises ConfigError."""
     host = host_of(advertise)
     name = name if name is not None else "ip6-" + host.replace(":", "-") if is_ipv6(host) else host
     if user_name_problem(name):
@@ -68,5 +80,5 @@ def host_settings(name: str | None, advertise: str, listen: str | None, *, sftp_
     if listen is not None:
         listen = listen[1:-1] if listen.startswith("[") and listen.endswith("]") else listen
     settings = Settings(name, host, listen or ("::" if is_ipv6(host) else "0.0.0.0"), sftp_port, peer_port,
-                        gossip_port, admin_port=admin_port, zone=zone, https_port=https_port)
+                        gossip_port, admin_port=admin_port, **others)
     return parse(render(settings), "these options")

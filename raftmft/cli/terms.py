@@ -13,6 +13,7 @@ from raftmft.cli.output import size_text, terminal_width
 from raftmft.cli.tables import wrapped
 from raftmft.core.identity.access.fields import DEFAULTS, SECTIONS, Fields, told
 from raftmft.node.resources.common import spelling
+from raftmft.text.certificate_lists import fingerprints_of
 from raftmft.text.display import one_line
 
 
@@ -63,11 +64,16 @@ _OPTIONS: dict[str, tuple[str, str, click.ParamType, str]] = {
     "hours": ("--hours", "HOURS", _Limit(spelling.hours_of),
               "When sessions are allowed, such as 'Mon-Fri 08:00-18:00 Europe/Berlin'; 'none' for no limit."),
     "protocols": ("--protocols", "PROTOCOLS", _Protocols(),
-                  "Allowed protocols: sftp, https, sftp,https or all; 'default' removes the setting. If neither a user "
-                  "nor their groups set any, the option login.protocols applies."),
+                  "Allowed protocols: a list of sftp, https and ftps, or all; 'default' removes the setting. If "
+                  "neither a user nor their groups set any, the option login.protocols applies."),
     "links": ("--links", "KINDS", _Limit(spelling.links_of),
               "The kinds of links that may be created: share, request, share,request or none. A user may create those "
               "that they or any of their groups are allowed."),
+    "ftp_certificates": ("--ftp-certificates", "FINGERPRINTS", _Limit(fingerprints_of),
+                         "The SHA-256 fingerprints of the client certificates of which FTPS requires one; 'none' to "
+                         "accept a certificate whose common name is the user's name."),
+    "ftp_certificate_required": ("--ftp-certificate-required/--ftp-certificate-optional", "", click.BOOL,
+                                 "Whether FTPS requires a client certificate in addition to the password."),
     "expires": ("--expires", "TIME", _Limit(spelling.expiry_of),
                 "When the account expires, such as 2027-03-01 or 2027-03-01T18:00:00Z; 'none' for never."),
     "note": ("--note", "TEXT", click.STRING, "A note for other administrators."),
@@ -81,8 +87,8 @@ def term_options(kind: str) -> Callable[[Any], Any]:
         for field, (option, metavar, reader, text) in reversed(_OPTIONS.items()):
             if field in DEFAULTS[kind]:
                 is_list = DEFAULTS[kind][field] == []
-                command = click.option(option, field, type=reader, metavar=metavar, multiple=is_list,
-                                       help=text)(command)
+                command = click.option(option, field, type=reader, metavar=metavar or None, multiple=is_list,
+                                       help=text, **({} if metavar else {"default": None}))(command)
         return command
     return decorate
 

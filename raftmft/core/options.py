@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.features import EIGHTH, ELEVENTH, FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, TENTH, THIRD
+from raftmft.core.features import EIGHTH, ELEVENTH, FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, TENTH, THIRD, TWELFTH
 from raftmft.core.identity.credentials.host_keys import (
     ALGORITHMS_KEY,
     MODERN,
@@ -26,15 +26,16 @@ from raftmft.core.identity.credentials.host_keys import (
 from raftmft.core.machine.commands import ConfigSet
 from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code
-from raftmft.core.protocols import SFTP, parse_protocols
+from raftmft.core.protocols import SFTP, level_of_protocols, parse_protocols
 from raftmft.core.settings import MAX_REPLICAS, Settings
 from raftmft.core.state import Refuse, State
-from raftmft.text import temporary_names
+from raftmft.text import certificate_lists, temporary_names
 from raftmft.text.addresses import hosts_of, https_origin_of
 from raftmft.text.amounts import size_of
 from raftmft.text.display import clipped
 
 MAX_VALUE_CHARS = 4096
+MAX_CERTIFICATES_CHARS = 65_536
 MAX_NETWORKS = 256
 MAX_RATE = 1_000_000
 MAX_STARTUPS = 1_000_000
@@ -73,6 +74,11 @@ class Option:
     parse: Callable[[str], Any]
     render: Callable[[Any], str] = str
     level: int = FIRST
+    max_chars: int = MAX_VALUE_CHARS
+
+    def level_of(self, text: str) -> int:
+        """Returns the feature level from which the option can have this value."""
+        return max(self.level, level_of_protocols(text) if self.kind == "protocols" else 0)
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,6 +163,9 @@ LINK_DAYS_KEY, LINK_MAIL_KEY = "links.max_days", "links.mail_rule"
 PUBLIC_URL_KEY = "https.public_url"
 SITE_NAME_KEY = "https.site_name"
 USER_IDLE_KEY, SELF_SERVICE_KEY = "https.idle_s", "https.self_service"
+FTP_PLAIN_KEY, FTP_ACTIVE_KEY, FTP_REUSE_KEY = "ftp.plain_networks", "ftp.active_mode", "ftp.require_session_reuse"
+FTP_CAS_KEY, FTP_CERTIFICATES_KEY = "ftp.client_cas", "ftp.require_client_certificate"
+FTP_ADDRESS_KEY = "ftp.public_address"
 
 OPTIONS: dict[str, Option] = {option.key: option for option in (
     Option("replicas", "int", "", f"a whole number, 1 to {MAX_REPLICAS}",
@@ -272,6 +281,25 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
     Option(LINK_MAIL_KEY, "name", "", "the name of a rule, or nothing",
            "the rule whose first mail action provides the server, login and sender for the one-time codes of links; "
            "the rule may be disabled; if this is empty, links cannot require a code", _name, level=ELEVENTH),
+    Option(FTP_ADDRESS_KEY, "hosts", "", "HOST or HOST:PORT with commas between, or nothing",
+           "the address for explicit FTPS that connection sheets give to partners, such as that of a load balancer; "
+           "the default port is 21; the cluster's own certificate includes its hosts", hosts_of, ",".join, TWELFTH),
+    Option(FTP_PLAIN_KEY, "networks", "", f"networks like 10.0.0.0/8,fd00::/8 (at most {MAX_NETWORKS}), or nothing",
+           "client networks that may use FTP without TLS, which sends passwords and files unencrypted", _networks,
+           lambda networks: ",".join(map(str, networks)), TWELFTH),
+    Option(FTP_ACTIVE_KEY, "word", OFF, "on or off",
+           "whether FTP clients may use active mode (PORT and EPRT), in which the node connects to the client",
+           _one_of(ON, OFF), level=TWELFTH),
+    Option(FTP_REUSE_KEY, "word", OFF, "on or off",
+           "whether an FTPS data connection must resume the TLS session of its control connection; some clients "
+           "cannot do that", _one_of(ON, OFF), level=TWELFTH),
+    Option(FTP_CAS_KEY, "certificates", "",
+           f"at most {certificate_lists.MAX_CERTIFICATES} PEM certificates, or nothing",
+           "the CAs that may issue the client certificates of FTPS users; see 'raftmft ftp client-ca'",
+           certificate_lists.parse, certificate_lists.render, TWELFTH, MAX_CERTIFICATES_CHARS),
+    Option(FTP_CERTIFICATES_KEY, "word", OFF, "on or off",
+           "whether every FTPS login requires a client certificate in addition to the password",
+           _one_of(ON, OFF), level=TWELFTH),
 )}
 
 
@@ -342,7 +370,7 @@ class Options:
         before = self.get("replicas")
         if text:
             try:
-                if len(text) > MAX_VALUE_CHARS:
+                if len(text) > option.max_chars or option.level_of(text) > self._settings.level:
                     raise ValueError(text)
                 text = option.render(option.parse(text))
             except ValueError:

@@ -2,20 +2,31 @@
 
 from collections.abc import Iterable
 
-SFTP, HTTPS = "sftp", "https"
-PROTOCOLS = (SFTP, HTTPS)
-"""SFTP includes scp, because both use the same SSH login."""
+from raftmft.core.command import TWELFTH
+
+SFTP, HTTPS, FTPS = "sftp", "https", "ftps"
+PROTOCOLS = (SFTP, HTTPS, FTPS)
+"""What clients log in with. SFTP includes scp, because both use the same SSH login. FTPS includes plain FTP."""
+PULL = "pull"
+"""The protocol of a pull job's sessions. It is not subject to a user's allowed protocols."""
+SESSION_PROTOCOLS = (*PROTOCOLS, PULL)
 ALL = "all"
 """In a list of allowed protocols, this stands for every protocol, including those that later versions add."""
 NOT_ALLOWED = "protocol not allowed"
+_LEVELS = {FTPS: TWELFTH, PULL: TWELFTH}
 
 
-def parse_protocols(text: str) -> tuple[str, ...]:
+def parse_protocols(text: str, known: tuple[str, ...] = PROTOCOLS) -> tuple[str, ...]:
     """Returns the names in a list like "https, sftp" in canonical order, or (ALL,). Raises ValueError."""
     names = {name.strip() for name in text.split(",")}
-    if not names <= {ALL, *PROTOCOLS}:
+    if not names <= {ALL, *known}:
         raise ValueError(text)
-    return (ALL,) if ALL in names else tuple(name for name in PROTOCOLS if name in names)
+    return (ALL,) if ALL in names else tuple(name for name in known if name in names)
+
+
+def level_of_protocols(text: str) -> int:
+    """Returns the feature level that introduced the newest name in a list, or 0 if all of them are older than 12."""
+    return max(_LEVELS.get(name.strip(), 0) for name in text.split(","))
 
 
 def is_allowed(protocol: str, lists: Iterable[tuple[str, ...]]) -> bool:

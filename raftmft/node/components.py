@@ -89,6 +89,7 @@ from raftmft.node.file_restore.service import FileRestores
 from raftmft.node.from_backup.chunks import ChunkImport
 from raftmft.node.from_backup.recreation import Recreation
 from raftmft.node.from_backup.source import BackupSources
+from raftmft.node.ftp.logins import FtpLogins
 from raftmft.node.host.clock import now_ms
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.full_disk import FullDiskWait
@@ -340,9 +341,10 @@ class Components:
         self.https_services.handlers.append(ResumableUploads(self.state, self.epoch, self.chunks, inline_uploads))
         self.https_services.handlers.append(WholeFiles(self.state, self.epoch, self.chunks, self.reads))
         self.sign_ins = add_web_accounts(self.https_services, self.state, self.epoch, self.logins, self.keys.present)
+        self.ftp_logins = FtpLogins(self.state, self.logins, self.bandwidth)
         self.dispatch = Dispatch(self.epoch, self.logins, self.files, self.chunks, self.bandwidth, self._greet,
                                  lambda: self.worker_settings.settled(), self.local_opens, inline_uploads,
-                                 self.failures, self.https_services.handlers)
+                                 self.failures, [*self.https_services.handlers, self.ftp_logins])
         self.board = self.replica.lease.host = Board(self.state, self._wants_lease)
         self.workers = Workers(self.settings.worker_count, self.dispatch.handle, self._worker_gone,
                                lambda start: f"worker{self.run_name}x{start}",

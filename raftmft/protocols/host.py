@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Coroutine
 from typing import NamedTuple, Protocol, TypeVar
 
+from raftmft.core.identity.commands import FtpTransport
 from raftmft.files.session import FileSession
 from raftmft.files.user_session import UserSession
 from raftmft.files.write.buffers import WorkerBudget
@@ -19,13 +20,16 @@ class Client(NamedTuple):
     """A connection that the node has handed over.
 
     `number` identifies it to the node, and `limit_s` is the time that it has left to log in. `software` is what the
-    client says it is, once the protocol server knows that.
+    client says it is, once the protocol server knows that. For FTP, `server_host` is the address that the client has
+    dialed, and `is_proxied` says whether the connection came through a trusted load balancer.
     """
 
     address: str
     number: int
     limit_s: float
     software: str = ""
+    server_host: str = ""
+    is_proxied: bool = False
 
 
 class ClientConnection(Protocol):
@@ -87,6 +91,9 @@ class Authenticator(Protocol):
     async def log_in_by_password(self, client: Client, user: str, password: str,
                                  new_password: str | None = None) -> UserSession:
         """Checks a password and then works like `log_in`."""
+
+    async def log_in_by_ftp(self, client: Client, user: str, password: str, transport: FtpTransport) -> UserSession:
+        """Like `log_in_by_password`. The text of Refused may be shown to the client."""
 
     def report_refusal(self, client: Client, user: str, reason: str) -> None:
         """Reports a client that left after its keys were refused, for the audit log."""

@@ -61,6 +61,11 @@ def hosts_of(text: str) -> tuple[str, ...]:
         raise ValueError(str(error)) from None
 
 
+def with_port(item: str, default: int) -> tuple[str, int]:
+    """Returns the host and port of an item from `hosts_of`."""
+    return address_of(item) if ":" in item and not is_ipv6(item) else (item, default)
+
+
 def network_text(text: str) -> str:
     """Strips brackets, quotes and a port from an address or network, which may have been copied from a log.
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import ipaddress
 import struct
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from raftmft.wire.frames import FrameError
 
@@ -33,6 +33,8 @@ class ProxyHeader:
     """
 
     client: tuple[str, int] | None
+    server_host: str = field(default="", compare=False)
+    """The address that the client has dialed, or "" if `client` is None."""
 
 
 class HeaderReader:
@@ -84,11 +86,11 @@ def _v1(line: bytes) -> ProxyHeader:
     if len(fields) != 6 or fields[1] not in kinds or b"%" in line:  # an IPv6 scope can be arbitrary text
         raise FrameError("a malformed PROXY line")
     try:
-        source, _ = (kinds[fields[1]](field.decode("ascii")) for field in fields[2:4])
+        source, destination = (kinds[fields[1]](part.decode("ascii")) for part in fields[2:4])
     except ValueError:
         raise FrameError("a PROXY line with a malformed address") from None
-    port, _ = (_port(field) for field in fields[4:6])
-    return ProxyHeader((_text(source), port))
+    port, _ = (_port(part) for part in fields[4:6])
+    return ProxyHeader((_text(source), port), _text(destination))
 
 
 def _port(field: bytes) -> int:
@@ -108,8 +110,9 @@ def _v2(data: bytes) -> ProxyHeader:
         raise FrameError("a PROXY header that is too short for its addresses")
     start = _V2_HEAD.size
     source = ipaddress.ip_address(data[start : start + address_bytes])
+    destination = ipaddress.ip_address(data[start + address_bytes : start + 2 * address_bytes])
     (port,) = struct.unpack_from(">H", data, start + 2 * address_bytes)
-    return ProxyHeader((_text(source), port))
+    return ProxyHeader((_text(source), port), _text(destination))
 
 
 def _text(address: object) -> str:

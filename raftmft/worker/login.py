@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 
+from raftmft.core.identity.commands import FtpTransport
 from raftmft.files.node_link import NodeLink
 from raftmft.files.user_session import UserSession
 from raftmft.protocols.host import Client
+from raftmft.wire.worker.ftp import LogInByFtp
 from raftmft.wire.worker.logins import (
     CheckKey,
     CheckPassword,
@@ -39,6 +41,10 @@ class NodeAuthenticator:
     async def log_in_by_password(self, client: Client, user: str, password: str,
                                  new_password: str | None = None) -> UserSession:
         request = LogInByPassword(user, client.address, client.number, password, new_password, client.software)
+        return await self._commit(client, user, request)
+
+    async def log_in_by_ftp(self, client: Client, user: str, password: str, transport: FtpTransport) -> UserSession:
+        request = LogInByFtp(user, client.address, client.number, password, transport, client.software)
         return await self._commit(client, user, request)
 
     def report_refusal(self, client: Client, user: str, reason: str) -> None:

@@ -28,7 +28,7 @@ from typing import TYPE_CHECKING
 import uvloop
 
 from raftmft import traces
-from raftmft.core.protocols import HTTPS
+from raftmft.core.protocols import FTPS, HTTPS, SFTP
 from raftmft.errors import RaftmftError
 from raftmft.files.board import BoardReader
 from raftmft.files.node_link import NodeLink
@@ -46,6 +46,7 @@ from raftmft.wire.refusal import refusal
 from raftmft.wire.worker import handover
 from raftmft.wire.worker.chunks import TidySegment
 from raftmft.wire.worker.control import Drain, Hello, Settings
+from raftmft.wire.worker.ftp import FtpConfig
 from raftmft.wire.worker.logins import KillConnections, KillSession
 from raftmft.wire.worker.message import Message
 from raftmft.wire.worker.reports import ConfirmReports
@@ -58,6 +59,7 @@ from raftmft.worker.login import NodeAuthenticator
 
 if TYPE_CHECKING:
     from raftmft.protocols.https.server import HttpsServer
+    from raftmft.worker.ftp import FtpService
 
 log = logging.getLogger("raftmft.worker.main")
 
@@ -83,6 +85,7 @@ class Worker:
         self._local_reads: LocalReads | None = None
         self._keys = ContentKeys()
         self._banner, self._https_certificate = "", b""
+        self._ftp_config: FtpConfig | None = None
         self._options: ServerOptions | None = None
         self._routes = Routes(self)
         self._full_logged_s = float("-inf")
@@ -122,6 +125,7 @@ class Worker:
         self._keys.go_by(settings.content_keys, encrypts=settings.encrypts)
         connections.inline.is_on = settings.has_inline_uploads
         self._https_certificate = settings.https_certificate
+        self._ftp_config = settings.ftp
         authenticator = NodeAuthenticator(self._link, connections)
         self._options = server_options(settings, self._banner, lambda: Server(connections, authenticator))
 
@@ -135,6 +139,14 @@ class Worker:
         server = HttpsServer(self._connections, App(self._connections).handle)
         self._connections.busy_requests = lambda: server.busy_connections
         return server
+
+    @cached_property
+    def _ftp(self) -> FtpService:
+        """Created for the first FTP connection, so that a worker without any does not import it."""
+        from raftmft.worker.ftp import FtpService
+
+        assert self._connections is not None
+        return FtpService(self._link, self._connections)
 
     def _arrivals(self) -> None:
         for _ in range(MAX_ARRIVALS_A_TURN):
@@ -160,7 +172,7 @@ class Worker:
         except FrameError:
             message = None  # logged below
         if not fds:  # the kernel drops the descriptor if the limit on open files is reached
-            if isinstance(message, handover.NewConnection):
+            if isinstance(message, handover.NewConnection | handover.NewFtpConnection):
                 self._connections.ended_without_login(Client("", message.connection, 0))
             return
         if isinstance(message, handover.NewLogFile):
@@ -178,6 +190,9 @@ class Worker:
             log.error("closing a connection that the node handed over with a malformed message")
             connection.close()
             return
+        if isinstance(message, handover.NewFtpConnection):
+            self._arrived_by_ftp(connection, message)
+            return
         client = Client(message.address, message.connection, message.limit_s)
         if self._is_full(connection, client, message.protocol):
             self._connections.ended_without_login(client)
@@ -190,6 +205,18 @@ class Worker:
             connection.close()
             self._connections.ended_without_login(client)
 
+    def _arrived_by_ftp(self, connection: socket.socket, message: handover.NewFtpConnection) -> None:
+        assert self._connections is not None
+        client = Client(message.address, message.connection, message.limit_s, server_host=message.server_host,
+                        is_proxied=message.is_proxied)
+        if self._is_full(connection, client, FTPS) or not self._connections.has_capacity() or not self._ftp_config:
+            connection.close()
+            self._connections.ended_without_login(client)
+            return
+        connection.setblocking(False)
+        self._connections.spawn(self._ftp.serve(connection, client, self._ftp_config, self._https_certificate,
+                                                is_implicit=message.is_implicit))
+
     def _is_full(self, connection: socket.socket, client: Client, protocol: str) -> bool:
         """Refuses the client and returns True if the remaining file descriptors are needed for the store."""
         assert self._connections is not None
@@ -200,7 +227,7 @@ class Worker:
             self._full_logged_s = now
             log.warning("refused %s: this worker is running out of file descriptors (raise ulimit -n or LimitNOFILE=)",
                         client.address, extra=fields(address=client.address))
-        if protocol == HTTPS:
+        if protocol != SFTP:
             connection.close()
         else:
             self._connections.spawn(self._turn_away(connection))

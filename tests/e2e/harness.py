@@ -104,9 +104,13 @@ class Cluster:
         """The URL of a node's HTTPS port (by default the first node's), without a slash at the end."""
         return str(self.node(name or self.names[0])["https"])
 
+    def ftp_port(self, name: str | None = None) -> int:
+        """The port for explicit FTPS of a node (by default the first)."""
+        return int(self.node(name or self.names[0])["ftp"].rpartition(":")[2])
+
     @property
     def ca(self) -> str:
-        """The path of the certificate that HTTPS clients must trust."""
+        """The path of the certificate that HTTPS and FTPS clients must trust."""
         return str(self.about["ca"])
 
     def pid(self, name: str) -> int:

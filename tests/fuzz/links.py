@@ -137,7 +137,7 @@ class Node:
     def worker(self) -> Any:
         """A worker with one session."""
         return SimpleNamespace(sessions={self.session: "anna"}, addresses={self.session: "192.0.2.1"}, half_open={},
-                               https_half_open={}, note_busy=lambda connections: None,
+                               https_half_open={}, ftp_half_open={}, note_busy=lambda connections: None,
                                about=lambda session: {"session": session}, number=0, name="w", bytes_in=0, bytes_out=0)
 
     # Epoch

@@ -70,7 +70,8 @@ EVERY_SETTING = {
     "heal": False, "admin_url": "https://files.example:7481", "admin_certificate": "/tls/tls.crt",
     "admin_key": "/tls/tls.key", "traces_endpoint": "http://127.0.0.1:4318", "stop_notice_s": 10,
     "commands": ("/opt/import", "/opt/hooks/"), "command_user": "10022", "https_port": 8443,
-    "https_certificate": "/tls/https.crt", "https_key": "/tls/https.key"}
+    "https_certificate": "/tls/https.crt", "https_key": "/tls/https.key", "ftp_port": 21, "ftp_implicit_port": 990,
+    "ftp_passive_ports": "30000-30099", "ftp_advertise": "203.0.113.7, 10.0.0.0/8=auto"}
 
 
 def test_every_host_setting_can_be_set_by_a_variable():

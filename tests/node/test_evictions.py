@@ -20,6 +20,7 @@ class FakeWorkers:
 
     def __init__(self) -> None:
         self.worker = SimpleNamespace(sessions={1: "ann", 2: "bob", 3: "ann"}, half_open={}, https_half_open={},
+                                      ftp_half_open={},
                                       about=self.about)
         self.live = {0: self.worker}
         self.killed: list[int] = []

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
+import functools
 import os
 import shutil
 import socket
@@ -33,6 +34,7 @@ from raftmft.wire import link as wire
 from raftmft.wire.worker import failures, handover  # noqa: F401 (importing a message registers it)
 from raftmft.wire.worker.chunks import Place
 from raftmft.wire.worker.control import Greeting, Settings
+from raftmft.wire.worker.ftp import FtpConfig
 from raftmft.wire.worker.logins import LoggedIn, Proof, Verdict
 from raftmft.wire.worker.message import Message, Notification, Request
 from raftmft.wire.worker.names import Entry, Found, Page, Row, Space
@@ -54,6 +56,15 @@ def wait_for(what: str, condition: Callable[[], T], timeout_s: float = 60.0) -> 
         assert time.monotonic() < deadline, f"{what}: not within {timeout_s} s"
         time.sleep(0.005)
     return value
+
+
+@functools.cache
+def _certificates() -> tuple[bytes, bytes]:
+    """A CA's certificate, and a server's chain with its key."""
+    import trustme
+
+    authority = trustme.CA()
+    return authority.cert_pem.bytes(), authority.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.bytes()
 
 
 class Refuse(Exception):
@@ -87,12 +98,13 @@ class FakeNode:
     Python that the worker's process does first: to make its constants smaller.
 
     Time alone makes a checkpoint due only with `timed_checkpoints`. With `manual_clock`, keepalives and idle times
-    follow `advance`. With `new_interpreter` the worker is not a fork, so that its memory can be measured.
+    follow `advance`. With `new_interpreter` the worker is not a fork, so that its memory can be measured. With `ftp`,
+    which may give fields of FtpConfig, it also listens on `ftp_port` and `ftp_implicit_port`; clients trust `ftp_ca`.
     """
 
     def __init__(self, folder: Path, *, window_chunks: int = 8, login_timeout_s: int = 120, keepalive_s: float = 0,
                  changes: str = "", timed_checkpoints: bool = False, manual_clock: bool = False,
-                 new_interpreter: bool = False) -> None:
+                 new_interpreter: bool = False, ftp: bool | dict[str, Any] = False) -> None:
         self.keepalive_s = keepalive_s
         self.folder, self.window_chunks, self.login_timeout_s = folder, window_chunks, login_timeout_s
         self.log: list[tuple[str, Any]] = []
@@ -128,6 +140,14 @@ class FakeNode:
         self.handover_socket, handover_there = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.port = self.listener.getsockname()[1]
+        self._ftp, self._certificate = None, b""
+        self._ftp_listeners = [socket.create_server(("127.0.0.1", 0)) for _ in range(2 if ftp else 0)]
+        if ftp:
+            self._ftp = FtpConfig(**({} if ftp is True else ftp))
+            self.ftp_port, self.ftp_implicit_port = (each.getsockname()[1] for each in self._ftp_listeners)
+            authority, self._certificate = _certificates()
+            self.ftp_ca = folder / "ca.crt"
+            self.ftp_ca.write_bytes(authority)
         self.known_hosts = folder / "known_hosts"
         public = self.host_key.export_public_key().decode().strip()
         self.known_hosts.write_text(f"[127.0.0.1]:{self.port} {public}\n")
@@ -172,7 +192,7 @@ class FakeNode:
 
         self._loop.call_soon_threadsafe(stop)
         self._thread.join(60)
-        for each in (self.link, self.handover_socket, self.listener):
+        for each in (self.link, self.handover_socket, self.listener, *self._ftp_listeners):
             each.close()
         self.process.wait(60)
 
@@ -181,7 +201,13 @@ class FakeNode:
                      algorithms: str = "modern") -> Settings:
         """As a node gives them; by default this node's one host key."""
         return Settings(algorithms, [key.export_private_key() for key in keys or (self.host_key,)],
-                        [key.export_private_key() for key in announced], self.keepalive_s, CONTENT_KEYS, True)
+                        [key.export_private_key() for key in announced], self.keepalive_s, CONTENT_KEYS, True,
+                        https_certificate=self._certificate, ftp=self._ftp)
+
+    def set_ftp(self, **fields: Any) -> None:
+        """Changes fields of FtpConfig for new connections."""
+        self._ftp = dataclasses.replace(self._ftp, **fields)
+        assert self.ask(self.ssh_settings())[0] == wire.OK
 
     def ops(self, op: str) -> list[Any]:
         """Returns all requests of this name."""
@@ -288,6 +314,9 @@ class FakeNode:
             each.setblocking(False)
         for work in (self._serve_link(), self._accept()):
             self._spawn(work)
+        for number, listener in enumerate(self._ftp_listeners):
+            listener.setblocking(False)
+            self._spawn(self._accept_ftp(listener, is_implicit=number == 1))
 
     def _spawn(self, work: Any) -> None:
         task = self._loop.create_task(work)
@@ -302,6 +331,14 @@ class FakeNode:
         while True:
             connection, address = await self._loop.sock_accept(self.listener)
             message = handover.NewConnection(f"{address[0]}:{address[1]}", address[1], self.login_timeout_s)
+            socket.send_fds(self.handover_socket, [handover.encode(message)], [connection.fileno()])
+            connection.close()
+
+    async def _accept_ftp(self, listener: socket.socket, *, is_implicit: bool) -> None:
+        while True:
+            connection, (host, port) = await self._loop.sock_accept(listener)
+            message = handover.NewFtpConnection(f"{host}:{port}", port, self.login_timeout_s, is_implicit, "127.0.0.1",
+                                                False)
             socket.send_fds(self.handover_socket, [handover.encode(message)], [connection.fileno()])
             connection.close()
 
@@ -367,6 +404,11 @@ class FakeNode:
         if password != f"{user}-secret" or user not in self.files:
             raise Refuse("permission", "wrong user or password")
         return self._auth_login(user, address, connection, Proof("password", 1), client)
+
+    def _ftp_login(self, user: str, address: str, connection: int, password: str, transport: Any, client: str) -> Any:
+        if password != f"{user}-secret" or user not in self.files:
+            raise Refuse("permission", "Login incorrect.")
+        return self._auth_login(user, "127.0.0.1:1", connection, Proof("password", 1), client)
 
     def _auth_key(self, user: str, key: bytes, address: str) -> Any:
         assert address.startswith("127.0.0.1:")

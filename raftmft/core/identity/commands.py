@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import ELEVENTH, FIRST, FOURTH, NINTH, SEVENTH, TENTH, Command, command
+from typing import NamedTuple
+
+from raftmft.core.command import ELEVENTH, FIRST, FOURTH, NINTH, SEVENTH, TENTH, TWELFTH, Command, command
 
 
 @command(10, FIRST)
@@ -107,6 +109,23 @@ class ProtocolLogin(ClientLogin):
 
     protocol: str = ""
     source: str = ""
+
+
+class FtpTransport(NamedTuple):
+    """An FTP control connection. The texts describe its verified client certificate, and are "" without one."""
+
+    is_tls: bool
+    fingerprint: str = ""
+    common_name: str = ""
+
+
+@command(335, TWELFTH)
+class FtpLogin(ProtocolLogin):
+    """A Login by FTP. It adds the fields of FtpTransport (credentials/ftp_logins.py)."""
+
+    is_tls: bool = False
+    fingerprint: str = ""
+    common_name: str = ""
 
 
 @command(21, FIRST)

@@ -26,6 +26,8 @@ from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.brute_force import BruteForceProtection
 from raftmft.core.identity.commands import (
     ClientLogin,
+    FtpLogin,
+    FtpTransport,
     Login,
     LoginRefused,
     Logout,
@@ -35,12 +37,13 @@ from raftmft.core.identity.commands import (
 )
 from raftmft.core.identity.credentials.bans import Bans, covers, parse_host
 from raftmft.core.identity.credentials.commands import BanAdd, TotpTry
+from raftmft.core.identity.credentials.ftp_logins import transport_problem
 from raftmft.core.identity.credentials.key_authorization import KeyAuthorization
 from raftmft.core.identity.credentials.totp import Totp
 from raftmft.core.identity.session_protocols import remember_ending
 from raftmft.core.options import SESSIONS_KEY, Options
 from raftmft.core.outcome import Code
-from raftmft.core.protocols import HTTPS, NOT_ALLOWED, PROTOCOLS, SFTP
+from raftmft.core.protocols import HTTPS, NOT_ALLOWED, SESSION_PROTOCOLS, SFTP, level_of_protocols
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
@@ -92,7 +95,7 @@ class Sessions:
         self.handlers: Handlers = {
             TotpTry: self.attempt, Login: self.login, LoginRefused: self.login_refused, Logout: self.logout,
             ClientLogin: self.login, ProtocolLogin: self.login, SessionKill: self.kill, BanAdd: self.ban,
-            ProtocolLoginRefused: self.login_refused}
+            ProtocolLoginRefused: self.login_refused, FtpLogin: self.login}
         self.on_end: Callable[[int], None] = lambda session: None
         """Called with the id of a session that is about to end, from feature level 11 on."""
         self.source_checks: dict[str, Callable[[int, str], str | None]] = {}
@@ -198,7 +201,8 @@ class Sessions:
         state = self._state
         uid, read_only = self._admitted(command)
         protocol = command.protocol if isinstance(command, ProtocolLogin) else SFTP
-        if protocol not in PROTOCOLS or not self._profiles.allows_protocol(command.user, protocol):
+        is_known = protocol in SESSION_PROTOCOLS and level_of_protocols(protocol) <= self._profiles.catalog.level
+        if not is_known or not self._profiles.allows_protocol(command.user, protocol):
             raise Refuse(Code.PERMISSION, NOT_ALLOWED)
         address, method = clipped(command.address), clipped(command.method, 64)
         description = method
@@ -212,6 +216,12 @@ class Sessions:
         is_visitor = source.startswith(LINK_SOURCE)
         if self._profiles.catalog.level >= ELEVENTH and is_visitor != method.startswith(VISITOR_METHOD):
             raise Refuse(Code.INVALID, "the method and the source of the login disagree")
+        if isinstance(command, FtpLogin):
+            transport = FtpTransport(command.is_tls, command.fingerprint, command.common_name)
+            if problem := transport_problem(self._options, self._profiles.of(command.user), command.user,
+                                            command.address, transport):
+                raise Refuse(Code.PERMISSION, problem)
+            description = clipped(f"{method} {command.fingerprint}".rstrip())
         if command.key is not None:
             decision = self.proofs.judge(uid, command.user, command.key, command.address)
             if decision.problem:

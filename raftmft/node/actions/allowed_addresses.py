@@ -144,10 +144,11 @@ async def _addresses(host: str) -> list[str]:
 
 async def _own(machine: Machine, settings: Settings, port: int) -> list[str]:
     own: list[str] = []
-    if port in (settings.sftp_port, settings.peer_port, settings.admin_port, settings.https_port):
+    if port in settings.tcp_ports.values():
         own += [ip.ip if isinstance(ip.ip, str) else ip.ip[0] for card in ifaddr.get_adapters() for ip in card.ips]
     for member in machine.members.list():
-        # The member list has no admin and HTTPS ports, so those of this host stand in for them.
-        if port in (member.sftp_port, member.peer_port, settings.admin_port, settings.https_port):
+        # The member list has no admin, HTTPS and FTP ports, so those of this host stand in for them.
+        if port in (member.sftp_port, member.peer_port, settings.admin_port, settings.https_port, settings.ftp_port,
+                    settings.ftp_implicit_port):
             own += await _addresses(member.host)
     return own

@@ -7,12 +7,13 @@ from typing import Any
 
 from raftmft.core import commands as c
 from raftmft.core.features import not_yet
-from raftmft.core.options import MAX_VALUE_CHARS, OPTIONS
+from raftmft.core.options import FTP_CAS_KEY, MAX_CERTIFICATES_CHARS, OPTIONS
 from raftmft.core.outcome import Code
 from raftmft.node.admin.api import V1, Call, Operation
 from raftmft.node.admin.fields import Field
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
+from raftmft.node.resources.client_cas import check_client_cas
 from raftmft.node.resources.options import respelt
 from raftmft.node.state import ReplicatedState
 
@@ -29,7 +30,7 @@ class ConfigApi:
         """Returns the operations."""
         key = (Field("key", "text", "the option's key, like login.limit_s"),)
         value = Field("value", "text", "the new value as a string; an empty string restores the default",
-                      required=True, most=MAX_VALUE_CHARS)
+                      required=True, most=MAX_CERTIFICATES_CHARS)
         return [
             Operation("GET", f"{V1}/config", "List the cluster-wide options with their values and defaults", self._list,
                       {"options": [OPTION]}),
@@ -52,6 +53,12 @@ class ConfigApi:
 
     async def _set(self, call: Call) -> Any:
         key, level = call.path["key"], self._state.machine.settings.level
-        if key in OPTIONS and OPTIONS[key].level > level:
-            raise Rejected(Code.CONFLICT, not_yet(OPTIONS[key].level, level))
-        return await self._epoch.value(c.ConfigSet(key, respelt(key, call.body["value"]), call.actor))
+        text = respelt(key, call.body["value"])
+        if key in OPTIONS and (needed := OPTIONS[key].level_of(text)) > level:
+            raise Rejected(Code.CONFLICT, not_yet(needed, level))
+        if key == FTP_CAS_KEY:
+            try:
+                check_client_cas(text)
+            except ValueError as error:
+                raise Rejected(Code.INVALID, f"{key}: {error}") from None
+        return await self._epoch.value(c.ConfigSet(key, text, call.actor))

@@ -45,8 +45,8 @@ def _plan_options(plan: Plan) -> None:
         is_unchanged = text in (stored.get(key, ""), plan.stored.inherited_options.get(key))
         if is_unchanged or (plan.only_new and key in stored):
             continue
-        if OPTIONS[key].level > plan.stored.level:
-            raise ValueError(f"option {key}: {not_yet(OPTIONS[key].level, plan.stored.level)}")
+        if (needed := OPTIONS[key].level_of(text)) > plan.stored.level:
+            raise ValueError(f"option {key}: {not_yet(needed, plan.stored.level)}")
         plan.add(Phase.LAST_OPTIONS if key == ALGORITHMS_KEY else Phase.OPTIONS,
                  Change("set", OPTION, key, {"value": text}))
         plan.describe("change", OPTION, key, [f"from {stored.get(key, 'its default')} to {text or 'its default'}"])

@@ -29,6 +29,9 @@ def check_host(settings: Settings, data_dir: DataDir) -> None:
                                        ("peer-port", settings.listen, settings.peer_port, socket.SOCK_STREAM),
                                        ("admin-port", settings.admin_listen, settings.admin_port, socket.SOCK_STREAM),
                                        ("https-port", settings.listen, settings.https_port, socket.SOCK_STREAM),
+                                       ("ftp-port", settings.listen, settings.ftp_port, socket.SOCK_STREAM),
+                                       ("ftp-implicit-port", settings.listen, settings.ftp_implicit_port,
+                                        socket.SOCK_STREAM),
                                        ("gossip-port", settings.listen, settings.gossip_port, socket.SOCK_DGRAM)):
             if not port:
                 continue

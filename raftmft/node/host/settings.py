@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Literal
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.errors import ConfigError
 from raftmft.node.resources.common.spelling import flag_of
+from raftmft.text import passive
 from raftmft.text.addresses import is_web_address
 from raftmft.text.encodings import text_of_bytes
 
@@ -57,6 +58,13 @@ def _full_paths(value: Any) -> tuple[str, ...]:
     return tuple(value)
 
 
+def _advertised(value: Any) -> Any:
+    text = ", ".join(value) if type(value) is list and all(type(item) is str for item in value) else value
+    if isinstance(text, str):
+        passive.advertised_of(text)
+    return text
+
+
 @dataclass(frozen=True, slots=True)
 class Settings:
     """The contents of raftmft.toml. Each field's metadata has a `description`, in Markdown, for the manual."""
@@ -65,7 +73,7 @@ class Settings:
     advertise: str = _setting(
         "The IP address or DNS name at which the other members reach this host.", min_length=1)
     listen: str = _setting(
-        "The local address to which the SFTP, HTTPS, peer and gossip ports are bound. If the key is absent, it is "
+        "The local address to which the ports for clients and members are bound. If the key is absent, it is "
         "`127.0.0.1`. Unless `--listen` is given, `raftmft init` and `raftmft join` write `0.0.0.0`, or `::` if "
         "`advertise` is an IPv6 address.", "127.0.0.1")
     sftp_port: int = _integer("The TCP port for SFTP and scp clients.", 2222, 1, MAX_PORT)
@@ -114,7 +122,7 @@ class Settings:
         "The URL of an OpenTelemetry collector (OTLP over HTTP), for example `http://127.0.0.1:4318`. It requires the "
         "`traces` extra. If empty, tracing is off.", "", is_web_address, 'a URL like "http://127.0.0.1:4318"')
     stop_notice_s: int = _integer(
-        "How many seconds a stopping node keeps its SFTP and HTTPS ports open while `/servingz` already fails, so "
+        "How many seconds a stopping node keeps its ports for clients open while `/servingz` already fails, so "
         "that load balancers can notice the stop. `drain_timeout_s` starts afterwards.", 0, 0, 600)
     commands: tuple[str, ...] = _setting(
         "The absolute paths of the programs that rules may run on this host. A path that ends with `/` allows every "
@@ -126,12 +134,40 @@ class Settings:
         "The TCP port for the web client, links and the file API. With 0, this host does not serve HTTPS.",
         0, 0, MAX_PORT)
     https_certificate: str = _setting(
-        "A PEM or DER file with your own TLS certificate for the HTTPS port, and its intermediate certificates. A "
+        "A PEM or DER file with your own TLS certificate for HTTPS and FTPS, and its intermediate certificates. A "
         "relative path starts at the data directory. Changes to the file take effect within 5 seconds. If empty, the "
         "cluster issues the certificate.", "")
     https_key: str = _setting(
         "A PEM or DER file with the private key of `https_certificate`. A relative path starts at the data directory. "
         "If empty, the key is read from the certificate file.", "")
+    ftp_port: int = _integer(
+        "The TCP port for FTPS with explicit TLS (`AUTH TLS`), usually 21. With 0, it is off.", 0, 0, MAX_PORT)
+    ftp_implicit_port: int = _integer(
+        "The TCP port for FTPS with implicit TLS, usually 990. With 0, it is off.", 0, 0, MAX_PORT)
+    ftp_passive_ports: str = _parsed(
+        "The range of TCP ports for FTP's data connections. Clients must be able to reach all of them. Nodes behind "
+        "the same public address need separate ranges.",
+        lambda text: passive.port_range_text(passive.port_range_of(text)), passive.DEFAULT_PORTS)
+    ftp_advertise: str = _setting(
+        "The IPv4 address or DNS name that the reply to `PASV` gives to clients. It may be a list with an entry for "
+        "each client network, like `203.0.113.7, 10.0.0.0/8=auto`. If empty, and for `auto`, it is the address that "
+        "the client has dialed.", "", read=_advertised)
+
+    @property
+    def has_ftp(self) -> bool:
+        """Whether an FTP port is configured."""
+        return bool(self.ftp_port or self.ftp_implicit_port)
+
+    @property
+    def tcp_ports(self) -> dict[str, int]:
+        """The configured TCP ports by their keys, without the passive range."""
+        keys = ("sftp_port", "peer_port", "admin_port", "https_port", "ftp_port", "ftp_implicit_port")
+        return {key: getattr(self, key) for key in keys if getattr(self, key)}
+
+    @property
+    def passive_ports(self) -> range:
+        """The ports for FTP's data connections."""
+        return passive.port_range_of(self.ftp_passive_ports)
 
     @property
     def worker_count(self) -> int:
@@ -145,7 +181,8 @@ class Settings:
 
 
 _LATER = ("zone", "heal", "admin_url", "admin_certificate", "admin_key", "traces_endpoint", "stop_notice_s",
-          "commands", "command_user", "https_port", "https_certificate", "https_key")
+          "commands", "command_user", "https_port", "https_certificate", "https_key", "ftp_port", "ftp_implicit_port",
+          "ftp_passive_ports", "ftp_advertise")
 """These keys are omitted from the file while they have their defaults, because the first release rejects unknown keys.
 """
 
@@ -182,10 +219,12 @@ def _check_together(settings: Settings) -> None:
     if settings.https_key and not settings.https_certificate:
         raise ValueError('https_key is set without a certificate; add https_certificate = "..."')
     taken: dict[int, str] = {}
-    for key in ("sftp_port", "peer_port", "admin_port", "https_port"):  # the gossip port is UDP and may equal another
-        port = getattr(settings, key)
+    for key, port in settings.tcp_ports.items():  # the gossip port is UDP and may equal another
         if port in taken:
             raise ValueError(f"{key} and {taken[port]} are both {port}; choose different ports")
+        if settings.has_ftp and port in settings.passive_ports:
+            raise ValueError(f"{key} {port} is within ftp_passive_ports {settings.ftp_passive_ports}; choose a range "
+                             "that contains no other port")
         taken[port] = key
 
 

@@ -26,10 +26,13 @@ class Listeners:
     admin: socket.socket
     admin_unix: socket.socket
     https: socket.socket | None = None
+    ftp: socket.socket | None = None
+    ftp_implicit: socket.socket | None = None
 
     def close(self) -> None:
         """Closes all sockets. It may be called more than once."""
-        for listener in filter(None, (self.sftp, self.peer, self.admin, self.admin_unix, self.https)):
+        for listener in filter(None, (self.sftp, self.peer, self.admin, self.admin_unix, self.https, self.ftp,
+                                      self.ftp_implicit)):
             listener.close()
 
 
@@ -43,11 +46,12 @@ def open_listeners(settings: Settings, data_dir: DataDir) -> Listeners:
                               f"another port in {data_dir.path}/raftmft.toml, or "
                               f"{privilege_advice(error, port) or 'stop the program that uses it'}") from None
 
-    https = tcp("https_port", settings.listen, settings.https_port) if settings.https_port else None
+    optional = [tcp(key, settings.listen, settings.tcp_ports[key]) if key in settings.tcp_ports else None
+                for key in ("https_port", "ftp_port", "ftp_implicit_port")]
     return Listeners(tcp("sftp_port", settings.listen, settings.sftp_port),
                      tcp("peer_port", settings.listen, settings.peer_port),
                      tcp("admin_port", settings.admin_listen, settings.admin_port),
-                     listen_unix(data_dir.admin_socket), https)
+                     listen_unix(data_dir.admin_socket), *optional)
 
 
 def privilege_advice(error: OSError, port: int) -> str:

@@ -10,7 +10,7 @@ The steps are bounded, run in this order, and all count toward the client's time
 
 If this node has no quorum or no valid boot epoch, the connection is relayed to a member that has both. If there is none
 within PATIENCE_S, it is refused before authentication with SSH_MSG_DISCONNECT, SERVICE_NOT_AVAILABLE (docs/contract.md,
-promise 7). https_listener.py adapts these steps to the HTTPS port.
+promise 7). https_listener.py and ftp_listener.py adapt these steps to their ports.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from raftmft.node.listener.throttle import AddressRates, drop_chance
 from raftmft.node.workers.workers import Worker, Workers
 from raftmft.store import descriptors
 from raftmft.wire.frames import FrameError
-from raftmft.wire.proxy_header import MAX_BYTES, HeaderReader
+from raftmft.wire.proxy_header import MAX_BYTES, HeaderReader, ProxyHeader
 from raftmft.wire.refusal import NO_QUORUM, refusal
 
 log = logging.getLogger(__name__)
@@ -101,6 +101,7 @@ class ClientListener:
         self._delayed = self._deciding = self._lingering = 0
         self.origins = Origins(workers)
         self._connections: dict[trio.CancelScope, Address | None] = {}
+        self._headers: dict[socket.socket, ProxyHeader] = {}
         self._logs = {what: LimitedLog(log, logging.INFO if what == "banned" else logging.WARNING)
                       for what in _CLOSE_MESSAGES}
         self._unaccepted, self._untaken = LimitedLog(log), LimitedLog(log)
@@ -205,6 +206,7 @@ class ClientListener:
                 self._record_close("slow", client)
         finally:
             self._connections.pop(scope, None)
+            self._headers.pop(connection, None)
             connection.close()
             slots.release()
 
@@ -248,7 +250,8 @@ class ClientListener:
             return peer
         try:
             with trio.fail_after(PROXY_LIMIT_S):
-                return await _read_proxy_header(connection) or peer
+                header = self._headers[connection] = await read_proxy_header(connection)
+                return header.client or peer
         except trio.TooSlowError:
             self._record_close("proxy", format_address(peer), f"timed out after {PROXY_LIMIT_S:g} s")
         except (FrameError, OSError) as error:
@@ -292,7 +295,7 @@ class ClientListener:
         if chance == 0 or self._draw() >= chance:
             return True
         found = early_drop.longest(self._workers.live.values(), self._rules.limit_s(), trio.current_time(),
-                                   self.PROTOCOL)
+                                   self._half_open_of)
         if found is None:
             return False
         worker, number = found
@@ -398,8 +401,8 @@ def format_address(address: tuple[str, int]) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
-async def _read_proxy_header(connection: socket.socket) -> tuple[str, int] | None:
-    """Consumes exactly the header. Returns the client's address, or None for the load balancer's own connection."""
+async def read_proxy_header(connection: socket.socket) -> ProxyHeader:
+    """Consumes exactly the header from a non-blocking socket. Raises FrameError or OSError."""
     reader = HeaderReader()
     while reader.header is None:
         try:
@@ -413,7 +416,7 @@ async def _read_proxy_header(connection: socket.socket) -> tuple[str, int] | Non
         # the next peek waits for more data.
         connection.recv(reader.feed(seen))
         await trio.lowlevel.checkpoint()
-    return reader.header.client
+    return reader.header
 
 
 def _refuse_without_waiting(connection: socket.socket, reason: bytes) -> None:

@@ -9,22 +9,22 @@ needs `full` new connections in every FRESH_S, from as many addresses.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
-from raftmft.core.protocols import SFTP
 from raftmft.node.workers.workers import Worker
 
 FRESH_S = 1.0
 
 
-def longest(workers: Iterable[Worker], limit_s: float, now_s: float, protocol: str = SFTP) -> tuple[Worker, int] | None:
+def longest(workers: Iterable[Worker], limit_s: float, now_s: float,
+            half_open_of: Callable[[Worker], dict[int, tuple[str, float]]]) -> tuple[Worker, int] | None:
     """Returns the worker and number of the connection to drop, or None if all connections are too young.
 
-    `limit_s` is the time that each connection initially had to log in.
+    `limit_s` is the time that each connection initially had to log in. `half_open_of` returns a worker's connections
+    on the port in question.
     """
     waiting = [(address.rpartition(":")[0], deadline, number, worker) for worker in workers
-               for number, (address, deadline) in (
-                   worker.half_open if protocol == SFTP else worker.https_half_open).items()]
+               for number, (address, deadline) in half_open_of(worker).items()]
     counts = Counter(host for host, _, _, _ in waiting)
     late = [(-counts[host], deadline, number, worker) for host, deadline, number, worker in waiting
             if deadline - limit_s <= now_s - FRESH_S]

@@ -1,4 +1,4 @@
-"""The ports for clients, SFTP and HTTPS, as one component: their listeners, relaying, and the HTTPS certificate."""
+"""The ports for clients, SFTP, HTTPS and FTPS, as one component: their listeners, relaying, and the certificate."""
 
 from __future__ import annotations
 
@@ -12,19 +12,23 @@ import trio
 
 from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.relay import PrefaceGuard, relay
+from raftmft.coordination.routing import SERVING
 from raftmft.core.commands import ConfigSet
+from raftmft.core.features import TWELFTH
 from raftmft.core.identity.commands import Arrange, PlanStep
 from raftmft.core.identity.credentials.bans import Network
-from raftmft.core.options import PUBLIC_URL_KEY
+from raftmft.core.options import FTP_ADDRESS_KEY, PUBLIC_URL_KEY
 from raftmft.core.protocols import HTTPS, SFTP
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.epoch import Epoch
+from raftmft.node.ftp.config import ftp_config
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
 from raftmft.node.host.sockets import Listeners
 from raftmft.node.keys.clusterkeys import ClusterKeys
 from raftmft.node.listener.client_listener import ClientListener
+from raftmft.node.listener.ftp_listener import FtpListener, Unavailable
 from raftmft.node.listener.https_certificate import Certificate, CertificateSource
 from raftmft.node.listener.https_listener import HttpsListener
 from raftmft.node.listener.policy import ReplicatedPolicy
@@ -34,9 +38,10 @@ from raftmft.node.members.view import ClusterView
 from raftmft.node.state import ReplicatedState
 from raftmft.node.workers.settings import WorkerSettings
 from raftmft.node.workers.workers import Workers
-from raftmft.text.addresses import https_url
+from raftmft.text.addresses import https_url, with_port
 from raftmft.wakeups import next_beat
 from raftmft.wire.preface import Preface
+from raftmft.wire.refusal import NO_QUORUM
 
 CHECK_FILES_S = 5.0
 CHECK_PERIOD_S = 3600.0
@@ -63,7 +68,7 @@ class Parts(Protocol):
 
 
 class ClientPorts:
-    """Serves both ports. `certificate` is the one that the workers use, or None if the HTTPS port has none."""
+    """Serves the ports. `certificate` is the one that the workers use for HTTPS and FTPS, or None if there is none."""
 
     def __init__(self, node: Parts) -> None:
         self._node = node
@@ -72,10 +77,17 @@ class ClientPorts:
                                    can_serve=lambda: node.epoch.is_valid)
         self.https = HttpsListener(node.me, node.workers, policy, self._choose_for_https, partial(self._relay, HTTPS),
                                    lambda: node.epoch.is_valid, self._is_last_resort)
+        self.ftp = {port: FtpListener(node.me, node.workers, policy, self.ftp_unavailable,
+                                      is_implicit=port is node.listeners.ftp_implicit)
+                    for port in (node.listeners.ftp, node.listeners.ftp_implicit) if port is not None}
+        self._listeners = [self.sftp, self.https, *self.ftp.values()]
+        if self.ftp:
+            node.worker_settings.ftp_config = partial(ftp_config, node.settings, node.state.machine.options,
+                                                      next(iter(self.ftp)).getsockname()[0])
         self.certificates = CertificateSource(node.settings, node.data_dir)
         self.certificate: Certificate | None = None
         self._names_changed = trio.Event()
-        if node.settings.https_port:
+        if node.settings.https_port or self.ftp:
             node.state.subscribe(lambda *_: self.check_names(), (Arrange, ConfigSet, PlanStep))
             node.state.on_installed(self.check_names)
             self.certificates.refresh(self._hosts(), self._authority_key())
@@ -85,8 +97,10 @@ class ClientPorts:
 
     @property
     def audience(self) -> int:
-        """The audience of the certificate (https_certificate.py), or 0 if this node has no valid one."""
-        return self.certificate.audience if self.certificate is not None and self.certificate.is_valid else 0
+        """The audience of the certificate (https_certificate.py), or 0 if this node cannot serve HTTPS."""
+        if self.certificate is None or not self._node.settings.https_port:
+            return 0
+        return self.certificate.audience if self.certificate.is_valid else 0
 
     @property
     def certificate_end_s(self) -> float:
@@ -108,6 +122,19 @@ class ClientPorts:
         """Returns the PEM certificate of the CA that issues the cluster's HTTPS certificate. Raises RaftmftError."""
         return self.certificates.authority(self._node.keys.authority_key()).certificate
 
+    def ftp_unavailable(self) -> Unavailable | None:
+        """Returns why this node does not begin FTP sessions now, or None. During a stop notice, it still does."""
+        node, mine = self._node, self._node.roster.mine()
+        if mine is not None and mine.mode not in SERVING:
+            return Unavailable(f"this node is {'a ' * (mine.mode == WITNESS)}{mine.mode}; connect to another one")
+        if not node.view.has_quorum() or not node.epoch.is_valid:
+            return Unavailable(NO_QUORUM, is_brief=True)
+        if mine is None or not mine.joined or not node.workers.live or self.certificate is None:
+            return Unavailable("this node is starting; try again in a moment", is_brief=True)
+        if node.state.machine.settings.level < TWELFTH:
+            return Unavailable("FTPS begins to work when all members of the cluster are upgraded", is_brief=True)
+        return None
+
     def check_names(self) -> None:
         """Reissues the cluster's certificate if the members' hosts or the public URL have changed."""
         self._names_changed.set()
@@ -120,18 +147,21 @@ class ClientPorts:
             if listeners.https is not None:
                 nursery.start_soon(self.https.run, trio.socket.from_stdlib_socket(listeners.https))
                 nursery.start_soon(self.https.watch_targets, self._is_dead)
+            for port, listener in self.ftp.items():
+                nursery.start_soon(listener.run, trio.socket.from_stdlib_socket(port))
+            if listeners.https is not None or self.ftp:
                 nursery.start_soon(self._renew)
 
     async def close(self) -> None:
-        """Closes both ports without resetting any connection."""
+        """Closes the ports without resetting any connection."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self.sftp.close)
-            nursery.start_soon(self.https.close)
+            for listener in self._listeners:
+                nursery.start_soon(listener.close)
 
     async def emptied(self) -> None:
-        """Waits until neither listener handles or relays a connection."""
-        await self.sftp.emptied()
-        await self.https.emptied()
+        """Waits until no listener handles or relays a connection."""
+        for listener in self._listeners:
+            await listener.emptied()
 
     def lasting_relays(self) -> int:
         """Returns the number of connections that have been relayed to other members for some time."""
@@ -139,8 +169,8 @@ class ClientPorts:
 
     def cut(self, network: Network) -> None:
         """Closes the connections from a newly banned network that the listeners are handling or relaying."""
-        self.sftp.cut(network)
-        self.https.cut(network)
+        for listener in self._listeners:
+            listener.cut(network)
 
     async def arrived(self, connection: socket.socket, preface: Preface) -> None:
         """Takes ownership of a connection that another member has relayed to this node."""
@@ -197,7 +227,9 @@ class ClientPorts:
     def _hosts(self) -> list[str]:
         node = self._node
         public = urlsplit(self.public_url).hostname
-        return [node.settings.advertise, *(member.host for member in node.view.members()), *filter(None, [public])]
+        for_ftp = [with_port(address, 0)[0] for address in node.state.machine.options.get(FTP_ADDRESS_KEY)]
+        return [node.settings.advertise, *(member.host for member in node.view.members()), *filter(None, [public]),
+                *for_ftp]
 
     def _authority_key(self) -> bytes | None:
         try:

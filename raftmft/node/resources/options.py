@@ -8,14 +8,25 @@ from typing import Annotated, Any
 
 from pydantic import Field, PlainValidator, WithJsonSchema, create_model
 
-from raftmft.core.options import ENCRYPTION_KEY, OFF, ON, OPTIONS, Option
+from raftmft.core.options import (
+    ENCRYPTION_KEY,
+    FTP_ACTIVE_KEY,
+    FTP_CAS_KEY,
+    FTP_CERTIFICATES_KEY,
+    FTP_REUSE_KEY,
+    OFF,
+    ON,
+    OPTIONS,
+    Option,
+)
+from raftmft.node.resources.client_cas import check_client_cas
 from raftmft.node.resources.common import spelling, values
 from raftmft.node.resources.common.model import Fields, Resource
 from raftmft.text.addresses import networks_text
 from raftmft.text.amounts import duration_of
 from raftmft.text.display import clipped
 
-_SWITCHES = (ENCRYPTION_KEY,)
+_SWITCHES = (ENCRYPTION_KEY, FTP_ACTIVE_KEY, FTP_CERTIFICATES_KEY, FTP_REUSE_KEY)
 _VALUE = {"anyOf": [values.SCALAR, values.SCALARS, {"type": "null"}]}
 
 
@@ -34,6 +45,8 @@ def respelt(key: str, text: str) -> str:
 def _canonical(option: Option, value: Any) -> str:
     """Returns "" for the default."""
     text = ",".join(map(str, value)) if isinstance(value, list) else "" if value is None else str(value)
+    if option.key == FTP_CAS_KEY:
+        check_client_cas(text)
     try:
         return text and option.render(option.parse(respelt(option.key, text)))
     except ValueError:

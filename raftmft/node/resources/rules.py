@@ -15,7 +15,7 @@ from cronsim import CronSim, CronSimError
 from pydantic import AfterValidator, Field
 
 from raftmft.core.identity.credentials.saslprep import composed
-from raftmft.core.protocols import ALL
+from raftmft.core.protocols import ALL, SESSION_PROTOCOLS
 from raftmft.core.rules.triggers import BACKUP_FAILED, FILE_LATE, FILE_MISSED, INSPECT, SCHEDULE, TRIGGERS, WITH_FILE
 from raftmft.node.actions.base import Invalid, Kind, check_template
 from raftmft.node.actions.inspectors import INSPECTORS
@@ -46,7 +46,7 @@ def _schedule(text: str) -> str:
 
 def _protocols(text: str) -> str:
     """A rule matches every protocol unless it lists some."""
-    protocols = spelling.or_no_limit(spelling.protocols_of, "")(text)
+    protocols = spelling.or_no_limit(lambda names: spelling.protocols_of(names, SESSION_PROTOCOLS), "")(text)
     return "" if protocols == ALL else protocols
 
 

@@ -18,6 +18,7 @@ from raftmft.node.resources.common.form import ADVANCED, HIDDEN, Form, picker
 from raftmft.node.resources.common.model import Fields, Resource
 from raftmft.node.resources.common.references import Reference, in_field
 from raftmft.node.resources.common.values import Count, Flag, Line, Names, Size, Text
+from raftmft.text.certificate_lists import fingerprints_of
 
 _Path = Annotated[Text, AfterValidator(lambda text: text and spelling.tidy_path(text))]
 
@@ -112,6 +113,8 @@ _TYPES: dict[str, Any] = {
     "hours": Annotated[values.Hours, ADVANCED],
     "protocols": values.Protocols,
     "links": values.LinkKinds,
+    "ftp_certificates": Annotated[Text, values.limit_text(fingerprints_of), Form(emptied="none"), ADVANCED],
+    "ftp_certificate_required": Annotated[Flag, Form(otherwise="--ftp-certificate-optional"), ADVANCED],
     "grants": Annotated[list[Grant], HIDDEN],  # each grant has a form of its own
 }
 

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple, Protocol
 
 from raftmft.cluster.certificates import SealBroken
 from raftmft.core.features import ELEVENTH, NINTH, SIXTH, TENTH, not_yet
+from raftmft.core.protocols import level_of_protocols
 from raftmft.core.rules.triggers import BACKUP_FAILED, FILE_LATE, FILE_MISSED, LINK_USED, SCHEDULE, UPLOAD_FAILED
 from raftmft.errors import RaftmftError
 from raftmft.node.actions.base import Invalid, Kind
@@ -89,8 +90,8 @@ async def assembled(before: Spec, fields: Spec, wanted: Sequence[Wanted] | None,
     for trigger, needed in _LEVEL_OF_TRIGGER.items():
         if level < needed and trigger in spec["on"]:
             raise ValueError(f"the trigger {trigger}: {not_yet(needed, level)}")
-    if level < ELEVENTH and spec["protocols"]:
-        raise ValueError(f"the condition protocols: {not_yet(ELEVENTH, level)}")
+    if spec["protocols"] and level < (needed := max(ELEVENTH, level_of_protocols(spec["protocols"]))):
+        raise ValueError(f"the condition protocols: {not_yet(needed, level)}")
     check_rule(spec, actions)
     if not spec["protocols"]:  # so that a rule without it is stored as by earlier versions, and is not seen as changed
         del spec["protocols"]

@@ -123,6 +123,7 @@ class Dispatch:
     def _connection_end(self, worker: Worker, ended: ConnectionEnded) -> None:
         worker.half_open.pop(ended.connection, None)
         worker.https_half_open.pop(ended.connection, None)
+        worker.ftp_half_open.pop(ended.connection, None)
 
     @handles
     async def _password(self, worker: Worker, request: LogInByPassword) -> LoggedIn:

@@ -8,6 +8,7 @@ from contextlib import suppress
 import trio
 
 from raftmft.core.identity.commands import Guessed
+from raftmft.core.identity.credentials.ftp_logins import FOREIGN_CERTIFICATE, NO_CERTIFICATE, NO_TLS
 from raftmft.core.identity.credentials.totp import NO_TRIES_LEFT
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
@@ -23,7 +24,7 @@ UNCHECKED_CODE = frozenset({NO_SECOND_FACTOR, MALFORMED_CODE, NO_TRIES_LEFT})
 WRONG_SECRET = "unknown credential: "
 """The prefix of the reason for a guessed API key or other token."""
 WRONG = frozenset({"unknown user", "disabled", "wrong password", "wrong one-time code", "no key of this user",
-                   *UNCHECKED_CODE})
+                   *UNCHECKED_CODE, NO_CERTIFICATE, FOREIGN_CERTIFICATE, NO_TLS})
 """The refusals that count as failed logins. A client that authenticates and then hits a limit is not counted."""
 BY_DIRECTORY = "directory: "
 """The prefix of the reasons for which an LDAP directory refuses a user regardless of credentials. These count too."""

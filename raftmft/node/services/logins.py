@@ -1,4 +1,4 @@
-"""Authenticates SFTP users. This module checks passwords (argon2id, in up to two threads); workers verify signatures.
+"""Authenticates users. This module checks passwords (argon2id, in up to two threads); workers verify signatures.
 
 Credentials are checked against the local state after a read barrier, so that a new user can log in on any node
 immediately. The Login command carries the credential number that was checked, and is rejected if that has changed
@@ -18,7 +18,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 import trio
 from argon2 import PasswordHasher, Type
@@ -75,6 +75,18 @@ NEWCOMER = -1
 OTHERS = ("(others)", "(others)", "too many to list")
 
 
+class OtherProtocol(NamedTuple):
+    """A protocol whose password login works like that of SSH.
+
+    `objection` is called with a user whose password is correct. It returns why the login must be treated like one with
+    a wrong password, or "". `command` turns the login into the command that is committed in its place.
+    """
+
+    name: str
+    objection: Callable[[str], str]
+    command: Callable[[Login], Command]
+
+
 class Logins:
     """Verifies passwords, commits logins, and records refusals: one record per second for each address, user and
     reason.
@@ -112,20 +124,25 @@ class Logins:
         return apart if apart != user and self._state.machine.users.get(apart) is not None else user
 
     async def password(self, user: str, password: str, address: str, new: str | None = None,
-                       client: str = "") -> dict[str, Any]:
+                       client: str = "", other: OtherProtocol | None = None) -> dict[str, Any]:
         """Checks a password and commits the login. Otherwise records the refusal and raises Rejected.
 
         A user who needs a one-time code appends it to the password, for clients that cannot prompt for it.
         """
+        protocol, command = (SFTP, None) if other is None else (other.name, other.command)
         for _ in range(CREDENTIAL_ATTEMPTS):
             await self._epoch.barrier()
             user = self.directories.account(user)
             code = password[-DIGITS:] if self.codes.is_needed(user) else None
-            credential = await self._proven(user, password if code is None else password[:-DIGITS], address)
+            credential = await self._proven(user, password if code is None else password[:-DIGITS], address, protocol)
+            if credential and other is not None and (reason := other.objection(user)):
+                self.refused(user, address, reason, protocol)
+                credential = 0
             if not credential and self.codes.is_used:
                 code = password[-DIGITS:]  # behave as if this user needed a code
             try:
-                return await self.login(user, address, "password", credential, code=code, new=new, client=client)
+                return await self.login(user, address, "password", credential, code=code, new=new, client=client,
+                                        sign_in=command, protocol=protocol)
             except Rejected as refusal:
                 if refusal.code != Code.STALE_CREDENTIAL:
                     raise
@@ -160,7 +177,7 @@ class Logins:
         self._waiting[host] += 1
         try:
             hashing = partial(trio.to_thread.run_sync, verify, stored, password, limiter=self._threads)
-            right = await (hashing() if protocol == SFTP
+            right = await (hashing() if protocol != HTTPS
                            else self._recent.result((user, host, stored, password), hashing))
         finally:
             self._waiting[host] -= 1
@@ -229,17 +246,19 @@ class Logins:
 
     async def login(self, user: str, address: str, method: str, credential: int, key: bytes | None = None,
                     code: str | None = None, new: str | None = None, client: str = "",
-                    sign_in: Callable[[Login], Command] | None = None) -> dict[str, Any]:
+                    sign_in: Callable[[Login], Command] | None = None, protocol: str = "") -> dict[str, Any]:
         """Commits a login that was verified against `credential`.
 
         `key` is the verified key, if any, and `code` is the one-time code, if one is needed. `new` is the password that
         the user has chosen after a MUST_CHANGE refusal. Credential 0 stands for wrong credentials whose refusal is
         already recorded. It raises Rejected after the same time as a wrong code. `client` is the client's software.
 
-        For the web client, `sign_in` turns the login into the command that is committed in its place.
+        `sign_in` turns the login into the command that is committed in its place. Unless `protocol` names another,
+        that is a sign-in by HTTPS.
         """
         step, user = 0, self.directories.account(user)
-        protocol, is_password = SFTP if sign_in is None else HTTPS, key is None and method != OIDC
+        protocol = protocol or (SFTP if sign_in is None else HTTPS)
+        is_password = key is None and method != OIDC
         try:
             if credential and self.directories.is_responsible_for(user):
                 credential = await self._still_vouched(user, address, credential, key)

@@ -12,6 +12,7 @@ from raftmft.core.identity.access.fields import TERMS, Change, Fields, encode, n
 from raftmft.core.identity.commands import Arrange, Stage
 from raftmft.core.identity.staging import PART_BYTES
 from raftmft.core.outcome import Code
+from raftmft.core.protocols import level_of_protocols
 from raftmft.errors import NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
@@ -54,6 +55,8 @@ def for_level(change: Change, level: int) -> Change:
 def _for_older_members(fields: Fields, level: int) -> Fields:
     if level < SEVENTH and needs_level_7(fields):
         raise Rejected(Code.CONFLICT, not_yet(SEVENTH, level))
+    if isinstance(protocols := fields.get("protocols"), str) and (needed := level_of_protocols(protocols)) > level:
+        raise Rejected(Code.CONFLICT, not_yet(needed, level))
     known: Fields = {}
     for name, value in fields.items():
         term = TERMS.get(name)

@@ -98,7 +98,8 @@ class Evictions:
         for network in networks:
             self._cut(network)
         for worker in list(self._workers.live.values()):
-            numbers = [number for number, (address, _) in (worker.half_open | worker.https_half_open).items()
+            half_open = worker.half_open | worker.https_half_open | worker.ftp_half_open
+            numbers = [number for number, (address, _) in half_open.items()
                        if any(covers(network, parse_host(address)) for network in networks)]
             if numbers:
                 await worker.kill_half_open(numbers, "address banned")

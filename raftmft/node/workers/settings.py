@@ -22,6 +22,7 @@ from raftmft.logs.lines import fields
 from raftmft.node.state import ReplicatedState
 from raftmft.node.workers.workers import Worker, Workers
 from raftmft.wire.worker.control import Settings
+from raftmft.wire.worker.ftp import FtpConfig
 
 log = logging.getLogger(__name__)
 
@@ -42,6 +43,8 @@ class WorkerSettings:
         self._state, self._private, self._content_keys, self._workers = state, private, content_keys, workers
         self._settings: Settings | None = None
         self._https_certificate = b""
+        self.ftp_config: Callable[[], FtpConfig | None] = lambda: None
+        """Returns the FTP settings. It is set before the first worker starts."""
         self._read = -1  # the version of _settings
         self._version = 0
         self._changed = trio.Event()
@@ -58,7 +61,7 @@ class WorkerSettings:
         return self._settings
 
     def set_https_certificate(self, chain_and_key: bytes) -> None:
-        """Replaces the certificate of the HTTPS port. `settled` waits until the workers use it."""
+        """Replaces the certificate for HTTPS and FTPS. `settled` waits until the workers use it."""
         self._https_certificate = chain_and_key
         self._change()
 
@@ -112,7 +115,7 @@ class WorkerSettings:
             next_host_keys=[key for line, key in private.items() if line in following],
             keepalive_s=machine.options.get(KEEPALIVE_KEY), content_keys=list(content_keys),
             encrypts=machine.options.get(ENCRYPTION_KEY) == ON, has_inline_uploads=machine.options.uploads_are_inline,
-            https_certificate=self._https_certificate)
+            https_certificate=self._https_certificate, ftp=self.ftp_config())
         self._read = self._version
 
     async def _send(self, worker: Worker, version: int, settings: Settings) -> None:

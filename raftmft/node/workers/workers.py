@@ -13,6 +13,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any
 
 import trio
@@ -53,7 +54,8 @@ class Worker:
 
     `sessions` maps the id of each session to its user. `half_open` maps the number of each connection that has not
     logged in yet to the client's address and the login deadline. `https_half_open` does the same for HTTPS connections
-    whose first request has not arrived. They are counted separately, so that they cannot crowd out SSH logins.
+    whose first request has not arrived, and `ftp_half_open` for FTP. They are counted separately, so that a flood on
+    one port cannot crowd out the logins on another.
     """
 
     def __init__(self, number: int, name: str, process: subprocess.Popen[bytes], link: Link,
@@ -64,6 +66,7 @@ class Worker:
         self.addresses: dict[int, str] = {}  # the client's address, by session id
         self.half_open: dict[int, tuple[str, float]] = {}
         self.https_half_open: dict[int, tuple[str, float]] = {}
+        self.ftp_half_open: dict[int, tuple[str, float]] = {}
         self._handed_over = 0
         self._has_served_https, self._extra_connections = False, 0
         self._handover_lock = trio.Lock()  # trio allows only one task at a time to wait on a socket
@@ -89,9 +92,18 @@ class Worker:
         return _count_current(self.https_half_open)
 
     @property
+    def ftp_waiting(self) -> int:
+        """The number of FTP connections that have not logged in yet."""
+        return _count_current(self.ftp_half_open)
+
+    @property
+    def _known_connections(self) -> int:
+        return len(self.sessions) + self.waiting + self.https_waiting + self.ftp_waiting
+
+    @property
     def load(self) -> int:
         """The number of sessions and of connections that have not logged in yet, plus busy HTTPS connections."""
-        return len(self.sessions) + self.waiting + self.https_waiting + self._extra_connections
+        return self._known_connections + self._extra_connections
 
     def note_busy(self, connections: int) -> None:
         """Records the number of busy connections in the worker's report.
@@ -99,19 +111,30 @@ class Worker:
         Many HTTPS connections may share one session, so those that exceed the sessions are added to the load.
         """
         if self._has_served_https:
-            self._extra_connections = max(0, connections - len(self.sessions) - self.waiting - self.https_waiting)
+            self._extra_connections = max(0, connections - self._known_connections)
 
     async def hand_over(self, connection: socket.socket, address: str, deadline: float, protocol: str = SFTP) -> None:
         """Passes an accepted connection to the worker, and closes this process's copy.
 
         The worker ends the connection if it has not logged in by `deadline`. Raises OSError if the worker is gone.
         """
+        self._has_served_https |= protocol != SFTP
+        await self._pass_connection(connection, address, deadline,
+                                    self.half_open if protocol == SFTP else self.https_half_open,
+                                    partial(handover.NewConnection, protocol=protocol))
+
+    async def hand_over_ftp(self, connection: socket.socket, address: str, deadline: float, *, is_implicit: bool,
+                            server_host: str, is_proxied: bool) -> None:
+        """Like `hand_over`, for an FTP control connection."""
+        await self._pass_connection(connection, address, deadline, self.ftp_half_open, partial(
+            handover.NewFtpConnection, is_implicit=is_implicit, server_host=server_host, is_proxied=is_proxied))
+
+    async def _pass_connection(self, connection: socket.socket, address: str, deadline: float,
+                               half_open: dict[int, tuple[str, float]],
+                               make_message: Callable[[str, int, float], handover.Handover]) -> None:
         self._handed_over += 1
         number = self._handed_over
-        limit_s = max(LEAST_LIMIT_S, deadline - trio.current_time())
-        message = handover.NewConnection(address, number, limit_s, protocol)
-        half_open = self.half_open if protocol == SFTP else self.https_half_open
-        self._has_served_https |= protocol != SFTP
+        message = make_message(address, number, max(LEAST_LIMIT_S, deadline - trio.current_time()))
         half_open[number] = (address, deadline)
         is_taken = False
         try:

@@ -13,16 +13,14 @@ from functools import partial
 
 from raftmft.logs.lines import fields
 from raftmft.logs.rate_limit import LimitedLog
-from raftmft.memory_file import memory_file
 from raftmft.protocols.host import Client, Host
 from raftmft.protocols.https.http import limits
 from raftmft.protocols.https.http.connection import Connection
 from raftmft.protocols.https.http.routing import Handler
 from raftmft.protocols.tls import TlsStream
+from raftmft.protocols.tls_contexts import base_context
 
 log = logging.getLogger(__name__)
-
-TLS_1_2_CIPHERS = "ECDHE+AESGCM:ECDHE+CHACHA20"
 
 
 class HttpsServer:
@@ -107,12 +105,7 @@ class HttpsServer:
 
 
 def server_context(certificate: bytes) -> ssl.SSLContext:
-    """Returns a context for a chain and key in PEM format. It accepts TLS 1.2, which many partners' programs need."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.minimum_version = ssl.TLSVersion.TLSv1_2
-    context.set_ciphers(TLS_1_2_CIPHERS)
-    context.options |= ssl.OP_NO_RENEGOTIATION
+    """Returns a context for a chain and key in PEM format."""
+    context = base_context(certificate)
     context.set_alpn_protocols(["http/1.1"])
-    with memory_file(certificate) as path:
-        context.load_cert_chain(path)
     return context

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from raftmft.wire.worker.ftp import FtpConfig
 from raftmft.wire.worker.message import Notification, Request, message
 
 
@@ -24,7 +25,9 @@ class Settings(Request[None]):
     encrypts: bool
     has_inline_uploads: bool = False
     https_certificate: bytes = field(default=b"", repr=False)
-    """The certificate chain and private key of the HTTPS port in PEM format, or b"" if this node has none."""
+    """The certificate chain and private key for HTTPS and FTPS in PEM format, or b"" if this node has none."""
+    ftp: FtpConfig | None = None
+    """None if this node has no FTP port."""
 
 
 @dataclass(slots=True)

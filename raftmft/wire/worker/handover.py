@@ -23,6 +23,18 @@ class NewConnection(Notification):
     protocol: str = SFTP
 
 
+@message("handover.ftp")
+class NewFtpConnection(Notification):
+    """Like NewConnection, for an FTP control connection. `server_host` is the address that the client has dialed."""
+
+    address: str
+    connection: int
+    limit_s: float
+    is_implicit: bool
+    server_host: str
+    is_proxied: bool
+
+
 @message("handover.log")
 class NewLogFile(Notification):
     """The descriptor is the reopened log file, which becomes the worker's standard error."""
@@ -38,8 +50,8 @@ class ReportPipe(Notification):
     """The descriptor is the non-blocking write end of the worker's report pipe (reports.py)."""
 
 
-Handover = NewConnection | NewLogFile | PlacesFile | ReportPipe
-_KINDS = {kind.NAME: kind for kind in (NewConnection, NewLogFile, PlacesFile, ReportPipe)}
+Handover = NewConnection | NewFtpConnection | NewLogFile | PlacesFile | ReportPipe
+_KINDS = {kind.NAME: kind for kind in (NewConnection, NewFtpConnection, NewLogFile, PlacesFile, ReportPipe)}
 
 
 def encode(handover: Handover) -> bytes:

@@ -12,13 +12,13 @@ from collections.abc import Callable, Sequence
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from raftmft.core.command import ELEVENTH, FOURTH, Path
+from raftmft.core.command import ELEVENTH, FOURTH, TWELFTH, Path
 from raftmft.core.identity.access.hours import parse_hours
 from raftmft.core.identity.access.rights import rights_of
 from raftmft.core.identity.credentials.key_restrictions import parse_sources
 from raftmft.core.names import check_path
 from raftmft.core.outcome import Code
-from raftmft.core.protocols import parse_protocols
+from raftmft.core.protocols import level_of_protocols, parse_protocols
 from raftmft.core.state import Refuse
 from raftmft.text.display import clipped
 
@@ -32,6 +32,7 @@ SUBDIRECTORY, USER_PLACEHOLDER = "subdirectory", "{user}"
 """An optional part of a grant: the directory within the folder that is mounted. It may contain the placeholder."""
 SHARE, REQUEST = "share", "request"
 """The kinds of share links."""
+CERTIFICATES, CERTIFICATE_REQUIRED = "ftp_certificates", "ftp_certificate_required"
 Fields = dict[str, Any]
 
 
@@ -82,8 +83,10 @@ def moment_ms(text: str) -> int:
         raise Refuse(Code.INVALID, f"'{clipped(text, 32)}' is no time like 2027-03-01T18:00:00Z") from None
 
 
-def _check_protocols(text: str) -> None:
+def _check_protocols(text: str, level: int | None = None) -> None:
     try:
+        if level is not None and level_of_protocols(text) > level:
+            raise ValueError(text)
         parse_protocols(text)
     except ValueError:
         raise Refuse(Code.INVALID, f"'{clipped(text, 64)}' is not a list of protocols like sftp,https or all") from None
@@ -92,6 +95,11 @@ def _check_protocols(text: str) -> None:
 def _check_links(text: str) -> None:
     if text not in (SHARE, REQUEST, f"{SHARE},{REQUEST}"):
         raise Refuse(Code.INVALID, f"links must be {SHARE}, {REQUEST} or {SHARE},{REQUEST}")
+
+
+def _check_fingerprints(text: str) -> None:
+    if not all(re.fullmatch("SHA256:[0-9a-f]{64}", one) for one in text.split(",")):
+        raise Refuse(Code.INVALID, f"{CERTIFICATES} must be fingerprints like SHA256:HEX, separated by commas")
 
 
 def _check_grants(grants: list[Fields]) -> None:
@@ -140,6 +148,9 @@ TERMS = {
     "hours": Term(_PEOPLE, "", "the allowed login hours, like Mon-Fri 08:00-18:00 Europe/Berlin", parse_hours),
     "protocols": Term(_PEOPLE, "", "the allowed protocols, like sftp,https or all", _check_protocols, ELEVENTH),
     "links": Term(_PEOPLE, "", "the kinds of links that may be created, like share,request", _check_links, ELEVENTH),
+    CERTIFICATES: Term((USER,), "", "the SHA-256 fingerprints of the client certificates of which FTPS requires one",
+                       _check_fingerprints, TWELFTH),
+    CERTIFICATE_REQUIRED: Term(_PEOPLE, False, "whether FTPS requires a client certificate", level=TWELFTH),
     "grants": Term(_PEOPLE, [], "the mounted folders, with their paths and rights", _check_grants),
 }
 DEFAULTS: dict[str, Fields] = {kind: {name: term.default for name, term in TERMS.items() if kind in term.kinds}
@@ -160,6 +171,8 @@ def check(kind: str, fields: Fields, level: int | None = None) -> None:
             raise Refuse(Code.INVALID, f"{name} must be {requirement}")
         if value and term.check is not None:
             term.check(value)
+        if value and name == "protocols":
+            _check_protocols(value, level)
 
 
 def _is_known(kind: str, name: str, level: int | None) -> bool:

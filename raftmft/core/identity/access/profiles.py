@@ -21,7 +21,7 @@ from raftmft.core.identity.credentials.key_restrictions import admits, parse_sou
 from raftmft.core.names import text_of
 from raftmft.core.options import DOWNLOAD_KEY, PROTOCOLS_KEY, UPLOAD_KEY, Options
 from raftmft.core.outcome import Code
-from raftmft.core.protocols import PROTOCOLS, is_allowed, parse_protocols
+from raftmft.core.protocols import PROTOCOLS, PULL, is_allowed, level_of_protocols, parse_protocols
 from raftmft.core.state import Refuse, State
 
 MAX_KEPT_RULES = 200_000
@@ -118,12 +118,15 @@ class Profiles:
 
     def allows_protocol(self, user: str, protocol: str) -> bool:
         """Returns whether the user and all of their groups allow a protocol. If none sets any, the option decides."""
+        if protocol == PULL and self.catalog.level >= level_of_protocols(PULL):
+            return True
         profile = self.get(user)
         return is_allowed(protocol, (profile and profile.protocol_lists) or [self._options.get(PROTOCOLS_KEY)])
 
     def protocols(self, user: str) -> list[str]:
         """Returns the protocols that the user may log in with."""
-        return [protocol for protocol in PROTOCOLS if self.allows_protocol(user, protocol)]
+        return [protocol for protocol in PROTOCOLS
+                if level_of_protocols(protocol) <= self.catalog.level and self.allows_protocol(user, protocol)]
 
     def rates(self, user: str) -> tuple[Rate, ...]:
         """Returns the bandwidth limits that apply to a user."""

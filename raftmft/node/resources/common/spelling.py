@@ -114,15 +114,15 @@ def networks_of(text: str) -> str:
         raise ValueError(str(refusal).removeprefix("from: ")) from None
 
 
-def protocols_of(text: str) -> str:
+def protocols_of(text: str, known: tuple[str, ...] = PROTOCOLS) -> str:
     """Reads a list of protocols. "default" gives "". "none" is refused, because it could be read as "no protocol"."""
     if text.lower() in ("", "default"):
         return ""
     try:
-        return ",".join(parse_protocols(",".join(re.findall(r"[^\s,;]+", text.lower()))))
+        return ",".join(parse_protocols(",".join(re.findall(r"[^\s,;]+", text.lower())), known))
     except ValueError:
-        raise ValueError(f"give a list of {' and '.join(PROTOCOLS)}, or {ALL}, or default to remove the setting; not "
-                         f"'{clipped(text, 64)}'") from None
+        raise ValueError(f"give a list of {', '.join(known[:-1])} and {known[-1]}, or {ALL}, or default to remove the "
+                         f"setting; not '{clipped(text, 64)}'") from None
 
 
 def links_of(text: str) -> str:

@@ -1,0 +1,1 @@
+"""The FTP server, with explicit and implicit TLS."""

@@ -1,0 +1,68 @@
+"""Logs an FTP client in. The node decides (node/ftp/logins.py); this module prepares the question."""
+
+from __future__ import annotations
+
+import logging
+
+from cryptography import x509
+
+from raftmft.core.identity.commands import FtpTransport
+from raftmft.core.identity.credentials.saslprep import composed
+from raftmft.core.outcome import Code
+from raftmft.errors import RaftmftError
+from raftmft.files.errors import Refused
+from raftmft.files.user_session import UserSession
+from raftmft.logs.lines import fields
+from raftmft.protocols.host import Authenticator, Client
+from raftmft.text.certificate_lists import fingerprint_of
+
+log = logging.getLogger(__name__)
+
+MAX_NAME_CHARS = 256
+
+
+class LoginFailed(Exception):
+    """The client is not logged in, and may see the text. If `is_temporary`, the same login may succeed later."""
+
+    def __init__(self, text: str, *, is_temporary: bool = False) -> None:
+        super().__init__(text)
+        self.is_temporary = is_temporary
+
+
+async def log_in(authenticator: Authenticator, client: Client, user: str | bytes, password: str | bytes, *,
+                 is_tls: bool, certificate: bytes | None) -> UserSession:
+    """Commits a login. Raises LoginFailed. If the call is cancelled, the session is ended as soon as it exists.
+
+    `certificate` is the client's verified certificate in DER format. A text may have undecodable bytes as surrogates.
+    """
+    transport = FtpTransport(is_tls)
+    if certificate:
+        transport = FtpTransport(is_tls, fingerprint_of(certificate), _common_name(certificate))
+    name = composed(_decoded(user)[:MAX_NAME_CHARS])
+    try:
+        return await authenticator.log_in_by_ftp(client._replace(software=_decoded(client.software)), name,
+                                                 _decoded(password), transport)
+    except Refused as refusal:
+        raise LoginFailed(str(refusal), is_temporary=refusal.code in (Code.LIMIT, Code.STALE_EPOCH)) from None
+    except RaftmftError as error:
+        log.info("the FTP login from %s could not be decided: %s", client.address, error,
+                 extra=fields(address=client.address))
+        raise LoginFailed("This server cannot accept logins at the moment; try again.", is_temporary=True) from None
+
+
+def _decoded(text: str | bytes) -> str:
+    """Clients that predate UTF-8 in FTP usually send Latin-1."""
+    data = text if isinstance(text, bytes) else text.encode("utf-8", "surrogateescape")
+    try:
+        return data.decode()
+    except UnicodeDecodeError:
+        return data.decode("latin-1")
+
+
+def _common_name(certificate: bytes) -> str:
+    """Returns "" unless the subject has exactly one common name."""
+    try:
+        names = x509.load_der_x509_certificate(certificate).subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)
+    except (ValueError, x509.InvalidVersion):
+        return ""
+    return composed(str(names[0].value))[:MAX_NAME_CHARS] if len(names) == 1 else ""

@@ -1,0 +1,62 @@
+"""Parses the settings of FTP's passive mode: the range of ports, and the addresses that clients are told to dial."""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+from typing import NamedTuple
+
+from raftmft.errors import ConfigError
+from raftmft.text.addresses import host_of, is_ipv6
+from raftmft.text.display import clipped
+
+DEFAULT_PORTS = "61000-61999"
+"""Above Linux's ephemeral ports, so that no outgoing connection occupies one."""
+LOWEST_PORT, HIGHEST_PORT = 1024, 65535
+DIALED = "auto"
+"""Stands for the address to which the client made its control connection."""
+
+
+class Advertised(NamedTuple):
+    """The host that clients in `network` get in the reply to PASV."""
+
+    network: ipaddress.IPv4Network
+    host: str
+
+
+def port_range_of(text: str) -> range:
+    """Parses LOW-HIGH, which includes both ports. Raises ValueError."""
+    match = re.fullmatch(r"\s*([0-9]{1,5})\s*(?:(?:[-:\u2013]|\.\.)\s*([0-9]{1,5})\s*)?", text)
+    low, high = (int(match[1]), int(match[2] or match[1])) if match else (0, 0)
+    if not LOWEST_PORT <= low <= high <= HIGHEST_PORT:
+        raise ValueError(f'it must be a range like "{DEFAULT_PORTS}" between {LOWEST_PORT} and {HIGHEST_PORT}, not '
+                         f"'{clipped(text, 32)}'")
+    return range(low, high + 1)
+
+
+def port_range_text(ports: range) -> str:
+    """Formats a range in the form that `port_range_of` parses."""
+    return f"{ports[0]}-{ports[-1]}"
+
+
+def advertised_of(text: str) -> tuple[Advertised, ...]:
+    """Parses a list of HOST and NETWORK=HOST. The most specific network comes first. Raises ValueError."""
+    entries = [_entry_of(item) for item in re.findall(r"[^\s,;]+", re.sub(r"\s*=\s*", "=", text))]
+    if len({entry.network for entry in entries}) < len(entries):
+        raise ValueError("two addresses apply to the same clients; write all but one as NETWORK=HOST, each with a "
+                         "network of its own")
+    return tuple(sorted(entries, key=lambda entry: -entry.network.prefixlen))
+
+
+def _entry_of(item: str) -> Advertised:
+    network, _, host = item.rpartition("=")
+    try:
+        entry = Advertised(ipaddress.IPv4Network(network or "0.0.0.0/0"), host_of(host))
+    except ConfigError as error:
+        raise ValueError(str(error).replace("this host's own address", "the address that clients dial")) from None
+    except ValueError:
+        raise ValueError(f"'{clipped(network, 64)}' is not an IPv4 network like 10.0.0.0/8") from None
+    if is_ipv6(entry.host):
+        raise ValueError(f"PASV cannot announce the IPv6 address {entry.host}; remove it, because IPv6 clients use "
+                         "EPSV, which needs no address")
+    return entry

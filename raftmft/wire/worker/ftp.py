@@ -1,0 +1,50 @@
+"""Messages about the FTP ports."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from raftmft.core.identity.commands import FtpTransport
+from raftmft.text.passive import DEFAULT_PORTS
+from raftmft.wire.worker.logins import LoggedIn
+from raftmft.wire.worker.message import Notification, Request, message
+
+EXHAUSTED, STRANGER, BAD_HEADER, TIMED_OUT, BOUNCE = DATA_PROBLEMS = (
+    "no_free_port", "other_address", "proxy_header", "timed_out", "active_refused")
+"""The reasons for which a data connection was not made."""
+
+
+@dataclass(slots=True)
+class FtpConfig:
+    """The node's FTP settings and the cluster's FTP options, as a part of `Settings`. Networks are in CIDR notation."""
+
+    listen: str = "127.0.0.1"
+    """The IP address to which passive ports are bound."""
+    passive_ports: str = DEFAULT_PORTS
+    advertise: str = ""
+    own_ports: list[int] = field(default_factory=list)
+    trusted_proxies: list[str] = field(default_factory=list)
+    plain_networks: list[str] = field(default_factory=list)
+    allows_active: bool = False
+    requires_session_reuse: bool = False
+    client_cas: bytes = b""
+    """Concatenated DER certificates."""
+
+
+@message("ftp.login")
+class LogInByFtp(Request[LoggedIn]):
+    """Checks a password and commits the login. The text of a rejection may be shown to the client."""
+
+    user: str
+    address: str
+    connection: int
+    password: str = field(repr=False)
+    transport: FtpTransport
+    client: str = ""
+
+
+@message("ftp.problems")
+class DataProblems(Notification):
+    """Reports how often each of DATA_PROBLEMS has occurred since the last report."""
+
+    counts: dict[str, int]
