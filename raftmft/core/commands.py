@@ -28,6 +28,7 @@ from raftmft.core.inspection.commands import *
 from raftmft.core.links.commands import *
 from raftmft.core.machine.commands import *
 from raftmft.core.members.commands import *
+from raftmft.core.pulls.commands import *
 from raftmft.core.restore.commands import *
 from raftmft.core.retention.commands import *
 from raftmft.core.rules.actions.commands import *

@@ -44,6 +44,7 @@ from raftmft.core.inspection import tables as inspection
 from raftmft.core.links import tables as links
 from raftmft.core.machine import tables as machine
 from raftmft.core.members import tables as members
+from raftmft.core.pulls import tables as pulls
 from raftmft.core.retention import tables as retention
 from raftmft.core.rules import tables as rules
 from raftmft.core.web_accounts import tables as web_accounts
@@ -93,7 +94,7 @@ class Features:
 def _collect(number: int, brings: str) -> Level:
     """Returns a level with the layouts that the domains declare for it."""
     domains = (machine, members, identity, fs, audit, retention, rules, inspection, backup, expectations, links,
-               web_accounts, connections)
+               web_accounts, connections, pulls)
     layouts = [domain.LAYOUTS[number] for domain in domains if number in domain.LAYOUTS]
     changes = tuple(statement for layout in layouts for statement in layout.statements)
     tables = sorted((table for layout in layouts for table in layout.tables),

@@ -22,6 +22,8 @@ _UNPRINTABLE = ((0x00, 0x1F), (0x7F, 0xA0), (0xAD, 0xAD), (0x200B, 0x200F), (0x2
                 (0xD800, 0xDFFF), (0xE000, 0xF8FF), (0xFDD0, 0xFDEF), (0xFEFF, 0xFEFF), (0xFFF0, 0xFFFB),
                 (0xFFFE, 0xFFFF), (0xE0000, 0x10FFFF))
 _ESCAPED = re.compile(r"\\(?:\\|x[89a-f][0-9a-f]|u[0-9a-f]{4}|)")
+_NUMBER = re.compile(rb"(?<=.) \(\d\d?\)\Z", re.DOTALL)
+_EXTENSION = re.compile(rb"(?<=.)((\.[A-Za-z]\w{0,3})?\.\w{1,16})?\Z", re.DOTALL)
 
 
 def check_path(path: Path) -> None:
@@ -64,6 +66,17 @@ def bytes_of(text: str) -> bytes:
 def path_text(path: Path) -> str:
     """Returns the path as its user sees it, such as "/a/b", or "/" for the root."""
     return text_of(b"/" + b"/".join(path))
+
+
+def numbered(name: bytes, number: int) -> bytes:
+    """Returns a name like "report (2).pdf", for a file whose own name is in use."""
+    extension = _EXTENSION.search(name)
+    assert extension is not None, "the pattern matches the end of any name"
+    stem, ending = _NUMBER.sub(b"", name[:extension.start()]), b" (%d)%b" % (number, extension[0])
+    size = MAX_NAME_BYTES - len(ending)
+    while 0 < size < len(stem) and stem[size] & 0xC0 == 0x80:  # a UTF-8 sequence must not be split
+        size -= 1
+    return stem[:size] + ending
 
 
 def user_name_problem(name: str) -> str | None:

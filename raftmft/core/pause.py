@@ -61,7 +61,7 @@ def current_pause(settings: Settings) -> Pause | None:
 
 
 class RestorePause:
-    """Applies ClusterPause and ClusterResume. `abandon_jobs` ends the backup jobs that the restored state contains."""
+    """Applies ClusterPause and ClusterResume. `abandon_jobs` ends the jobs that the restored state contains."""
 
     def __init__(self, context: Context, rules: RulesDomain, retention: Retention,
                  abandon_jobs: Callable[[], object]) -> None:

@@ -1,4 +1,4 @@
-"""The kinds of audit records that feature levels 10 and 11 add, and the structured texts in their fields.
+"""The kinds of audit records that feature levels 10 to 12 add, and the structured texts in their fields.
 
 A record has a fixed set of fields, which are hashed. These kinds therefore put their further details into `target` and
 `outcome`. Each format is defined here once, for the handler that writes it and for the readers that parse it. The texts
@@ -14,6 +14,7 @@ are part of the hash chain, so they must not change.
 | `expectation`      | its sender  | the file, if any     | the name             | "missed: ...", and others |
 | `locations`        | the user    | the source location  | the target location  | ok                        |
 | `protocol`         | the user    |                      | the protocol         | ok                        |
+| `pull`             | the user    | as the user sees it  | a `PullOrigin`       | ok, held or refused       |
 
 A *location* is a path that does not depend on a user's view: /USER/path or /:FOLDER/path. The record of a client's
 rename or link has two paths as the user sees them. If either is in a shared folder, `locations` precedes it.
@@ -31,6 +32,8 @@ PROTOCOL = "protocol"
 """Follows a login through another protocol than SSH; see protocols.py."""
 SHARE_LINK = "share_link"
 """The creation, use or end of a share link; see links/records.py."""
+PULL = "pull"
+"""Says where a pull job has fetched a file. It follows the record of the publication or inspection in its entry."""
 FAILURE_KINDS = (UPLOAD_FAILED, DOWNLOAD_FAILED, OPERATION_FAILED)
 LEVEL_10_KINDS = (UPLOAD_FAILED, DOWNLOAD_FAILED, OPERATION_FAILED, CLIENT, ACTION, EXPECTATION, LOCATIONS)
 
@@ -42,6 +45,7 @@ DROPPED = "dropped"
 
 _FAILURE = re.compile(r"(?P<reason>[a-z ]+?)(?: \((?P<count>\d+) times\))?(?:: (?P<detail>.*))?", re.DOTALL)
 _STEP = re.compile(r"event (\d+) of index (\d+), step (\d+) of (\d+), attempt (\d+): (.*)", re.DOTALL)
+_ORIGIN = re.compile(r"job ([^ ,]+), connection ([^ :]+): (.*)", re.DOTALL)
 
 
 class Failure(NamedTuple):
@@ -109,3 +113,21 @@ class ActionResult(NamedTuple):
         """Reverses `text`."""
         state, _, answer = outcome.partition(": ")
         return cls(state, answer)
+
+
+class PullOrigin(NamedTuple):
+    """Where a pulled file came from. `path` is its remote path, as text."""
+
+    job: str
+    connection: str
+    path: str
+
+    @property
+    def text(self) -> str:
+        """The record's target."""
+        return f"job {self.job}, connection {self.connection}: {self.path}"
+
+    @classmethod
+    def parse(cls, target: str) -> PullOrigin | None:
+        """Reverses `text`. Returns None for a target in another format."""
+        return None if (match := _ORIGIN.fullmatch(target)) is None else cls(*match.groups())

@@ -214,13 +214,19 @@ class ResumableUploads:
             self._drop(row, user, Failure("connection lost", "the upload was not resumed, and has expired"))
         return len(rows) == EXPIRE_AT_ONCE
 
+    def abandon(self, owner: Owner, key: bytes, why: str) -> None:
+        """Deletes an upload that nobody will continue, if it exists, and records it as failed."""
+        if (row := self._store.get(owner, key)) is not None:
+            (user,) = self._state.db.execute("SELECT name FROM users WHERE uid = ?", (row.uid,)).fetchone()
+            self._drop(row, user, Failure("conflict", why))
+
     # --- helpers ---------------------------------------------------------------------------------------------------
     def _check_visitor(self, principal: Principal) -> None:
         self._namespace.visitors.check_upload(principal)
 
     def _owner(self, principal: Principal) -> Owner:
         (source,) = self._state.db.execute("SELECT source FROM sessions WHERE id = ?", (principal.session,)).fetchone()
-        return Owner(principal.uid, source if source.startswith("link:") else "")
+        return Owner(principal.uid, source if source.startswith(("link:", "pull:")) else "")
 
     def _new_row(self, principal: Principal, owner: Owner, resolved: Resolved, spec: ResumableSpec) -> Resumable:
         return Resumable(

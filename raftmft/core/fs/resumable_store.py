@@ -27,7 +27,7 @@ def unfinished_sql(level: int) -> str:
 
 
 class Owner(NamedTuple):
-    """Who may continue an upload: a user, and the link through which it was created, such as "link:7", or ""."""
+    """Who may continue an upload: a user, and the link or job that created it ("link:7", "pull:3"), or ""."""
 
     uid: int
     link: str

@@ -6,7 +6,7 @@ durable prefixes as partial uploads. Its open reads remain until their ends are 
 
 One HTTPS client has a session on each worker that serves it. The session limits therefore count all HTTPS sessions of
 one credential and client host as one. A session of a link belongs to a visitor, so it counts only toward the cluster's
-limit, and is not its owner's last login.
+limit, and is not its owner's last login. The same applies to the session of a pull job.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from raftmft.core.audit.kinds import CLIENT, PROTOCOL
+from raftmft.core.audit.kinds import CLIENT, PROTOCOL, PULL
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import ELEVENTH, TENTH, Handlers
 from raftmft.core.fs.failures import FailureRecords
@@ -49,6 +49,7 @@ from raftmft.text.display import clipped
 
 MAX_REFUSALS = 1000
 MAX_CLIENT_CHARS = 128
+PULL_METHOD = "job"
 WORKER_DIED = "worker died"
 _ROW = """SELECT s.id, s.member, s.epoch, u.name, s.address, s.method, s.started_ms, {client}, {protocol}
     FROM sessions s JOIN users u ON u.uid = s.uid"""
@@ -186,7 +187,7 @@ class Sessions:
             if not most:
                 continue
             if has_sources and whose != "the cluster":
-                which += f" AND source NOT LIKE '{LINK_SOURCE}%'"
+                which += f" AND source NOT LIKE '{LINK_SOURCE}%' AND protocol != '{PULL}'"
             counted = _CLIENT if has_sources else "id"
             count, has_client = db.execute(
                 f"SELECT count(DISTINCT {counted}), max({counted} = ?) FROM sessions {which}",
@@ -249,6 +250,16 @@ class Sessions:
             self._audit.record(PROTOCOL, user=command.user, member=command.member, address=address, session=state.index,
                                target=protocol)
         return {"session": state.index, "read_only": read_only, "uid": uid}
+
+    def begin_pull(self, uid: int, user: str, member: str, epoch: int, address: str, *, source: str,
+                   client: str) -> None:
+        """Starts the session of a pull job, to which no restriction on logins applies. Its id is the entry's index."""
+        state, address = self._state, clipped(address) or PULL  # records without an address trigger no rules
+        state.db.execute("INSERT INTO sessions (id, member, epoch, uid, address, method, started_ms, client, protocol, "
+                         "source) VALUES (?,?,?,?,?,?,?,?,?,?)",
+                         (state.index, member, epoch, uid, address, PULL_METHOD, state.now_ms, client, PULL, source))
+        for kind, target in (("login", PULL_METHOD), (CLIENT, client), (PROTOCOL, PULL)):
+            self._audit.record(kind, user=user, member=member, address=address, session=state.index, target=target)
 
     def authenticate(self, command: ProtocolLogin) -> int:
         """Accepts a login's password and code like `login`, but starts no session. Returns the uid."""

@@ -7,7 +7,7 @@ command's value has the key "refused" with the message for the client.
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
@@ -55,6 +55,8 @@ class Inspection:
         self._publisher, self._publish, self._registry, self._audit = publisher, publish, registry, audit
         self._settings = settings
         self.scope, self.pending = Scope(state, namespace, registry), PendingFiles(state, settings, namespace)
+        self.on_release: Callable[[int], None] = lambda pending: None
+        """Called with the ID of a pending file before it is published."""
         self.handlers: Handlers = {Publish: self._plain, ScreenedPublish: self._inspected,
                                    HeldVerdict: self._judged, HeldDecide: self._decided}
 
@@ -183,6 +185,7 @@ class Inspection:
         self.pending.drop(row)
 
     def _release(self, row: PendingFile) -> None:
+        self.on_release(row.id)
         with self.pending.as_uploader(row):
             self.pending.drop(row)
             self._publisher.finish(row.publish, row.principal, row.upload, row.id)

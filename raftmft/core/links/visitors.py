@@ -27,7 +27,7 @@ from raftmft.core.identity.access.rights import LIST, READ, WRITE
 from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.inspection.commands import ScreenedPublish
 from raftmft.core.links.records import SOURCE, UNAVAILABLE, ShareLink, ShareLinkRecords
-from raftmft.core.names import MAX_NAME_BYTES, check_path, text_of
+from raftmft.core.names import check_path, numbered, text_of
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
 
@@ -35,8 +35,6 @@ MAX_NUMBERED_NAMES = 20
 """How many names like "report (2).pdf" are tried, before the Raft index serves as the number."""
 CONTINUE_FOR_MS = 86_400_000
 """How long a counted download can be continued."""
-_NUMBER = re.compile(rb"(?<=.) \(\d\d?\)\Z", re.DOTALL)
-_EXTENSION = re.compile(rb"(?<=.)((\.[A-Za-z]\w{0,3})?\.\w{1,16})?\Z", re.DOTALL)
 
 
 class Visit(NamedTuple):
@@ -220,14 +218,11 @@ class Visitors(VisitorPolicy):
             raise Refuse(Code.PERMISSION, "this link accepts files, but no folders")
 
     def _free_name(self, link: ShareLink, name: bytes) -> bytes:
-        extension = _EXTENSION.search(name)
-        assert extension is not None, "the pattern matches the end of any name"
-        stem, candidate = _NUMBER.sub(b"", name[:extension.start()]), name
+        candidate = name
         for number in (*range(2, MAX_NUMBERED_NAMES + 1), self._state.index, 0):
             if self._is_free(link, candidate):
                 return candidate
-            ending = b" (%d)%b" % (number, extension[0])
-            candidate = _shortened(stem, MAX_NAME_BYTES - len(ending)) + ending
+            candidate = numbered(name, number)
         raise Refuse(Code.CONFLICT, "the file cannot be stored now; try again")
 
     def _is_published(self, link: ShareLink, name: bytes) -> bool:
@@ -240,10 +235,3 @@ class Visitors(VisitorPolicy):
             "SELECT 1 FROM partials WHERE parent = ?1 AND name = ?2 LIMIT 1", (link.inode, name)).fetchone()
         has_own_rule = name in self._namespace.view(link.user).ways.get(link.path, ())
         return not (is_written or has_own_rule or self._is_published(link, name))
-
-
-def _shortened(stem: bytes, size: int) -> bytes:
-    """Returns at most `size` bytes of a name, without splitting a UTF-8 sequence."""
-    while 0 < size < len(stem) and stem[size] & 0xC0 == 0x80:
-        size -= 1
-    return stem[:size]

@@ -60,6 +60,7 @@ from raftmft.core.members.wiring import MembersDomain
 from raftmft.core.options import Options
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.core.pause import RestorePause
+from raftmft.core.pulls.wiring import PullsDomain
 from raftmft.core.restore.source import RestoreSource
 from raftmft.core.retention.enforcement.gate import Protected
 from raftmft.core.retention.management import Retention
@@ -135,7 +136,7 @@ class Machine:
         web_accounts = WebAccountsDomain(context, self.catalog, identity)
         handlers |= web_accounts.handlers
         self.backups = Backups(context, members.registry)
-        self.pause = RestorePause(context, rules, self.retention, self.backups.abandon_jobs)
+        self.pause = RestorePause(context, rules, self.retention, self._abandon_jobs)
         self.restore = RestoreSource(context)
         self.logo = Logo(context)
         handlers |= combine(self.backups, self.pause, self.restore, self.logo)
@@ -162,6 +163,10 @@ class Machine:
         self.share_links = ShareLinksDomain(context, fs, identity, handlers)
         handlers |= self.share_links.handlers
         handlers |= self.resumable.wrap(handlers, [Publish, ScreenedPublish])
+        self._pulls = PullsDomain(context, fs, self.resumable, inspection.verdicts, members.registry, identity.sessions,
+                                  self.connections, handlers)
+        self.pulls = self._pulls.store
+        handlers |= self._pulls.handlers
         self.user_trash = UserTrash(state, fs.namespace, fs.uploads, audit)
         handlers |= combine(Preconditions(state, fs.namespace, fs.uploads, handlers), self.user_trash,
                             Archives(state, fs.namespace, audit))
@@ -202,6 +207,11 @@ class Machine:
         self.tombstones = actions.tombstones
         self.senders = actions.senders
         self.file_actions = actions.file_actions
+
+    def _abandon_jobs(self) -> None:
+        """Ends the work in progress that a restored state contains."""
+        self.backups.abandon_jobs()
+        self._pulls.jobs.restored()
 
     # --- read side -----------------------------------------------------------------------------------------------
     @property
@@ -431,6 +441,8 @@ class Machine:
                 more.append(self.resumable.expire())
             if self.settings.level >= features.ELEVENTH:
                 more.append(self.share_links.registry.sweep())
+            if self.settings.level >= features.TWELFTH:
+                more.append(self._pulls.records.sweep())
             if self.triggers.observer:
                 more.append(self.expectations.sweep())
             return any(more)

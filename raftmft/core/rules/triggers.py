@@ -110,6 +110,8 @@ class Triggers:
             detail = record["outcome"].removeprefix("ok: ")
         protocol = protocol_of_refusal(record) if is_refusal else record.get("protocol")  # `rule test` provides it
         facts |= self._registry.protocol_facts(record["session"], protocol)
+        if kind == "login" and facts.get("protocol") == kinds.PULL:  # a job's session is not a login of its user
+            return "", {}
         return trigger, {**facts, "before": before, "digest": record["digest"] or "", "member": record["member"] or "",
                          "detail": detail}
 

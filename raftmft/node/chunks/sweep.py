@@ -89,7 +89,8 @@ _FREES_NOTHING = (c.ArchiveEnded, c.CopyKept,
                   c.ExpectationDue, c.ExpectationsTick, c.MissDismiss, c.UserConfirm, c.OwnKeyAdd, c.OwnKeyRemove,
                   c.LogoSet, c.ApiKeyAdd, c.OwnApiKeyAdd, c.ProtocolLogin)
 _ENDS_READS = (c.Logout, c.ReadEnd, c.ReadReport, c.BackupEnd)
-_RARELY_FREES = (c.PutFile, c.ResumablePut, c.ResumableCreate, c.ResumableOpen, c.ResumableRevoke, *_ENDS_READS)
+_RARELY_FREES = (c.PutFile, c.ResumablePut, c.ResumableCreate, c.ResumableOpen, c.ResumableRevoke, *_ENDS_READS,
+                 c.PullBegin, c.PullAssign, c.PullEnd, c.PullLogin, c.PullNote, c.PullMark)
 """These are too frequent to start a pass each. `Namespace.releases` shows when one of them has removed a reference."""
 _CONTENT_FIELDS = {kind: [name for name, hint in kind.__annotations__.items() if hint.startswith("Manifest")]
                    for kind in c.COMMANDS.values()}

@@ -1,0 +1,126 @@
+"""Commands for pull jobs, their runs and their files.
+
+A command with `run` and `attempt` is rejected unless that attempt is the current one.
+"""
+
+from __future__ import annotations
+
+from raftmft.core.command import TWELFTH, Command, command
+
+
+@command(360, TWELFTH)
+class PullJobSet(Command):
+    """Adds a job if `base` is 0, and otherwise replaces the settings of the job whose version is `base`.
+
+    `settings` is the JSON form of JobSettings. A job whose user was removed passes to a new user of the same name only
+    with `binds_user`. A run in progress starts again with the new settings. Value: {}.
+    """
+
+    name: str
+    base: int
+    settings: str
+    binds_user: bool = False
+    actor: str = ""
+
+
+@command(361, TWELFTH)
+class PullJobRemove(Command):
+    """Removes a job with its runs, its records and its partial uploads. Value: {}."""
+
+    name: str
+    actor: str = ""
+
+
+@command(362, TWELFTH)
+class PullBegin(Command):
+    """Starts a run on `member`, unless the job has one. Value: {"run": its id}.
+
+    The leader gives the time at which the run became due, and a job starts only one run for that time. With a `due_ms`
+    of 0, an administrator has requested the run, which is also possible while the job is disabled.
+    """
+
+    job: str
+    member: str
+    due_ms: int = 0
+    actor: str = ""
+
+
+@command(363, TWELFTH)
+class PullAssign(Command):
+    """Ends an attempt whose member is gone or draining, and begins the next one on `member`. Value: {}."""
+
+    run: int
+    attempt: int
+    member: str
+
+
+@command(364, TWELFTH)
+class PullEnd(Command):
+    """Ends a run, which has failed if there is an `error`. Value: {}.
+
+    `report` is the JSON form of Report. With `wants_retry`, the job runs again before its next scheduled time.
+    """
+
+    run: int
+    attempt: int
+    error: str = ""
+    report: str = "{}"
+    wants_retry: bool = False
+
+
+@command(365, TWELFTH)
+class PullCancel(Command):
+    """Cancels the job's run. Value: {"run": its id, or 0 if there was none}."""
+
+    job: str
+    actor: str = ""
+
+
+@command(366, TWELFTH)
+class PullForget(Command):
+    """Deletes the job's records of a remote path, so that the file is fetched again.
+
+    `path` is as in the records. A record whose file awaits inspection is kept. Value: {"files": their number}.
+    """
+
+    job: str
+    path: bytes
+    actor: str = ""
+
+
+@command(367, TWELFTH)
+class PullLogin(Command):
+    """Begins the session in which an attempt stores its files, and ends its previous one. `address` is the server's.
+
+    Value: {"session", "uid", "user"}.
+    """
+
+    run: int
+    attempt: int
+    address: str
+
+
+@command(368, TWELFTH)
+class PullNote(Command):
+    """Records why a file was not taken or, if `state` is TAKEN, why it is still on the server. Value: {}.
+
+    `file` is the JSON form of RemoteFile. The pause before the next try grows up to `max_pause_ms`. A note never
+    changes whether a file counts as stored.
+    """
+
+    run: int
+    attempt: int
+    file: str
+    state: str
+    detail: str
+    max_pause_ms: int = 0
+
+
+@command(369, TWELFTH)
+class PullMark(Command):
+    """Records the same fact, a Mark (files.py), about the files or markers that have these keys. Value: {}."""
+
+    run: int
+    attempt: int
+    mark: str
+    keys: tuple[bytes, ...]

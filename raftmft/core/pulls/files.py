@@ -1,0 +1,118 @@
+"""Remote files, and the records that a job keeps of them.
+
+A remote file is identified by its connection, path, size, mtime and etag, so a changed file is a new file. Its *key* is
+a hash of those. It is the same in all jobs, and is also the key of the file's resumable upload.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from enum import StrEnum
+from typing import NamedTuple
+
+from raftmft.core.fs.resumable import KEY_BYTES
+from raftmft.core.manifest import MAX_FILE_SIZE
+from raftmft.core.names import MAX_NAME_BYTES
+
+TAKEN, HELD, REMOVED, REFUSED, SKIPPED, FAILED = STATES = ("taken", "held", "removed", "refused", "skipped", "failed")
+"""The states of a record:
+
+| State   | The file                                                              | It is fetched again         |
+|---------|-----------------------------------------------------------------------|-----------------------------|
+| taken   | was published                                                         | never                       |
+| held    | awaits inspection, and then becomes taken or refused                  | never                       |
+| removed | was published, and the job has deleted or moved it on the server      | if it appears there again   |
+| refused | did not pass inspection                                               | never                       |
+| skipped | has the name of an existing file, and the job skips those             | if that setting is changed  |
+| failed  | could not be read or stored                                           | from `retry_ms` on          |
+"""
+STORED = (TAKEN, HELD)
+MAX_MTIME = 1 << 62
+
+
+class Mark(StrEnum):
+    """The facts that PullMark records."""
+
+    REMOVED = "removed"
+    """The job has deleted or moved these taken files."""
+    MARKER_REMOVED = "marker removed"
+    """The job has deleted or moved these markers."""
+    DIFFERENT = "different"
+    """The server has other content under the keys of these taken files, so they are new files."""
+    MISSING = "missing"
+    """A complete listing did not show these files."""
+    SEEN = "seen"
+    """A listing has shown these files again."""
+    EXPIRED = "expired"
+    """These files have been missing for so long that their records are deleted."""
+    ABANDONED = "abandoned"
+    """The partial uploads of these files will not be continued."""
+
+
+class RemoteFile(NamedTuple):
+    """A file as a listing shows it. `marker` is the key of the marker with which it is taken, or b""."""
+
+    path: bytes
+    size: int
+    mtime: int | None
+    etag: str = ""
+    marker: bytes = b""
+
+    @property
+    def name(self) -> bytes:
+        """The last name of the path."""
+        return self.path.rpartition(b"/")[2]
+
+    def key(self, connection: str) -> bytes:
+        """Returns the file's key."""
+        identity = b"%b\0%b\0%d\0%a\0%a" % (connection.encode(), self.path, self.size, self.mtime, self.etag)
+        return hashlib.sha256(identity).digest()[:KEY_BYTES]
+
+    def encode(self) -> str:
+        """Returns the JSON form, which is also the metadata of the file's resumable upload."""
+        return json.dumps([self.path.decode("latin-1"), self.size, self.mtime, self.etag, self.marker.hex()],
+                          ensure_ascii=False)
+
+    @classmethod
+    def decode(cls, text: str) -> RemoteFile:
+        """Reverses `encode`. Raises ValueError."""
+        match json.loads(text):
+            case [str(path), int(size), int() | None as mtime, str(etag), str(marker)] if (
+                    0 <= size <= MAX_FILE_SIZE and abs(mtime or 0) <= MAX_MTIME):
+                return cls(path.encode("latin-1"), size, mtime, etag, bytes.fromhex(marker))
+        raise ValueError("the description of a remote file is malformed")
+
+
+class FileRecord(NamedTuple):
+    """What a job knows about one remote file.
+
+    `number` is the Raft index at which the file got its state, and `time_ms` the time of that. Neither changes when a
+    held file is decided or a taken one is removed. `target` is where the job's user saw the file when it was stored,
+    and `digest` is its BLAKE3. `detail` says why it was not taken, or why a taken file is still on the server; the next
+    try is at `retry_ms`. `missing_ms` is the time since which listings have not shown it, or 0.
+    """
+
+    job: int
+    key: bytes
+    number: int
+    path: bytes
+    size: int
+    mtime: int | None
+    marker: bytes
+    state: str
+    detail: str
+    target: str
+    digest: str
+    time_ms: int
+    retry_ms: int
+    missing_ms: int
+
+
+def name_problem(name: bytes) -> str:
+    """Returns why a name from a server cannot be used for a file or directory, or "" if it can."""
+    if name in (b"", b".", b"..") or b"/" in name or b"\\" in name or b"\0" in name:
+        return "the name could lead to another directory; rename it on the server"
+    if len(name) > MAX_NAME_BYTES:
+        return f"the name has more than {MAX_NAME_BYTES} bytes; rename it on the server"
+    return ""

@@ -1,0 +1,144 @@
+"""Changes the records of remote files (files.py).
+
+Losing the record of a stored file would have it taken twice, and marking a file as stored too early would have it
+deleted on the server. Only the entry that stores a file (uploads.py) therefore creates such a record.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from raftmft.core.command import Handlers
+from raftmft.core.fs.resumable import ResumableUploads
+from raftmft.core.fs.resumable_store import Owner
+from raftmft.core.outcome import Code
+from raftmft.core.pulls.commands import PullMark, PullNote
+from raftmft.core.pulls.files import FAILED, HELD, REMOVED, SKIPPED, STORED, TAKEN, FileRecord, Mark, RemoteFile
+from raftmft.core.pulls.jobs import Job
+from raftmft.core.pulls.runs import MAX_LINE_CHARS, Run
+from raftmft.core.pulls.store import PullStore
+from raftmft.core.state import Refuse, State
+from raftmft.text.display import clipped
+
+MAX_RECORDS = 1_000_000
+"""A job with this many records takes no further files. Forgetting a record early could duplicate its file."""
+MAX_REMOVED_RECORDS = 10_000
+"""The records of removed files are only a history, of which each job keeps this many."""
+FORGET_AFTER_MS = 90 * 86_400_000
+"""How long complete listings must have lacked a file before its record is deleted."""
+MAX_KEYS = 1000
+MAX_PAUSE_MS = 86_400_000
+DELETE_AT_ONCE = 2000
+
+
+class FileRecords:
+    """Applies PullNote and PullMark, and writes records for the other handlers."""
+
+    def __init__(self, state: State, store: PullStore, resumable: ResumableUploads) -> None:
+        self._state, self._store, self._resumable = state, store, resumable
+        self.handlers: Handlers = {PullNote: self._note, PullMark: self._mark}
+
+    def put(self, job: Job, file: RemoteFile, state: str, *, detail: str = "", target: str = "",
+            digest: str = "") -> None:
+        """Creates or replaces the job's record of a file."""
+        key = file.key(job.settings.connection)
+        self._store.rows("DELETE FROM pull_files WHERE job = ? AND key = ?", job.id, key)  # REPLACE fires no trigger
+        record = FileRecord(job.id, key, self._state.index, file.path, file.size, file.mtime, file.marker, state,
+                            clipped(detail, MAX_LINE_CHARS), target, digest, self._state.now_ms, 0, 0)
+        self._store.rows(f"INSERT INTO pull_files VALUES ({','.join('?' * len(record))})", *record)
+
+    def check_space(self, job: Job) -> None:
+        """Raises Refuse(LIMIT) if the job cannot record another file."""
+        if job.records >= MAX_RECORDS:
+            raise Refuse(Code.LIMIT, f"the job remembers {MAX_RECORDS} files, which is the limit; let it delete or "
+                                     "move the files that it has taken, or divide them among several jobs")
+
+    def released(self, pending: int) -> None:
+        """Records that a pending file is being published."""
+        self._store.rows(f"UPDATE pull_files SET state = '{TAKEN}' WHERE number = ? AND state = '{HELD}'", pending)
+
+    def abandon(self, job: Job, keys: list[bytes], why: str) -> None:
+        """Deletes the job's partial uploads of these files."""
+        for key in keys:
+            self._resumable.abandon(Owner(job.uid, job.session_source), key, why)
+
+    def sweep(self) -> bool:
+        """Deletes some records of removed jobs. Returns True if there may be more."""
+        job = 0
+        while rows := self._store.rows("SELECT job FROM pull_files WHERE job > ? ORDER BY job LIMIT 1", job):
+            job = rows[0][0]
+            if not self._store.rows("SELECT 1 FROM pull_jobs WHERE id = ?", job):
+                self._store.rows("DELETE FROM pull_files WHERE job = ?1 AND key IN (SELECT key FROM pull_files "
+                                 "WHERE job = ?1 ORDER BY key LIMIT ?2)", job, DELETE_AT_ONCE)
+                return True
+        return False
+
+    def _note(self, command: PullNote) -> dict[str, Any]:
+        job, _ = self._store.current(command.run, command.attempt)
+        file, now_ms = decoded(command.file), self._state.now_ms
+        if command.state not in (TAKEN, SKIPPED, FAILED):
+            raise Refuse(Code.INVALID, "a file cannot be given this state")
+        key = file.key(job.settings.connection)
+        record = self._store.file(job.id, key)
+        if record is None or record.state != command.state:
+            if command.state == TAKEN or (record is not None and record.state in STORED):
+                return {}  # for example, the publication whose outcome was unknown has been applied
+            self.check_space(job)
+            self.put(job, file, command.state)
+        # Pausing for as long as the problem has lasted doubles the interval between the tries.
+        lasted_ms = now_ms - record.time_ms if record is not None and record.state == command.state else 0
+        pause_ms = max(0, min(lasted_ms, command.max_pause_ms, MAX_PAUSE_MS))
+        self._store.rows("UPDATE pull_files SET detail = ?, retry_ms = ? WHERE job = ? AND key = ?",
+                         clipped(command.detail, MAX_LINE_CHARS), now_ms + pause_ms, job.id, key)
+        return {}
+
+    def _mark(self, command: PullMark) -> dict[str, Any]:
+        job, run = self._store.current(command.run, command.attempt)
+        keys, now_ms = command.keys, self._state.now_ms
+        if len(keys) > MAX_KEYS:
+            raise Refuse(Code.INVALID, f"at most {MAX_KEYS} files can be marked at once")
+        match command.mark:
+            case Mark.REMOVED:
+                self._removed(job, run, keys)
+            case Mark.MARKER_REMOVED:
+                self._each("UPDATE pull_files SET marker = x'' WHERE job = ? AND marker = ? AND marker > x''",
+                           job, keys)
+            case Mark.DIFFERENT:
+                self._each(f"DELETE FROM pull_files WHERE job = ? AND key = ? AND state = '{TAKEN}'", job, keys)
+            case Mark.MISSING:
+                self._each(f"UPDATE pull_files SET missing_ms = {now_ms} WHERE job = ? AND key = ? AND missing_ms = 0",
+                           job, keys)
+                self._each(f"DELETE FROM pull_files WHERE job = ? AND key = ? AND state = '{FAILED}'", job, keys)
+            case Mark.SEEN:
+                self._each("UPDATE pull_files SET missing_ms = 0 WHERE job = ? AND key = ?", job, keys)
+            case Mark.EXPIRED:
+                self._each(f"DELETE FROM pull_files WHERE job = ? AND key = ? AND state != '{HELD}' AND "
+                           f"missing_ms BETWEEN 1 AND {now_ms - FORGET_AFTER_MS}", job, keys)
+            case Mark.ABANDONED:
+                self.abandon(job, list(keys), "the remote file was changed or removed")
+            case _:
+                raise Refuse(Code.INVALID, "the mark is unknown")
+        return {}
+
+    def _removed(self, job: Job, run: Run, keys: tuple[bytes, ...]) -> None:
+        """Marks the files in all jobs that have taken them, since whatever appears under their keys is new to each."""
+        for sharing in self._store.using(job.settings.connection):
+            count = self._each(f"UPDATE pull_files SET state = '{REMOVED}', detail = '', retry_ms = 0, missing_ms = 0 "
+                               f"WHERE job = ? AND key = ? AND state = '{TAKEN}'", sharing, keys)
+            if sharing.id == job.id:
+                self._store.rows("UPDATE pull_runs SET removed = removed + ? WHERE id = ?", count, run.id)
+            if count and sharing.records > MAX_REMOVED_RECORDS:
+                self._store.rows(
+                    f"DELETE FROM pull_files WHERE job = ?1 AND key IN (SELECT key FROM pull_files WHERE job = ?1 AND "
+                    f"state = '{REMOVED}' ORDER BY number DESC LIMIT -1 OFFSET ?2)", sharing.id, MAX_REMOVED_RECORDS)
+
+    def _each(self, statement: str, job: Job, keys: tuple[bytes, ...]) -> int:
+        return self._state.db.executemany(statement, [(job.id, key) for key in keys]).rowcount
+
+
+def decoded(text: str) -> RemoteFile:
+    """Returns the remote file that a command describes. Raises Refuse(INVALID)."""
+    try:
+        return RemoteFile.decode(text)
+    except (ValueError, RecursionError):
+        raise Refuse(Code.INVALID, "the description of the remote file is malformed") from None

@@ -1,0 +1,262 @@
+"""Applies the commands for pull jobs and their runs.
+
+A job has at most one unfinished run. Whatever ends an attempt also ends its session in the same entry, so a former
+owner that is still running can store nothing more.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from raftmft.core.command import Handlers
+from raftmft.core.connections.registry import Connections
+from raftmft.core.connections.store import Reference
+from raftmft.core.identity.sessions import Sessions
+from raftmft.core.members.registry import Members
+from raftmft.core.names import text_of
+from raftmft.core.outcome import Code
+from raftmft.core.pulls.commands import (
+    PullAssign,
+    PullBegin,
+    PullCancel,
+    PullEnd,
+    PullForget,
+    PullJobRemove,
+    PullJobSet,
+    PullLogin,
+)
+from raftmft.core.pulls.files import HELD
+from raftmft.core.pulls.jobs import MOVE, NAME, NAME_RULE, InvalidSetting, Job, JobSettings
+from raftmft.core.pulls.records import FileRecords
+from raftmft.core.pulls.runs import CANCELLED, DONE, FAILED, MAX_LINE_CHARS, RUNNING, Report, Run
+from raftmft.core.pulls.store import PullStore
+from raftmft.core.state import Refuse
+from raftmft.core.wiring import Context
+from raftmft.text.display import clipped, counted
+
+MAX_JOBS = 1000
+MAX_ENDED_RUNS = 50
+"""The length of each job's history."""
+MAX_ATTEMPTS = 20
+"""A run fails after this many, because it may be what makes its members fail."""
+RETRY_PAUSES_MS = (60_000, 300_000, 900_000)
+"""The pauses before the extra runs that follow a temporary failure, so that it does not cost a daily job a day."""
+MAX_SETTINGS_CHARS = 2000
+LAST_JOB = "last_pull_job"
+"""The key in `settings` of the highest id so far. One entry can add several jobs, so its index is no id."""
+Value = dict[str, Any]
+
+
+class PullJobs:
+    """The handlers."""
+
+    def __init__(self, context: Context, store: PullStore, records: FileRecords, members: Members, sessions: Sessions,
+                 connections: Connections) -> None:
+        self._state, self._settings, self._audit = context.state, context.settings, context.audit
+        self._store, self._records, self._members, self._sessions = store, records, members, sessions
+        self._connections = connections
+        connections.add_references(self._references)
+        self.handlers: Handlers = {
+            PullJobSet: self._set, PullJobRemove: self._remove, PullForget: self._forget, PullBegin: self._begin,
+            PullAssign: self._assign, PullEnd: self._end, PullCancel: self._cancel, PullLogin: self._login}
+
+    # --- jobs ------------------------------------------------------------------------------------
+    def _references(self) -> Iterator[Reference]:
+        return (Reference(job.settings.connection, "job", job.name) for job in self._store.jobs())
+
+    def _set(self, command: PullJobSet) -> Value:
+        settings = self._checked(command.settings)
+        self._audit.admin(f"job {'set' if command.base else 'add'} {command.name}: "
+                          f"{clipped(settings.describe(), MAX_SETTINGS_CHARS)}", actor=command.actor)
+        if command.base:
+            return self._change(self._store.require(command.name), settings, command)
+        self._check_new(command.name)
+        number = self._settings.get(LAST_JOB, 0) + 1
+        self._settings.put(LAST_JOB, number)
+        self._store.rows("INSERT INTO pull_jobs (id, name, version, settings, uid, added_ms, due_ms) "
+                         "VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?6)", number, command.name, self._state.index,
+                         settings.encode(), self._uid_of(settings.user), self._state.now_ms)
+        return {}
+
+    def _checked(self, text: str) -> JobSettings:
+        try:
+            settings = JobSettings.decode(text)
+            settings.check()
+        except InvalidSetting as error:
+            raise Refuse(Code.INVALID, str(error)) from None
+        except (ValueError, RecursionError):
+            raise Refuse(Code.INVALID, "the settings of the job are malformed") from None
+        self._connections.require(settings.connection)
+        return settings
+
+    def _check_new(self, name: str) -> None:
+        if not NAME.fullmatch(name):
+            raise Refuse(Code.INVALID, NAME_RULE)
+        if self._store.job(name) is not None:
+            raise Refuse(Code.EXISTS, f"the job {name} exists; change it with raftmft job set")
+        if self._store.rows("SELECT count(*) FROM pull_jobs")[0][0] >= MAX_JOBS:
+            raise Refuse(Code.LIMIT, f"a cluster can have at most {MAX_JOBS} jobs; remove one first")
+
+    def _uid_of(self, user: str) -> int:
+        if not (rows := self._store.rows("SELECT uid FROM users WHERE name = ?", user)):
+            raise Refuse(Code.NO_USER, f"there is no user {clipped(user)}; see raftmft user list")
+        return int(rows[0][0])
+
+    def _change(self, job: Job, settings: JobSettings, command: PullJobSet) -> Value:
+        old = job.settings
+        if job.version != command.base:
+            raise Refuse(Code.CONFLICT, f"the job {job.name} was changed meanwhile; try again")
+        uid = self._uid_of(settings.user) if command.binds_user or settings.user != old.user else job.uid
+        if old.enabled and not settings.enabled:
+            self._cancel_run(job, "the job was disabled", command.actor)
+        else:
+            self._restart(job, "the job was changed")
+        if (uid, _placement(settings)) != (job.uid, _placement(old)):
+            self._records.abandon(job, self._store.partials(job), "the job was changed")
+        if (settings.schedule, settings.enabled) != (old.schedule, old.enabled):
+            self._update(job, due_ms=self._state.now_ms, retry_ms=0, retries=0)
+        self._update(job, version=self._state.index, settings=settings.encode(), uid=uid)
+        return {}
+
+    def _remove(self, command: PullJobRemove) -> Value:
+        job = self._store.require(command.name)
+        self._cancel_run(job, "the job was removed", command.actor)
+        self._records.abandon(job, self._store.partials(job), "the job was removed")
+        self._store.rows("DELETE FROM pull_runs WHERE job = ?", job.id)
+        self._store.rows("DELETE FROM pull_jobs WHERE id = ?", job.id)
+        self._records.sweep()
+        self._audit.admin(f"job remove {job.name}", actor=command.actor)
+        return {}
+
+    def _forget(self, command: PullForget) -> Value:
+        job, path = self._store.require(command.job), clipped(text_of(command.path), MAX_LINE_CHARS)
+        count = self._state.db.execute(f"DELETE FROM pull_files WHERE job = ? AND path = ? AND state != '{HELD}'",
+                                       (job.id, command.path)).rowcount
+        if not count and self._store.files_at(job.id, command.path):
+            raise Refuse(Code.CONFLICT, f"{path} awaits its inspection; see raftmft inspection list")
+        if not count:
+            raise Refuse(Code.NOT_FOUND, f"the job {job.name} has no record of {path}")
+        self._audit.admin(f"job forget {job.name}: {path}", actor=command.actor)
+        self._restart(job, "a file was forgotten")  # the run may be about to delete the file on the server
+        return {"files": count}
+
+    def _update(self, job: Job, **columns: object) -> None:
+        self._store.rows(f"UPDATE pull_jobs SET {', '.join(f'{name} = ?' for name in columns)} WHERE id = ?",
+                         *columns.values(), job.id)
+
+    # --- runs ------------------------------------------------------------------------------------
+    def restored(self) -> None:
+        """Cancels the runs that a restored state contains, and notes that its records are older than the restore."""
+        for job in self._store.jobs():
+            self._cancel_run(job, "the cluster was restored")
+            self._update(job, restored_ms=self._state.now_ms, retry_ms=0)
+
+    def _begin(self, command: PullBegin) -> Value:
+        state, job = self._state, self._store.require(command.job)
+        if self._settings.is_paused:
+            raise Refuse(Code.CONFLICT, "a restored cluster runs no jobs while it is paused; see raftmft resume "
+                                        "--dry-run")
+        if (running := self._store.unfinished(job.id)) is not None:
+            raise Refuse(Code.CONFLICT, f"the job {job.name} is already running, as run {running.id}")
+        if not command.due_ms:
+            self._audit.admin(f"job run {job.name}: run {state.index} was requested", actor=command.actor)
+        elif command.due_ms <= job.due_ms or not job.settings.enabled:
+            raise Refuse(Code.CONFLICT, "the scheduled run has already begun, or the job is disabled")
+        else:
+            self._update(job, due_ms=command.due_ms, retry_ms=0,
+                         retries=job.retries + 1 if command.due_ms == job.retry_ms else 0)
+        self._store.rows("INSERT INTO pull_runs (id, job, actor, is_manual, member, epoch, attempt, state, began_ms) "
+                         "VALUES (?, ?, ?, ?, ?, ?, 1, ?, ?)", state.index, job.id, clipped(command.actor),
+                         not command.due_ms, command.member, self._members.epoch(command.member), RUNNING, state.now_ms)
+        return {"run": state.index}
+
+    def _login(self, command: PullLogin) -> Value:
+        job, run = self._store.current(command.run, command.attempt)
+        if not run.epoch or self._members.epoch(run.member) != run.epoch:
+            raise Refuse(Code.CONFLICT, f"the member of the run {run.id} was declared dead or has restarted")
+        if problem := self._store.user_problem(job, self._state.now_ms):
+            raise Refuse(Code.PERMISSION, problem)
+        self._sessions.end_by_source(job.session_source, "the run has reconnected")
+        self._sessions.begin_pull(job.uid, job.settings.user, run.member, run.epoch, command.address,
+                                  source=job.session_source,
+                                  client=f"job {job.name}, connection {job.settings.connection}")
+        return {"session": self._state.index, "uid": job.uid, "user": job.settings.user}
+
+    def _assign(self, command: PullAssign) -> Value:
+        job, run = self._store.current(command.run, command.attempt)
+        if run.attempt >= MAX_ATTEMPTS:
+            error = f"the run was interrupted {run.attempt} times by the failure or restart of a node; see their logs"
+            return self._end(PullEnd(run.id, run.attempt, error, wants_retry=True))
+        self._store.rows("UPDATE pull_runs SET member = ?, epoch = ? WHERE id = ?",
+                         command.member, self._members.epoch(command.member), run.id)
+        self._restart(job, "the run has moved to another member")
+        return {}
+
+    def _restart(self, job: Job, why: str) -> None:
+        """Begins the next attempt of the job's run, if it has one."""
+        self._store.rows("UPDATE pull_runs SET attempt = attempt + 1 WHERE job = ? AND ended_ms = 0", job.id)
+        self._sessions.end_by_source(job.session_source, why)
+
+    def _end(self, command: PullEnd) -> Value:
+        job, run = self._store.current(command.run, command.attempt)
+        error, now_ms = clipped(command.error, MAX_LINE_CHARS), self._state.now_ms
+        try:
+            report = Report.decode(command.report)
+        except (ValueError, TypeError, RecursionError):
+            raise Refuse(Code.INVALID, "the report of the run is malformed") from None
+        previous = self._store.last_finished(job.id)
+        self._close(job, run, FAILED if error else DONE, error, report)
+        self._connections.note_use(job.settings.connection, f"job {job.name}", run.member, error)
+        if error:
+            self._update(job, error=error, failed_runs=job.failed_runs + 1, failures=job.failures + 1)
+        else:
+            self._update(job, error="", failed_runs=0, succeeded_ms=now_ms)
+        if not run.is_manual and command.wants_retry and job.retries < len(RETRY_PAUSES_MS):
+            self._update(job, retry_ms=max(now_ms, job.due_ms) + RETRY_PAUSES_MS[job.retries])
+
+        if run.is_idle and previous is not None and previous.is_idle and (
+                previous.error, previous.report) == (error, report):
+            self._store.rows("DELETE FROM pull_runs WHERE id = ?", previous.id)
+            self._store.rows("UPDATE pull_runs SET repeats = ? WHERE id = ?", previous.repeats + 1, run.id)
+        # Polls that find nothing, and failures that continue, would otherwise fill the audit log.
+        failed_before = previous.report.failed if previous is not None else 0
+        if not run.is_idle or bool(error) != bool(job.error) or report.failed > failed_before:
+            self._audit.admin(f"job run {job.name}: run {run.id} {_summary(job, run, error, report)}", actor=run.actor,
+                              member=run.member)
+        return {}
+
+    def _cancel(self, command: PullCancel) -> Value:
+        job = self._store.require(command.job)
+        run = self._store.unfinished(job.id)
+        self._cancel_run(job, "an administrator cancelled it", command.actor)
+        return {"run": run.id if run is not None else 0}
+
+    def _cancel_run(self, job: Job, why: str, actor: str = "") -> None:
+        if (run := self._store.unfinished(job.id)) is None:
+            return
+        self._audit.admin(f"job run {job.name}: run {run.id} was cancelled: {why}", actor=actor)
+        self._close(job, run, CANCELLED, why, Report())
+
+    def _close(self, job: Job, run: Run, state: str, error: str, report: Report) -> None:
+        """Ends a run and its session, and forgets the oldest runs."""
+        self._store.rows("UPDATE pull_runs SET state = ?, ended_ms = ?, error = ?, report = ? WHERE id = ?",
+                         state, max(1, self._state.now_ms), error, report.encode(), run.id)
+        self._store.rows("DELETE FROM pull_runs WHERE id IN (SELECT id FROM pull_runs WHERE job = ? "
+                         "ORDER BY id DESC LIMIT -1 OFFSET ?)", job.id, MAX_ENDED_RUNS)
+        self._sessions.end_by_source(job.session_source, "the run has ended")
+
+
+def _placement(settings: JobSettings) -> tuple[object, ...]:
+    """Returns the settings that decide where and how a remote file is stored."""
+    return settings.connection, settings.source_path, settings.target_path, settings.if_exists
+
+
+def _summary(job: Job, run: Run, error: str, report: Report) -> str:
+    parts = [f"took {counted(run.taken, 'file')}"]
+    if run.removed:
+        parts.append(f"{'moved' if job.settings.after == MOVE else 'deleted'} {run.removed} on the server")
+    if report.problems:
+        path, reason = report.problems[0]
+        parts.append(f"has problems with {counted(report.failed, 'file')} ({path}: {reason})")
+    return ", ".join(parts) + (error and f", and failed: {error}")

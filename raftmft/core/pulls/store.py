@@ -1,0 +1,143 @@
+"""Queries about pull jobs. They work on any connection to the state, and return nothing below feature level 12."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from raftmft.core.command import TWELFTH
+from raftmft.core.identity.access.fields import moment_ms
+from raftmft.core.outcome import Code
+from raftmft.core.pulls import jobs, runs
+from raftmft.core.pulls.files import HELD, REMOVED, TAKEN, FileRecord
+from raftmft.core.pulls.jobs import Job, no_job
+from raftmft.core.pulls.runs import Run
+from raftmft.core.settings import Settings
+from raftmft.core.state import Refuse, State
+
+_LAST = 1 << 62
+
+
+class PullStore:
+    """Reads the jobs, their runs and their file records. `job` parameters are ids."""
+
+    def __init__(self, state: State, settings: Settings) -> None:
+        self._state, self._settings = state, settings
+
+    def rows(self, sql: str, *values: object) -> list[tuple[Any, ...]]:
+        """Runs a statement, unless the tables do not exist yet."""
+        return self._state.db.execute(sql, values).fetchall() if self._settings.level >= TWELFTH else []
+
+    # --- jobs ------------------------------------------------------------------------------------
+    def jobs(self) -> list[Job]:
+        """Returns all jobs, by name."""
+        return self._jobs("1 ORDER BY name")
+
+    def job(self, name: str) -> Job | None:
+        """Returns the job with this name, or None."""
+        return next(iter(self._jobs("name = ?", name)), None)
+
+    def job_by_id(self, job: int) -> Job | None:
+        """Returns the job with this id, or None."""
+        return next(iter(self._jobs("id = ?", job)), None)
+
+    def require(self, name: str) -> Job:
+        """Returns the job with this name. Raises Refuse(NOT_FOUND)."""
+        if (job := self.job(name)) is None:
+            raise Refuse(Code.NOT_FOUND, no_job(name))
+        return job
+
+    def using(self, connection: str) -> list[Job]:
+        """Returns the jobs that use a connection, by name."""
+        return self._jobs("json_extract(settings, '$.connection') = ? ORDER BY name", connection)
+
+    def user_problem(self, job: Job, now_ms: int) -> str:
+        """Returns why the job cannot store files as its user, or "" if it can."""
+        user = job.settings.user
+        rows = self.rows("SELECT uid, enabled, (SELECT json_extract(fields, '$.expires') FROM terms WHERE "
+                         "kind = 'user' AND name = ?1) FROM users WHERE name = ?1", user)
+        if not rows:
+            return f"the user {user} was removed; choose another with raftmft job set {job.name} --user"
+        uid, is_enabled, expires = rows[0]
+        if uid != job.uid:
+            return (f"the user {user} was removed, and another account has that name now; to use it, run raftmft job "
+                    f"set {job.name} --user {user}")
+        if not is_enabled:
+            return f"the user {user} is disabled; enable the user, or disable the job"
+        if expires and now_ms >= moment_ms(expires):
+            return f"the account of {user} has expired; extend it, or disable the job"
+        return ""
+
+    def _jobs(self, condition: str, *values: object) -> list[Job]:
+        return [Job.of(row) for row in self.rows(f"SELECT {jobs.COLUMNS} FROM pull_jobs WHERE {condition}", *values)]
+
+    # --- runs ------------------------------------------------------------------------------------
+    def runs(self, job: int, limit: int = -1) -> list[Run]:
+        """Returns the job's recent runs, newest first. Only the first can be unfinished."""
+        return self._runs("job = ? ORDER BY id DESC LIMIT ?", job, limit)
+
+    def run(self, run: int) -> Run | None:
+        """Returns the run with this id, or None if it is unknown or has been forgotten."""
+        return next(iter(self._runs("id = ?", run)), None)
+
+    def running(self) -> list[Run]:
+        """Returns the unfinished runs of all jobs."""
+        return self._runs("ended_ms = 0 ORDER BY job")
+
+    def unfinished(self, job: int) -> Run | None:
+        """Returns the job's unfinished run, or None."""
+        return next(iter(self._runs("job = ? AND ended_ms = 0", job)), None)
+
+    def last_finished(self, job: int) -> Run | None:
+        """Returns the job's latest run that has ended, or None."""
+        return next(iter(self._runs("job = ? AND ended_ms > 0 ORDER BY id DESC LIMIT 1", job)), None)
+
+    def is_current(self, run: int, attempt: int) -> bool:
+        """Returns whether this attempt is the one that should be running."""
+        return bool(self.rows("SELECT 1 FROM pull_runs WHERE id = ? AND attempt = ? AND ended_ms = 0", run, attempt))
+
+    def current(self, run: int, attempt: int) -> tuple[Job, Run]:
+        """Returns the job and the run of the current attempt. Raises Refuse(CONFLICT) for any other attempt."""
+        found = self.run(run)
+        if found is None or found.is_over or found.attempt != attempt:
+            raise Refuse(Code.CONFLICT, f"the run {run} has ended, or has moved to another member")
+        return self._jobs("id = ?", found.job)[0], found
+
+    def _runs(self, condition: str, *values: object) -> list[Run]:
+        return [Run.of(row) for row in self.rows(f"SELECT {runs.COLUMNS} FROM pull_runs WHERE {condition}", *values)]
+
+    # --- files -----------------------------------------------------------------------------------
+    def file(self, job: int, key: bytes) -> FileRecord | None:
+        """Returns the job's record of the remote file with this key, or None."""
+        return next(iter(self._files("job = ? AND key = ?", job, key)), None)
+
+    def files(self, job: int, *, state: str | None = None, before: int | None = None,
+              limit: int = 100) -> list[FileRecord]:
+        """Returns the job's records, newest first, optionally those in one state and with a number below `before`."""
+        return self._files("job = ? AND number < ? AND state = coalesce(?, state) ORDER BY number DESC LIMIT ?",
+                           job, before or _LAST, state, limit)
+
+    def files_at(self, job: int, path: bytes) -> list[FileRecord]:
+        """Returns the job's records of all versions of a remote path, newest first."""
+        return self._files("job = ? AND path = ? ORDER BY +number DESC", job, path)
+
+    def presence(self, job: int, after: bytes, limit: int) -> list[tuple[bytes, int]]:
+        """Returns the key and `missing_ms` of the records that follow the key `after`, except for removed files."""
+        return self.rows(f"SELECT key, missing_ms FROM pull_files WHERE job = ? AND key > ? AND state != '{REMOVED}' "
+                         "ORDER BY key LIMIT ?", job, after, limit)
+
+    def is_marker_used(self, job: int, marker: bytes, path: bytes | None = None) -> bool:
+        """Returns whether the job has stored any file, or a version of `path`, with the marker that has this key."""
+        stored = f"state IN ('{TAKEN}', '{HELD}', '{REMOVED}')"
+        if path is not None:
+            return bool(self.rows(f"SELECT 1 FROM pull_files WHERE job = ? AND path = ? AND +marker = ? AND {stored}",
+                                  job, path, marker))
+        return bool(self.rows("SELECT 1 FROM pull_files WHERE job = ? AND marker = ? AND marker > x'' AND "
+                              f"{stored} LIMIT 1", job, marker))
+
+    def partials(self, job: Job) -> list[bytes]:
+        """Returns the keys of the files that the job has stored a part of."""
+        return [key for key, in self.rows("SELECT key FROM resumable WHERE uid = ? AND link = ? ORDER BY key",
+                                          job.uid, job.session_source)]
+
+    def _files(self, condition: str, *values: object) -> list[FileRecord]:
+        return list(map(FileRecord._make, self.rows(f"SELECT * FROM pull_files WHERE {condition}", *values)))

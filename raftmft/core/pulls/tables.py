@@ -1,0 +1,46 @@
+"""The tables of pull jobs. jobs.py, runs.py and files.py describe the columns."""
+
+from __future__ import annotations
+
+from raftmft.core.command import TWELFTH
+from raftmft.core.layout import Layout, Table
+
+_LEVEL_12 = (
+    """CREATE TABLE pull_jobs (
+        id INTEGER PRIMARY KEY, name TEXT NOT NULL UNIQUE, version INTEGER NOT NULL, settings TEXT NOT NULL,
+        uid INTEGER NOT NULL, added_ms INTEGER NOT NULL, due_ms INTEGER NOT NULL, retry_ms INTEGER NOT NULL DEFAULT 0,
+        retries INTEGER NOT NULL DEFAULT 0, restored_ms INTEGER NOT NULL DEFAULT 0, error TEXT NOT NULL DEFAULT '',
+        succeeded_ms INTEGER NOT NULL DEFAULT 0, failed_runs INTEGER NOT NULL DEFAULT 0,
+        failures INTEGER NOT NULL DEFAULT 0, taken_files INTEGER NOT NULL DEFAULT 0,
+        taken_bytes INTEGER NOT NULL DEFAULT 0, taken_ms INTEGER NOT NULL DEFAULT 0,
+        records INTEGER NOT NULL DEFAULT 0)""",
+    """CREATE TABLE pull_runs (
+        id INTEGER PRIMARY KEY, job INTEGER NOT NULL, actor TEXT NOT NULL, is_manual INTEGER NOT NULL,
+        member TEXT NOT NULL, epoch INTEGER NOT NULL, attempt INTEGER NOT NULL, state TEXT NOT NULL,
+        began_ms INTEGER NOT NULL, ended_ms INTEGER NOT NULL DEFAULT 0, error TEXT NOT NULL DEFAULT '',
+        taken INTEGER NOT NULL DEFAULT 0, taken_bytes INTEGER NOT NULL DEFAULT 0, removed INTEGER NOT NULL DEFAULT 0,
+        repeats INTEGER NOT NULL DEFAULT 0, report TEXT NOT NULL DEFAULT '{}')""",
+    "CREATE INDEX pull_runs_by_job ON pull_runs (job, id)",
+    "CREATE UNIQUE INDEX pull_runs_running ON pull_runs (job) WHERE ended_ms = 0",
+    """CREATE TABLE pull_files (
+        job INTEGER NOT NULL, key BLOB NOT NULL, number INTEGER NOT NULL, path BLOB NOT NULL, size INTEGER NOT NULL,
+        mtime INTEGER, marker BLOB NOT NULL, state TEXT NOT NULL, detail TEXT NOT NULL, target TEXT NOT NULL,
+        digest TEXT NOT NULL, time_ms INTEGER NOT NULL, retry_ms INTEGER NOT NULL, missing_ms INTEGER NOT NULL,
+        PRIMARY KEY (job, key)) WITHOUT ROWID""",
+    "CREATE INDEX pull_files_by_number ON pull_files (job, number)",
+    "CREATE INDEX pull_files_by_path ON pull_files (job, path)",
+    "CREATE INDEX pull_files_by_marker ON pull_files (job, marker) WHERE marker > x''",
+    "CREATE INDEX pull_files_held ON pull_files (number) WHERE state = 'held'",
+    "CREATE INDEX pull_files_removed ON pull_files (job, number) WHERE state = 'removed'",
+    "CREATE TRIGGER pull_file_added AFTER INSERT ON pull_files "
+    "BEGIN UPDATE pull_jobs SET records = records + 1 WHERE id = new.job; END",
+    "CREATE TRIGGER pull_file_deleted AFTER DELETE ON pull_files "
+    "BEGIN UPDATE pull_jobs SET records = records - 1 WHERE id = old.job; END",
+    # A release has already changed the state. However else a pending file ends, its content is not stored.
+    "CREATE TRIGGER pull_file_dropped AFTER DELETE ON held BEGIN UPDATE pull_files SET state = 'refused', "
+    "detail = 'the file was refused or dropped while it awaited inspection' "
+    "WHERE number = old.id AND state = 'held'; END",
+)
+
+LAYOUTS = {TWELFTH: Layout(_LEVEL_12, [Table("pull_jobs", "id"), Table("pull_runs", "id"),
+                                       Table("pull_files", "job, key")])}

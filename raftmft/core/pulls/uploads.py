@@ -1,0 +1,167 @@
+"""Confines the uploads of a pull job's session, and records each file in the entry that stores it.
+
+Such a session uses only resumable uploads, whose metadata describes the remote file. The key, the path and whether a
+file may be replaced are derived here from that description and from the job, whatever the command says. The session
+exists only while its attempt is the current one (registry.py).
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+from raftmft.core.audit.kinds import PULL, PullOrigin
+from raftmft.core.command import TWELFTH, Handlers, Path
+from raftmft.core.fs.commands import Mkdir, Publish, ResumableCreate, ResumablePut, ResumableSpec
+from raftmft.core.fs.namespace import LINK, Resolved
+from raftmft.core.fs.resumable_store import Owner, ResumableStore
+from raftmft.core.fs.wiring import FsDomain
+from raftmft.core.identity.access.permissions import Principal, session_of
+from raftmft.core.inspection.commands import ScreenedPublish
+from raftmft.core.inspection.pending import PendingFiles
+from raftmft.core.inspection.verdicts import IN_DOUBT
+from raftmft.core.names import numbered, path_text, text_of
+from raftmft.core.outcome import Code
+from raftmft.core.pulls.files import HELD, REFUSED, STORED, TAKEN, RemoteFile, name_problem
+from raftmft.core.pulls.jobs import RENAME, REPLACE, SOURCE_KIND, Job, below
+from raftmft.core.pulls.records import FileRecords, decoded
+from raftmft.core.pulls.store import PullStore
+from raftmft.core.state import Refuse
+from raftmft.core.wiring import Context
+
+MAX_NUMBERED_NAMES = 100
+"""After this many names with consecutive numbers, a file gets the entry's index as its number."""
+ALREADY_TAKEN = "the job has already taken this file"
+Value = dict[str, Any]
+
+
+class PullUploads:
+    """`handlers` replace those of `inner`, and call them."""
+
+    def __init__(self, context: Context, fs: FsDomain, pending: PendingFiles, store: PullStore, records: FileRecords,
+                 inner: Handlers) -> None:
+        self._state, self._settings, self._audit = context.state, context.settings, context.audit
+        self._namespace, self._uploads, self._pending = fs.namespace, fs.uploads, pending
+        self._store, self._records, self._inner = store, records, dict(inner)
+        self._resumables = ResumableStore(context.state)
+        self.handlers: Handlers = {ResumableCreate: self._create, ResumablePut: self._put, Mkdir: self._mkdir,
+                                   Publish: self._publish, ScreenedPublish: self._publish}
+
+    def _job_of(self, session: int) -> Job | None:
+        """Returns the job whose session this is, or None for any other session."""
+        if self._settings.level < TWELFTH or not self._state.cache.may_have_rows["pull_jobs"]:
+            return None
+        rows = self._store.rows(f"SELECT source FROM sessions WHERE id = ? AND source GLOB '{SOURCE_KIND}:*'", session)
+        return self._store.job_by_id(int(rows[0][0].partition(":")[2])) if rows else None
+
+    # --- the handlers ----------------------------------------------------------------------------
+    def _mkdir(self, command: Mkdir) -> Value:
+        if self._job_of(command.session) is not None:
+            self._resolve(session_of(self._state, command.session), command.path)
+        return self._inner[Mkdir](command)
+
+    def _create(self, command: ResumableCreate) -> Value:
+        if (job := self._job_of(command.session)) is None:
+            return self._inner[ResumableCreate](command)
+        spec, resolved = self._admit(job, session_of(self._state, command.session), decoded(command.spec.metadata))
+        row = self._resumables.get(Owner(job.uid, job.session_source), spec.key)
+        if row is not None and (row.parent != resolved.parent or not _has_version(decoded(spec.metadata))):
+            self._records.abandon(job, [spec.key], "the file cannot be resumed, and is fetched again")
+        elif row is not None:
+            self._resumables.touch(row, name=resolved.name, metadata=spec.metadata)
+        return self._inner[ResumableCreate](replace(command, spec=spec))
+
+    def _put(self, command: ResumablePut) -> Value:
+        if (job := self._job_of(command.session)) is None:
+            return self._inner[ResumablePut](command)
+        who, file = session_of(self._state, command.session), decoded(command.spec.metadata)
+        spec, resolved = self._admit(job, who, file)
+        value = self._inner[ResumablePut](replace(command, spec=spec))
+        self._record(job, who, file, (resolved.parent, resolved.name), command.digest)
+        return value
+
+    def _publish(self, command: Publish | ScreenedPublish) -> Value:
+        if (job := self._job_of(command.session)) is None:
+            return self._inner[type(command)](command)
+        who, upload = session_of(self._state, command.session), self._uploads.live(command.upload, command.session)
+        if (row := self._resumables.by_id(-upload.base)) is None:
+            raise Refuse(Code.CONFLICT, "the directory was removed while the file was being written")
+        file, name = decoded(row.metadata), upload.name
+        self._check_new(job, file)
+        if job.settings.if_exists == RENAME and not self._is_free(upload.parent, name):
+            name = self._free_name(upload.parent, file.name)
+            self._uploads.rebind([upload.id], upload.parent, name)
+            self._resumables.touch(row, name=name)
+        value = self._inner[type(command)](command)
+        if value.get("refused") != IN_DOUBT:
+            self._record(job, who, file, (upload.parent, name), command.digest, value.get("refused", ""))
+        return value
+
+    # --- helpers ---------------------------------------------------------------------------------
+    def _admit(self, job: Job, who: Principal, file: RemoteFile) -> tuple[ResumableSpec, Resolved]:
+        """Returns the upload for a remote file, and where it leads. Raises Refuse."""
+        settings = job.settings
+        names = below(settings.source_path, file.path)
+        if names is None or any(map(name_problem, names)):
+            raise Refuse(Code.BAD_NAME, f"{text_of(file.path)} cannot be stored in the job's directory")
+        self._check_new(job, file)
+        self._records.check_space(job)
+        resolved = self._resolve(who, (*settings.target_path, *names))
+        if settings.if_exists == RENAME:
+            self._namespace.profiles.of(who.user).check_name(file.name)  # a number must not make it acceptable
+            if resolved.kind is not None or not self._is_free(resolved.parent, resolved.name):
+                resolved = self._resolve(who, (*resolved.path[:-1], self._free_name(resolved.parent, file.name)))
+        elif settings.if_exists == REPLACE and resolved.kind == LINK:
+            raise _through_link(resolved.path)
+        return ResumableSpec(file.key(settings.connection), resolved.path, file.size, settings.if_exists == REPLACE,
+                             None, file.encode()), resolved
+
+    def _check_new(self, job: Job, file: RemoteFile) -> None:
+        record = self._store.file(job.id, file.key(job.settings.connection))
+        if record is not None and record.state in STORED:
+            raise Refuse(Code.CONFLICT, ALREADY_TAKEN)
+
+    def _resolve(self, who: Principal, path: Path) -> Resolved:
+        """Resolves a path that has no symbolic link before its last name. Raises Refuse for any other."""
+        resolved = self._namespace.find(who.user, path, follow=False)
+        if resolved.path != path:
+            raise _through_link(path)
+        return resolved
+
+    def _is_free(self, parent: int, name: bytes) -> bool:
+        return self._namespace.lookup(parent, name) is None and self._pending.at(parent, name) is None
+
+    def _free_name(self, parent: int, name: bytes) -> bytes:
+        for number in (*range(2, MAX_NUMBERED_NAMES + 1), self._state.index):
+            if self._is_free(parent, candidate := numbered(name, number)):
+                return candidate
+        raise Refuse(Code.CONFLICT, "no name is free for the file now; try again")
+
+    def _record(self, job: Job, who: Principal, file: RemoteFile, where: tuple[int, bytes], digest: str,
+                refusal: str = "") -> None:
+        """Records a file that this entry has published, left pending or refused."""
+        place = self._namespace.place(who.user, *where)
+        state = REFUSED if refusal else HELD if self._pending.get(self._state.index) is not None else TAKEN
+        self._records.put(job, file, state, detail=refusal, target="" if refusal else place.text, digest=digest)
+        origin = PullOrigin(job.name, job.settings.connection, text_of(file.path))
+        self._audit.record(PULL, user=who.user, path=place.text, target=origin.text, member=who.member,
+                           address=who.address, session=who.session, size=file.size, digest=digest,
+                           outcome="ok" if state == TAKEN else state)
+        # The record replaces the completed upload, which would keep a later file with this key from being stored.
+        self._store.rows("DELETE FROM resumable WHERE uid = ? AND link = ? AND key = ?",
+                         job.uid, job.session_source, file.key(job.settings.connection))
+        if not refusal:
+            self._store.rows("UPDATE pull_jobs SET taken_files = taken_files + 1, taken_bytes = taken_bytes + ?, "
+                             "taken_ms = ? WHERE id = ?", file.size, self._state.now_ms, job.id)
+            self._store.rows("UPDATE pull_runs SET taken = taken + 1, taken_bytes = taken_bytes + ? "
+                             "WHERE job = ? AND ended_ms = 0", file.size, job.id)
+
+
+def _has_version(file: RemoteFile) -> bool:
+    """Returns whether a rewrite of the file would change its key even if it kept the size."""
+    return file.mtime is not None or bool(file.etag)
+
+
+def _through_link(path: Path) -> Refuse:
+    return Refuse(Code.PERMISSION, f"{path_text(path)} leads through a symbolic link, which a job does not follow; "
+                                   "remove the link, or give the job the directory that it leads to")

@@ -1,0 +1,28 @@
+"""Constructs the components of pull jobs."""
+
+from __future__ import annotations
+
+from raftmft.core.command import Handlers
+from raftmft.core.connections.registry import Connections
+from raftmft.core.fs.resumable import ResumableUploads
+from raftmft.core.fs.wiring import FsDomain
+from raftmft.core.identity.sessions import Sessions
+from raftmft.core.inspection.verdicts import Inspection
+from raftmft.core.members.registry import Members
+from raftmft.core.pulls.records import FileRecords
+from raftmft.core.pulls.registry import PullJobs
+from raftmft.core.pulls.store import PullStore
+from raftmft.core.pulls.uploads import PullUploads
+from raftmft.core.wiring import Context, combine
+
+
+class PullsDomain:
+    """The components of pull jobs. `handlers` has the domain's own handlers, and wrappers for some of `inner`."""
+
+    def __init__(self, context: Context, fs: FsDomain, resumable: ResumableUploads, inspection: Inspection,
+                 members: Members, sessions: Sessions, connections: Connections, inner: Handlers) -> None:
+        self.store = store = PullStore(context.state, context.settings)
+        self.records = records = FileRecords(context.state, store, resumable)
+        self.jobs = PullJobs(context, store, records, members, sessions, connections)
+        inspection.on_release = records.released
+        self.handlers = combine(self.jobs, records, PullUploads(context, fs, inspection.pending, store, records, inner))
