@@ -121,7 +121,7 @@ class FtpTransport(NamedTuple):
 
 @command(335, TWELFTH)
 class FtpLogin(ProtocolLogin):
-    """A Login by FTP. It adds the fields of FtpTransport (credentials/ftp_logins.py)."""
+    """A Login by FTP. It adds the fields of FtpTransport (ftp_logins.py)."""
 
     is_tls: bool = False
     fingerprint: str = ""

@@ -37,9 +37,9 @@ from raftmft.core.identity.commands import (
 )
 from raftmft.core.identity.credentials.bans import Bans, covers, parse_host
 from raftmft.core.identity.credentials.commands import BanAdd, TotpTry
-from raftmft.core.identity.credentials.ftp_logins import transport_problem
 from raftmft.core.identity.credentials.key_authorization import KeyAuthorization
 from raftmft.core.identity.credentials.totp import Totp
+from raftmft.core.identity.ftp_logins import transport_problem
 from raftmft.core.identity.session_protocols import remember_ending
 from raftmft.core.options import SESSIONS_KEY, Options
 from raftmft.core.outcome import Code

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections import Counter
 
 from raftmft.core.identity.commands import FtpLogin, FtpTransport, Login
-from raftmft.core.identity.credentials.ftp_logins import transport_problem
 from raftmft.core.identity.credentials.password_policy import MUST_CHANGE
+from raftmft.core.identity.ftp_logins import transport_problem
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import FTPS
 from raftmft.node.errors import Rejected

@@ -8,8 +8,8 @@ from contextlib import suppress
 import trio
 
 from raftmft.core.identity.commands import Guessed
-from raftmft.core.identity.credentials.ftp_logins import FOREIGN_CERTIFICATE, NO_CERTIFICATE, NO_TLS
 from raftmft.core.identity.credentials.totp import NO_TRIES_LEFT
+from raftmft.core.identity.ftp_logins import FOREIGN_CERTIFICATE, NO_CERTIFICATE, NO_TLS
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
