@@ -16,6 +16,8 @@ import base64
 import re
 import ssl
 
+NOT_TLS_REASONS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")
+"""The reasons of an SSLError if the server answers a handshake in another protocol."""
 _IGNORE_EOF = getattr(ssl, "OP_IGNORE_UNEXPECTED_EOF", 0)  # OpenSSL 3 and later
 _CERTIFICATE = re.compile(
     r"^[ \t]*-----BEGIN (?:X509 )?CERTIFICATE-----([A-Za-z0-9+/=\s]+)-----END (?:X509 )?CERTIFICATE-----", re.MULTILINE)

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from blake3 import blake3
 
+from raftmft.outbound.network import Buffer
 from raftmft.repository import keys
 from raftmft.repository.repository import Repository
 from raftmft.repository.snapshots import Snapshot, SnapshotDraft, SnapshotInfo, contents_of, load_state
@@ -35,7 +36,7 @@ class MemoryStorage:
     def __str__(self) -> str:
         return "memory"
 
-    def put(self, name: str, data: base.Buffer) -> None:
+    def put(self, name: str, data: Buffer) -> None:
         self._call("put", name)
         assert name not in self.objects or name.startswith(("retired/", "config"))
         self.objects[base.checked_name(self, name)] = bytes(data)

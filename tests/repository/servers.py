@@ -22,8 +22,8 @@ from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 
 from raftmft.cli.dev import free_ports
+from raftmft.outbound.s3.service import Credentials
 from raftmft.repository.storage.locations import Location
-from raftmft.repository.storage.s3 import Credentials
 from tests.e2e.harness import wait_for
 
 MINIO = shutil.which("minio") or shutil.which("minio", path=Path(sys.prefix) / "minio/bin")

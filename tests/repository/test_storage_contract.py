@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from raftmft.errors import RaftmftError
+from raftmft.outbound.network import PIECE_BYTES
 from raftmft.repository.storage import base
 from raftmft.repository.storage.base import ObjectMissing, Storage, StorageError
 from raftmft.repository.storage.locations import open_storage
@@ -95,7 +96,7 @@ def test_every_byte_is_paced_in_the_calling_thread(target: Target) -> None:
             transfer()
             sizes, threads = zip(*paced, strict=True)
             assert (sum(sizes), set(threads)) == (len(LARGE), {threading.get_ident()})
-            assert max(sizes) <= base.PIECE_BYTES
+            assert max(sizes) <= PIECE_BYTES
 
 
 def test_an_interrupted_upload_is_never_visible(target: Target, storage: Storage) -> None:

@@ -17,7 +17,7 @@ import botocore.auth
 import pytest
 import trustme
 
-from raftmft.repository.storage import network
+from raftmft.outbound import network
 from raftmft.repository.storage.base import Storage
 from raftmft.repository.storage.locations import Location, open_storage
 from tests.repository import proxy

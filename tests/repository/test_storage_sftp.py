@@ -14,7 +14,8 @@ from pathlib import Path
 import asyncssh
 import pytest
 
-from raftmft.repository.storage import base, network
+from raftmft.outbound import network
+from raftmft.repository.storage import base
 from raftmft.repository.storage.locations import Location, open_storage
 from tests.e2e.harness import Cluster
 from tests.repository.refusals import failure, failures

@@ -16,8 +16,9 @@ from dataclasses import replace
 
 import asyncssh
 
-from raftmft.core.names import text_of
-from raftmft.outbound.sftp.link import Journal, Order, Progress, PushError, Source, Stage
+from raftmft.outbound.push import link
+from raftmft.outbound.push.link import Journal, Progress, PushError, Source, Stage, shown
+from raftmft.outbound.sftp.link import Order
 from raftmft.outbound.sftp.transfer import DISCONNECTED, NOT_FOUND, Comparison, Entry, Transfer, look_up, refusal_of
 from raftmft.text.display import clipped
 
@@ -25,13 +26,7 @@ RENAME_PAUSES_S = (0.3, 1.5)
 """A rename that fails without a specific status is repeated after these pauses: a virus scanner may lock the file."""
 MIN_KEPT_BYTES = 256 << 10
 """After the server has refused a write, a smaller temporary file is removed instead of kept for resuming."""
-MAX_PATH_CHARACTERS = 60
 MAX_REASON_CHARACTERS = 50
-
-
-def shown(path: bytes) -> str:
-    """Returns a remote path for an error message."""
-    return clipped(text_of(path), MAX_PATH_CHARACTERS)
 
 
 def _reason(error: asyncssh.SFTPError) -> str:
@@ -88,7 +83,7 @@ class Delivery:
             was_created = progress.stage == Stage.CREATING and (found.torn or not target.size)
             is_ours = was_created or (was_opened and found.torn)
             if was_closed and not is_ours and not found.read_error:
-                raise self._unconfirmed()
+                raise link.unconfirmed(self._target)
             may_replace = is_ours or self._order.overwrite
             can_resume = is_ours or (may_replace and not found.read_error)
             if can_resume and await self._transfer.resume(self._target, found):
@@ -98,7 +93,7 @@ class Delivery:
             if not may_replace and not may_be_unfinished:
                 raise self._conflict(found)
         elif was_closed:
-            raise self._unconfirmed()
+            raise link.unconfirmed(self._target)
         await self._write_in_place(may_replace, "" if is_ours else target.version)
 
     async def _write_in_place(self, may_replace: bool, replaced: str) -> None:
@@ -266,14 +261,7 @@ class Delivery:
         return posixpath.join(posixpath.dirname(self._target), name.encode())
 
     def _conflict(self, found: Comparison | None = None) -> PushError:
-        state = "and cannot be read" if found and found.read_error else "with different content"
-        return PushError(f"{shown(self._target)} exists {state}; remove it, or set overwrite=yes")
+        return link.conflict(self._target, is_unreadable=bool(found and found.read_error))
 
     def _vanished(self) -> PushError:
-        backup = f" (the old file is {self._order.backup})" if self._has_backup else ""
-        return PushError(f"the temporary file has disappeared{backup}; ask the partner whether it arrived before you "
-                         "retry the event, and set temporary=no if the partner collects files immediately", final=True)
-
-    def _unconfirmed(self) -> PushError:
-        return PushError(f"{shown(self._target)} was sent completely but not confirmed, and has disappeared; ask the "
-                         "partner whether it arrived before you retry the event", final=True)
+        return link.vanished(self._order.backup if self._has_backup else "")

@@ -1,38 +1,13 @@
-"""The push process's link to its node (node/actions/push.py): the order, the content and the saved progress.
-
-Standard input begins with an Order as one line of JSON. The process then writes one request per line to standard
-output. Each reply on standard input is a length of four bytes followed by that many bytes.
-
-    read            replies with the next piece of the content, which is empty at the end
-    rewind          restarts the content; no reply
-    note TEXT       sets the progress that the node saves if this attempt fails; no reply
-    checkpoint TEXT is a note that the node also tries to save now; no reply
-    save TEXT       replies once the progress is committed; otherwise the node kills the process
-    done TEXT       is the last note: the file is delivered; no reply
-"""
+"""The order of a push to an SFTP server. outbound/push/link.py describes the rest of the link to the node."""
 
 from __future__ import annotations
 
-import asyncio
-import json
-import sys
-from dataclasses import asdict, dataclass, replace
-from enum import StrEnum
+from dataclasses import dataclass
 
-from blake3 import blake3
-
-SKIP_BYTES = 4 << 20
+from raftmft.outbound.push.link import Task
 
 
-class PushError(Exception):
-    """One line for the administrator. A `final` error is not retried."""
-
-    def __init__(self, text: str, *, final: bool = False) -> None:
-        super().__init__(text)
-        self.final = final
-
-
-@dataclass(frozen=True, slots=True, repr=False)
+@dataclass(frozen=True, repr=False)
 class Login:
     """How to reach an SFTP server and log in. `pins` are public keys or fingerprints."""
 
@@ -46,133 +21,6 @@ class Login:
     ssh_rsa: bool
 
 
-@dataclass(frozen=True, slots=True, repr=False)
-class Order(Login):
-    """What to push, and where.
-
-    `target` is a path in hex. `temporary` and `backup` are names in the target's directory; `temporary` is empty if the
-    file is written under its real name. `progress` is the text that an earlier attempt saved, and applies only if it
-    was saved with the same `scope`.
-    """
-
-    target: str
-    temporary: str
-    backup: str
-    overwrite: bool
-    scope: str
-    progress: str
-    timeout_s: float
-
-
-class Stage(StrEnum):
-    """The stage that a push has reached."""
-
-    NEW = "new"
-    CREATING = "creating"  # the real name was free, and the request to create it may have been sent
-    WRITING = "writing"  # the file was opened, and CLOSE was not sent or was refused
-    CLOSING = "closing"  # all writes were acknowledged, and CLOSE and RENAME may have been sent
-    DELIVERED = "delivered"
-
-
-@dataclass(frozen=True, slots=True)
-class Progress:
-    """The state of a push that later attempts need.
-
-    The server acknowledged the first `offset` bytes, whose BLAKE3 hash is `digest`. `temporary` is the name that they
-    were written to. That file has at most `max_size` bytes; a checkpoint has no such limit, because writing continues
-    after it. `replaced` identifies the file that was at the target before, if there was one.
-    """
-
-    stage: str = Stage.NEW
-    temporary: str = ""
-    offset: int = 0
-    digest: str = ""
-    max_size: int | None = None
-    replaced: str = ""
-
-
-def _send(request: str) -> None:
-    print(request, flush=True)
-
-
-async def _ask(request: str) -> bytes:
-    def receive(count: int) -> bytes:
-        if len(data := sys.stdin.buffer.read(count)) < count:
-            raise PushError("the node closed its connection to the push process")
-        return data
-
-    _send(request)
-    return await asyncio.to_thread(lambda: receive(int.from_bytes(receive(4))))
-
-
-class Journal:
-    """The progress of this push across attempts and members."""
-
-    def __init__(self, order: Order) -> None:
-        self._scope = order.scope
-        try:
-            scope, fields = json.loads(order.progress)
-            self.progress = Progress(**fields) if scope == order.scope else Progress()
-        except (ValueError, TypeError):  # nothing was saved, or another kind of action saved it
-            self.progress = Progress()
-
-    def note(self, progress: Progress) -> None:
-        """Has the node save the progress if this attempt fails."""
-        _send(f"note {self._adopt(progress)}")
-
-    def checkpoint(self, progress: Progress) -> None:
-        """Has the node try to save the progress now, without waiting for it."""
-        _send(f"checkpoint {self._adopt(replace(progress, max_size=None))}")
-
-    async def save(self, progress: Progress) -> None:
-        """Returns once the progress is committed, which costs one Raft entry."""
-        await _ask(f"save {self._adopt(progress)}")
-
-    def finish(self) -> None:
-        """Reports that the file is delivered."""
-        _send(f"done {self._adopt(replace(self.progress, stage=Stage.DELIVERED))}")
-
-    def _adopt(self, progress: Progress) -> str:
-        self.progress = progress
-        return json.dumps([self._scope, asdict(progress)])
-
-
-class Source:
-    """The content to push. Seeking backwards reads it again from its start."""
-
-    def __init__(self) -> None:
-        self.position = 0
-        self._hash = blake3()
-        self._buffer = memoryview(b"")
-
-    @property
-    def digest(self) -> str:
-        """The hash of all bytes before `position`."""
-        return self._hash.hexdigest()
-
-    async def at_end(self) -> bool:
-        """Whether no bytes follow `position`."""
-        if not self._buffer:
-            self._buffer = memoryview(await _ask("read"))
-        return not self._buffer
-
-    async def read(self, count: int) -> bytes:
-        """Returns `count` bytes, or fewer at the end."""
-        data = bytearray()
-        while len(data) < count and not await self.at_end():
-            missing = count - len(data)
-            data += self._buffer[:missing]
-            self._buffer = self._buffer[missing:]
-        self._hash.update(data)
-        self.position += len(data)
-        return bytes(data)
-
-    async def seek(self, offset: int) -> None:
-        """Moves to `offset`, or to the end if the content is shorter."""
-        if offset < self.position:
-            _send("rewind")
-            self.position = 0
-            self._hash = blake3()
-            self._buffer = memoryview(b"")
-        while self.position < offset and await self.read(min(SKIP_BYTES, offset - self.position)):
-            pass
+@dataclass(frozen=True, repr=False)
+class Order(Login, Task):
+    """What to push, and to which SFTP server."""

@@ -6,7 +6,7 @@ This host's own SSH configuration, known hosts, keys and agent are not used.
 from __future__ import annotations
 
 import socket
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
@@ -14,8 +14,10 @@ from typing import Any
 import asyncssh
 from asyncssh.packet import PacketDecodeError, SSHPacket
 
-from raftmft.outbound.sftp.link import Login, PushError
+from raftmft.outbound.push.link import PushError
+from raftmft.outbound.sftp.link import Login
 
+OnVerified = Callable[[asyncssh.SSHClientConnection], None]
 MAX_CONNECT_S = 10
 MAX_SILENCE_S = 30
 _ALGORITHMS = ("ssh-ed25519", "ecdsa-sha2-nistp256", "ecdsa-sha2-nistp384", "ecdsa-sha2-nistp521", "rsa-sha2-512",
@@ -44,12 +46,17 @@ class UnknownHostKey(PushError):
         self.fingerprint = fingerprint
 
 
+class UnusableKey(PushError):
+    """The private key or a pinned public key cannot be loaded."""
+
+
 class _Client(asyncssh.SSHClient):
     """Checks fingerprints, and records the host keys that were not pinned as public keys."""
 
-    def __init__(self, pins: list[str]) -> None:
+    def __init__(self, pins: list[str], on_verified: OnVerified | None) -> None:
         self.shown: list[asyncssh.SSHKey] = []
         self._pins = pins
+        self._on_verified = on_verified
         self._connection: asyncssh.SSHClientConnection | None = None
 
     def connection_made(self, conn: asyncssh.SSHClientConnection) -> None:
@@ -58,6 +65,10 @@ class _Client(asyncssh.SSHClient):
     def validate_host_public_key(self, host: str, addr: str, port: int, key: asyncssh.SSHKey) -> bool:
         self.shown.append(key)
         return key.get_fingerprint() in self._pins
+
+    def begin_auth(self, username: str) -> None:
+        if self._on_verified and self._connection:
+            self._on_verified(self._connection)
 
     def signs_rsa_only_with_sha1(self) -> bool:
         """Whether the server offered its RSA host key as ssh-rsa only.
@@ -92,25 +103,26 @@ def _key_pairs(key: asyncssh.SSHKey | None, ssh_rsa: bool) -> Sequence[asyncssh.
     return pairs
 
 
-async def log_in(login: Login, names: OptionNames = _PUSH_NAMES, **options: Any) -> asyncssh.SSHClientConnection:
+async def log_in(login: Login, names: OptionNames = _PUSH_NAMES, *, dial: Callable[[Login], socket.socket] = _dial,
+                 on_verified: OnVerified | None = None, **options: Any) -> asyncssh.SSHClientConnection:
     """Connects to a server that has a pinned host key. Raises PushError, asyncssh.Error or OSError.
 
     A fingerprint does not say which of a server's keys it belongs to, so one key type after another is requested.
-    `options` go to asyncssh.connect.
+    `on_verified` is called between the check of the host key and the login. `options` go to asyncssh.connect.
     """
     try:
         known = [asyncssh.import_public_key(pin) for pin in login.pins if not pin.startswith("SHA256:")]
         key = asyncssh.import_private_key(login.key + "\n", login.passphrase or None) if login.key else None
     except ValueError as error:
-        raise PushError(f"{error}; check {names.key_options}") from None
-    client = _Client(login.pins)
+        raise UnusableKey(f"{error}; check {names.key_options}") from None
+    client = _Client(login.pins, on_verified)
     shown = client.shown
     allowed = (*_ALGORITHMS, _SHA1_RSA) if login.ssh_rsa else _ALGORITHMS
     wanted = sorted(allowed, key=lambda name: not any(name.encode() in pin.sig_algorithms for pin in known))
     for _ in allowed:
         try:
             return await asyncssh.connect(
-                sock=_dial(login), client_factory=lambda: client, known_hosts=(known, [], []),
+                sock=dial(login), client_factory=lambda: client, known_hosts=(known, [], []),
                 server_host_key_algs=wanted, username=login.user, password=login.password or None,
                 client_keys=_key_pairs(key, login.ssh_rsa), config=None, agent_path=None, gss_host=None,
                 x509_trusted_certs=None, login_timeout=MAX_SILENCE_S, keepalive_interval=MAX_SILENCE_S, **options)

@@ -1,29 +1,27 @@
 """A process that puts one file on another SFTP server, for node/actions/push.py.
 
-link.py describes its standard input and output. A failure is one line on standard error, and the exit status
-FINAL_STATUS if another attempt cannot help.
+outbound/push/link.py describes its standard input and output.
 """
 
 from __future__ import annotations
 
 import asyncio
 import json
-import os
 import sys
 from collections.abc import Awaitable, Callable
 
 import asyncssh
 
-from raftmft.outbound.sftp.delivery import Delivery, shown
-from raftmft.outbound.sftp.link import Journal, Order, PushError, Source, Stage
+from raftmft.outbound.push.link import FINAL_STATUS, Journal, PushError, Source, Stage, shown
+from raftmft.outbound.sftp.delivery import Delivery
+from raftmft.outbound.sftp.link import Order
 from raftmft.outbound.sftp.login import log_in
 from raftmft.outbound.sftp.transfer import DISCONNECTED, CannotResume
 from raftmft.text.display import clipped
 
-FINAL_STATUS = os.EX_DATAERR
 
-
-async def _push(order: Order) -> None:
+async def push(order: Order) -> None:
+    """Delivers the file. Raises PushError, asyncssh.Error or OSError."""
     source = Source()
     journal = Journal(order)
 
@@ -50,7 +48,7 @@ async def _push(order: Order) -> None:
 def main() -> int:
     """Carries out the order on standard input, and returns the exit status."""
     try:
-        asyncio.run(_push(Order(**json.loads(sys.stdin.buffer.readline()))))
+        asyncio.run(push(Order(**json.loads(sys.stdin.buffer.readline()))))
     except (PushError, asyncssh.Error, OSError, ValueError) as error:
         print(clipped(getattr(error, "strerror", "") or str(error) or type(error).__name__), file=sys.stderr)
         return FINAL_STATUS if isinstance(error, PushError) and error.final else 1

@@ -13,8 +13,8 @@ import sys
 
 import asyncssh
 
-from raftmft.outbound.sftp.delivery import shown
-from raftmft.outbound.sftp.link import Order, PushError
+from raftmft.outbound.push.link import PushError, shown
+from raftmft.outbound.sftp.link import Order
 from raftmft.outbound.sftp.login import UnknownHostKey, log_in
 from raftmft.outbound.sftp.transfer import look_up
 from raftmft.text.display import clipped

@@ -23,18 +23,14 @@ from dataclasses import dataclass, replace
 
 import asyncssh
 
-from raftmft.outbound.sftp.link import Journal, Progress, Source, Stage
+from raftmft.outbound.push.link import READ_BACK_SHARE, Journal, Source, Stage
 
 MAX_WRITE_BYTES = 256 << 10
 MAX_PENDING_BYTES = 4 << 20
 MAX_PENDING_WRITES = 128
 MIN_READ_BYTES = 64 << 10
 MAX_READ_BYTES = 4 << 20
-READ_BACK_SHARE = 1 / 6
-"""The share of the action's timeout after which the saved progress replaces reading back."""
 NOTE_EVERY_BYTES = 128 << 10
-FIRST_CHECKPOINT_BYTES = 1 << 20
-CHECKPOINT_EVERY_S = 60
 NOT_FOUND = (asyncssh.SFTPNoSuchFile, asyncssh.SFTPNoSuchPath)
 DISCONNECTED = (asyncssh.SFTPConnectionLost, asyncssh.SFTPNoConnection)
 
@@ -104,13 +100,11 @@ class Transfer:
         self._journal = journal
         self._read_back_s = timeout_s * READ_BACK_SHARE
         self._acknowledged_bytes = 0
-        self._next_checkpoint = 0.0
 
     async def check_progress(self) -> bool:
         """Checks the saved progress against the content. Returns whether an earlier attempt may have closed it."""
         progress = self._journal.progress
-        await self._source.seek(progress.offset)
-        if self._source.digest != progress.digest:
+        if not await self._source.begins_with(progress):
             return False
         self._acknowledged_bytes = progress.offset
         return progress.stage == Stage.CLOSING and await self._source.at_end()
@@ -239,17 +233,11 @@ class Transfer:
                     await write
                     acknowledged = replace(acknowledged, offset=end, digest=digest)
                     if end - self._journal.progress.offset >= NOTE_EVERY_BYTES:
-                        self._checkpoint_if_due(acknowledged, end - offset)
+                        self._journal.checkpoint_if_due(acknowledged, end - offset)
                         note(until_next_note_bytes)
         finally:
             note(0)
             await asyncio.gather(*(write for write, _, _ in pending), return_exceptions=True)
-
-    def _checkpoint_if_due(self, progress: Progress, sent_bytes: int) -> None:
-        """Checkpoints let another member continue if this one dies."""
-        if sent_bytes >= FIRST_CHECKPOINT_BYTES and time.monotonic() >= self._next_checkpoint:
-            self._next_checkpoint = time.monotonic() + CHECKPOINT_EVERY_S
-            self._journal.checkpoint(progress)
 
     async def _close(self, file: asyncssh.SFTPClientFile) -> None:
         async def sync_and_close() -> None:

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import re
 import secrets
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Protocol
 
 from raftmft.errors import RaftmftError
+from raftmft.outbound.network import Buffer
 from raftmft.text.display import clipped
 
-PIECE_BYTES = 256 << 10
-"""The most that is sent or received between two calls of `pace`."""
 MAX_OBJECT_BYTES = 128 << 20
 """The most that one `get` returns, because a target can claim any size."""
 MAX_DEPTH = 8
@@ -22,12 +21,6 @@ TEMPORARY_MAX_AGE_S = 24 * 3600
 SYSTEM_NAMES = frozenset({"lost+found", ".snapshot", ".zfs", "#recycle", "#snapshot", "@eaDir"})
 """File systems and NAS devices create these at the top of a volume. They are not listed."""
 _NAME = re.compile(r"[A-Za-z0-9_][\w.:+=@-]*(/[A-Za-z0-9_][\w.:+=@-]*)*", re.ASCII)
-
-Buffer = bytes | bytearray | memoryview
-Resolve = Callable[[str, int], list[str]]
-"""Returns the IP addresses that may be dialed for a host and port. Raises RaftmftError to refuse the host."""
-Pace = Callable[[int], None]
-"""Is called with the size of each piece that is sent or received, and may sleep."""
 
 
 class StorageError(RaftmftError):
@@ -92,13 +85,3 @@ def too_deep(location: object, folder: str) -> StorageError:
 def temporary_name() -> str:
     """Returns a new name for a file that is not complete yet."""
     return TEMPORARY_PREFIX + secrets.token_hex(12)
-
-
-def pieces(data: Buffer) -> Iterator[memoryview]:
-    """Splits data into views of at most PIECE_BYTES."""
-    view = memoryview(data).cast("B")
-    return (view[start:start + PIECE_BYTES] for start in range(0, len(view), PIECE_BYTES))
-
-
-def unpaced(size: int) -> None:
-    """A Pace that never waits."""

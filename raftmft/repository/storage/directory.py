@@ -14,8 +14,10 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
+from raftmft.outbound import network
+from raftmft.outbound.network import Buffer, Pace
 from raftmft.repository.storage import base
-from raftmft.repository.storage.base import Buffer, Pace, StorageError
+from raftmft.repository.storage.base import StorageError
 from raftmft.store.files import DIRECTORY_MODE, FILE_MODE, fsync_directory
 
 _FULL = "free space there, or remove old snapshots with raftmft backup prune"
@@ -31,7 +33,7 @@ _CANNOT_SYNC_DIRECTORIES = {errno.EINVAL, errno.ENOTSUP}
 class DirectoryStorage:
     """A Storage in a local or mounted directory."""
 
-    def __init__(self, root: str | os.PathLike[str], pace: Pace = base.unpaced) -> None:
+    def __init__(self, root: str | os.PathLike[str], pace: Pace = network.unpaced) -> None:
         self._root = os.fspath(root)
         self._pace = pace
         self._identity: tuple[int, int] | None = None
@@ -135,7 +137,7 @@ class DirectoryStorage:
     def _write(self, path: str, data: Buffer) -> None:
         fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, FILE_MODE)
         try:
-            for piece in base.pieces(data):
+            for piece in network.pieces(data):
                 self._pace(len(piece))
                 written = 0
                 while written < len(piece):
@@ -153,13 +155,13 @@ class DirectoryStorage:
         end = info.st_size if length is None else min(info.st_size, offset + length)
         if end - offset > base.MAX_OBJECT_BYTES:
             raise base.too_large(self, name)
-        if self._pace is base.unpaced and offset < end:  # one read saves the copy that joining pieces needs
+        if self._pace is network.unpaced and offset < end:  # one read saves the copy that joining pieces needs
             whole = os.pread(fd, end - offset, offset)
             if len(whole) == end - offset:
                 return whole
         data = io.BytesIO()
         while offset < end:
-            size = min(base.PIECE_BYTES, end - offset)
+            size = min(network.PIECE_BYTES, end - offset)
             self._pace(size)
             if not (piece := os.pread(fd, size, offset)):
                 break

@@ -8,9 +8,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from raftmft.errors import ConfigError
+from raftmft.outbound.network import Pace, Resolve, unpaced
+from raftmft.outbound.s3.bucket import Bucket
 from raftmft.outbound.sftp.pins import pins_in
 from raftmft.repository.storage import urls
-from raftmft.repository.storage.base import Pace, Resolve, Storage, unpaced
+from raftmft.repository.storage.base import Storage
 from raftmft.text.display import clipped
 
 OPTIONS = {"directory": (), "s3": ("endpoint", "region", "addressing", "ca"), "sftp": ("host_key", "ssh_rsa")}
@@ -44,7 +46,7 @@ class Location:
         remote = self.bucket() if self.kind == "s3" else urls.server_of(self.url)
         return remote.host, remote.port
 
-    def bucket(self) -> urls.Bucket:
+    def bucket(self) -> Bucket:
         """Returns the parts of an S3 location. Raises ConfigError."""
         return urls.bucket_of(self.url, *(self.options.get(name, "") for name in ("endpoint", "region", "addressing")))
 
@@ -113,7 +115,8 @@ def open_storage(location: Location, *, resolve: Resolve | None = None, pace: Pa
 
 
 def _open_s3(location: Location, resolve: Resolve | None, pace: Pace) -> Storage:
-    from raftmft.repository.storage.s3 import Credentials, S3Storage
+    from raftmft.outbound.s3.service import Credentials
+    from raftmft.repository.storage.s3 import S3Storage
 
     credentials = Credentials(*(location.secrets.get(name, "") for name in SECRETS["s3"]))
     return S3Storage(location.url, location.bucket(), credentials, ca=location.options.get("ca") or None,

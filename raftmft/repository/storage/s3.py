@@ -1,8 +1,5 @@
 """Stores objects in an S3-compatible bucket.
 
-botocore signs the requests, and http_client.py sends them. The client of botocore is not used, because it resolves host
-names itself and reads listings and errors without a size limit. It is given the keys and never searches for any.
-
 Each upload carries the signed SHA-256 of its body, which the service verifies. With Object Lock, AWS also requires
 Content-MD5. That costs three times the CPU of SHA-256, so it is added only after the service has refused an upload.
 """
@@ -11,53 +8,39 @@ from __future__ import annotations
 
 import base64
 import hashlib
-import logging
-import re
+import socket
+import ssl
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from contextlib import suppress
 from functools import partial
-from urllib.parse import quote, urlencode
 
-from botocore.auth import S3SigV4Auth
-from botocore.awsrequest import AWSRequest
-
-from raftmft import __version__
-from raftmft.outbound import tls
-from raftmft.repository.storage import base, s3_responses
-from raftmft.repository.storage.base import Buffer, Pace, Resolve
-from raftmft.repository.storage.http_client import HttpClient, Response, ResponseTooLarge
-from raftmft.repository.storage.network import PermanentError, Retrier, TransientError
-from raftmft.repository.storage.urls import Bucket
+from raftmft.outbound import network, tls
+from raftmft.outbound.network import Buffer, Pace, PermanentError, Resolve, Retrier, TransientError
+from raftmft.outbound.s3 import responses
+from raftmft.outbound.s3.bucket import Bucket
+from raftmft.outbound.s3.http_client import Limits, Response, ResponseTooLarge
+from raftmft.outbound.s3.service import Credentials, Service
+from raftmft.repository.storage import base
 from raftmft.text.addresses import address_text
 
 MAX_PAGE_BYTES = 8 << 20
 MAX_PAGES = 100_000
-_CONTENT_RANGE = re.compile(r"bytes ([0-9]{1,18})-[0-9]+/([0-9]{1,18}|\*)")
-
-logging.getLogger("botocore").setLevel(logging.WARNING)  # Its debug lines contain the session token.
-
-
-@dataclass(frozen=True, slots=True)
-class Credentials:
-    """The keys of a bucket, under the names that botocore reads."""
-
-    access_key: str = field(repr=False)
-    secret_key: str = field(repr=False)
-    token: str = field(default="", repr=False)
+_ADVICE = responses.Advice(
+    settings="location", bucket_is_full="raise its quota, or remove old snapshots with raftmft backup prune",
+    bucket_in_host="give s3://BUCKET/PREFIX with --s3-endpoint", wrong_region="give that with --s3-region",
+    instead_of_deleting=", or make the target append-only")
 
 
 class S3Storage:
     """A Storage below a prefix of a bucket. `url` names it in errors. Without `ca`, the system's CAs are trusted."""
 
     def __init__(self, url: str, bucket: Bucket, credentials: Credentials, *, ca: str | None = None,
-                 resolve: Resolve | None = None, pace: Pace = base.unpaced) -> None:
+                 resolve: Resolve | None = None, pace: Pace = network.unpaced) -> None:
         self._url = url
         self._bucket = bucket
-        self._secrets = (credentials.token, credentials.secret_key, credentials.access_key)
-        self._signer = S3SigV4Auth(credentials, "s3", bucket.region)
-        self._http = HttpClient(bucket.host, bucket.port, tls.client_context(ca) if bucket.is_tls else None, resolve,
-                                pace)
-        self._retrier = Retrier(url)
+        context = tls.client_context(ca) if bucket.is_tls else None
+        self._service = Service(bucket, credentials, partial(_dial, bucket, context, resolve), _ADVICE, pace)
+        self._retrier = Retrier(url, base.StorageError)
         self._needs_md5 = False
 
     def __str__(self) -> str:
@@ -79,7 +62,7 @@ class S3Storage:
             if response.status >= 300:
                 raise self._error(response, "PUT")
             if "ETag" not in response.headers:
-                raise PermanentError(s3_responses.NOT_S3)
+                raise PermanentError(responses.NOT_S3)
 
         self._retrier.run(f"write {name}", attempt)
 
@@ -92,21 +75,21 @@ class S3Storage:
         query = {"list-type": "2", "prefix": self._bucket.prefix + base.checked_prefix(self, prefix)}
         seen_tokens: set[int] = set()
 
-        def next_page() -> s3_responses.Page:
+        def next_page() -> responses.Page:
             response = self._request("GET", "", query=query)
             if response.status != 200:
                 raise self._error(response, "GET")
-            page = s3_responses.page_of(response.body)
+            page = responses.page_of(response.body)
             if hash(page.token) in seen_tokens or len(seen_tokens) >= MAX_PAGES:
                 raise PermanentError("the listing does not end; check the service and any proxy in front of it")
-            if not all(key.startswith(query["prefix"]) for key, _ in page.objects):
+            if not all(listed.key.startswith(query["prefix"]) for listed in page.objects):
                 raise PermanentError("the service lists objects outside the prefix; check --s3-addressing")
             return page
 
         while True:
             page = self._retrier.run(f"list {prefix or 'the bucket'}", next_page)
-            yield from ((key.removeprefix(self._bucket.prefix), size) for key, size in page.objects
-                        if not key.endswith("/"))
+            yield from ((listed.key.removeprefix(self._bucket.prefix), listed.size) for listed in page.objects
+                        if not listed.key.endswith("/"))
             if not page.token:
                 return
             seen_tokens.add(hash(page.token))
@@ -116,20 +99,20 @@ class S3Storage:
         """Deletes an object. A bucket with versioning keeps its versions."""
         def attempt() -> None:
             response = self._request("DELETE", self._key(name))
-            if response.status >= 300 and s3_responses.code_of(response) != "NoSuchKey":
+            if response.status >= 300 and responses.code_of(response) != "NoSuchKey":
                 raise self._error(response, "DELETE")
 
         self._retrier.run(f"delete {name}", attempt)
 
     def close(self) -> None:
         """Closes the connections."""
-        self._http.close()
+        self._service.close()
 
     def _key(self, name: str) -> str:
         return self._bucket.prefix + base.checked_name(self, name)
 
     def _error(self, response: Response, method: str) -> Exception:
-        return s3_responses.error_of(response, method, self._bucket, self._secrets)
+        return self._service.error_of(response, method)
 
     def _upload(self, key: str, body: Buffer, with_md5: bool) -> Response:
         headers = {"Content-Length": str(len(body)), "Content-Type": "application/octet-stream"}
@@ -150,7 +133,7 @@ class S3Storage:
             return _checked_range(response, offset, length)
         if response.status == 416:  # the range starts after the end
             return b""
-        if response.status == 404 and s3_responses.code_of(response) == "NoSuchKey":
+        if response.status == 404 and responses.code_of(response) == "NoSuchKey":
             raise base.missing(self, name)
         raise self._error(response, "GET")
 
@@ -159,31 +142,47 @@ class S3Storage:
         try:
             return self._send(method, key, query or {}, headers or {}, body, MAX_PAGE_BYTES)
         except ResponseTooLarge:
-            raise PermanentError(s3_responses.NOT_S3) from None
+            raise PermanentError(responses.NOT_S3) from None
 
     def _send(self, method: str, key: str, query: dict[str, str], headers: dict[str, str], body: Buffer,
               max_bytes: int) -> Response:
-        bucket = self._bucket
-        path = f"/{key}" if bucket.is_virtual else f"/{bucket.name}/{key}".removesuffix("/")
-        target = quote(path) + (f"?{urlencode(query, quote_via=quote)}" if query else "")
-        host = address_text(bucket.host, bucket.port).removesuffix(":443" if bucket.is_tls else ":80")
-        request = AWSRequest(method, f"{'https' if bucket.is_tls else 'http'}://{host}{target}",
-                             {"Host": host, **headers}, body or b"")
-        self._signer.add_auth(request)
-        # Proxies may change these two, so they are not signed.
-        signed = {**dict(request.headers.items()), "User-Agent": f"raftmft/{__version__}",
-                  "Accept-Encoding": "identity"}
-        response = self._http.request(method, target, signed, body, max_bytes)
+        response = self._service.send(method, key, query, headers, body, Limits(max_bytes))
         self._retrier.has_answered = True
         return response
 
 
+def _dial(bucket: Bucket, context: ssl.SSLContext | None, resolve: Resolve | None) -> socket.socket:
+    *others, last = network.addresses_of(bucket.host, bucket.port, resolve)
+    try:
+        for address in others:
+            with suppress(OSError):
+                return _dial_address(bucket, context, address)
+        return _dial_address(bucket, context, last)
+    except ssl.SSLCertVerificationError as error:
+        raise PermanentError(f"the certificate of {address_text(bucket.host, bucket.port)} is not trusted "
+                             f"({error.verify_message.rstrip('.')}); check the host name, or give --s3-ca-file"
+                             ) from None
+
+
+def _dial_address(bucket: Bucket, context: ssl.SSLContext | None, address: str) -> socket.socket:
+    sock = network.connect(address, bucket.port)
+    if context is None:
+        return sock
+    try:
+        return context.wrap_socket(sock, server_hostname=bucket.host)
+    except ssl.SSLError as error:
+        if error.reason in tls.NOT_TLS_REASONS:
+            raise PermanentError(f"{address_text(bucket.host, bucket.port)} does not use TLS; check the port, or "
+                                 "write http://") from None
+        raise
+
+
 def _checked_range(response: Response, offset: int, length: int | None) -> bytes:
     """Returns the body of a partial response. A wrong or short range must not look like a damaged object."""
-    match = _CONTENT_RANGE.fullmatch(response.headers.get("Content-Range", ""))
-    if not match or int(match[1]) != offset:
+    start, total = responses.range_of(response) or (None, None)
+    if start != offset:
         raise TransientError("the service sent a different range than was requested")
     body = response.body[:length]
-    if match[2] != "*" and len(body) != length and offset + len(body) != int(match[2]):
+    if total is not None and len(body) != length and offset + len(body) != total:
         raise TransientError("the service sent only a part of the requested range")
     return body

@@ -21,22 +21,26 @@ from typing import TypeVar
 
 import asyncssh
 
+from raftmft.outbound import network
+from raftmft.outbound.network import Buffer, Pace, PermanentError, Resolve, Retrier
+from raftmft.outbound.push.link import PushError
 from raftmft.outbound.sftp.link import Login
-from raftmft.repository.storage import base, network
-from raftmft.repository.storage.base import Buffer, Pace, Resolve, StorageError
-from raftmft.repository.storage.network import PermanentError, Retrier
-from raftmft.repository.storage.sftp_session import Session
+from raftmft.outbound.sftp.login import OptionNames, log_in
+from raftmft.outbound.sftp.session import FAST_OPTIONS, MAX_PENDING_PIECES, Session, abandon, piece_bytes, read_exactly
+from raftmft.repository.storage import base
+from raftmft.repository.storage.base import StorageError
 from raftmft.repository.storage.urls import Server
 from raftmft.store.files import DIRECTORY_MODE, FILE_MODE
+from raftmft.text.addresses import address_text
 from raftmft.text.display import clipped
 
 T = TypeVar("T")
-MAX_PENDING_PIECES = 12
-"""For each transfer."""
 MAX_PENDING_LISTINGS = 16
 MAX_ENTRIES = 500_000
 """For one directory."""
 MAX_FOLDERS = 10_000
+_NAMES = OptionNames(key_options="--sftp-key-file and --sftp-key-passphrase-file", host_key="--sftp-host-key",
+                     allow_sha1="give --sftp-ssh-rsa")
 _NOT_FOUND = (asyncssh.SFTPNoSuchFile, asyncssh.SFTPNoSuchPath)
 _NEW_FILE = asyncssh.FXF_WRITE | asyncssh.FXF_CREAT | asyncssh.FXF_TRUNC
 Entry = tuple[str, bool, int, int | None]
@@ -47,13 +51,13 @@ class SftpStorage:
     """A Storage on an SFTP server. `url` names it in errors. The addresses of `login` are replaced for each session."""
 
     def __init__(self, url: str, server: Server, login: Login, *, resolve: Resolve | None = None,
-                 pace: Pace = base.unpaced) -> None:
+                 pace: Pace = network.unpaced) -> None:
         self._url = url
         self._server = server
         self._login = login
         self._resolve = resolve
         self._pace = pace
-        self._retrier = Retrier(url)
+        self._retrier = Retrier(url, StorageError)
         self._lock = threading.Lock()
         self._session: Session | None = None
         self._folders: set[str] = set()
@@ -137,7 +141,8 @@ class SftpStorage:
         with self._lock:
             if self._session is None or self._session.is_closed:
                 addresses = network.addresses_of(self._server.host, self._server.port, self._resolve)
-                self._session = Session(self._server.host, replace(self._login, addresses=addresses))
+                self._session = Session(address_text(self._server.host, self._server.port),
+                                        partial(_log_in, replace(self._login, addresses=addresses)))
                 self._retrier.has_answered = True
             return self._session
 
@@ -168,7 +173,7 @@ class SftpStorage:
     def _write(self, session: Session, path: bytes, data: Buffer) -> None:
         attributes = asyncssh.SFTPAttrs(permissions=FILE_MODE)
         file = session.call(lambda: session.sftp.open(path, _NEW_FILE, attributes, encoding=None))
-        view, step = memoryview(data).cast("B"), _piece_bytes(file.write_len)
+        view, step = memoryview(data).cast("B"), piece_bytes(file.write_len)
         pending: deque[Future[int]] = deque()
         try:
             for offset in range(0, len(view), step):
@@ -182,7 +187,7 @@ class SftpStorage:
             with suppress(asyncssh.SFTPOpUnsupported):
                 session.call(file.fsync)
         except BaseException:
-            _abandon(session, file, pending)
+            abandon(session, file, pending)
             raise
         session.call(file.close)
 
@@ -214,17 +219,17 @@ class SftpStorage:
             end = size if length is None else min(size, offset + length)
             if end - offset > base.MAX_OBJECT_BYTES:
                 raise base.too_large(self, name)
-            content, step = io.BytesIO(), _piece_bytes(file.read_len)
+            content, step = io.BytesIO(), piece_bytes(file.read_len)
             for start in range(offset, end, step):
                 self._pace(count := min(step, end - start))
-                pending.append(session.submit(partial(_read_exactly, file, start, count)))
+                pending.append(session.submit(partial(read_exactly, file, start, count)))
                 if len(pending) >= MAX_PENDING_PIECES:
                     content.write(session.wait(pending.popleft()))
             while pending:
                 content.write(session.wait(pending.popleft()))
             return content.getvalue()
         finally:
-            _abandon(session, file, pending)
+            abandon(session, file, pending)
 
     def _scan_all(self, folders: tuple[str, ...], session: Session) -> tuple[tuple[Entry, ...], ...]:
         """Lists several directories at once. A missing one is empty, unless the root is missing too."""
@@ -238,20 +243,11 @@ class SftpStorage:
         return tuple(listings)
 
 
-def _piece_bytes(request_bytes: int) -> int:
-    """Returns a multiple of the server's request size, so that no piece ends with a small request."""
-    return base.PIECE_BYTES // request_bytes * request_bytes or base.PIECE_BYTES
-
-
-async def _read_exactly(file: asyncssh.SFTPClientFile, offset: int, size: int) -> bytes:
-    """A server may return fewer bytes than were requested."""
-    data = b""
-    while len(data) < size:
-        piece: bytes = await file.read(size - len(data), offset + len(data))
-        if not piece:
-            raise network.TransientError("the file became shorter while it was read")
-        data += piece
-    return data[:size]
+async def _log_in(login: Login) -> asyncssh.SSHClientConnection:
+    try:
+        return await log_in(login, _NAMES, **FAST_OPTIONS)
+    except PushError as error:
+        raise PermanentError(str(error)) from None
 
 
 async def _scan(session: Session, path: bytes) -> tuple[Entry, ...]:
@@ -286,15 +282,6 @@ def _make_directory(session: Session, path: bytes) -> None:
     except asyncssh.SFTPError:  # SFTP version 3 has no status for "exists"
         if not _is_directory(session, path):
             raise
-
-
-def _abandon(session: Session, file: asyncssh.SFTPClientFile, pending: deque[Future[T]]) -> None:
-    """Closes a file after its pending requests, and ignores errors."""
-    for future in pending:
-        with suppress(asyncssh.SFTPError, network.TransientError):
-            session.wait(future)
-    with suppress(asyncssh.SFTPError, network.TransientError):
-        session.call(file.close)
 
 
 def _discard(session: Session, paths: list[bytes]) -> None:

@@ -7,11 +7,11 @@ from dataclasses import dataclass
 from urllib.parse import SplitResult, unquote, urlsplit
 
 from raftmft.errors import ConfigError
+from raftmft.outbound.s3.bucket import DEFAULT_REGION, Bucket
 from raftmft.text.addresses import host_of
 from raftmft.text.display import one_line
 
 MAX_URL_CHARS = 900
-DEFAULT_REGION = "us-east-1"
 FORMS = "give an absolute directory, s3://BUCKET/PREFIX, https://HOST/BUCKET/PREFIX or sftp://USER@HOST/PATH"
 _BUCKET = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{1,253}[A-Za-z0-9]")
 _DNS_LABEL = re.compile(r"[a-z0-9][a-z0-9-]{1,61}[a-z0-9]")
@@ -19,20 +19,6 @@ _REGION = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,62}")
 _AWS_HOST = re.compile(r"(?:(?P<bucket>.+)\.)?(?P<service>s3(?:-fips)?(?:\.dualstack)?"
                        r"(?:[.-](?P<region>[a-z]+(?:-[a-z]+)+-\d+))?(?:\.vpce)?\.amazonaws\.com(?:\.cn)?)")
 _SCP = re.compile(r"(?:sftp:)?(?P<login>[^/@]+@(?:\[[^\]/]+\]|[^:/\[]+)):(?P<path>.*)")
-
-
-@dataclass(frozen=True, slots=True)
-class Bucket:
-    """A prefix in an S3-compatible bucket. `host` is what is dialed, and starts with the name if `is_virtual`."""
-
-    is_tls: bool
-    host: str
-    port: int
-    name: str
-    prefix: str
-    """Empty, or ends with a slash."""
-    region: str
-    is_virtual: bool
 
 
 @dataclass(frozen=True, slots=True)

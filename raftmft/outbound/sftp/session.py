@@ -9,43 +9,46 @@ import logging
 import os
 import threading
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from concurrent.futures import Future
+from contextlib import suppress
 from typing import TypeVar
 
 import asyncssh
 
-from raftmft.outbound.sftp.link import Login, PushError
-from raftmft.outbound.sftp.login import OptionNames, log_in
-from raftmft.repository.storage import network
-from raftmft.repository.storage.network import PermanentError, TransientError
-from raftmft.text.addresses import address_text
+from raftmft.outbound import network
+from raftmft.outbound.network import PermanentError, TransientError
 
 T = TypeVar("T")
+LogIn = Callable[[], Awaitable[asyncssh.SSHClientConnection]]
 MAX_REQUEST_S = 1800.0
 """The limit for one request while the server answers others."""
-_NAMES = OptionNames(key_options="--sftp-key-file and --sftp-key-passphrase-file", host_key="--sftp-host-key",
-                     allow_sha1="give --sftp-ssh-rsa")
-_CIPHERS = "^aes256-gcm@openssh.com,aes128-gcm@openssh.com"
-"""These come first, because asyncssh's default, ChaCha20, needs several times the CPU."""
+MAX_PENDING_PIECES = 12
+"""For each transfer."""
+FAST_OPTIONS = {"encryption_algs": "^aes256-gcm@openssh.com,aes128-gcm@openssh.com", "compression_algs": ["none"]}
+"""For `log_in`. These ciphers come first, because asyncssh's default, ChaCha20, needs several times the CPU."""
 _LOST = "the connection was lost"
-_THREAD_NAME = "backup-sftp"
+_THREAD_NAME = "sftp-session"
 
 # asyncio warns of each write to a lost connection, which would bury the one line that reports the loss.
 logging.getLogger("asyncio").addFilter(lambda record: record.threadName != _THREAD_NAME)
 
 
+class FileShrank(TransientError):
+    """A file ended before the requested range did. The session remains usable."""
+
+
 class Session:
-    """Logs in when it is created. Raises TransientError or PermanentError.
+    """Logs in when it is created. Raises TransientError, PermanentError, and whatever `log_in` raises.
 
     After a connection error or a timeout, `is_closed` is true and every request raises TransientError.
     """
 
     sftp: asyncssh.SFTPClient
 
-    def __init__(self, host: str, login: Login) -> None:
+    def __init__(self, server: str, log_in: LogIn) -> None:
         self.is_closed = False
-        self._server = address_text(host, login.port)
+        self._server = server
         self._reason = _LOST
         self._connection: asyncssh.SSHClientConnection | None = None
         self._progress_s = time.monotonic()
@@ -55,7 +58,7 @@ class Session:
         self._thread = threading.Thread(target=self._serve, name=_THREAD_NAME, daemon=True)
         self._thread.start()
         try:
-            self.call(lambda: self._log_in(login))
+            self.call(lambda: self._log_in(log_in))
         except BaseException:
             self.close()
             raise
@@ -122,13 +125,11 @@ class Session:
     def _lost(self) -> TransientError:
         return TransientError(f"{self._server}: {self._reason}")
 
-    async def _log_in(self, login: Login) -> None:
+    async def _log_in(self, log_in: LogIn) -> None:
         _ensure_local_user()
         try:
-            self._connection = await log_in(login, _NAMES, encryption_algs=_CIPHERS, compression_algs=["none"])
+            self._connection = await log_in()
             self.sftp = await self._connection.start_sftp_client()
-        except PushError as error:
-            raise PermanentError(str(error)) from None
         except asyncssh.ChannelOpenError:
             raise PermanentError("the server accepts the login but offers no SFTP; enable it for this user") from None
 
@@ -147,6 +148,31 @@ class Session:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
         await asyncio.sleep(0)  # the transport closes its socket in a callback
+
+
+def piece_bytes(request_bytes: int) -> int:
+    """Returns a multiple of the server's request size, so that no piece ends with a small request."""
+    return network.PIECE_BYTES // request_bytes * request_bytes or network.PIECE_BYTES
+
+
+async def read_exactly(file: asyncssh.SFTPClientFile, offset: int, size: int) -> bytes:
+    """Reads again if the server returns fewer bytes than were requested. Raises FileShrank."""
+    data = b""
+    while len(data) < size:
+        piece: bytes = await file.read(size - len(data), offset + len(data))
+        if not piece:
+            raise FileShrank("the file became shorter while it was read")
+        data += piece
+    return data[:size]
+
+
+def abandon(session: Session, file: asyncssh.SFTPClientFile, pending: Iterable[Future[T]]) -> None:
+    """Closes a file after its pending requests, and ignores errors."""
+    for future in pending:
+        with suppress(asyncssh.SFTPError, TransientError):
+            session.wait(future)
+    with suppress(asyncssh.SFTPError, TransientError):
+        session.call(file.close)
 
 
 def _ensure_local_user() -> None:

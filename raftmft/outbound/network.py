@@ -1,17 +1,24 @@
-"""What the S3 and SFTP backends share: name resolution, time limits and retries."""
+"""What the blocking clients share: name resolution, pacing, time limits and retries."""
 
 from __future__ import annotations
 
 import random
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from time import monotonic, sleep
 from typing import TypeVar
 
-from raftmft.repository.storage.base import Resolve, StorageError
 from raftmft.text.display import clipped, counted
 
 T = TypeVar("T")
+Buffer = bytes | bytearray | memoryview
+Resolve = Callable[[str, int], list[str]]
+"""Returns the IP addresses that may be dialed for a host and port. Raises RaftmftError to refuse the host."""
+Pace = Callable[[int], None]
+"""Is called with the size of each piece that is sent or received, and may sleep."""
+
+PIECE_BYTES = 256 << 10
+"""The most that is sent or received between two calls of `pace`."""
 MAX_ADDRESSES = 8
 CONNECT_LIMIT_S = 10.0
 STALL_LIMIT_S = 60.0
@@ -39,28 +46,29 @@ class PermanentError(Exception):
 
 
 class Retrier:
-    """Repeats the requests to one location with exponential backoff, and words their errors."""
+    """Repeats the requests to one location with exponential backoff, and raises `failure(text)` for their errors."""
 
-    def __init__(self, location: object) -> None:
+    def __init__(self, location: object, failure: Callable[[str], Exception]) -> None:
         self._location = location
+        self._failure = failure
         self.has_answered = False
 
     def run(self, action: str, attempt: Callable[[], T]) -> T:
-        """Returns the first successful result. `action` is like "read config". Raises StorageError."""
+        """Returns the first successful result. `action` is like "read config"."""
         failures, deadline_s = 0, float("inf")
         while True:
             try:
                 return attempt()
             except PermanentError as error:
-                raise StorageError(f"{self._location}: cannot {action}: {error}") from None
+                raise self._failure(f"{self._location}: cannot {action}: {error}") from None
             except TransientError as error:
                 failures += 1
                 deadline_s = min(deadline_s, monotonic() + RETRY_WINDOW_S)
                 delay_s = _delay_s(failures, error.retry_after_s)
                 max_attempts = MAX_ATTEMPTS if self.has_answered else MAX_FIRST_CONTACT_ATTEMPTS
                 if failures >= max_attempts or monotonic() + delay_s > deadline_s:
-                    raise StorageError(f"{self._location}: cannot {action} ({counted(failures, 'attempt')}): {error}; "
-                                       "check the server and the network, then try again") from None
+                    raise self._failure(f"{self._location}: cannot {action} ({counted(failures, 'attempt')}): {error}; "
+                                        "check the server and the network, then try again") from None
             sleep(delay_s)
 
 
@@ -84,6 +92,23 @@ def addresses_of(host: str, port: int, resolve: Resolve | None) -> list[str]:
     return list(dict.fromkeys(found))[:MAX_ADDRESSES]
 
 
+def connect(address: str, port: int) -> socket.socket:
+    """Opens a TCP connection to an IP address. Raises OSError."""
+    sock = socket.create_connection((address, port), CONNECT_LIMIT_S)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    return sock
+
+
 def reason_of(error: BaseException) -> str:
     """Returns a short description of a connection error."""
     return clipped(getattr(error, "strerror", "") or str(error) or type(error).__name__, 160)
+
+
+def pieces(data: Buffer) -> Iterator[memoryview]:
+    """Splits data into views of at most PIECE_BYTES."""
+    view = memoryview(data).cast("B")
+    return (view[start:start + PIECE_BYTES] for start in range(0, len(view), PIECE_BYTES))
+
+
+def unpaced(size: int) -> None:
+    """A Pace that never waits."""

@@ -1,0 +1,219 @@
+"""The push process's link to its node (node/actions/push.py): the order, the content and the saved progress.
+
+Standard input begins with the order as one line of JSON: a Task, and how to reach the server. The process then writes
+one request per line to standard output. Each reply on standard input is a length of four bytes followed by that many
+bytes.
+
+    read            replies with the next piece of the content, which is empty at the end
+    rewind          restarts the content; no reply
+    note TEXT       sets the progress that the node saves if this attempt fails; no reply
+    checkpoint TEXT is a note that the node also tries to save now; no reply
+    save TEXT       replies once the progress is committed; otherwise the node kills the process
+    done TEXT       is the last note: the file is delivered; no reply
+
+A failure is one line on standard error, and the exit status FINAL_STATUS if another attempt cannot help.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import sys
+import time
+from dataclasses import asdict, dataclass, replace
+from enum import StrEnum
+
+from blake3 import blake3
+
+from raftmft.core.names import text_of
+from raftmft.text.display import clipped
+
+FINAL_STATUS = os.EX_DATAERR
+SKIP_BYTES = 4 << 20
+READ_BACK_SHARE = 1 / 6
+"""The share of the action's timeout after which the saved progress replaces reading back."""
+FIRST_CHECKPOINT_BYTES = 1 << 20
+CHECKPOINT_EVERY_S = 60
+MAX_PATH_CHARACTERS = 60
+
+
+class PushError(Exception):
+    """One line for the administrator. A `final` error is not retried."""
+
+    def __init__(self, text: str, *, final: bool = False) -> None:
+        super().__init__(text)
+        self.final = final
+
+
+@dataclass(frozen=True, repr=False)
+class Task:
+    """What to push, and where.
+
+    `target` is a path in hex. `temporary` and `backup` are names in the target's directory; `temporary` is empty if the
+    file is written under its real name. `progress` is the text that an earlier attempt saved, and applies only if it
+    was saved with the same `scope`.
+    """
+
+    target: str
+    temporary: str
+    backup: str
+    overwrite: bool
+    scope: str
+    progress: str
+    timeout_s: float
+
+
+class Stage(StrEnum):
+    """The stage that a push has reached."""
+
+    NEW = "new"
+    CREATING = "creating"  # the real name was free, and the request to create it may have been sent
+    WRITING = "writing"  # the file was opened, and CLOSE was not sent or was refused
+    CLOSING = "closing"  # all writes were acknowledged, and CLOSE and RENAME may have been sent
+    DELIVERED = "delivered"
+
+
+@dataclass(frozen=True, slots=True)
+class Progress:
+    """The state of a push that later attempts need.
+
+    The server acknowledged the first `offset` bytes, whose BLAKE3 hash is `digest`. `temporary` is the name that they
+    were written to. That file has at most `max_size` bytes; a checkpoint has no such limit, because writing continues
+    after it. `replaced` identifies the file that was at the target before, if there was one.
+    """
+
+    stage: str = Stage.NEW
+    temporary: str = ""
+    offset: int = 0
+    digest: str = ""
+    max_size: int | None = None
+    replaced: str = ""
+
+
+def shown(path: bytes) -> str:
+    """Returns a remote path for an error message."""
+    return clipped(text_of(path), MAX_PATH_CHARACTERS)
+
+
+def conflict(target: bytes, *, is_unreadable: bool = False) -> PushError:
+    """Returns the error for a file at the target that must not be replaced."""
+    state = "and cannot be read" if is_unreadable else "with different content"
+    return PushError(f"{shown(target)} exists {state}; remove it, or set overwrite=yes")
+
+
+def unconfirmed(target: bytes) -> PushError:
+    """Returns the error for a file that the partner may have collected, so that sending it again needs a decision."""
+    return PushError(f"{shown(target)} was sent completely but not confirmed, and has disappeared; ask the partner "
+                     "whether it arrived before you retry the event", final=True)
+
+
+def vanished(backup: str) -> PushError:
+    """Like `unconfirmed`, for a temporary file. `backup` is the name that the replaced file has now, or ""."""
+    old_file = f" (the old file is {backup})" if backup else ""
+    return PushError(f"the temporary file has disappeared{old_file}; ask the partner whether it arrived before you "
+                     "retry the event, and set temporary=no if the partner collects files immediately", final=True)
+
+
+def _send(request: str) -> None:
+    print(request, flush=True)
+
+
+def _receive() -> bytes:
+    def exactly(count: int) -> bytes:
+        if len(data := sys.stdin.buffer.read(count)) < count:
+            raise PushError("the node closed its connection to the push process")
+        return data
+
+    return exactly(int.from_bytes(exactly(4)))
+
+
+async def _ask(request: str) -> bytes:
+    _send(request)
+    return await asyncio.to_thread(_receive)
+
+
+class Journal:
+    """The progress of this push across attempts and members."""
+
+    def __init__(self, task: Task) -> None:
+        self._scope = task.scope
+        self._next_checkpoint_s = 0.0
+        try:
+            scope, fields = json.loads(task.progress)
+            self.progress = Progress(**fields) if scope == task.scope else Progress()
+        except (ValueError, TypeError):  # nothing was saved, or another kind of action saved it
+            self.progress = Progress()
+
+    def note(self, progress: Progress) -> None:
+        """Has the node save the progress if this attempt fails."""
+        _send(f"note {self._adopt(progress)}")
+
+    def checkpoint_if_due(self, progress: Progress, sent_bytes: int) -> None:
+        """From time to time, has the node try to save the progress now, so that another member can continue."""
+        if sent_bytes >= FIRST_CHECKPOINT_BYTES and time.monotonic() >= self._next_checkpoint_s:
+            self._next_checkpoint_s = time.monotonic() + CHECKPOINT_EVERY_S
+            _send(f"checkpoint {self._adopt(replace(progress, max_size=None))}")
+
+    async def save(self, progress: Progress) -> None:
+        """Returns once the progress is committed, which costs one Raft entry."""
+        await _ask(f"save {self._adopt(progress)}")
+
+    def save_blocking(self, progress: Progress) -> None:
+        """Like `save`, for a callback of a blocking client."""
+        _send(f"save {self._adopt(progress)}")
+        _receive()
+
+    def finish(self) -> None:
+        """Reports that the file is delivered."""
+        _send(f"done {self._adopt(replace(self.progress, stage=Stage.DELIVERED))}")
+
+    def _adopt(self, progress: Progress) -> str:
+        self.progress = progress
+        return json.dumps([self._scope, asdict(progress)])
+
+
+class Source:
+    """The content to push. Seeking backwards reads it again from its start."""
+
+    def __init__(self) -> None:
+        self.position = 0
+        self._hash = blake3()
+        self._buffer = memoryview(b"")
+
+    @property
+    def digest(self) -> str:
+        """The hash of all bytes before `position`."""
+        return self._hash.hexdigest()
+
+    async def at_end(self) -> bool:
+        """Whether no bytes follow `position`."""
+        if not self._buffer:
+            self._buffer = memoryview(await _ask("read"))
+        return not self._buffer
+
+    async def read(self, count: int) -> bytes:
+        """Returns `count` bytes, or fewer at the end."""
+        data = bytearray()
+        while len(data) < count and not await self.at_end():
+            missing = count - len(data)
+            data += self._buffer[:missing]
+            self._buffer = self._buffer[missing:]
+        self._hash.update(data)
+        self.position += len(data)
+        return bytes(data)
+
+    async def begins_with(self, progress: Progress) -> bool:
+        """Moves to the progress's offset, and returns whether the progress was made with this content."""
+        await self.seek(progress.offset)
+        return self.digest == progress.digest
+
+    async def seek(self, offset: int) -> None:
+        """Moves to `offset`, or to the end if the content is shorter."""
+        if offset < self.position:
+            _send("rewind")
+            self.position = 0
+            self._hash = blake3()
+            self._buffer = memoryview(b"")
+        while self.position < offset and await self.read(min(SKIP_BYTES, offset - self.position)):
+            pass

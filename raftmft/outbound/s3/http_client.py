@@ -1,0 +1,161 @@
+"""Sends HTTP requests to one server over pooled connections, with bounds on time and size.
+
+It dials only checked addresses, follows no redirect and ignores proxy variables. Each request has a time budget
+(outbound/timed_socket.py).
+"""
+
+from __future__ import annotations
+
+import http.client
+import io
+import socket
+import ssl
+import threading
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from email.message import Message
+from typing import Any
+
+from raftmft.outbound import network
+from raftmft.outbound.network import Buffer, Pace, TransientError
+from raftmft.outbound.timed_socket import TimedSocket
+from raftmft.text.addresses import address_text
+
+MAX_IDLE_CONNECTIONS = 8
+MAX_IDLE_S = 15.0
+"""Servers close idle connections, usually after 20 s or more."""
+MAX_ERROR_BYTES = 64 << 10
+MAX_FRAMING_BYTES = 1 << 20
+"""For the headers, interim responses, chunk sizes and trailers of one response."""
+
+
+class NotHttp(TransientError):
+    """The server answers in another protocol."""
+
+
+class ResponseTooLarge(Exception):
+    """The body of a successful response exceeds the caller's limit."""
+
+
+@dataclass(frozen=True, slots=True)
+class Limits:
+    """The largest body of a successful response, and the request's time budget if it is not the usual one."""
+
+    body_bytes: int
+    stall_s: float | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Response:
+    """A complete response. The body of an error is cut off after MAX_ERROR_BYTES."""
+
+    status: int
+    headers: Message
+    body: bytes
+
+
+class HttpClient:
+    """A thread-safe client. `dial` returns a new connection, after the TLS handshake if there is one."""
+
+    def __init__(self, host: str, port: int, dial: Callable[[], socket.socket], pace: Pace) -> None:
+        self._server = address_text(host, port)
+        self._dial = dial
+        self._pace = pace
+        self._lock = threading.Lock()
+        self._idle: list[tuple[TimedSocket, float]] = []
+
+    def request(self, method: str, target: str, headers: Mapping[str, str], body: Buffer, limits: Limits,
+                before_last_piece: Callable[[], None] | None = None) -> Response:
+        """Sends one request. Raises TransientError, ResponseTooLarge, and whatever `dial` raises except OSError.
+
+        The server cannot have carried out the request before `before_last_piece` has returned.
+        """
+        lines = [f"{method} {target} HTTP/1.1", *(f"{name}: {value}" for name, value in headers.items()), "", ""]
+        server = self._server
+        try:
+            connection = self._take() or TimedSocket(self._dial())
+            is_reusable = False
+            try:
+                connection.begin(limits.body_bytes + MAX_FRAMING_BYTES, limits.stall_s)
+                is_sent = self._send(connection, "\r\n".join(lines).encode(), body, before_last_piece)
+                response, is_reusable = self._receive(connection, method, is_sent, limits.body_bytes)
+                return response
+            finally:
+                self._release(connection, is_reusable)
+        except TimeoutError:
+            raise TransientError(f"{server} does not answer, or is too slow") from None
+        except (OSError, http.client.IncompleteRead) as error:
+            is_cut = isinstance(error, http.client.HTTPException | BrokenPipeError | ConnectionResetError)
+            reason = "the connection was lost" if is_cut else network.reason_of(error)
+            raise TransientError(f"{server}: {reason}") from None
+        except http.client.HTTPException:
+            raise NotHttp(f"{server} does not answer in HTTP") from None
+
+    def close(self) -> None:
+        """Closes the idle connections."""
+        with self._lock:
+            while self._idle:
+                self._idle.pop()[0].socket.close()
+
+    def _take(self) -> TimedSocket | None:
+        with self._lock:
+            while self._idle:
+                connection, idle_since_s = self._idle.pop()
+                if time.monotonic() - idle_since_s < MAX_IDLE_S:
+                    return connection
+                connection.socket.close()
+        return None
+
+    def _release(self, connection: TimedSocket, is_reusable: bool) -> None:
+        with self._lock:
+            if is_reusable and len(self._idle) < MAX_IDLE_CONNECTIONS:
+                self._idle.append((connection, time.monotonic()))
+            else:
+                connection.socket.close()
+
+    def _send(self, connection: TimedSocket, head: bytes, body: Buffer,
+              before_last_piece: Callable[[], None] | None) -> bool:
+        """Returns False if the server closed the connection first. It may have sent the reason before that."""
+        pieces: list[Buffer] = [head, *network.pieces(body)]
+        try:
+            for piece in pieces:
+                if piece is not head:
+                    self._pace(len(piece))
+                if piece is pieces[-1] and before_last_piece:
+                    before_last_piece()
+                connection.sendall(piece)
+        except (ConnectionError, ssl.SSLEOFError):
+            return False
+        return True
+
+    def _receive(self, connection: TimedSocket, method: str, is_sent: bool, max_bytes: int) -> tuple[Response, bool]:
+        """Returns the response, and whether the connection can carry another request."""
+        readable: Any = connection
+        with http.client.HTTPResponse(readable, method=method) as response:
+            response.begin()
+            if response.status >= 300:
+                content = response.read(MAX_ERROR_BYTES)
+            elif is_sent:
+                content = self._read(response, max_bytes)
+            else:
+                raise BrokenPipeError
+            is_reusable = is_sent and not response.will_close and (response.isclosed() or response.length == 0)
+            return Response(response.status, response.headers, content), is_reusable
+
+    def _read(self, response: http.client.HTTPResponse, max_bytes: int) -> bytes:
+        if (response.length or 0) > max_bytes:
+            raise ResponseTooLarge
+        content = io.BytesIO()
+        while not response.isclosed() and response.length != 0:
+            if response.length:
+                self._pace(min(network.PIECE_BYTES, response.length))
+            piece = response.read(network.PIECE_BYTES)
+            if response.length is None:  # the size of the piece was not known before
+                self._pace(len(piece))
+            content.write(piece)
+            if content.tell() > max_bytes:
+                raise ResponseTooLarge
+        if response.length:
+            raise http.client.IncompleteRead(b"")
+        return content.getvalue()

@@ -1,0 +1,221 @@
+"""Parses the listings and errors of an S3 service. Nothing in them is trusted."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Iterable
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from email.utils import parsedate_to_datetime
+from urllib.parse import unquote_plus
+from xml.etree import ElementTree
+
+from raftmft.outbound.network import PermanentError, TransientError
+from raftmft.outbound.s3.bucket import Bucket
+from raftmft.outbound.s3.http_client import Response
+from raftmft.text.display import clipped
+
+MAX_CLOCK_SKEW_S = 15 * 60
+"""S3 refuses a signature whose time differs by more than this."""
+NOT_S3 = "the answer is not from an S3 service; check the host and the port"
+_TRANSIENT_STATUSES = {408, 429, 500, 502, 503, 504}
+_TRANSIENT_CODES = {"RequestTimeout", "SlowDown", "OperationAborted", "IncompleteBody", "BadDigest",
+                    "XAmzContentSHA256Mismatch", "InternalError", "ServiceUnavailable", "ConditionalRequestConflict"}
+_FULL = re.compile(r"quota|storage.?full|insufficient.?(storage|capacity)|cap.?exceeded", re.IGNORECASE)
+_PERMISSIONS = {"PUT": "s3:PutObject", "GET": "s3:GetObject and s3:ListBucket", "DELETE": "s3:DeleteObject",
+                "POST": "s3:PutObject", "HEAD": "s3:GetObject"}
+_NUMBER = re.compile(r"[0-9]{1,18}")
+_ETAG = re.compile(r"[!#-~]{0,200}")
+_CONTENT_RANGE = re.compile(r"bytes ([0-9]{1,18})-[0-9]+/([0-9]{1,18}|\*)")
+_MALFORMED = "the listing is incomplete or malformed"
+_TOKEN = "the session token is invalid or has expired; give new credentials"
+_EXPLANATIONS = {
+    "InvalidAccessKeyId": "the service does not know the access key; check the credentials",
+    "SignatureDoesNotMatch": "the secret key does not match the access key; check the credentials",
+    "ExpiredToken": _TOKEN, "InvalidToken": _TOKEN, "InvalidTokenId": _TOKEN,
+    "InvalidObjectState": "the object is in an archive storage class; restore it there, and exclude the prefix from "
+                          "lifecycle rules",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Advice:
+    """The next steps in error messages that depend on how the bucket was configured."""
+
+    settings: str
+    bucket_is_full: str
+    bucket_in_host: str
+    wrong_region: str
+    instead_of_deleting: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Listed:
+    """An object in a listing. Bytes of its key that are not UTF-8 are surrogates. `etag` has no quotes."""
+
+    key: str
+    size: int
+    mtime: int | None
+    etag: str
+
+
+@dataclass(frozen=True, slots=True)
+class Page:
+    """One page of a listing. `token` requests the next page, and is empty on the last."""
+
+    objects: list[Listed]
+    prefixes: list[str]
+    token: str
+
+
+@dataclass(frozen=True, slots=True)
+class Part:
+    """A part of a multipart upload."""
+
+    number: int
+    size: int
+    etag: str
+
+
+def page_of(body: bytes) -> Page:
+    """Parses the answer to ListObjectsV2. Raises PermanentError or TransientError."""
+    root = _document(body)
+    if root is None and b"<ListBucketResult" in body:
+        raise TransientError(_MALFORMED)
+    if root is None or _name_of(root) != "ListBucketResult":
+        raise PermanentError(NOT_S3)
+    is_encoded = root.findtext("{*}EncodingType", "") == "url"
+
+    def key_in(element: ElementTree.Element, name: str) -> str:
+        text = element.findtext("{*}" + name, "")
+        return unquote_plus(text, errors="surrogateescape") if is_encoded else text
+
+    objects = [Listed(key_in(entry, "Key"), _number_in(entry, "Size"), _time_of(entry.findtext("{*}LastModified", "")),
+                      etag_of(entry.findtext("{*}ETag", ""))) for entry in root.iterfind("{*}Contents")]
+    is_truncated = root.findtext("{*}IsTruncated", "").lower()
+    if is_truncated not in ("true", "false"):
+        raise TransientError(_MALFORMED)
+    token = root.findtext("{*}NextContinuationToken", "") if is_truncated == "true" else ""
+    if is_truncated == "true" and not token:
+        raise PermanentError("the service cannot continue a listing; use one that supports ListObjectsV2")
+    return Page(objects, [key_in(entry, "Prefix") for entry in root.iterfind("{*}CommonPrefixes")], token)
+
+
+def parts_of(body: bytes) -> tuple[list[Part], bool]:
+    """Parses the answer to ListParts. Returns the parts, and whether more follow. Raises TransientError."""
+    root = _document(body)
+    if root is None or _name_of(root) != "ListPartsResult":
+        raise TransientError(_MALFORMED)
+    parts = [Part(_number_in(part, "PartNumber"), _number_in(part, "Size"), etag_of(part.findtext("{*}ETag", "")))
+             for part in root.iterfind("{*}Part")]
+    return parts, root.findtext("{*}IsTruncated", "").lower() == "true"
+
+
+def etag_of(text: str) -> str:
+    """Returns an ETag without its quotes, or "" if it could not be sent back in a header."""
+    etag = text.strip().removeprefix("W/").strip('"')
+    return etag if _ETAG.fullmatch(etag) else ""
+
+
+def range_of(response: Response) -> tuple[int, int | None] | None:
+    """Returns the offset of a partial response and, if it is known, the size of the whole object."""
+    match = _CONTENT_RANGE.fullmatch(response.headers.get("Content-Range", ""))
+    return (int(match[1]), None if match[2] == "*" else int(match[2])) if match else None
+
+
+def is_result(response: Response) -> bool:
+    """Whether a copy or a completion has succeeded. They send their status first, so a 200 can contain an error."""
+    root = _document(response.body)
+    return response.status == 200 and root is not None and _name_of(root).endswith("Result")
+
+
+def code_of(response: Response) -> str:
+    """Returns the S3 error code, like "NoSuchKey", or ""."""
+    return field_of(response, "Code")
+
+
+def field_of(response: Response, name: str) -> str:
+    """Returns the text of a top-level element of the body, or ""."""
+    root = _document(response.body)
+    return "" if root is None else root.findtext("{*}" + name, "")
+
+
+def error_of(response: Response, method: str, bucket: Bucket, secrets: Iterable[str], advice: Advice) -> Exception:
+    """Returns the TransientError or PermanentError for a failed request, without any of `secrets` in its text."""
+    def shown(text: str) -> str:
+        for secret in filter(None, secrets):
+            text = text.replace(secret, "***")
+        return clipped(text.rstrip("."), 160)
+
+    status, code, message = response.status, code_of(response), field_of(response, "Message")
+    answer = shown(f"{status} {code}".strip())
+    region = response.headers.get("x-amz-bucket-region") or field_of(response, "Region")
+    skew_s = _seconds_until(response.headers.get("Date", "")) or 0.0
+    is_throttled = status in (429, 503)  # these may mention a quota of requests
+    if status == 507 or (_FULL.search(f"{code} {message}") and not is_throttled):
+        return PermanentError(f"the bucket is full ({answer}); {advice.bucket_is_full}")
+    if status in _TRANSIENT_STATUSES or code in _TRANSIENT_CODES:
+        return TransientError(f"the service answers {answer}", _retry_after_s(response))
+    if code == "RequestTimeTooSkewed" or (status == 403 and abs(skew_s) > MAX_CLOCK_SKEW_S):
+        amount = f"by {abs(skew_s) / 60:.0f} minutes" if abs(skew_s) > 60 else "too much"
+        return PermanentError(f"the clocks of this host and of the service differ {amount}; synchronize them")
+    if code == "NoSuchBucket":
+        return PermanentError(f"the bucket {bucket.name} does not exist; create it, or correct the {advice.settings}")
+    if code == "NoSuchKey":  # Only a listing gets here: the service took the bucket's name for that of an object.
+        return PermanentError(f"the host name seems to contain the bucket; {advice.bucket_in_host}")
+    if code in _EXPLANATIONS:
+        return PermanentError(_EXPLANATIONS[code])
+    if region and region != bucket.region and (status < 400 or code.startswith(("Authorization", "IllegalLocation"))):
+        return PermanentError(f"the bucket is in the region {shown(region)}; {advice.wrong_region}")
+    if status < 400:
+        return PermanentError(f"the service answers with a redirect ({answer}), which is never followed; give the "
+                              "bucket's own endpoint and region")
+    if code == "AccessDenied":
+        alternative = advice.instead_of_deleting if method == "DELETE" else ""
+        detail = "" if message.lower().rstrip(".") in ("", "access denied") else f" ({shown(message)})"
+        return PermanentError(f"access is denied{detail}; allow {_PERMISSIONS[method]} for this key{alternative}")
+    if not code:
+        check = "check the host and the port" + ("" if bucket.is_tls else ", and whether it needs https://")
+        return PermanentError(f"the answer ({answer}) is not from an S3 service; {check}")
+    return PermanentError(f"the service answers {answer} ({shown(message)}); check the {advice.settings} and the "
+                          "bucket's settings")
+
+
+def _document(body: bytes) -> ElementTree.Element | None:
+    try:
+        text = body.decode().lstrip()  # a slow operation sends spaces to keep its connection alive
+        # A document type could define entities that expand without bound. NUL would hide one as UTF-16.
+        return None if "<!DOCTYPE" in text or "\0" in text else ElementTree.fromstring(text)
+    except (ValueError, ElementTree.ParseError):
+        return None
+
+
+def _name_of(element: ElementTree.Element) -> str:
+    return element.tag.rpartition("}")[2]
+
+
+def _number_in(element: ElementTree.Element, name: str) -> int:
+    if not _NUMBER.fullmatch(text := element.findtext("{*}" + name, "")):
+        raise TransientError(_MALFORMED)
+    return int(text)
+
+
+def _time_of(text: str) -> int | None:
+    try:
+        moment = datetime.fromisoformat(text)
+        return int(moment.replace(microsecond=0, tzinfo=moment.tzinfo or UTC).timestamp())
+    except (ValueError, OverflowError):
+        return None
+
+
+def _retry_after_s(response: Response) -> float | None:
+    text = response.headers.get("Retry-After", "").strip()
+    return float(text) if re.fullmatch(r"[0-9]{1,9}", text) else _seconds_until(text)
+
+
+def _seconds_until(date: str) -> float | None:
+    try:
+        return parsedate_to_datetime(date).timestamp() - time.time()
+    except (ValueError, OverflowError):
+        return None
