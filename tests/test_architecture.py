@@ -214,4 +214,4 @@ def test_scp_and_sftp_do_not_import_each_other() -> None:
 def test_only_the_ssh_server_and_the_sftp_clients_import_asyncssh() -> None:
     assert {path.parent for path in modules() for _, name in imports(path)
             if name.split(".")[0] == "asyncssh"} == {ROOT / "protocols/ssh", ROOT / "outbound/sftp",
-                                                     ROOT / "repository/storage"}
+                                                     ROOT / "outbound/remote", ROOT / "repository/storage"}

@@ -1,1 +1,1 @@
-"""An FTPS client: its control connection, its data connections, and the parsers of what a server sends."""
+"""The data connections of an FTPS client, and the parsers of what a server sends. remote/ftps.py uses them."""

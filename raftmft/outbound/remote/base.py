@@ -6,7 +6,7 @@ one begins at `Endpoint.directory`. The server is not trusted: every reply has a
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator
+from collections.abc import Callable, Generator, Iterator
 from enum import StrEnum
 from typing import NamedTuple, Protocol
 
@@ -24,6 +24,10 @@ class Step(StrEnum):
     DIRECTORY = "directory"
     LIST = "list"
     TRANSFER = "transfer"
+
+
+OnPassed = Callable[[Step, str], None]
+"""Is called with each step of connecting that has succeeded, and a detail for the administrator."""
 
 
 class RemoteError(RaftmftError):
@@ -52,6 +56,10 @@ class Changed(FileError):
     """The file is not the one that the listing showed."""
 
 
+class Exists(FileError):
+    """Another file has the name that a file was to be moved to."""
+
+
 class CannotResume(FileError):
     """The server does not send a file from an offset."""
 
@@ -73,6 +81,9 @@ class Entry(NamedTuple):
 class Remote(Protocol):
     """A connection that has logged in. Methods raise RemoteError. Unless that is a FileError, close the connection."""
 
+    def check_directory(self) -> str:
+        """Checks that the endpoint's directory exists, and returns its name for a message."""
+
     def entries(self, directory: bytes) -> Iterator[Entry]:
         """Yields the content of a directory, without ".", "..", symbolic links and special files.
 
@@ -86,14 +97,15 @@ class Remote(Protocol):
         """Yields the content from `offset`.
 
         It ends without an error only if it has yielded exactly the bytes up to `expected.size`, and the file still
-        matches `expected` afterwards. Closing the generator early leaves the connection usable.
+        matches `expected` afterwards, or has disappeared: mailbox servers remove a file once it has been read. Closing
+        the generator early leaves the connection usable. After CannotResume, discard what it has yielded.
         """
 
     def delete(self, path: bytes, expected: Entry) -> None:
         """Deletes a file. Raises Changed instead if it does not match `expected`."""
 
     def move(self, path: bytes, target: bytes, expected: Entry) -> None:
-        """Like `delete`, but moves the file, and creates missing directories. It never replaces a different file."""
+        """Like `delete`, but moves the file, and creates missing directories. Raises Exists rather than replace one."""
 
     def close(self) -> None:
         """Ends the connection. Raises nothing."""

@@ -16,8 +16,8 @@ from dataclasses import replace
 
 import asyncssh
 
-from raftmft.outbound.push import link
-from raftmft.outbound.push.link import Journal, Progress, PushError, Source, Stage, shown
+from raftmft.outbound import push_link
+from raftmft.outbound.push_link import Journal, Progress, PushError, Source, Stage, shown
 from raftmft.outbound.sftp.link import Order
 from raftmft.outbound.sftp.transfer import DISCONNECTED, NOT_FOUND, Comparison, Entry, Transfer, look_up, refusal_of
 from raftmft.text.display import clipped
@@ -83,7 +83,7 @@ class Delivery:
             was_created = progress.stage == Stage.CREATING and (found.torn or not target.size)
             is_ours = was_created or (was_opened and found.torn)
             if was_closed and not is_ours and not found.read_error:
-                raise link.unconfirmed(self._target)
+                raise push_link.unconfirmed(self._target)
             may_replace = is_ours or self._order.overwrite
             can_resume = is_ours or (may_replace and not found.read_error)
             if can_resume and await self._transfer.resume(self._target, found):
@@ -93,7 +93,7 @@ class Delivery:
             if not may_replace and not may_be_unfinished:
                 raise self._conflict(found)
         elif was_closed:
-            raise link.unconfirmed(self._target)
+            raise push_link.unconfirmed(self._target)
         await self._write_in_place(may_replace, "" if is_ours else target.version)
 
     async def _write_in_place(self, may_replace: bool, replaced: str) -> None:
@@ -261,7 +261,7 @@ class Delivery:
         return posixpath.join(posixpath.dirname(self._target), name.encode())
 
     def _conflict(self, found: Comparison | None = None) -> PushError:
-        return link.conflict(self._target, is_unreadable=bool(found and found.read_error))
+        return push_link.conflict(self._target, is_unreadable=bool(found and found.read_error))
 
     def _vanished(self) -> PushError:
-        return link.vanished(self._order.backup if self._has_backup else "")
+        return push_link.vanished(self._order.backup if self._has_backup else "")

@@ -1,10 +1,10 @@
-"""The order of a push to an SFTP server. outbound/push/link.py describes the rest of the link to the node."""
+"""The order of a push to an SFTP server. outbound/push_link.py describes the rest of the link to the node."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 
-from raftmft.outbound.push.link import Task
+from raftmft.outbound.push_link import Task
 
 
 @dataclass(frozen=True, repr=False)

@@ -14,7 +14,7 @@ from typing import Any
 import asyncssh
 from asyncssh.packet import PacketDecodeError, SSHPacket
 
-from raftmft.outbound.push.link import PushError
+from raftmft.outbound.push_link import PushError
 from raftmft.outbound.sftp.link import Login
 
 OnVerified = Callable[[asyncssh.SSHClientConnection], None]

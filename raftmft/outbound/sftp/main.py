@@ -1,6 +1,6 @@
 """A process that puts one file on another SFTP server, for node/actions/push.py.
 
-outbound/push/link.py describes its standard input and output.
+outbound/push_link.py describes its standard input and output.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 
 import asyncssh
 
-from raftmft.outbound.push.link import FINAL_STATUS, Journal, PushError, Source, Stage, shown
+from raftmft.outbound.push_link import FINAL_STATUS, Journal, PushError, Source, Stage, shown
 from raftmft.outbound.sftp.delivery import Delivery
 from raftmft.outbound.sftp.link import Order
 from raftmft.outbound.sftp.login import log_in

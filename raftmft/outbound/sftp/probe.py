@@ -13,7 +13,7 @@ import sys
 
 import asyncssh
 
-from raftmft.outbound.push.link import PushError, shown
+from raftmft.outbound.push_link import PushError, shown
 from raftmft.outbound.sftp.link import Order
 from raftmft.outbound.sftp.login import UnknownHostKey, log_in
 from raftmft.outbound.sftp.transfer import look_up

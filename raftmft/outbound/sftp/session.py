@@ -12,7 +12,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterable
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import asyncssh
 
@@ -25,7 +25,8 @@ MAX_REQUEST_S = 1800.0
 """The limit for one request while the server answers others."""
 MAX_PENDING_PIECES = 12
 """For each transfer."""
-FAST_OPTIONS = {"encryption_algs": "^aes256-gcm@openssh.com,aes128-gcm@openssh.com", "compression_algs": ["none"]}
+FAST_OPTIONS: dict[str, Any] = {"encryption_algs": "^aes256-gcm@openssh.com,aes128-gcm@openssh.com",
+                                "compression_algs": ["none"]}
 """For `log_in`. These ciphers come first, because asyncssh's default, ChaCha20, needs several times the CPU."""
 _LOST = "the connection was lost"
 _THREAD_NAME = "sftp-session"

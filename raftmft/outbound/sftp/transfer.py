@@ -23,7 +23,7 @@ from dataclasses import dataclass, replace
 
 import asyncssh
 
-from raftmft.outbound.push.link import READ_BACK_SHARE, Journal, Source, Stage
+from raftmft.outbound.push_link import READ_BACK_SHARE, Journal, Source, Stage
 
 MAX_WRITE_BYTES = 256 << 10
 MAX_PENDING_BYTES = 4 << 20

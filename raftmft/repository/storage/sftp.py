@@ -23,7 +23,7 @@ import asyncssh
 
 from raftmft.outbound import network
 from raftmft.outbound.network import Buffer, Pace, PermanentError, Resolve, Retrier
-from raftmft.outbound.push.link import PushError
+from raftmft.outbound.push_link import PushError
 from raftmft.outbound.sftp.link import Login
 from raftmft.outbound.sftp.login import OptionNames, log_in
 from raftmft.outbound.sftp.session import FAST_OPTIONS, MAX_PENDING_PIECES, Session, abandon, piece_bytes, read_exactly

@@ -1,0 +1,168 @@
+"""Opens the connections to a partner's server, and explains what went wrong in each step."""
+
+from __future__ import annotations
+
+import hashlib
+import socket
+import ssl
+from contextlib import suppress
+
+from raftmft.memory_file import memory_file
+from raftmft.outbound import network, tls
+from raftmft.outbound.remote.base import OnPassed, RemoteError, Step
+from raftmft.outbound.remote.endpoint import S3, Endpoint
+from raftmft.text.addresses import address_text
+
+MAX_HANDSHAKE_S = 20.0
+MAX_PEEK_S = 2.0
+KEEPALIVE_S = 30
+"""Firewalls forget idle connections, such as FTP's control connection during a long transfer."""
+SSH_GREETING, FTP_GREETING = b"SSH-", b"220"
+_NOT_YET_VALID, _EXPIRED, _WRONG_NAME, _WRONG_ADDRESS = 9, 10, 62, 64  # OpenSSL's X509_V_ERR codes
+
+
+def server_of(endpoint: Endpoint) -> str:
+    """Returns HOST:PORT for a message."""
+    return address_text(endpoint.host, endpoint.port)
+
+
+def dial(endpoint: Endpoint, on_passed: OnPassed) -> socket.socket:
+    """Connects to the first of the endpoint's addresses that answers. Raises RemoteError."""
+    failure = RemoteError(Step.RESOLVE, f"{endpoint.host} has no address; check the host name")
+    for address in endpoint.addresses[:network.MAX_ADDRESSES]:
+        try:
+            sock = network.connect(address, endpoint.port)
+        except OSError as error:
+            failure = RemoteError(Step.CONNECT, _why_unreachable(server_of(endpoint), error))
+            continue
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_S)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, KEEPALIVE_S)
+        on_passed(Step.CONNECT, address_text(address, endpoint.port))
+        return sock
+    raise failure
+
+
+def peek_greeting(sock: socket.socket) -> bytes:
+    """Returns the first bytes that the server sends by itself, or b"". They remain unread."""
+    sock.settimeout(MAX_PEEK_S)
+    with suppress(OSError):
+        return sock.recv(len(SSH_GREETING), socket.MSG_PEEK)
+    return b""
+
+
+def other_protocol(endpoint: Endpoint, greeting: bytes, otherwise: str) -> RemoteError:
+    """Returns the error for a server that does not speak the endpoint's protocol."""
+    if greeting.startswith(SSH_GREETING):
+        otherwise = "is an SSH server; use sftp://, or check the port"
+    elif greeting.startswith(FTP_GREETING) and endpoint.is_implicit_tls:
+        otherwise = "does not use implicit TLS; use explicit TLS, or the port for implicit TLS (usually 990)"
+    elif greeting.startswith(FTP_GREETING):
+        otherwise = "is an FTP server; use ftps://, or check the port"
+    return RemoteError(Step.HANDSHAKE, f"{server_of(endpoint)} {otherwise}")
+
+
+def greeting_of(endpoint: Endpoint) -> bytes:
+    """Opens another connection to learn which protocol the server speaks. Returns b"" if that is not possible."""
+    with suppress(RemoteError), dial(endpoint, lambda step, detail: None) as sock:
+        return peek_greeting(sock)
+    return b""
+
+
+class Trust:
+    """The TLS settings of an endpoint. Raises RemoteError if they are unusable.
+
+    A fingerprint identifies the server by itself: unless there is also a CA, the issuer, the name and the validity
+    period of the certificate are not checked.
+    """
+
+    def __init__(self, endpoint: Endpoint) -> None:
+        self._endpoint = endpoint
+        if endpoint.fingerprints and not endpoint.ca:
+            self.context = tls.untrusting_context()
+            self.context.check_hostname = False
+            self.context.verify_mode = ssl.CERT_NONE
+        else:
+            try:
+                self.context = tls.client_context(endpoint.ca or None)
+            except ValueError as error:
+                raise RemoteError(Step.VERIFY, f"the CA is unusable ({error}); give it again") from None
+        if endpoint.client_certificate:
+            try:
+                with memory_file(f"{endpoint.client_certificate}\n{endpoint.key}\n".encode()) as path:
+                    self.context.load_cert_chain(path, password=lambda: endpoint.passphrase)
+            except (OSError, ValueError):
+                raise RemoteError(Step.LOGIN, "the client certificate cannot be loaded; check that its key and "
+                                              "passphrase belong to it") from None
+
+    def secure(self, sock: socket.socket, on_passed: OnPassed) -> ssl.SSLSocket:
+        """Performs the handshake and verifies the server. Closes the socket if it raises RemoteError."""
+        endpoint = self._endpoint
+        sock.settimeout(MAX_HANDSHAKE_S)
+        try:
+            secured = self.context.wrap_socket(sock, server_hostname=endpoint.host)
+        except ssl.SSLCertVerificationError as error:
+            on_passed(Step.HANDSHAKE, "the server uses TLS")
+            raise RemoteError(Step.VERIFY, self._why_untrusted(error)) from None
+        except OSError as error:
+            raise self._handshake_error(error) from None
+        try:
+            on_passed(Step.HANDSHAKE, f"{secured.version()}, {(secured.cipher() or [''])[0]}")
+            fingerprint = self.check_fingerprint(secured.getpeercert(binary_form=True))
+        except BaseException:
+            secured.close()
+            raise
+        trusted = "pinned" if endpoint.fingerprints else f"valid for {endpoint.host}"
+        until = (secured.getpeercert() or {}).get("notAfter")
+        on_passed(Step.VERIFY, f"the certificate {fingerprint} is {trusted}" + (f" until {until}" if until else ""))
+        return secured
+
+    def check_fingerprint(self, certificate: bytes | None) -> str:
+        """Returns the fingerprint of a certificate in DER format. Raises RemoteError if another one is pinned."""
+        fingerprint = hashlib.sha256(certificate or b"").hexdigest()
+        if self._endpoint.fingerprints and fingerprint not in self._endpoint.fingerprints:
+            raise RemoteError(Step.VERIFY, f"the server's certificate is {fingerprint}, not the pinned one; ask the "
+                                           "server's operator before you change the fingerprint", fingerprint)
+        return fingerprint
+
+    def _why_untrusted(self, error: ssl.SSLCertVerificationError) -> str:
+        host = self._endpoint.host
+        if error.verify_code == _EXPIRED:
+            return f"the certificate of {host} has expired; ask the server's operator to renew it"
+        if error.verify_code == _NOT_YET_VALID:
+            return f"the certificate of {host} is not valid yet; check the clock of this host"
+        if error.verify_code in (_WRONG_NAME, _WRONG_ADDRESS):
+            return f"the server's certificate is not issued for {host}; use a host name that it lists"
+        return (f"the certificate of {host} is not trusted ({error.verify_message.rstrip('.')}); give the CA that "
+                "issued it, or pin its fingerprint")
+
+    def _handshake_error(self, error: OSError) -> RemoteError:
+        endpoint = self._endpoint
+        reason = str(getattr(error, "reason", None) or "")
+        if reason in tls.NOT_TLS_REASONS:
+            advice = ", or write http://" if endpoint.kind == S3 else ""
+            is_first_message = endpoint.kind == S3 or endpoint.is_implicit_tls
+            greeting = greeting_of(endpoint) if is_first_message else b""
+            return other_protocol(endpoint, greeting, f"does not use TLS; check the port{advice}")
+        cause = "no answer" if isinstance(error, TimeoutError) else reason_of(error)
+        return RemoteError(Step.HANDSHAKE, f"the TLS handshake with {server_of(endpoint)} failed ({cause}); check that "
+                                           "the server supports TLS 1.2, and whether it requires a client certificate")
+
+
+def reason_of(error: BaseException) -> str:
+    """Returns a short description of a connection error, without OpenSSL's file names and line numbers."""
+    if isinstance(error, TimeoutError):
+        return "the server does not answer, or is too slow"
+    if isinstance(error, EOFError | ssl.SSLEOFError | ssl.SSLZeroReturnError | ConnectionResetError | BrokenPipeError):
+        return "the server closed the connection"
+    if isinstance(error, ssl.SSLError) and getattr(error, "reason", None):
+        return error.reason.lower().replace("_", " ")
+    return network.reason_of(error)
+
+
+def _why_unreachable(server: str, error: OSError) -> str:
+    if isinstance(error, ConnectionRefusedError):
+        return f"{server} refuses the connection; check the port, and that the server is running"
+    if isinstance(error, TimeoutError):
+        return f"{server} does not answer; check the address, and that firewalls admit the addresses of all nodes"
+    return f"{server} cannot be reached ({network.reason_of(error)}); check the address and the network"

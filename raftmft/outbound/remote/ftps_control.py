@@ -1,0 +1,328 @@
+"""An FTPS control connection (RFC 4217), with explicit or implicit TLS.
+
+ftplib frames the commands and replies. Its own ways of connecting are not used, because they resolve the host name,
+do not reuse the TLS session, and have no limit on the length or duration of a reply.
+
+Names are bytes. They pass through ftplib as Latin-1, which maps each byte to one character.
+"""
+
+from __future__ import annotations
+
+import ftplib
+import io
+import re
+import select
+import socket
+import ssl
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from typing import NamedTuple
+
+from raftmft.outbound import network
+from raftmft.outbound.ftps import parsing
+from raftmft.outbound.ftps.data import DataConnection
+from raftmft.outbound.remote import checks, dialing
+from raftmft.outbound.remote.base import FileError, OnPassed, RemoteError, Step
+from raftmft.outbound.remote.endpoint import Endpoint
+from raftmft.outbound.timed_socket import TimedSocket
+from raftmft.text.display import clipped
+
+MAX_GREETING_S = 20.0
+"""Some servers first look up the client's name in DNS."""
+MAX_REPLY_BYTES = 256 << 10
+MAX_COMMAND_BYTES = 4000
+MAX_PRELIMINARY_REPLIES = 16
+MAX_PIPELINED_COMMANDS = 64
+MAX_UNCHECKED_IDLE_S = 5.0
+MAX_CHECK_S = 10.0
+UNKNOWN_COMMAND = (500, 502, 504)
+_FORBIDDEN = re.compile(rb"[\r\n\0]")
+_REPLY = re.compile(r"[1-6][0-9][0-9]")
+
+
+class Reply(NamedTuple):
+    """A reply. `text` follows the code, and has a line for each line of the reply."""
+
+    code: int
+    text: str
+
+    @property
+    def is_ok(self) -> bool:
+        """Whether the command has been completed."""
+        return 200 <= self.code < 300
+
+
+class Refused(Exception):
+    """The server refused a transfer. The control connection remains usable."""
+
+    def __init__(self, reply: Reply) -> None:
+        self.reply = reply
+
+
+class _Framing(ftplib.FTP):
+    """Reads lines that end only at LF, and never returns a part of one."""
+
+    def __init__(self, sock: socket.socket) -> None:
+        super().__init__(encoding="latin-1")
+        self.timed = TimedSocket(sock)
+        self.sock = self.timed  # type: ignore[assignment]
+        self.reader = io.BufferedReader(self.timed)
+
+    def getline(self) -> str:
+        line = self.reader.readline(self.maxline)
+        if not line.endswith(b"\n"):
+            raise OSError("a line of the reply is too long") if len(line) >= self.maxline else EOFError
+        return line.removesuffix(b"\n").removesuffix(b"\r").decode("latin-1")
+
+
+class Control:
+    """Logs in when it is created. Methods raise RemoteError, and close the connection unless that is a FileError."""
+
+    def __init__(self, endpoint: Endpoint, trust: dialing.Trust, on_passed: OnPassed) -> None:
+        self.is_closed = False
+        self.step = Step.HANDSHAKE
+        """The step that an error is reported for."""
+        self.is_vsftpd = False
+        self.features: set[str] = set()
+        self.home = b""
+        self._endpoint = endpoint
+        self._trust = trust
+        self._has_epsv = True
+        self._used_s = time.monotonic()
+        sock = dialing.dial(endpoint, on_passed)
+        self._framing = _Framing(sock)
+        try:
+            with self._guarded():
+                self._address: str = sock.getpeername()[0]
+            self._start_tls(on_passed)
+            self.step = Step.LOGIN
+            self._log_in()
+            self._prepare()
+        except BaseException:
+            self.close()
+            raise
+        on_passed(Step.LOGIN, f"logged in as {endpoint.user}")
+
+    def ask(self, verb: str, argument: bytes = b"") -> Reply:
+        """Sends a command and returns its final reply."""
+        self._send(_command(verb, argument))
+        return self.final_reply()
+
+    def ask_all(self, commands: Sequence[tuple[str, bytes]]) -> list[Reply]:
+        """Like `ask` for each command. They are pipelined only for a server that is known to support that."""
+        lines = [_command(verb, argument) for verb, argument in commands]
+        window = MAX_PIPELINED_COMMANDS if self.is_vsftpd else 1
+        replies: list[Reply] = []
+        for start in range(0, len(lines), window):
+            for line in (batch := lines[start:start + window]):
+                self._send(line)
+            replies += [self.final_reply() for _ in batch]
+        return replies
+
+    def final_reply(self, limit_s: float | None = None) -> Reply:
+        """Returns the next reply that is not preliminary."""
+        for _ in range(MAX_PRELIMINARY_REPLIES):
+            if (reply := self._reply(limit_s)).code >= 200:
+                return reply
+        raise self.failure("the server's replies do not end; check the server's log")
+
+    def open_data(self, verb: str, argument: bytes = b"", offset: int = 0) -> DataConnection | None:
+        """Starts a transfer. Returns None if the server completed it without any data. Raises Refused.
+
+        The caller must either read the final reply, or close this connection.
+        """
+        command = _command(verb, argument)
+        data = self._dial_data()
+        try:
+            if offset and (reply := self.ask("REST", b"%d" % offset)).code != 350:
+                raise Refused(reply)
+            self._send(command)
+            if (reply := self._reply()).code < 200 and self._secure(data):
+                return data
+            if reply.code < 200:
+                data.close()
+                reply = self.final_reply()
+            self._check_data_reply(reply)
+            if not reply.is_ok:
+                raise Refused(reply)
+        except BaseException:
+            data.close()
+            raise
+        data.close()
+        return None
+
+    def is_alive(self) -> bool:
+        """Whether the server still answers. It asks only after a pause, or if the server has sent something."""
+        if self.is_closed:
+            return False
+        poll = select.poll()
+        poll.register(self._framing.timed.socket, select.POLLIN)
+        if time.monotonic() - self._used_s < MAX_UNCHECKED_IDLE_S and not poll.poll(0):
+            return True
+        with suppress(RemoteError):
+            self._send("NOOP")
+            if self.final_reply(MAX_CHECK_S).code == 200:
+                return True
+        self.close()
+        return False
+
+    def shown(self, reply: Reply) -> str:
+        """Returns a reply for a message, without the password."""
+        text = reply.text.encode("latin-1").decode(errors="replace")
+        if self._endpoint.password:
+            text = text.replace(self._endpoint.password, "***")
+        return clipped(f"{reply.code} {' '.join(text.split())}".rstrip(". "), 120)
+
+    def failure(self, text: str) -> RemoteError:
+        """Closes the connection, and returns the error."""
+        self.close()
+        return RemoteError(self.step, text)
+
+    def lost(self, error: BaseException, what: str = "connection") -> RemoteError:
+        """Like `failure`, for an error of a socket."""
+        reason = dialing.reason_of(error)
+        advice = "the client certificate" if "certificate" in reason else "the server and the network"
+        return self.failure(f"the {what} to {dialing.server_of(self._endpoint)} failed: {reason}; check {advice}")
+
+    def quit(self) -> None:
+        """Ends the session without waiting for the server."""
+        if not self.is_closed:
+            with suppress(OSError):
+                self._framing.timed.begin(0, dialing.MAX_PEEK_S)
+                self._framing.putcmd("QUIT")
+        self.close()
+
+    def close(self) -> None:
+        """Drops the connection."""
+        self.is_closed = True
+        self._framing.timed.socket.close()
+
+    @contextmanager
+    def _guarded(self) -> Iterator[None]:
+        try:
+            yield
+        except (OSError, EOFError) as error:
+            raise self.lost(error) from None
+
+    def _send(self, line: str) -> None:
+        with self._guarded():
+            self._framing.timed.begin(MAX_REPLY_BYTES)
+            self._framing.putcmd(line)
+
+    def _reply(self, limit_s: float | None = None) -> Reply:
+        with self._guarded():
+            self._framing.timed.begin(MAX_REPLY_BYTES, limit_s)
+            text = self._framing.getmultiline()
+        self._used_s = time.monotonic()
+        if not _REPLY.match(text):
+            raise self.failure(f"{dialing.server_of(self._endpoint)} does not answer in FTP; check the port")
+        reply = Reply(int(text[:3]), text[4:])
+        if reply.code == 421:
+            raise self.failure(f"the server ended the session ({self.shown(reply)}); try again later, or ask its "
+                               "operator")
+        return reply
+
+    def _start_tls(self, on_passed: OnPassed) -> None:
+        if not self._endpoint.is_implicit_tls:
+            self._read_greeting()
+            if (reply := self.ask("AUTH", b"TLS")).code != 234:
+                raise self.failure(f"the server does not offer TLS ({self.shown(reply)}), and plain FTP is never used; "
+                                   "ask its operator to enable FTPS")
+        # A new reader discards any plaintext that followed the reply.
+        self._framing = _Framing(self._trust.secure(self._framing.timed.socket, on_passed))
+        if self._endpoint.is_implicit_tls:
+            self.step = Step.LOGIN
+            self._read_greeting()
+
+    def _read_greeting(self) -> None:
+        endpoint = self._endpoint
+        self._framing.timed.begin(MAX_REPLY_BYTES, MAX_GREETING_S)
+        with self._guarded():
+            try:
+                first_bytes = self._framing.reader.peek()
+            except TimeoutError:
+                advice = "" if endpoint.is_implicit_tls else ", and whether the server uses implicit TLS"
+                raise self.failure(f"{dialing.server_of(endpoint)} sends no FTP greeting; check the port{advice}"
+                                   ) from None
+        if first_bytes.startswith(dialing.SSH_GREETING):
+            raise dialing.other_protocol(endpoint, first_bytes, "")
+        if not (reply := self.final_reply()).is_ok:
+            raise self.failure(f"the server refuses the connection ({self.shown(reply)}); ask its operator")
+        self.is_vsftpd = "vsFTPd" in reply.text
+
+    def _log_in(self) -> None:
+        user, password = self._endpoint.user, self._endpoint.password
+        if not can_send(f"{user}{password}".encode(errors="surrogateescape")):
+            raise self.failure("the user name or the password is too long or contains a line break; give it again")
+        reply = self.ask("USER", user.encode(errors="surrogateescape"))
+        if reply.code == 331:
+            self._send("PASS " + password.encode(errors="surrogateescape").decode("latin-1"))
+            reply = self.final_reply()
+        if not reply.is_ok:
+            raise self.failure(f"the server refused the login of {user} ({self.shown(reply)}); check the user and the "
+                               "password")
+
+    def _prepare(self) -> None:
+        self.ask("PBSZ", b"0")
+        if not (reply := self.ask("PROT", b"P")).is_ok:
+            raise self.failure(f"the server does not encrypt data connections ({self.shown(reply)}); ask its operator "
+                               "to allow PROT P")
+        if (reply := self.ask("FEAT")).is_ok:
+            self.features = {word.upper() for line in reply.text.split("\n")[1:-1]
+                             for word in line.removeprefix("211-").split()[:1]}
+        if "UTF8" in self.features:  # IIS would use the Windows code page
+            self.ask("OPTS", b"UTF8 ON")
+        if not (reply := self.ask("TYPE", b"I")).is_ok:
+            raise self.failure(f"the server refuses binary transfers ({self.shown(reply)}); ask its operator")
+        if (reply := self.ask("PWD")).is_ok:
+            self.home = parsing.directory_in(reply.text).encode("latin-1")
+
+    def _dial_data(self) -> DataConnection:
+        """Dials only the control connection's address. That in a reply may be private, or a third party's."""
+        if self._has_epsv:
+            self._has_epsv = (reply := self.ask("EPSV")).is_ok
+        if not self._has_epsv:
+            reply = self.ask("PASV")
+        port = parsing.passive_port(reply.text, is_extended=self._has_epsv) if reply.is_ok else None
+        if port is None:
+            raise self.failure(f"the server offers no passive port ({self.shown(reply)}); ask its operator to allow "
+                               "passive mode")
+        try:
+            sock = network.connect(self._address, port)
+        except OSError as error:
+            raise self.failure(f"the passive port {port} cannot be reached ({dialing.reason_of(error)}); allow the "
+                               "server's range of passive ports in the firewalls") from None
+        control = self._framing.timed.socket
+        assert isinstance(control, ssl.SSLSocket)
+        return DataConnection(sock, self._trust.context, self._endpoint.host, control.session)
+
+    def _secure(self, data: DataConnection) -> bool:
+        """Returns False if the server closed the data connection first, as some do if they have nothing to send."""
+        try:
+            self._trust.check_fingerprint(data.shake_hands())
+        except (EOFError, ConnectionError):
+            return False
+        except OSError as error:
+            raise self.lost(error, "data connection") from None
+        except RemoteError:
+            self.close()
+            raise
+        return True
+
+    def _check_data_reply(self, reply: Reply) -> None:
+        if reply.code in (425, 426, 521, 522):
+            raise self.failure(f"the data connection failed ({self.shown(reply)}); check the firewalls for the "
+                               "server's passive ports, and the server's log")
+
+
+def can_send(argument: bytes) -> bool:
+    """Whether a name can be part of a command. A line break in it would begin another command."""
+    return len(argument) <= MAX_COMMAND_BYTES and not _FORBIDDEN.search(argument)
+
+
+def _command(verb: str, argument: bytes) -> str:
+    if not can_send(argument):
+        raise FileError(f"FTP cannot address {checks.shown(argument)}, which is too long or contains a line break; "
+                        "rename it")
+    return f"{verb} {argument.decode('latin-1')}" if argument else verb

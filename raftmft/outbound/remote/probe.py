@@ -1,0 +1,89 @@
+"""A process that tests a connection step by step. It writes nothing on the server.
+
+Standard input is an Endpoint as one line of JSON. Standard output is one JSON object:
+
+    ok          whether all steps passed
+    passed      a list with the `step` and a `detail` of each step that passed
+    failed      null, or the `step` that failed, and a `text` with its cause and the next step
+    presented   the fingerprint of a host key or certificate that was not trusted, or ""
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+import threading
+from contextlib import closing
+from dataclasses import replace
+from itertools import islice
+
+from raftmft.outbound.remote import clients
+from raftmft.outbound.remote.base import FileError, RemoteError, Step
+from raftmft.outbound.remote.endpoint import S3, SFTP, Endpoint
+from raftmft.text.display import clipped, counted
+
+MAX_PROBE_S = 55.0
+MAX_COUNTED_ENTRIES = 100
+_NO_FINGERPRINT = "0" * 64
+
+
+def probe(endpoint: Endpoint) -> dict[str, object]:
+    """Returns the result. After MAX_PROBE_S, it leaves the attempt behind in its thread."""
+    passed: dict[Step, str] = {}
+    outcomes: list[RemoteError | None] = []
+
+    def attempt() -> None:
+        try:
+            _try_steps(endpoint, passed)
+            outcomes.append(None)
+        except RemoteError as error:
+            outcomes.append(error)
+            if error.step == Step.VERIFY and not error.presented and endpoint.kind != SFTP:
+                error.presented = _fingerprint_of(endpoint)
+
+    thread = threading.Thread(target=attempt, daemon=True)
+    thread.start()
+    thread.join(MAX_PROBE_S)
+    assert outcomes or thread.is_alive(), "the probe has crashed"
+    details = dict(passed)
+    steps = [step for step in Step if step not in (Step.RESOLVE, Step.TRANSFER)]
+    if endpoint.kind == S3 and not endpoint.uses_tls:
+        steps = [step for step in steps if step not in (Step.HANDSHAKE, Step.VERIFY)]
+    next_step = next((step for step in steps if step not in details), Step.LIST)
+    error = outcomes[0] if outcomes else RemoteError(
+        next_step, f"the server did not answer within {MAX_PROBE_S:.0f} s; check the server and the firewalls")
+    failed = None
+    if error:
+        failed = {"step": next_step if isinstance(error, FileError) else error.step, "text": clipped(str(error), 400)}
+    return {"ok": error is None,
+            "passed": [{"step": step, "detail": clipped(details[step])} for step in steps
+                       if step in details and not (failed and step == failed["step"])],
+            "failed": failed, "presented": error.presented if error else ""}
+
+
+def _try_steps(endpoint: Endpoint, passed: dict[Step, str]) -> None:
+    with closing(clients.connect(endpoint, passed.__setitem__)) as remote:
+        passed[Step.DIRECTORY] = remote.check_directory()
+        entries = list(islice(remote.entries(b""), MAX_COUNTED_ENTRIES + 1))
+    directories = sum(entry.is_directory for entry in entries)
+    counts = f"{counted(len(entries) - directories, 'file')} and {counted(directories, 'directory', 'directories')}"
+    passed[Step.LIST] = counts if len(entries) <= MAX_COUNTED_ENTRIES else f"more than {MAX_COUNTED_ENTRIES} entries"
+
+
+def _fingerprint_of(endpoint: Endpoint) -> str:
+    """A failed verification does not reveal the certificate. A pin that matches none does, and sends no credentials."""
+    anonymous = replace(endpoint, ca="", fingerprints=[_NO_FINGERPRINT], user="", password="", client_certificate="")
+    try:
+        clients.connect(anonymous).close()
+    except RemoteError as error:
+        return error.presented
+    return ""
+
+
+def main() -> None:
+    """Tests the endpoint on standard input."""
+    print(json.dumps(probe(Endpoint(**json.loads(sys.stdin.buffer.readline())))), flush=True)
+
+
+if __name__ == "__main__":
+    main()

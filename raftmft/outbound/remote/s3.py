@@ -1,0 +1,170 @@
+"""The client of a partner's S3 bucket.
+
+A directory is a prefix that ends with a slash. It exists only while it has objects, so a missing one is listed as
+empty. The placeholder objects that consoles create for directories are not listed.
+
+`stat` also uses a listing. The answer to HEAD may have a slightly different time, and does not say why it is a refusal.
+"""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Generator, Iterator
+from contextlib import suppress
+from itertools import zip_longest
+from urllib.parse import quote
+
+from raftmft.outbound.remote import checks
+from raftmft.outbound.remote.base import Entry, FileError, OnPassed, RemoteError, Step
+from raftmft.outbound.remote.endpoint import Endpoint
+from raftmft.outbound.remote.s3_objects import IF_ABSENT, MAX_PARTS, SLOW_LIMITS, Objects, if_match, is_condition_false
+from raftmft.outbound.s3 import responses
+from raftmft.outbound.s3.http_client import Response
+
+MAX_COPY_BYTES = 5_000_000_000
+"""S3 copies a larger object only in parts."""
+COPY_PART_BYTES = 1 << 30
+MAX_PAGES = 10_000
+_COPIED_HEADERS = ("content-type", "content-encoding", "content-disposition", "x-amz-meta-")
+
+
+class S3Remote:
+    """A Remote (base.py)."""
+
+    def __init__(self, endpoint: Endpoint, on_passed: OnPassed) -> None:
+        self._bucket = endpoint.bucket
+        self._objects = Objects(endpoint, on_passed)
+        self._objects.step = Step.LOGIN
+        try:
+            with suppress(FileError):  # the key is valid, and may still be allowed to list another prefix
+                self._objects.page(self._prefix(b""), max_keys="1")
+        except RemoteError as error:
+            self.close()
+            if error.step == Step.DIRECTORY:
+                on_passed(Step.LOGIN, "the service does not refuse the access key")
+            raise
+        on_passed(Step.LOGIN, "the service accepts the access key")
+
+    def check_directory(self) -> str:
+        """See Remote."""
+        return f"the bucket {self._bucket}"
+
+    def entries(self, directory: bytes) -> Iterator[Entry]:
+        """See Remote."""
+        self._objects.step = Step.LIST
+        prefix, token = self._prefix(directory), ""
+        bounds = checks.ListingBounds(_bytes_of(prefix or self._bucket))
+        seen_tokens: set[int] = set()
+        while hash(token) not in seen_tokens and len(seen_tokens) < MAX_PAGES:
+            seen_tokens.add(hash(token))
+            page = self._objects.page(prefix, continuation_token=token)
+            found = [Entry(_bytes_of(each[len(prefix):].removesuffix("/")), True, 0, None) for each in page.prefixes]
+            found += [_entry_of(listed, prefix) for listed in page.objects if not listed.key.endswith("/")]
+            bounds.count(len(found), sum(len(entry.name) for entry in found))
+            yield from (entry for entry in found if entry.name not in (b"", b".", b".."))
+            if not (token := page.token):
+                return
+        raise RemoteError(Step.LIST, "the listing does not end; check the service and any proxy in front of it")
+
+    def stat(self, path: bytes) -> Entry | None:
+        """See Remote. A key sorts before all others that begin with it."""
+        self._objects.step = Step.TRANSFER
+        key, token = self._objects.key_of(path), ""
+        for _ in range(MAX_PAGES):
+            page = self._objects.page(key, max_keys="2", continuation_token=token)
+            if page.objects or page.prefixes or not (token := page.token):
+                prefix = key.removesuffix(posixpath.basename(key))
+                return next((_entry_of(listed, prefix) for listed in page.objects if listed.key == key), None)
+        raise RemoteError(Step.TRANSFER, "the listing does not end; check the service and any proxy in front of it")
+
+    def read(self, path: bytes, expected: Entry, offset: int = 0) -> Generator[bytes, None, None]:
+        """See Remote."""
+        self._objects.step = Step.TRANSFER
+        key = self._objects.key_of(path)
+        yield from self._objects.content(key, expected.etag, expected.size, offset)
+        check = checks.require_unless_gone if offset < expected.size else checks.require
+        check(_bytes_of(key), self.stat(path), expected)
+
+    def delete(self, path: bytes, expected: Entry) -> None:
+        """See Remote."""
+        key = self._objects.key_of(path)
+        checks.require(_bytes_of(key), self.stat(path), expected)
+        response = self._objects.request("DELETE", key, headers=if_match(expected.etag))
+        if is_condition_false(response):
+            raise checks.changed(_bytes_of(key))
+        if response.status >= 300:
+            raise self._objects.error_of(response, "DELETE", key)
+
+    def move(self, path: bytes, target: bytes, expected: Entry) -> None:
+        """See Remote. It copies and then deletes, and accepts the copy that an interrupted move has left."""
+        old, new = self._objects.key_of(path), self._objects.key_of(target)
+        checks.require(_bytes_of(old), self.stat(path), expected)
+        if self.stat(target) is None:
+            copy = self._copy if expected.size <= MAX_COPY_BYTES else self._copy_in_parts
+            response = copy(old, new, expected)
+            if response.status == 200:
+                return self.delete(path, expected)
+            checks.require(_bytes_of(old), self.stat(path), expected)
+            if self.stat(target) is None:
+                raise self._objects.error_of(response, "PUT", new)
+        if old == new or not self._is_copy(new, self.stat(target), old, expected):
+            raise checks.exists(_bytes_of(new))
+        self.delete(path, expected)
+
+    def close(self) -> None:
+        """See Remote."""
+        self._objects.close()
+
+    def _prefix(self, directory: bytes) -> str:
+        key = self._objects.key_of(directory)
+        return key and key + "/"
+
+    def _is_copy(self, key: str, entry: Entry | None, original_key: str, original: Entry) -> bool:
+        if entry is None or entry.size != original.size:
+            return False
+        if entry.etag and entry.etag == original.etag:
+            return True
+        # The ETag of a copy differs if either object has parts or is encrypted with KMS.
+        pairs = zip_longest(self._objects.content(key, entry.etag, entry.size),
+                            self._objects.content(original_key, original.etag, original.size))
+        return all(first == second for first, second in pairs)
+
+    def _source_headers(self, key: str, expected: Entry) -> dict[str, str]:
+        condition = {"x-amz-copy-source-if-match": f'"{expected.etag}"'} if expected.etag else {}
+        return {"x-amz-copy-source": quote(f"/{self._bucket}/{key}", errors="surrogateescape"), **condition}
+
+    def _copy(self, old: str, new: str, expected: Entry) -> Response:
+        return self._objects.request("PUT", new, headers=self._source_headers(old, expected) | IF_ABSENT,
+                                     limits=SLOW_LIMITS)
+
+    def _copy_in_parts(self, old: str, new: str, expected: Entry) -> Response:
+        objects = self._objects
+        metadata = {name: value for name, value in objects.request("HEAD", old).headers.items()
+                    if name.lower().startswith(_COPIED_HEADERS) and value.isascii() and value.isprintable()}
+        upload = objects.begin_upload(new, metadata)
+        part_bytes = max(COPY_PART_BYTES, -(-expected.size // MAX_PARTS))
+        is_complete = False
+        try:
+            etags = []
+            for number, start in enumerate(range(0, expected.size, part_bytes), 1):
+                last = min(start + part_bytes, expected.size) - 1
+                headers = self._source_headers(old, expected) | {"x-amz-copy-source-range": f"bytes={start}-{last}"}
+                response = objects.request("PUT", new, query={"partNumber": str(number), "uploadId": upload},
+                                           headers=headers, limits=SLOW_LIMITS)
+                if response.status != 200:
+                    return response
+                etags.append(responses.etag_of(responses.field_of(response, "ETag")))
+            response = objects.complete_upload(new, upload, etags, IF_ABSENT)
+            is_complete = response.status == 200
+            return response
+        finally:
+            if not is_complete:
+                objects.abort_upload(new, upload)
+
+
+def _bytes_of(key: str) -> bytes:
+    return key.encode(errors="surrogateescape")
+
+
+def _entry_of(listed: responses.Listed, prefix: str) -> Entry:
+    return Entry(_bytes_of(listed.key[len(prefix):]), False, listed.size, listed.mtime, listed.etag)

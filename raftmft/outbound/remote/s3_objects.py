@@ -1,0 +1,231 @@
+"""The requests about objects that pulls and pushes share. Methods raise RemoteError (outbound/remote/base.py).
+
+A conditional header is always sent. If the service answers that it is not implemented, the request is repeated without
+it, so callers also check the condition themselves beforehand.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import socket
+from collections.abc import Callable, Generator, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from xml.sax.saxutils import escape
+
+from raftmft.outbound.network import PIECE_BYTES, Buffer, PermanentError, Retrier, TransientError
+from raftmft.outbound.remote import checks, dialing
+from raftmft.outbound.remote.base import CannotResume, FileError, OnPassed, RemoteError, Step
+from raftmft.outbound.remote.endpoint import Endpoint
+from raftmft.outbound.s3 import responses
+from raftmft.outbound.s3.bucket import DEFAULT_REGION, Bucket
+from raftmft.outbound.s3.http_client import Limits, NotHttp, Response, ResponseTooLarge
+from raftmft.outbound.s3.responses import Part
+from raftmft.outbound.s3.service import Credentials, Service
+
+RANGE_BYTES = 8 << 20
+MAX_PARTS = 10_000
+MAX_PAGES_OF_PARTS = 100
+USUAL_LIMITS = Limits(8 << 20)
+SLOW_LIMITS = Limits(1 << 20, stall_s=900.0)
+"""For copies and completions, during which the service sends at most a few spaces."""
+IF_ABSENT = {"If-None-Match": "*"}
+_CONDITIONS = ("If-Match", "If-None-Match")
+_REFUSALS_OF_OBJECTS = ("AccessDenied", "InvalidObjectState", "InvalidRequest", "InvalidArgument", "KeyTooLongError",
+                        "XMinioInvalidObjectName", "XMinioInvalidResourceName", "MethodNotAllowed")
+_ADVICE = responses.Advice(settings="connection", bucket_is_full="ask its owner to raise the quota",
+                           bucket_in_host="give the endpoint without it", wrong_region="set that as the region")
+
+
+class NoAnswer(RemoteError):
+    """A request that must not be repeated blindly got no answer, so it may or may not have been carried out."""
+
+
+class Objects:
+    """The objects of an endpoint's bucket. Keys are whole keys, which `key_of` makes."""
+
+    def __init__(self, endpoint: Endpoint, on_passed: OnPassed) -> None:
+        self.step = Step.TRANSFER
+        """The step that an error is reported for."""
+        self._endpoint = endpoint
+        self._on_passed = on_passed
+        self._trust = dialing.Trust(endpoint) if endpoint.uses_tls else None
+        self._prefix = endpoint.directory.strip("/").encode(errors="surrogateescape")
+        bucket = Bucket(endpoint.uses_tls, endpoint.host, endpoint.port, endpoint.bucket, "",
+                        endpoint.region or DEFAULT_REGION, not endpoint.is_path_style)
+        if not (endpoint.user.isascii() and endpoint.user.isprintable()):
+            raise RemoteError(Step.LOGIN, "the access key contains an invalid character; give it again")
+        self._service = Service(bucket, Credentials(endpoint.user, endpoint.password), self._dial, _ADVICE)
+        self._retrier = Retrier(f"the bucket {endpoint.bucket}", lambda text: RemoteError(self.step, text))
+
+    def key_of(self, path: bytes) -> str:
+        """Returns the key of a path, which begins at the top of the bucket if it begins with a slash."""
+        return checks.joined(self._prefix, path).lstrip(b"/").decode(errors="surrogateescape")
+
+    def request(self, method: str, key: str, *, query: Mapping[str, str] | None = None,
+                headers: Mapping[str, str] | None = None, body: Buffer = b"", limits: Limits = USUAL_LIMITS,
+                before_last_piece: Callable[[], None] | None = None) -> Response:
+        """Sends a request, and repeats it after temporary failures. Returns any other response, also a refusal.
+
+        With `before_last_piece` (see HttpClient), a request without an answer is not repeated, and raises NoAnswer.
+        """
+        all_headers = dict(headers or {})
+        if method in ("PUT", "POST"):
+            all_headers["Content-Length"] = str(len(body))
+        if body:  # buckets with Object Lock require it
+            all_headers["Content-MD5"] = base64.b64encode(hashlib.md5(body, usedforsecurity=False).digest()).decode()
+        may_be_done = False
+
+        def last_chance() -> None:
+            nonlocal may_be_done
+            if before_last_piece:
+                before_last_piece()
+                may_be_done = True
+
+        def attempt() -> Response:
+            nonlocal may_be_done
+            may_be_done = False
+            try:
+                response = self._service.send(method, key, query or {}, all_headers, body, limits, last_chance)
+            except TransientError as error:
+                if may_be_done:
+                    raise NoAnswer(self.step, f"{error}; check the service and the network") from None
+                if isinstance(error, NotHttp) and not self._retrier.has_answered:
+                    raise dialing.other_protocol(self._endpoint, dialing.greeting_of(self._endpoint),
+                                                 "does not answer in HTTP; check the port, and whether it needs "
+                                                 "https://") from None
+                raise
+            self._retrier.has_answered = True
+            if response.status == 200 and limits is SLOW_LIMITS and not responses.is_result(response):
+                status = 400 if responses.code_of(response) else 500
+                response = Response(status, response.headers, response.body)
+            if response.status >= 300 and isinstance(failure := self._service.error_of(response, method),
+                                                     TransientError):
+                raise failure
+            return response
+
+        try:
+            action = f"{method} {_shown(key)}" if key else "list it"
+            response = self._retrier.run(action, attempt)
+            if response.status == 501 and [all_headers.pop(name) for name in _CONDITIONS if name in all_headers]:
+                response = self._retrier.run(action, attempt)
+        except ResponseTooLarge:
+            raise RemoteError(self.step, "the answer is larger than was requested; check that this is an S3 service "
+                                         "that supports ranges") from None
+        return response
+
+    def error_of(self, response: Response, method: str, key: str) -> RemoteError:
+        """Returns the error for a refusal. It is a FileError if other objects may not be affected."""
+        code = responses.code_of(response)
+        if key and code == "NoSuchKey":
+            return checks.not_found(_path_of(key))
+        text = str(self._service.error_of(response, method))
+        if method == "HEAD" and response.status == 403:  # the answer has no body
+            return FileError(f"{_shown(key)}: access is denied; allow s3:GetObject and s3:ListBucket for this key")
+        if code in _REFUSALS_OF_OBJECTS:
+            return FileError(f"{_shown(key)}: {text}" if key else text)
+        return RemoteError(Step.DIRECTORY if code == "NoSuchBucket" else self.step, text)
+
+    def page(self, prefix: str, **options: str) -> responses.Page:
+        """Returns one page of the keys and further prefixes that begin with `prefix`."""
+        query = {"list-type": "2", "encoding-type": "url", "delimiter": "/", "prefix": prefix,
+                 **{name.replace("_", "-"): value for name, value in options.items() if value}}
+        response = self.request("GET", "", query=query)
+        if response.status != 200:
+            raise self.error_of(response, "GET", "")
+        try:
+            page = responses.page_of(response.body)
+        except (TransientError, PermanentError) as error:
+            raise RemoteError(self.step, str(error)) from None
+        if not all(key.startswith(prefix) for key in [*page.prefixes, *(listed.key for listed in page.objects)]):
+            raise RemoteError(self.step, "the service lists objects outside the prefix; check the addressing style")
+        return page
+
+    def content(self, key: str, etag: str, size: int, offset: int = 0) -> Generator[bytes, None, None]:
+        """Yields an object range by range. Raises Changed as soon as it has another ETag or size."""
+        for start in range(offset, size, RANGE_BYTES):
+            count = min(RANGE_BYTES, size - start)
+            headers = {"Range": f"bytes={start}-{start + count - 1}", **if_match(etag)}
+            response = self.request("GET", key, headers=headers, limits=Limits(RANGE_BYTES))
+            if response.status in (412, 416):
+                raise checks.changed(_path_of(key))
+            if response.status not in (200, 206):
+                raise self.error_of(response, "GET", key)
+            first, total = responses.range_of(response) or (0, len(response.body))
+            sent_etag = responses.etag_of(response.headers.get("ETag", ""))
+            if total not in (None, size) or (etag and sent_etag not in ("", etag)):
+                raise checks.changed(_path_of(key))
+            if first != start and offset:
+                raise CannotResume(f"the service does not send {_shown(key)} from an offset")
+            if first != start or len(response.body) != count:
+                raise FileError(f"the service sent a different range of {_shown(key)} than was requested; check any "
+                                "proxy in front of it")
+            yield from (response.body[at:at + PIECE_BYTES] for at in range(0, count, PIECE_BYTES))
+
+    def begin_upload(self, key: str, headers: Mapping[str, str]) -> str:
+        """Returns the id of a new multipart upload."""
+        response = self.request("POST", key, query={"uploads": ""}, headers=headers)
+        if response.status != 200 or not (upload := responses.field_of(response, "UploadId")):
+            raise self.error_of(response, "POST", key)
+        return upload
+
+    def parts(self, key: str, upload: str) -> list[Part] | None:
+        """Returns the parts that the service has, or None if the upload was completed or aborted."""
+        parts: list[Part] = []
+        for _ in range(MAX_PAGES_OF_PARTS):
+            marker = str(parts[-1].number) if parts else "0"
+            response = self.request("GET", key, query={"uploadId": upload, "part-number-marker": marker})
+            if responses.code_of(response) == "NoSuchUpload":
+                return None
+            if response.status != 200:
+                raise self.error_of(response, "GET", key)
+            try:
+                page, has_more = responses.parts_of(response.body)
+            except TransientError as error:
+                raise RemoteError(self.step, f"{error}; check the service") from None
+            parts += page
+            if not has_more or len(parts) >= MAX_PARTS:
+                break
+        return parts
+
+    def complete_upload(self, key: str, upload: str, etags: Sequence[str], headers: Mapping[str, str],
+                        before_last_piece: Callable[[], None] | None = None) -> Response:
+        """Makes the object from its parts. Returns the response, whose status is 200 only on success."""
+        parts = "".join(f'<Part><PartNumber>{number}</PartNumber><ETag>"{escape(etag)}"</ETag></Part>'
+                        for number, etag in enumerate(etags, 1))
+        body = f"<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>".encode()
+        send = partial(self.request, "POST", key, query={"uploadId": upload}, limits=SLOW_LIMITS)
+        return send(headers={"Content-Type": "application/xml", **headers}, body=body,
+                    before_last_piece=before_last_piece)
+
+    def abort_upload(self, key: str, upload: str) -> None:
+        """Discards the parts of an upload if the service allows it."""
+        with suppress(RemoteError):
+            self.request("DELETE", key, query={"uploadId": upload})
+
+    def close(self) -> None:
+        """Closes the connections."""
+        self._service.close()
+
+    def _dial(self) -> socket.socket:
+        sock = dialing.dial(self._endpoint, self._on_passed)
+        return self._trust.secure(sock, self._on_passed) if self._trust else sock
+
+
+def if_match(etag: str) -> dict[str, str]:
+    """Returns the header that restricts a request to the object with this ETag, if one is known."""
+    return {"If-Match": f'"{etag}"'} if etag else {}
+
+
+def is_condition_false(response: Response) -> bool:
+    """Whether a request was refused because of a conditional header. That can also be reported after a 200."""
+    return response.status == 412 or responses.code_of(response) == "PreconditionFailed"
+
+
+def _path_of(key: str) -> bytes:
+    return key.encode(errors="surrogateescape")
+
+
+def _shown(key: str) -> str:
+    return checks.shown(_path_of(key))
