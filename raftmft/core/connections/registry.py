@@ -15,7 +15,9 @@ from raftmft.core.connections.store import Connection, ConnectionStore, Referenc
 from raftmft.core.identity.access.fields import MAX_TEXT
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.outcome import Code
-from raftmft.core.rules.commands import RuleSet
+from raftmft.core.rules.commands import EventAttempt, RuleSet
+from raftmft.core.rules.events import WAITING
+from raftmft.core.rules.wiring import RulesDomain
 from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context
 from raftmft.text.display import clipped
@@ -55,9 +57,11 @@ class Connections(ConnectionStore):
         return connection
 
     # --- apply ---------------------------------------------------------------------------------------------------
-    def wrap(self, inner: Handlers) -> Handlers:
-        """Returns a wrapper for the `inner` handler of RuleSet, which refuses a rule whose connection is missing."""
-        set_rule = inner[RuleSet]
+    def wrap(self, inner: Handlers, rules: RulesDomain) -> Handlers:
+        """Returns wrappers for the `inner` handlers of rules. They refuse a rule whose connection is missing, and
+        record each attempt at a push as a use, which therefore costs no entry of its own.
+        """
+        set_rule, record_attempt = inner[RuleSet], inner[EventAttempt]
 
         def checked(command: RuleSet) -> dict[str, Any]:
             value = set_rule(command)  # first, because it refuses a malformed rule
@@ -66,7 +70,16 @@ class Connections(ConnectionStore):
                     self.require(name)
             return value
 
-        return {RuleSet: checked}
+        def noted(command: EventAttempt) -> dict[str, Any]:
+            is_push = self._settings.level >= TWELFTH and command.action.startswith("push")
+            if is_push and (event := rules.events.get(command.event)) is not None and event.state == WAITING:
+                action = rules.registry.spec_of(event.version)["actions"][event.step]
+                if name := rule_references.connection_of(action):
+                    error = command.error and (command.answer or "the push failed")  # `answer` has no secrets
+                    self.note_use(name, f"rule {event.rule}", event.member, error)
+            return record_attempt(command)  # if this refuses, the use is rolled back
+
+        return {RuleSet: checked, EventAttempt: noted}
 
     def note_use(self, name: str, purpose: str, member: str, error: str = "") -> None:
         """Records the latest use of a connection, if it exists. `error` must not contain secrets."""

@@ -15,14 +15,17 @@ _OPTION = "connection="
 _NAMES_ONE = f"instr(spec, ' {_OPTION}')"
 
 
+def connection_of(action: Any) -> str:
+    """Returns the name of the connection through which a stored action pushes, or ""."""
+    with suppress(KeyError, TypeError, ValueError):
+        if (line := str(action["line"])).startswith("push ") and _OPTION in line:
+            return next((word.removeprefix(_OPTION) for word in shlex.split(line) if word.startswith(_OPTION)), "")
+    return ""
+
+
 def connections_of(spec: Mapping[str, Any]) -> list[str]:
     """Returns the names of the connections through which a rule pushes, sorted."""
-    names = set[str]()
-    for action in spec["actions"]:
-        with suppress(KeyError, TypeError, ValueError):
-            if (line := str(action["line"])).startswith("push ") and _OPTION in line:
-                names |= {word.removeprefix(_OPTION) for word in shlex.split(line) if word.startswith(_OPTION)}
-    return sorted(names - {""})
+    return sorted(set(map(connection_of, spec["actions"])) - {""})
 
 
 def of_rules(store: ConnectionStore) -> Iterator[Reference]:
@@ -33,14 +36,13 @@ def of_rules(store: ConnectionStore) -> Iterator[Reference]:
             yield Reference(name, RULE, rule)
 
 
-def of_waiting_events(store: ConnectionStore) -> Iterator[Reference]:
-    """Yields the references of earlier versions of rules, which waiting events still follow.
-
-    A failed event needs none, because a retry follows the current version.
+def of_waiting_events(store: ConnectionStore, *, with_current: bool = False) -> Iterator[Reference]:
+    """Yields the references of the earlier versions of rules that waiting events still follow, and optionally those of
+    the current versions. A failed event needs none, because a retry follows the version that is current then.
     """
+    versions = "1" if with_current else "version NOT IN (SELECT version FROM rules)"
     for rule, spec in store.rows(
             "SELECT (SELECT rule FROM events INDEXED BY events_by_version WHERE version = s.version AND "
-            "state = 'waiting' LIMIT 1), spec FROM rule_specs s WHERE version NOT IN (SELECT version FROM rules) AND "
-            f"{_NAMES_ONE} ORDER BY version"):
+            f"state = 'waiting' LIMIT 1), spec FROM rule_specs s WHERE {versions} AND {_NAMES_ONE} ORDER BY version"):
         for name in connections_of(json.loads(spec)) if rule is not None else ():
             yield Reference(name, WAITING_EVENTS, rule)

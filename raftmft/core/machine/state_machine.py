@@ -150,7 +150,7 @@ class Machine:
         # Each layer wraps the handlers before it, so a command passes through the last layer first. The order decides
         # which refusal a command gets, and must therefore be the same in all versions.
         handlers |= rules.with_triggers(handlers)
-        handlers |= self.connections.wrap(handlers)
+        handlers |= self.connections.wrap(handlers, rules)
         inspection = InspectionDomain(context, fs, identity, rules, handlers)
         handlers |= inspection.handlers
         actions = ActionsDomain(context, fs, rules, inspection, handlers)

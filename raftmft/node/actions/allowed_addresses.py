@@ -74,11 +74,17 @@ async def addresses_of(host: str) -> list[str]:
     return addresses
 
 
+def is_listed(machine: Machine, host: str, port: int) -> bool:
+    """Whether an administrator has allowed this host or port, whatever its addresses are."""
+    name = _spelled(host)
+    return not {name, address_text(name, port)}.isdisjoint(machine.options.get(HOSTS_KEY))
+
+
 async def resolve(machine: Machine, settings: Settings, host: str, port: int) -> list[str]:
     """Returns at least one address to connect to. Raises Failed if the host has none, or if any is refused."""
     addresses = await addresses_of(host)
-    name = str(ipaddress.ip_address(host)) if ":" in host else host.lower().rstrip(".")
-    if {name, address_text(name, port)}.isdisjoint(machine.options.get(HOSTS_KEY)):
+    name = _spelled(host)
+    if not is_listed(machine, host, port):
         own = await _own(machine, settings, port)
         for address in addresses:
             if why := objection(address, own):
@@ -124,6 +130,10 @@ def reason(error: BaseException) -> str:
     if isinstance(error, ssl.SSLCertVerificationError):
         return f"its certificate is not trusted ({error.verify_message}); check the name, or give ca=@FILE"
     return clipped(getattr(error, "strerror", "") or str(error) or type(error).__name__, 160)
+
+
+def _spelled(host: str) -> str:
+    return str(ipaddress.ip_address(host)) if ":" in host else host.lower().rstrip(".")
 
 
 def _plain(text: str) -> Address:

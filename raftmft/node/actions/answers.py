@@ -23,6 +23,12 @@ _ARMOR = "-----BEGIN "
 
 def sanitized(text: str, secrets: Iterable[str] = ()) -> str:
     """Returns the text as one short line of valid Unicode, without the secrets and without the details of URLs."""
+    text = without_secrets(text, secrets)
+    return clipped(_URL.sub(r"\1\2", text).encode(errors="replace").decode(), MAX_ANSWER_CHARS)
+
+
+def without_secrets(text: str, secrets: Iterable[str]) -> str:
+    """Returns the text with HIDDEN in place of the secrets and of their longer parts."""
     hidden = set()
     for secret in map(str.strip, secrets):
         if len(secret) >= MIN_SECRET_CHARS:
@@ -31,4 +37,4 @@ def sanitized(text: str, secrets: Iterable[str] = ()) -> str:
             hidden.update(part for part in _SEPARATORS.split(secret) if len(part) >= MIN_PART_CHARS)
     for secret in sorted(hidden, key=len, reverse=True):
         text = text.replace(secret, HIDDEN)
-    return clipped(_URL.sub(r"\1\2", text).encode(errors="replace").decode(), MAX_ANSWER_CHARS)
+    return text

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from raftmft.core.machine.state_machine import Machine
@@ -12,6 +12,7 @@ from raftmft.node.actions.forms import Form
 from raftmft.node.host.settings import Settings
 from raftmft.node.resources.common.spelling import flag_of
 from raftmft.node.transfers.service import Transfers
+from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.text.display import clipped
 
 Options = Mapping[str, str]
@@ -56,6 +57,10 @@ async def _discard_progress(_text: str) -> None:
     pass
 
 
+async def _no_endpoint(_name: str) -> Endpoint:
+    raise Failed("this kind of action cannot use a connection", final=True)
+
+
 def _discard_answer(_text: str) -> None:
     pass
 
@@ -79,6 +84,8 @@ class Job:
     `save_progress(text)` commits up to 16,000 characters to the replicated state, or raises RaftmftError. Later
     attempts at this action get them as `progress`, on any member and also after `event retry`. Below feature level 6
     nothing is saved.
+
+    `endpoint(name)` returns a connection as it is now, with its secrets and checked addresses, or raises Failed.
     """
 
     key: str
@@ -91,6 +98,7 @@ class Job:
     save_progress: Callable[[str], Awaitable[None]] = _discard_progress
     set_answer: Callable[[str], None] = _discard_answer
     transfers: Transfers | None = None
+    endpoint: Callable[[str], Awaitable[Endpoint]] = _no_endpoint
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,6 +119,7 @@ class Kind:
     - `form` describes the action and each of its options for the rule editor.
     - `test` tries the options with a sample job, as `form.test` announces. It returns the receiver's answer or what was
       checked, and raises Failed. Without it, a test calls `perform`.
+    - `replaced_by` maps an option to another one that can be given instead. It is then neither required nor allowed.
     """
 
     options: Mapping[str, str | None]
@@ -125,6 +134,7 @@ class Kind:
     form: Form | None = None
     test: Callable[[Options, Job], Awaitable[str]] | None = None
     destination: Callable[[Options, Facts], str] = _no_destination
+    replaced_by: Mapping[str, str] = field(default_factory=dict)
 
 
 def fill(template: str, facts: Facts, quote: Callable[[str], str]) -> str:

@@ -10,6 +10,8 @@ from dataclasses import dataclass
 
 TEXT, LINES, FILE, PATH, FLAG, CHOICE = "text", "lines", "file", "path", "flag", "choice"
 """One line; several lines; text that is usually in a file, such as a key; a path in the cluster; yes or no; a list."""
+CONNECTION = "connection"
+"""The name of a connection."""
 
 
 @dataclass(frozen=True, slots=True)

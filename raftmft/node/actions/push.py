@@ -1,14 +1,18 @@
-"""The action `push`: uploads the file to another SFTP server, using a child process (outbound/sftp/main.py)."""
+"""The action `push`: uploads the file to another server, using a child process.
+
+It either names a connection (outbound/push/main.py), or describes an SFTP server itself (outbound/sftp/main.py).
+"""
 
 from __future__ import annotations
 
 import hashlib
 import json
 import os
+import posixpath
 import re
-import sys
 from collections.abc import AsyncGenerator
 from contextlib import aclosing, suppress
+from dataclasses import asdict
 
 import trio
 
@@ -17,7 +21,9 @@ from raftmft.errors import RaftmftError
 from raftmft.interpreter import python_command
 from raftmft.node.actions import allowed_addresses, running
 from raftmft.node.actions.base import Facts, Failed, Job, Kind, Options, UnknownHostKey, check_template, fill, is_yes
-from raftmft.node.actions.forms import FILE, FLAG, Form, Input
+from raftmft.node.actions.forms import CONNECTION, FILE, FLAG, Form, Input
+from raftmft.node.actions.probe import probe, safe_text
+from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.outbound.sftp.pins import pins_in
 from raftmft.text.amounts import duration_of
 
@@ -25,7 +31,10 @@ TIMEOUT_S = 600
 MAX_LAST_SAVE_S = 5
 _FINAL_STATUS = os.EX_DATAERR
 _PUSHER = python_command("-W", "ignore", "-m", "raftmft.outbound.sftp.main")
+_CONNECTION_PUSHER = python_command("-W", "ignore", "-m", "raftmft.outbound.push.main")
 _PROBE = python_command("-W", "ignore", "-m", "raftmft.outbound.sftp.probe")
+_SERVER_OPTIONS = ("server", "user", "host_key", "key", "passphrase", "password", "ssh_rsa")
+"""The options that a connection replaces."""
 NO_PIN = "SHA256:" + "A" * 43
 """A fingerprint that matches no key. A test uses it to learn the server's host key, and sends no credentials."""
 
@@ -46,13 +55,16 @@ def _target(template: str, facts: Facts) -> bytes:
 
 
 def _check(options: Options) -> None:
-    allowed_addresses.server_of(options["server"], 22)
+    if not options["connection"]:
+        allowed_addresses.server_of(options["server"], 22)
     for name in ("overwrite", "temporary", "ssh_rsa"):
         is_yes(options, name)
     check_template(to := options["to"])
     if not to or "\\" in to or {".", ".."} & set(to.split("/")):
         raise ValueError("to must be a path on the server, like in/ or /in/{{date}}/{{name}}, without . or .. or "
                          "backslashes")
+    if options["connection"]:
+        return
     if not pins_in(options["host_key"]):
         raise ValueError("host_key must be the server's public key, as ssh-keyscan prints it, or its SHA256: "
                          "fingerprint")
@@ -62,8 +74,15 @@ def _check(options: Options) -> None:
         raise ValueError("key is not a private key in OpenSSH or PEM format; give the file without .pub as key=@FILE")
 
 
+def _server(options: Options) -> str:
+    """With a connection, `server` is the description that node/connections/endpoints.py has added."""
+    if name := options["connection"]:
+        return f"{options['server']} (connection {name})" if options["server"] else f"connection {name}"
+    return f"{options['user']}@{options['server']}"
+
+
 def _describe(options: Options, facts: Facts) -> str:
-    return f"push {facts['file']} to {text_of(_target(options['to'], facts))} at {options['user']}@{options['server']}"
+    return f"push {facts['file']} to {text_of(_target(options['to'], facts))} at {_server(options)}"
 
 
 class _Link:
@@ -128,54 +147,79 @@ def _hashed(text: str) -> str:
     return hashlib.sha256(text.encode()).hexdigest()[:24]
 
 
+def _placement(options: Options, job: Job, server: list[object]) -> dict[str, object]:
+    """Returns the fields that both kinds of order have. Saved progress applies only to the same `server`."""
+    target = _target(options["to"], job.facts).hex()
+    is_temporary = is_yes(options, "temporary")
+    scope = _hashed(json.dumps([job.key, *server, target, is_temporary]))
+    return {"target": target, "overwrite": is_yes(options, "overwrite"),
+            "temporary": f".raftmft-{_hashed(f'{job.key} {job.settings.name}')}.part" if is_temporary else "",
+            "backup": f".raftmft-{scope}.old.part", "scope": scope, "progress": job.progress,
+            "timeout_s": duration_of(options.get("timeout", f"{TIMEOUT_S}s"))}
+
+
 async def _order(options: Options, job: Job) -> bytes:
     """Returns the Order of outbound/sftp/link.py as JSON."""
     host, port = allowed_addresses.server_of(options["server"], 22)
-    target = _target(options["to"], job.facts).hex()
-    is_temporary = is_yes(options, "temporary")
-    scope = _hashed(json.dumps([job.key, host, port, options["user"], target, is_temporary]))
     return json.dumps({
+        **_placement(options, job, [host, port, options["user"]]),
         "addresses": await allowed_addresses.resolve(job.machine, job.settings, host, port), "port": port,
         "pins": pins_in(options["host_key"]), "ssh_rsa": is_yes(options, "ssh_rsa"),
-        "target": target, "overwrite": is_yes(options, "overwrite"),
-        "temporary": f".raftmft-{_hashed(f'{job.key} {job.settings.name}')}.part" if is_temporary else "",
-        "backup": f".raftmft-{scope}.old.part", "scope": scope, "progress": job.progress,
-        "timeout_s": duration_of(options.get("timeout", f"{TIMEOUT_S}s")),
         **{name: options[name].rstrip("\r\n") for name in ("user", "password", "key", "passphrase")}}).encode()
 
 
-def _environment() -> dict[str, str]:
-    # asyncssh needs the local user's name, and a container may have none.
-    return {"PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path)), "USER": "raftmft"}
+def _connection_order(options: Options, job: Job, endpoint: Endpoint) -> bytes:
+    """Returns the order of outbound/push/main.py as JSON."""
+    return json.dumps({**_placement(options, job, endpoint.place), "endpoint": asdict(endpoint),
+                       "size": job.facts["size"]}).encode()
 
 
 async def _perform(options: Options, job: Job) -> str:
     link = _Link(job)
+    endpoint = await job.endpoint(options["connection"]) if options["connection"] else None
     try:
-        async with aclosing(link.replies(await _order(options, job))) as stdin:
-            ran = await running.run(_PUSHER, stdin, env=_environment(), sink=link.receive)
+        order = _connection_order(options, job, endpoint) if endpoint else await _order(options, job)
+        async with aclosing(link.replies(order)) as stdin:
+            ran = await running.run(_CONNECTION_PUSHER if endpoint else _PUSHER, stdin,
+                                    env=running.client_environment(), sink=link.receive)
     except BaseException:
         await link.save_for_next_attempt()
         raise
     if link.is_delivered:
-        return f"stored as {text_of(_target(options['to'], job.facts))}"
+        return f"stored as {_stored_as(_target(options['to'], job.facts), endpoint)}"
     is_final = ran.status == _FINAL_STATUS
     if is_final:
         await link.save("")  # so that `event retry` sends the file again
     else:
         await link.save_for_next_attempt()
     reason = ran.last_line or f"the push process exited with status {ran.status}"
+    if endpoint:
+        raise Failed(f"connection {options['connection']}: {safe_text(reason, endpoint)}", final=is_final)
     raise Failed(f"{options['server']}: {reason}", final=is_final)
 
 
+def _stored_as(target: bytes, endpoint: Endpoint | None) -> str:
+    path = text_of(target)
+    return posixpath.normpath(posixpath.join(endpoint.directory, path)) if endpoint else path
+
+
+async def _test_connection(options: Options, job: Job) -> str:
+    subject, findings = f"connection {options['connection']}", await probe(await job.endpoint(options["connection"]))
+    if findings.failed:
+        raise Failed(f"{subject} fails at the step {findings.failed}: {findings.error}")
+    return f"{subject}: logged in to {options['server']}, and listed the connection's directory"
+
+
 async def _test(options: Options, job: Job) -> str:
+    if options["connection"]:
+        return await _test_connection(options, job)
     order = await _order(options, job)
 
     async def stdin() -> AsyncGenerator[bytes, None]:
         yield order + b"\n"
 
     async with aclosing(stdin()) as pieces:
-        ran = await running.run(_PROBE, pieces, env=_environment())
+        ran = await running.run(_PROBE, pieces, env=running.client_environment())
     if ran.status:
         raise Failed(f"the test process exited with status {ran.status}: {ran.last_line}")
     result = json.loads(ran.output)
@@ -187,7 +231,9 @@ async def _test(options: Options, job: Job) -> str:
     return text
 
 
-FORM = Form("Push to an SFTP server", "Uploads the file to another SFTP server.", {
+FORM = Form("Push to a server", "Uploads the file to an SFTP server, an FTPS server or an S3 bucket.", {
+    "connection": Input("Connection", "A server from the Connections page. Without one, describe an SFTP server here.",
+                        CONNECTION),
     "server": Input("Server", "HOST or HOST:PORT.", example="sftp.example.com"),
     "user": Input("User", "Your account on that server."),
     "host_key": Input("Host key", "The server's public keys or SHA256: fingerprints. If this is empty, Test shows the "
@@ -202,9 +248,10 @@ FORM = Form("Push to an SFTP server", "Uploads the file to another SFTP server."
     "temporary": Input("Upload under a temporary name", "Turn this off if the server does not allow renaming.", FLAG,
                        is_advanced=True),
     "ssh_rsa": Input("Allow SHA-1 signatures", "For old servers that support only ssh-rsa.", FLAG, is_advanced=True),
-}, test="Checks the host key, logs in, and looks at the remote directory. Nothing is written, so the permission to "
+}, test="Verifies the server, logs in, and looks at the remote directory. Nothing is written, so the permission to "
         "write is not tested.")
 KIND = Kind({"server": None, "user": None, "host_key": None, "key": "", "passphrase": "", "password": "",
-             "to": "{{name}}", "overwrite": "no", "temporary": "yes", "ssh_rsa": "no"}, _check, _describe, _perform,
-            secrets=("key", "passphrase", "password"), timeout_s=TIMEOUT_S, needs_file=True, form=FORM, test=_test,
-            destination=lambda options, _: f"to {options['user']}@{options['server']}")
+             "to": "{{name}}", "overwrite": "no", "temporary": "yes", "ssh_rsa": "no", "connection": ""}, _check,
+            _describe, _perform, secrets=("key", "passphrase", "password"), timeout_s=TIMEOUT_S, needs_file=True,
+            form=FORM, test=_test, destination=lambda options, _: f"to {_server(options)}",
+            replaced_by=dict.fromkeys(_SERVER_OPTIONS, "connection"))

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import asdict
 from typing import Any
 
 from raftmft.core.audit.query import AuditQuery
+from raftmft.core.connections import store as connections
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import FOLDER, GROUP, SECTIONS
 from raftmft.core.identity.credentials.saslprep import composed
@@ -22,6 +23,7 @@ from raftmft.node.admin.api import OPERATOR, TOO_OFTEN, V1, Call, Operation
 from raftmft.node.admin.audit import iso
 from raftmft.node.admin.fields import SECRETS, Field, fields_of
 from raftmft.node.audit.reading import AuditReader
+from raftmft.node.connections.endpoints import for_action
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest, Rejected
 from raftmft.node.host.clock import now_ms
@@ -131,6 +133,13 @@ class RulesApi:
         if quarantine != "none" and not self._machine.catalog.has(FOLDER, composed(quarantine)):
             yield Invalid(f"quarantine of rule {clipped(rule, 64)}: {missing(FOLDER, quarantine)}", "quarantine")
 
+    def _missing_connections(self, given: Sequence[dict[str, Any]]) -> Iterator[Invalid]:
+        """The state machine refuses such a rule, too, but does not name the field."""
+        for number, step in enumerate(given, 1):
+            name = step["options"].get("connection") if isinstance(step.get("options"), dict) else None
+            if name and isinstance(name, str) and self._machine.connections.get(name) is None:
+                yield Invalid(connections.missing(name), "connection", number)
+
     async def _schema(self, _: Call) -> Any:
         return schema.rule_schema()
 
@@ -145,6 +154,7 @@ class RulesApi:
                                      "name"))
         before, sealer = rule.spec if rule and not is_new else {}, drafts.DryRunSealer(self._vault)
         draft = await drafts.checked(before, call.body, sealer, self._machine.settings.level)
+        errors += self._missing_connections(call.body.get("steps", ()))
         schedule = draft.fields.get("schedule") if "schedule" in call.body else before.get("schedule")
         due = schedule and resources.runs(schedule, now_ms())
         warnings = [] if draft.spec is None else [*self._checker().diagnose(draft.spec).problems,
@@ -196,7 +206,7 @@ class RulesApi:
         try:
             for step, (name, kind, options) in enumerate(map(specs.opened, rule.spec["actions"]), 1):
                 now = files[steps[step - 1]]
-                lines.append(kind.describe(options, now))
+                lines.append(kind.describe(for_action(options, self._machine), now))
                 if name in ("move", "rename", *CONVERSIONS):
                     changed = step if name in CONVERSIONS else steps[step - 1]
                     files[changed] = self._at(now, target_of(options["to"], now))

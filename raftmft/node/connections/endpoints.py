@@ -10,12 +10,13 @@ from dataclasses import replace
 from raftmft.core.connections.store import Connection, missing
 from raftmft.core.machine.state_machine import Machine
 from raftmft.node.actions import allowed_addresses
-from raftmft.node.actions.base import Failed
+from raftmft.node.actions.base import Failed, Options
 from raftmft.node.connections import specs
 from raftmft.node.host.settings import Settings
 from raftmft.node.resources import connection_urls as urls
 from raftmft.node.resources.common.model import Fields
 from raftmft.outbound.remote.endpoint import S3, Endpoint
+from raftmft.text.addresses import address_text
 
 
 async def endpoint_of(name: str, machine: Machine, vault: specs.Opener, settings: Settings) -> Endpoint:
@@ -58,11 +59,23 @@ async def resolved(endpoint: Endpoint, machine: Machine, settings: Settings) -> 
     return replace(endpoint, addresses=await allowed_addresses.resolve(machine, settings, endpoint.host, endpoint.port))
 
 
+def server_text(endpoint: Endpoint) -> str:
+    """Names a server for the audit log, like "FTPS acme@ftp.example.com:21"."""
+    address = address_text(endpoint.host, endpoint.port)
+    place = f"bucket {endpoint.bucket} at {address}" if endpoint.kind == S3 else f"{endpoint.user}@{address}"
+    return f"{endpoint.kind.upper()} {place}"
+
+
+def for_action(options: Options, machine: Machine) -> Options:
+    """Returns the options of an action, with a description of its connection's server as `server`, if it has one."""
+    if not options.get("connection") or (connection := machine.connections.get(options["connection"])) is None:
+        return options
+    return {**options, "server": server_text(urls.server_of(connection.spec))}
+
+
 def server_key(connection: Connection) -> str:
     """Identifies the directory that a connection leads to. New secrets or trusted keys do not change it."""
-    server = urls.server_of(connection.spec)
-    parts = [server.kind, server.host, server.port, server.user, server.bucket, server.directory]
-    return hashlib.sha256(json.dumps(parts).encode()).hexdigest()[:24]
+    return hashlib.sha256(json.dumps(urls.server_of(connection.spec).place).encode()).hexdigest()[:24]
 
 
 def refusal(machine: Machine, settings: Settings) -> str:

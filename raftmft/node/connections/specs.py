@@ -33,6 +33,10 @@ class Opener(Protocol):
         """Decrypts a secret."""
 
 
+class SecretsNeeded(ValueError):
+    """A change needs secrets that were not given."""
+
+
 @dataclass(frozen=True, slots=True)
 class Draft:
     """A checked connection that is not stored yet. `secrets` is None if they are not available."""
@@ -72,25 +76,23 @@ def drafted(before: Connection | None, stored: Mapping[str, str] | None, spec: F
     if before is None or stored is None:
         return Draft(spec, None)
     if _recipient(before.spec) != _recipient(spec):
-        raise ValueError("stored secrets are not reused when the server, the user or the trusted keys change; give "
-                         f"{' and '.join(unknown)} again")
+        raise SecretsNeeded("stored secrets are not reused when the server, the user or the trusted keys change; give "
+                            f"{_listed(unknown)} again")
     if lacking := [name for name in unknown if name not in stored]:
-        raise ValueError(f"{' and '.join(lacking)} is not stored yet; provide it")
+        raise SecretsNeeded(f"a secret is not stored yet; give {_listed(lacking)}")
     return Draft(spec, {name: stored[name] for name in unknown} | known)
 
 
 def from_request(before: Connection | None, stored: Mapping[str, str] | None, body: Fields) -> Draft:
     """Returns `before`, changed by the body of a request, in which "" removes a secret. Raises ValueError."""
     spec = fields_from(before, body)
-    kind = urls.kind_of(spec["url"])
-    secrets: dict[str, str | None] = {name: None for name in (before.spec.get("secrets", ()) if before else ())
-                                      if resources.applies(name, kind)}
+    secrets = kept_secrets(before, spec)
     if "key" in body:
         secrets.pop("key_passphrase", None)  # it belongs to the old key
     given = {name: body[name] for name in resources.SECRETS if name in body}
     draft = drafted(before, stored, spec, {name: value for name, value in (secrets | given).items() if value != ""})
     if draft.secrets is None and any(given.values()):
-        raise ValueError(f"its stored secrets are not available; give all of {', '.join(draft.spec['secrets'])}")
+        raise ValueError(f"its stored secrets are not available; give {_listed(draft.spec['secrets'])}")
     return draft
 
 
@@ -98,6 +100,12 @@ def fields_from(before: Connection | None, body: Fields) -> Fields:
     """Returns the fields of `before`, changed by the body of a request. Raises ValueError."""
     fields = resources.Connection.read({name: value for name, value in body.items() if name not in resources.SECRETS})
     return resources.changed(before.spec if before else {}, fields)
+
+
+def kept_secrets(before: Connection | None, spec: Fields) -> dict[str, str | None]:
+    """Returns the secrets of `before` that apply to a connection with these fields, each as None."""
+    kind = urls.kind_of(spec["url"])
+    return {name: None for name in (before.spec.get("secrets", ()) if before else ()) if resources.applies(name, kind)}
 
 
 def kept_seal(before: Connection | None, stored: Mapping[str, str] | None, draft: Draft) -> bytes | None:
@@ -110,6 +118,10 @@ def kept_seal(before: Connection | None, stored: Mapping[str, str] | None, draft
             _recipient(before.spec) == _recipient(draft.spec))
         return before.sealed if before is not None and is_same else b""
     return before.sealed if before is not None and draft.secrets == stored else None
+
+
+def _listed(secrets: list[str]) -> str:
+    return " and ".join(f"the {name.replace('_', ' ')}" for name in secrets)
 
 
 def _recipient(spec: Fields) -> tuple[object, ...]:

@@ -142,7 +142,12 @@ class Action(NamedTuple):
         if unknown := sorted(self.given.keys() - known.keys()):
             raise ValueError(f"{self.name} has no option '{clipped(unknown[0], 32)}'; its options are "
                              f"{', '.join(known)}")
-        if lacking := [option for option, default in known.items() if default is None and not self.given.get(option)]:
+        replaced = {option: other for option, other in self.kind.replaced_by.items() if self.given.get(other)}
+        if both := [option for option in replaced if self.given.get(option)]:
+            raise Invalid(f"{self.name}: {both[0]}= cannot be combined with {replaced[both[0]]}=; omit one of them",
+                          both[0])
+        if lacking := [option for option, default in known.items()
+                       if default is None and not self.given.get(option) and option not in replaced]:
             raise Invalid(f"{self.name} needs {lacking[0]}=", lacking[0])
         return {option: self.given.get(option, default or "") for option, default in known.items()}
 

@@ -10,6 +10,7 @@ import logging
 import secrets
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 import trio
@@ -23,6 +24,7 @@ from raftmft.logs.lines import fields
 from raftmft.node.actions import push
 from raftmft.node.actions.base import TEST_EVENT, Failed, Job, Kind, Options, UnknownHostKey
 from raftmft.node.actions.inspectors import INSPECTORS, Objection
+from raftmft.node.connections import endpoints
 from raftmft.node.epoch import Epoch
 from raftmft.node.host.clock import now_ms
 from raftmft.node.host.settings import Settings
@@ -98,7 +100,8 @@ class ActionTester:
 
     def _opened(self, step: Mapping[str, Any], stored: Sequence[Spec], inspects: bool) -> tuple[str, Kind, Options]:
         given = step.get("options")
-        if step.get("kind") == "push" and isinstance(given, dict) and not given.get("host_key"):
+        if step.get("kind") == "push" and isinstance(given, dict) and not (
+                given.get("host_key") or given.get("connection")):
             # Credentials are sent only to a pinned host, so this test needs none.
             server = {option: given[option] for option in ("server", "ssh_rsa", "timeout") if option in given}
             step = {"kind": "push", "options": {**server, "host_key": push.NO_PIN, "user": _USER, "password": "none"}}
@@ -115,7 +118,7 @@ class ActionTester:
             raise ValueError(f"a rule on inspect can have only the actions {', '.join(INSPECTORS)}")
         if kind.form is None or not kind.form.test:
             raise ValueError(f"{name} has no receiver or target to test")
-        return name, INSPECTORS[name] if inspects else kind, options
+        return name, INSPECTORS[name] if inspects else kind, endpoints.for_action(options, self._machine)
 
     async def _run(self, kind: Kind, options: Options, job: Job, inspects: bool) -> Result:
         limit_s, attempt = min(duration_of(options["timeout"]), MAX_TEST_S), kind.test or kind.perform
@@ -143,7 +146,8 @@ class ActionTester:
             "path": f"/{_NAME}", "file": f"/{_USER}/{_NAME}", "size": len(SAMPLE), "digest": blake3(SAMPLE).hexdigest(),
             "detail": SAMPLE.decode().strip()})
         return Job(key, {**facts, "member": self._settings.name}, machine, self._settings, _sample, _no_write,
-                   transfers=self._transfers)
+                   transfers=self._transfers,
+                   endpoint=partial(endpoints.endpoint_of, machine=machine, vault=self._vault, settings=self._settings))
 
 
 async def _sample() -> AsyncGenerator[bytes, None]:

@@ -24,6 +24,7 @@ from raftmft.node.actions.answers import sanitized
 from raftmft.node.actions.base import Failed, Job
 from raftmft.node.actions.files import exists_of, target_of
 from raftmft.node.chunks.contents import Contents
+from raftmft.node.connections import endpoints
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
 from raftmft.node.host.settings import Settings
@@ -107,6 +108,8 @@ class Attempt:
 
     async def _perform(self, file: Event) -> None:
         facts = placeholder_values(self._machine, file.rule, file.facts)
+        # Nothing waits between this and the action's look-up of its connection, so both see the same server.
+        self._options = dict(endpoints.for_action(self._options, self._machine))
         with suppress(Failed):  # the action itself reports an invalid destination
             self.label = sanitized(f"{self._name} {self._kind.destination(self._options, facts)}".strip())
 
@@ -122,7 +125,9 @@ class Attempt:
                 answer = await self._kind.perform(self._options, Job(
                     f"{file.facts['key']}-{self._step}", facts, self._machine, self._services.settings, content,
                     partial(self._write, file), progress if owner == self._name else "", self._save_progress,
-                    self._set_answer, self._services.transfers))
+                    self._set_answer, self._services.transfers,
+                    partial(endpoints.endpoint_of, machine=self._machine, vault=self._services.vault,
+                            settings=self._services.settings)))
                 self._set_answer(answer or "")
             elif "to" in self._options:
                 await self._services.contents.require(file.content, file.facts["file"])

@@ -19,6 +19,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.options import HOSTS_KEY
 from raftmft.core.rules.triggers import INSPECT
 from raftmft.node.actions import allowed_addresses, command
+from raftmft.node.connections.problems import problems_of
 from raftmft.node.host.settings import FILE_NAME, Settings
 from raftmft.node.members.status import BrokenRule
 from raftmft.node.rules import references, specs
@@ -48,6 +49,7 @@ class RuleChecker:
     def __init__(self, machine: Machine, settings: Settings | None) -> None:
         self._machine = machine
         self._exists = functools.cache(machine.catalog.has)
+        self._connection_problems = functools.cache(self._problems_of_connection)
         storing = {member.name for member in machine.members.list() if member.stores}
         self._settings = settings if settings is not None and settings.name in storing else None
 
@@ -77,11 +79,17 @@ class RuleChecker:
             program = command.words_of(options["run"])[0]
             if {program, os.path.dirname(program) + "/"}.isdisjoint(self._settings.commands):
                 yield f"{clipped(program)} is not in commands in the {FILE_NAME} of {self._settings.name}"
+        if options.get("connection"):
+            yield from self._connection_problems(options["connection"])
         for host, port in _servers(options):
             with suppress(ValueError):  # any other name would have to be resolved
                 objection = allowed_addresses.objection(_LOOPBACK if host == "localhost" else host)
                 if objection and not self._is_allowed(host, port):
                     yield f"{address_text(host, port) if port else host} is {objection} and not in {HOSTS_KEY}"
+
+    def _problems_of_connection(self, name: str) -> list[str]:
+        connection = self._machine.connections.get(name)
+        return [f"connection {name}: {line}" for line in problems_of(connection, self._machine)] if connection else []
 
     def _is_allowed(self, host: str, port: int) -> bool:
         """Port 0 stands for the action's default, which is given the benefit of the doubt if any port is allowed."""

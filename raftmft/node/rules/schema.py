@@ -53,7 +53,8 @@ PLACEHOLDER_HELP = {
     "protocol": "The protocol of the client: sftp, https or ftps, or pull for a pull job",
 }
 _OPTION = {"name": str, "label": str, "help": str, "control": str, "required": bool, "default": str, "secret": bool,
-           "choices": [{"value": str, "label": str}], "example": str, "placeholders": bool, "advanced": bool}
+           "choices": [{"value": str, "label": str}], "example": str, "placeholders": bool, "advanced": bool,
+           "replaced_by": str}
 SHAPE = {
     "triggers": [{"name": str, "help": str, "has_file": bool, "conditions": [str]}],
     "kinds": [{"name": str, "title": str, "summary": str, "test": str, "acts": bool, "inspects": bool,
@@ -79,7 +80,8 @@ def _kind(name: str, kind: Kind) -> dict[str, Any]:
                 "required": defaults[option] is None, "default": defaults[option] or "",
                 "secret": option in kind.secrets,
                 "choices": [{"value": value, "label": label} for value, label in (one.choices or {}).items()],
-                "example": one.example, "placeholders": one.has_placeholders, "advanced": one.is_advanced}
+                "example": one.example, "placeholders": one.has_placeholders, "advanced": one.is_advanced,
+                "replaced_by": kind.replaced_by.get(option, "")}
                for option, one in {**form.inputs, **forms.COMMON}.items()]
     return {"name": name, "title": form.title, "summary": form.summary, "test": form.test, "acts": name in ACTIONS,
             "inspects": name in INSPECTORS, "needs_file": kind.needs_file, "has_result": name in CONVERSIONS,

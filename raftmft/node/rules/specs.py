@@ -15,7 +15,7 @@ from contextlib import suppress
 from typing import Any, NamedTuple, Protocol
 
 from raftmft.cluster.certificates import SealBroken
-from raftmft.core.features import ELEVENTH, NINTH, SIXTH, TENTH, not_yet
+from raftmft.core.features import ELEVENTH, NINTH, SIXTH, TENTH, TWELFTH, not_yet
 from raftmft.core.protocols import level_of_protocols
 from raftmft.core.rules.triggers import BACKUP_FAILED, FILE_LATE, FILE_MISSED, LINK_USED, SCHEDULE, UPLOAD_FAILED
 from raftmft.errors import RaftmftError
@@ -107,6 +107,8 @@ def check_level(action: Action, level: int) -> None:
         raise ValueError(f"the action report: {not_yet(TENTH, level)}")
     if level < ELEVENTH and any(_PROTOCOL_PLACEHOLDER.search(value) for value in action.given.values()):
         raise ValueError(f"the placeholder protocol: {not_yet(ELEVENTH, level)}")
+    if level < TWELFTH and "connection" in action.given:
+        raise ValueError(f"{action.name} connection=: {not_yet(TWELFTH, level)}")
     if level < SIXTH and (newer := sorted(_LEVEL_6_OPTIONS & action.given.keys())):
         raise ValueError(f"{action.name} {newer[0]}=: {not_yet(SIXTH, level)}")
 

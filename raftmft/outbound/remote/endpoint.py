@@ -46,3 +46,8 @@ class Endpoint:
     is_path_style: bool = True
     uses_tls: bool = True
     """S3: False for an http:// endpoint."""
+
+    @property
+    def place(self) -> list[object]:
+        """Identifies the directory that the endpoint leads to. New secrets or trusted keys do not change it."""
+        return [self.kind, self.host, self.port, "" if self.kind == S3 else self.user, self.bucket, self.directory]
