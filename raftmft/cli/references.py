@@ -13,7 +13,8 @@ from raftmft.cli.inputs import read_text
 from raftmft.errors import ConfigError
 from raftmft.node.resources.common.references import ENV, Reference, in_field, in_option, is_escaped
 
-_SECRET_FIELDS = ("totp", "password_hash", "bind_password", "client_secret", "identity")
+_SECRET_FIELDS = ("totp", "password_hash", "bind_password", "client_secret", "identity", "password", "key",
+                  "key_passphrase", "access_key", "secret_key")
 
 
 def option_text(option: str, reference: Reference) -> str:
@@ -61,7 +62,8 @@ def _is_absent(path: Path) -> bool:
 def _references(document: dict[str, Any]) -> Iterator[tuple[str, Reference]]:
     """A malformed part has none; the node reports it."""
     resources: list[Any] = [document.get("oidc"), document.get("user_oidc"), document.get("syslog"),
-                            *_entries(document, "users"), *_entries(document, "directories")]
+                            *_entries(document, "users"), *_entries(document, "directories"),
+                            *_entries(document, "connections")]
     for fields in resources:
         for name in _SECRET_FIELDS if isinstance(fields, dict) else ():
             if (reference := in_field(fields.get(name))) is not None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from raftmft.core.audit.archive import Receiver
-from raftmft.core.features import ELEVENTH, TENTH
+from raftmft.core.features import ELEVENTH, TENTH, TWELFTH
 from raftmft.core.identity.access.fields import DIRECTORY, SECTIONS, USER, Fields
 from raftmft.core.identity.admins.accounts import Provider
 from raftmft.core.retention.enforcement.policies import OFF
@@ -11,6 +11,7 @@ from raftmft.node.documents.keyring import Keyring
 from raftmft.node.documents.stored import Stored
 from raftmft.node.resources import access, directories
 from raftmft.node.resources.common.references import FILE
+from raftmft.node.resources.connections import Connection
 from raftmft.node.resources.expectations import Expectation
 from raftmft.node.resources.rules import Action, Rule
 from raftmft.node.resources.tenants import MODELS
@@ -33,6 +34,7 @@ def export(stored: Stored, keyring: Keyring, *, hashes: bool = False) -> Fields:
         "options": stored.options | stored.inherited_options,
         **{section: {name: _tenant(stored, kind, name, hashes) for name in stored.catalog.names(kind)}
            for kind, section in SECTIONS.items()},
+        **({"connections": _connections(stored)} if stored.level >= TWELFTH else {}),
         "rules": {name: _changed(rule.spec, rule_defaults) | {"actions": _action_lines(name, rule.spec)}
                   for name, rule in stored.rules.items()},
         **({"expectations": expectations} if stored.level >= TENTH else {}),
@@ -77,6 +79,13 @@ def _tenant(stored: Stored, kind: str, name: str, hashes: bool) -> Fields:
     if kind == DIRECTORY and fields.get("bind_dn"):
         shown["bind_password"] = _reference(f"directories/{name}")
     return shown
+
+
+def _connections(stored: Stored) -> Fields:
+    defaults = Connection.defaults()
+    return {name: _changed({field: one.spec.get(field, default) for field, default in defaults.items()}, defaults)
+            | {secret: _reference(f"connections/{name}.{secret}") for secret in one.spec.get("secrets", ())}
+            for name, one in stored.connections.items()}
 
 
 def _action_lines(rule: str, spec: Fields) -> list[str]:

@@ -96,6 +96,9 @@ def _secrets(stored: Stored, keyring: Keyring) -> Iterator[str]:
                f"{SECRETS}/totp/NAME")
     if rules:
         yield f"secrets of rules ({some_of(rules)}): for another cluster, provide the files in {SECRETS}/rules/"
+    if stored.connections:
+        yield (f"secrets of connections ({some_of(stored.connections)}): for another cluster, provide the files in "
+               f"{SECRETS}/connections/")
     if directories:
         yield (f"bind passwords of directories ({some_of(directories)}): for another cluster, provide "
                f"{SECRETS}/directories/NAME")

@@ -8,6 +8,7 @@ from functools import partial
 from raftmft.core.identity.access.fields import Fields
 from raftmft.core.rules.commands import RuleSet
 from raftmft.core.rules.triggers import INSPECT
+from raftmft.node.documents import connections
 from raftmft.node.documents.plan import Phase, Plan, about, differences
 from raftmft.node.resources.common.references import in_option, is_escaped
 from raftmft.node.resources.common.spelling import new_name
@@ -31,6 +32,7 @@ def plan_all(plan: Plan) -> None:
         plan.describe("remove", RULE, name)
         if _inspects(stored[name].spec):
             plan.lose(f"remove rule {name}", ["uploads are published without its inspection, including pending files"])
+    connections.check_rules(plan, remaining)
     _report_missing(plan, remaining, {name for name, given in listed.items() if given is not None})
 
 

@@ -10,6 +10,7 @@ from pydantic import ConfigDict, Field, create_model
 from raftmft.core.identity.access.fields import FOLDER, GROUP
 from raftmft.node.resources.access import Ban, ProviderInFile, UserCa, UserProviderInFile
 from raftmft.node.resources.common.model import Fields, Resource
+from raftmft.node.resources.connections import ConnectionInFile
 from raftmft.node.resources.directories import DirectoryInFile
 from raftmft.node.resources.expectations import Expectation
 from raftmft.node.resources.options import OptionValues
@@ -37,6 +38,7 @@ SECTIONS = {
     "groups": Section(MODELS[GROUP], "groups, by name"),
     "directories": Section(DirectoryInFile, "LDAP directories, by name", needs_admin=True),
     "users": Section(UserInFile, "users, by name"),
+    "connections": Section(ConnectionInFile, "connections to partners' servers, by name", needs_admin=True),
     "rules": Section(Rule, "rules and inspections, by name", needs_admin=True),
     "expectations": Section(Expectation, "expected files, by name"),
     "retention": Section(RetentionPolicy, "retention policies, by /:FOLDER or /USER", needs_admin=True),
