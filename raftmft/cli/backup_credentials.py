@@ -18,12 +18,17 @@ _ASSIGNMENT = re.compile(r"""(?:^|[{,])\s*(?:export\s+)?"?(?:aws_)?(\w+)"?[ \t]*
 _SECTION = re.compile(r"^\[(?:profile )?(.+)\][ \t]*$", re.MULTILINE)
 
 
-def secret_text(file: str) -> str:
-    """Returns the text of a file that only its owner can read, or of standard input for "-". Raises ConfigError."""
-    with suppress(OSError):  # `read_text` reports it
+def require_private(file: str) -> None:
+    """Raises ConfigError if others than its owner can read a file."""
+    with suppress(OSError):  # reading the file reports it
         mode = os.stat(file).st_mode
         if stat.S_ISREG(mode) and mode & 0o077:
             raise ConfigError(f"{file} can be read by others (mode {mode & 0o777:o}): chmod 600 it")
+
+
+def secret_text(file: str) -> str:
+    """Returns the text of a file that only its owner can read, or of standard input for "-". Raises ConfigError."""
+    require_private(file)
     if not (text := read_text(file)).strip():
         raise ConfigError(f"{file} is empty; check the name of the file")
     return text

@@ -56,6 +56,7 @@ HEADINGS: dict[str, dict[str, tuple[str, str, str]]] = {
     "Automation and audit": {
         "rule": ("raftmft.cli.rule", "rule", "Manage rules that run actions on events or on a schedule."),
         "event": ("raftmft.cli.event", "event", "List, retry and drop the events of rules."),
+        "connection": ("raftmft.cli.connection", "connection", "Manage connections to partners' servers."),
         "expect": ("raftmft.cli.expect", "expect", "Report files that do not arrive or are not collected."),
         "inspection": ("raftmft.cli.inspection", "inspection", "Manage uploads that are pending inspection."),
         "audit": ("raftmft.cli.audit", "audit", "Search, export and verify the audit log."),

@@ -87,6 +87,7 @@ class ImpactApi:
             route("ban add", OPERATOR, self._ban, Field("network", "text", "an address or network", required=True),
                   _FORCE),
             route("rule remove", ADMIN, self._rule_remove, name_of("rule")),
+            route("connection remove", ADMIN, self._connection_remove, name_of("connection")),
             route("event drop", ADMIN, self._event_drop, Field("id", "whole", "the event's id", low=1),
                   Field("rule", "text", "instead of id: select all failed events of this rule"),
                   Field("waiting", "flag", "with rule: also select its waiting events")),
@@ -217,6 +218,9 @@ class ImpactApi:
             if position % PENDING_FILES_PER_TURN == 0:
                 await trio.lowlevel.checkpoint()
         return await self._scan(data.rule_removal, name, spec["on"], spec["enabled"], Amount(len(sizes), sum(sizes)))
+
+    async def _connection_remove(self, call: Call) -> Impact:
+        return data.connection_removal(self._machine, composed(call.query["name"]))
 
     async def _event_drop(self, call: Call) -> Impact:
         number, rule = call.query.get("id"), call.query.get("rule")

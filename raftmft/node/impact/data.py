@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from raftmft.core.command import FIFTH, SEVENTH
+from raftmft.core.connections.registry import in_use
 from raftmft.core.fs.resumable_store import unfinished_sql
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import FOLDER, USER
@@ -72,6 +73,16 @@ def event_drop(view: StateView, number: int | None, rule: str | None, waiting: b
     if events.number:
         impact.lines.append("The remaining actions never run. If a file was deleted or replaced since its event, the "
                             "event's copy of it is lost.")
+    return impact
+
+
+def connection_removal(machine: Machine, name: str) -> Impact:
+    """Previews `connection remove`. Raises Refuse if there is no such connection."""
+    connection, impact = machine.connections.require(name), Impact()
+    if references := machine.connections.references().get(name):
+        impact.refusal = in_use(name, references)
+    else:
+        impact.warnings.append(f"Deletes the connection to {connection.url} and its secrets, which no export contains.")
     return impact
 
 
