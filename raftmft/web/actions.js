@@ -12,12 +12,14 @@
 //   trial      the body of a dry run, whose result is shown first
 //   follow     a function that continues after the request, with its response, and returns the response to show
 //   result     the keys of the response to show
+//   show       a function that returns the markup of a response or dry run, instead of the keys in `result`
 //   reword     a function that converts the response for display
 //   leadsTo    the page to open afterward
 //   impact     the preview below /impact/ that the dialog shows first. A parameter `key` sends the value of that name,
 //              `key={other}` sends another value, and `key=text` sends a constant
 
 import { BACKUPS } from "./actions/backups.js";
+import { CONNECTION_ACTIONS } from "./actions/connections.js";
 import { DIRECTORIES } from "./actions/directories.js";
 import { DOCUMENTS } from "./actions/documents.js";
 import { EVENT_ACTIONS } from "./actions/events.js";
@@ -35,6 +37,7 @@ export { asTrial, commandOf, impactInput, impactOf, perform, typedOf } from "./a
 
 export const ACTIONS = {
   ...BACKUPS,
+  ...CONNECTION_ACTIONS,
   ...DIRECTORIES,
   ...DOCUMENTS,
   ...EVENT_ACTIONS,

@@ -56,7 +56,8 @@ export function Dialog({ name, subject, about, onDone, onClose }) {
 
   const once = (event) => isTried && event.detail > 1 && event.preventDefault(); // a double click skips the preview
   const hasCommand = action.route && !action.fields.some(({ name, hasNoCommand }) => hasNoCommand && typed[name]);
-  const told = (answer) => facts(Object.fromEntries(action.result.map((key) => [key, shown(key, answer[key])])));
+  const told = action.show
+    ?? ((answer) => facts(Object.fromEntries(action.result.map((key) => [key, shown(key, answer[key])]))));
   const form = () => html`
     <form onSubmit=${submit} onInput=${(event) => setTyped(valuesOf(event.currentTarget))}>
       <p id="effect" class=${wanted && !action.impact && "notice bad"}>${text(words.effect(subject))}</p>
@@ -71,7 +72,7 @@ export function Dialog({ name, subject, about, onDone, onClose }) {
       <div class="buttons">
         <button type="button" onClick=${close}>${busy ? T.close : T.cancel}</button>
         <button class=${isDangerous ? "primary danger" : "primary"} disabled=${!mayGo} onClick=${once}>
-          ${mustTry ? T.tryFirst : words.submit ?? words.label}
+          ${mustTry ? words.tryFirst ?? T.tryFirst : words.submit ?? words.label}
         </button>
       </div>
     </form>`;

@@ -10,6 +10,7 @@ import { Admins, Tokens } from "./pages/access.js";
 import { Audit } from "./pages/audit.js";
 import { Backups, BackupTarget, RestoreNotices } from "./pages/backups.js";
 import { Cluster, Member } from "./pages/cluster.js";
+import { Connection, Connections } from "./pages/connections.js";
 import { Directories, Directory } from "./pages/directories.js";
 import { Event, Events } from "./pages/events.js";
 import { Expectation, Expectations } from "./pages/expectations.js";
@@ -63,6 +64,7 @@ const MENU = {
   },
   automation: {
     rules: [Rules, "bolt"],
+    connections: [Connections, "servers"],
     events: [Events, "list"],
     held: [Held, "busy"],
   },
@@ -84,6 +86,7 @@ const DETAILS = {
   event: [Event, "events"],
   "pending-file": [PendingFile, "held"],
   expectation: [Expectation, "expectations"],
+  connection: [Connection, "connections"],
   member: [Member, "cluster"],
   user: [User, "users"],
   sheet: [Sheet, "users"],
@@ -99,7 +102,7 @@ const PAGES = Object.assign({}, DETAILS, ...Object.values(MENU));
 const FRONT_PAGE = "transfers";
 const NEEDS = {
   rules: "operator", admins: "admin", tokens: "admin", directories: "admin", documents: "operator",
-  onboard: "operator",
+  onboard: "operator", connections: "operator",
 };
 const OF_MANAGERS = ["onboard", "users", "user", "sheet", "groups", "group", "sessions", "links"];
 

@@ -4,6 +4,7 @@
 import * as ofBackups from "./backup-texts.js";
 import { number, size } from "./format.js";
 import { action, counted, edit, listed, merged, sentence } from "./phrases.js";
+import { CONNECTIONS } from "./texts/connections.js";
 import { EXPECTATIONS } from "./texts/expectations.js";
 import { FORMS } from "./texts/forms.js";
 import { OVERVIEW } from "./texts/overview.js";
@@ -534,6 +535,7 @@ export const T = merged(
   FORMS,
   USERS,
   EXPECTATIONS,
+  CONNECTIONS,
   RULES,
   REPORTS,
   OVERVIEW,

@@ -146,7 +146,7 @@ def open_and_save_every_kind(page, ann):
         after, (first, second, *rest) = ann.ask("GET", path).json, before["actions"]
         assert after["actions"] == [second, first, *rest] and all(after[key] == before[key] for key in fields)
     visit(page, "rule-editor?name=others")
-    page.get_by_role("button", name="Push to an SFTP server", exact=True).click()
+    page.get_by_role("button", name="Push to a server", exact=True).click()
     press(card(page, "Encrypt with PGP"), re.compile("^Remove: "))
     expect(page.locator(".action-card").last).to_contain_text('Before the change, it got the result of "Encrypt')
 

@@ -25,7 +25,7 @@ export function Control({ type, ...rest }) {
 /** The control for a field of an action (actions/fields.js). `subject` has the stored values, in the API's form. */
 export function Field({ field, subject = {}, hints = {} }) {
   const { name, type, choices, offers, required, of, multiple, most, label, help } = field;
-  const stored = type === "password" ? subject[`has_${name}`] : undefined;
+  const stored = ["password", "file"].includes(type) ? subject[`has_${name}`] : undefined;
   return html`
     <${Control} ...${{ name, type, choices, offers, required, of, multiple, most, stored }}
       label=${T.labels[name] ?? label} value=${typedOf(field, subject[name])}

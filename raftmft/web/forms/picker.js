@@ -13,7 +13,7 @@ const TYPING_PAUSE_MS = 120;
 /** Short lists come from the admin API: the route, and the key of its response. The node searches all others. */
 const SHORT_LISTS = {
   members: ["/members", "members"], rules: ["/rules", "rules"], targets: ["/backup-targets", "targets"],
-  directories: ["/directories", "directories"],
+  directories: ["/directories", "directories"], connections: ["/connections", "connections"],
 };
 
 async function search(of, contains, signal) {

@@ -5,7 +5,7 @@ import { announce } from "../forms/input.js";
 import { html, useId, useLayoutEffect, useRef, useState } from "../preact.js";
 import { T } from "../texts.js";
 import { code, text } from "../widgets.js";
-import { isChanged, keptSecrets, stepOf } from "./draft.js";
+import { isChanged, keptSecrets, replacedIn, stepOf } from "./draft.js";
 import { Option } from "./option.js";
 
 const W = T.ruleEditor;
@@ -56,7 +56,8 @@ export function Card({
   const [id, box, advanced] = [useId(), useRef(), useRef()];
   const about = W.actionName(number, kind.title);
   const errorOf = (name) => errors.find(({ field }) => field === name)?.text;
-  const options = kind.options.filter(({ name }) => name !== "file" || input || card.options.file);
+  const options = kind.options.filter(({ name }) => name !== "file" || input || card.options.file)
+    .filter(({ name }) => !replacedIn(kind, card.options).includes(name));
   const [basic, more] = [false, true].map((wanted) => options.filter((one) => one.advanced === wanted));
   const general = errors.filter(({ field }) => !options.some(({ name }) => name === field));
   const again = isChanged(card) ? keptSecrets(card) : [];

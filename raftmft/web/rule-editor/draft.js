@@ -1,8 +1,9 @@
 // The rule that is being edited, as plain data, and the requests that follow from it.
 //
-// A *card* is one action: `{id, kind, options, original, removed}`. `options` has only the options that differ from
-// their defaults or that the stored action spells out, so an action that is not edited is sent back exactly as it came.
-// `original` is the stored step, if any, and `removed` names those of its secrets that are to be deleted.
+// A *card* is one action: `{id, kind, options, original, removed, replaced}`. `options` has only the options that
+// differ from their defaults or that the stored action spells out, so an action that is not edited is sent back exactly
+// as it came. `original` is the stored step, if any, and `removed` names those of its secrets that are to be deleted.
+// `replaced` names the options that are not sent because another was given instead, such as a connection.
 
 import { fieldsOf as definedFields } from "../actions/fields.js";
 import { ask } from "../api.js";
@@ -19,7 +20,7 @@ const NUMBERS = namesOf(({ type }) => type === "number");
 let lastId = 0;
 
 export const newCard = (kind, original = null) =>
-  ({ id: ++lastId, kind, options: { ...original?.options }, original, removed: [] });
+  ({ id: ++lastId, kind, options: { ...original?.options }, original, removed: [], replaced: [] });
 
 /** Returns the rule's fields as the form shows them. */
 export function fieldsOf(rule, { defaults }) {
@@ -31,6 +32,10 @@ export function fieldsOf(rule, { defaults }) {
 
 export const isYes = (schema, text) => schema.yes.includes(text.trim().toLowerCase());
 
+/** The names of the options of a kind of action for which another one has been given. */
+export const replacedIn = (kind, options) =>
+  kind.options.filter(({ replaced_by }) => options[replaced_by]).map(({ name }) => name);
+
 /** Returns the card with another value for an option. Restoring a value also restores its original spelling. */
 export function withOption(schema, card, option, value) {
   const meaning = (text) => (option.control === "flag" ? isYes(schema, text)
@@ -38,19 +43,22 @@ export function withOption(schema, card, option, value) {
   const [before, options] = [card.original?.options[option.name], { ...card.options, [option.name]: value }];
   if (before !== undefined && meaning(before) === meaning(value)) options[option.name] = before;
   else if (meaning(option.default) === meaning(value)) delete options[option.name];
-  return { ...card, options };
+  const replaced = replacedIn(schema.kinds.find(({ name }) => name === card.kind), options);
+  return { ...card, options, replaced };
 }
 
 /** The stored secrets that have been neither replaced nor removed. */
-export const keptSecrets = (card) =>
-  (card.original?.secrets ?? []).filter((name) => !card.options[name] && !card.removed.includes(name));
+export const keptSecrets = (card) => (card.original?.secrets ?? [])
+  .filter((name) => !card.options[name] && !card.removed.includes(name) && !card.replaced.includes(name));
 
 const sorted = (options) => JSON.stringify(Object.entries(options).sort());
 export const isChanged = (card) =>
   !card.original || card.removed.length > 0 || sorted(card.options) !== sorted(card.original.options);
 
-export const stepOf = (card) =>
-  ({ kind: card.kind, options: card.options, secrets: keptSecrets(card), stored: card.original?.stored ?? 0 });
+export const stepOf = (card) => ({
+  kind: card.kind, secrets: keptSecrets(card), stored: card.original?.stored ?? 0,
+  options: Object.fromEntries(Object.entries(card.options).filter(([name]) => !card.replaced.includes(name))),
+});
 
 /** For each card, the card whose result it works on, or null for the source file. As in node/rules/inputs.py. */
 export function producersOf(kinds, cards) {

@@ -1,7 +1,7 @@
 // The control for one option of an action, generated from the node's description of it.
 
 import { ask } from "../api.js";
-import { Input, Secret, TextFile } from "../forms/controls.js";
+import { Input, Picker, Secret, TextFile } from "../forms/controls.js";
 import { html, useEffect, useState } from "../preact.js";
 import { T } from "../texts.js";
 import { Bound } from "./bound.js";
@@ -47,6 +47,7 @@ function Choice({ name, label, hint, choices, value }) {
 function controlOf(schema, option, value, shared) {
   const { control, secret, example, choices } = option;
   if (control === "flag") return html`<${Input} type="checkbox" value=${isYes(schema, value)} ...${shared} />`;
+  if (control === "connection") return html`<${Picker} of="connections" value=${value} ...${shared} />`;
   if (control === "choice") return html`<${Choice} choices=${choices} value=${value} ...${shared} />`;
   // A secret is never written to the document, not even one that was just typed.
   const all = { ...shared, ...(secret ? { class: "masked" } : { value }), ...(example && { placeholder: example }) };

@@ -1,0 +1,48 @@
+// Actions on connections. Each kind of connection has its own forms, which test the settings before they are saved.
+
+import { TestReport } from "../connection-test.js";
+import { html } from "../preact.js";
+import { admin, field, file, flag, folded, linesOf, needed, secret } from "./fields.js";
+
+const clearable = (name, option, more) => field(name, option, { emptied: "none", ...more });
+const password = field("password", "--password-file FILE", secret);
+const privateKey = field("private_key", "--key-file FILE", { ...file, sentAs: "key" });
+const passphrase = field("key_passphrase", "--key-passphrase-file FILE", secret);
+const trust = [
+  field("ca_certificate", "--ca-file FILE", { ...file, sentAs: "ca", otherwise: "--ca-file none" }),
+  clearable("server_fingerprint", "--fingerprint {}", { sentAs: "fingerprint" }),
+];
+const FIELDS = {
+  sftp: [
+    field("host_key", "--host-key {}", { ...file, read: (text) => linesOf(text).join("\n") }), password, privateKey,
+    ...folded(passphrase, field("ssh_rsa", "--ssh-rsa", { ...flag, otherwise: "--no-ssh-rsa" }))],
+  ftps: [
+    password, field("implicit_tls", "--implicit-tls", { ...flag, otherwise: "--explicit-tls" }), ...trust,
+    ...folded(field("own_certificate", "--client-certificate-file FILE", {
+      ...file, sentAs: "client_certificate", otherwise: "--client-certificate-file none" }), privateKey, passphrase)],
+  s3: [
+    clearable("endpoint", "--s3-endpoint {}", { sentAs: "s3_endpoint" }),
+    clearable("region", "--s3-region {}", { sentAs: "s3_region" }),
+    needed("access_key", "--s3-credentials-file FILE", secret), needed("secret_key", "", secret),
+    ...folded(clearable("addressing", "--s3-addressing {}", { sentAs: "s3_addressing" }), ...trust)],
+};
+const note = folded(field("note", "--note {}"));
+/** They precede the fields of the secrets, so that a new value takes their place in the request. */
+const removals = folded(
+  field("without_password", "--password-file none", { ...flag, sentAs: "password", read: () => "" }),
+  field("without_key", "--key-file none", { ...flag, sentAs: "key", read: () => "" }));
+const tested = { trial: { dry_run: true }, show: ({ test }) => html`<${TestReport} report=${test} isInForm />` };
+
+export const CONNECTION_ACTIONS = {
+  ...Object.fromEntries(Object.entries(FIELDS).flatMap(([kind, fields]) => [
+    [`${kind}ConnectionAdd`, admin("POST /connections", "connection add {name} {server_url}", {
+      fields: [needed("name"), needed("server_url", "", { sentAs: "url" }), ...fields, ...note], ...tested })],
+    [`${kind}ConnectionSet`, admin("PATCH /connections/{name}", "connection set {name}", {
+      fields: [needed("server_url", "--url {}", { sentAs: "url" }), ...(kind === "s3" ? [] : removals), ...fields,
+        ...note], edits: true, ...tested })],
+  ])),
+  connectionTest: admin("POST /connections/{name}/test", "connection test {name}", {
+    result: [], show: (report) => html`<${TestReport} report=${report} />` }),
+  connectionRemove: admin("DELETE /connections/{name}", "connection remove {name}", {
+    confirm: "name", leadsTo: "connections", impact: "connection-remove?name" }),
+};

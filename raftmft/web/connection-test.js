@@ -1,0 +1,34 @@
+// The steps of a connection's test, and what to do about the one that failed.
+
+import { announce } from "./forms/input.js";
+import { sentence } from "./phrases.js";
+import { html } from "./preact.js";
+import { T } from "./texts.js";
+import { badge, code, text } from "./widgets/values.js";
+
+const WORDS = T.connections;
+
+/** Puts a fingerprint into the form around the button, in place of whatever the form trusted before. */
+function trust(form, fingerprint) {
+  const { host_key, server_fingerprint, ca_certificate } = form.elements;
+  const control = host_key ?? server_fingerprint;
+  if (ca_certificate) ca_certificate.value = "";
+  control.value = fingerprint;
+  control.closest("details")?.setAttribute("open", "");
+  announce(control);
+  control.focus();
+}
+
+/** With `isInForm`, it offers to trust a key or certificate that the server has presented. */
+export const TestReport = ({ report: { ok, steps, failed_step, error, presented, member }, isInForm }) => html`
+  <ol class="test-steps" aria-label=${WORDS.steps}>
+    ${steps.map(({ step, result, detail }) => html`
+      <li><span>${WORDS.step[step]}</span>${badge(result)}<small>${result === "passed" && text(detail)}</small></li>`)}
+  </ol>
+  <div class="notice ${ok ? "good" : "bad"}">
+    <strong>${ok ? WORDS.works(member) : failed_step ? WORDS.fails(member, failed_step) : WORDS.notTested}</strong>
+    ${error && html`<p>${text(/^[a-z]+ /.test(error) ? sentence(error) : error)}</p>`}
+    ${presented && html`<p>${isInForm ? WORDS.compare : WORDS.compareAndEdit} ${code(presented)}</p>`}
+    ${presented && isInForm && html`
+      <button type="button" onClick=${({ target }) => trust(target.form, presented)}>${WORDS.trust}</button>`}
+  </div>`;

@@ -1,0 +1,66 @@
+// The pages for connections to partners' servers: all of them, and one.
+
+import { useAnswer } from "../api.js";
+import { quoted } from "../format.js";
+import { html } from "../preact.js";
+import { T } from "../texts.js";
+import {
+  badge, buttons, code, emptyState, errorNotice, facts, link, Loaded, pageActions, Table, text, when,
+} from "../widgets.js";
+
+const WORDS = T.connections;
+const MAX_PROBLEMS = 5;
+
+/** The values with which the edit form starts. */
+const subjectOf = (one) => ({
+  name: one.name, server_url: one.url, host_key: one.host_key, ssh_rsa: one.ssh_rsa, implicit_tls: one.implicit_tls,
+  ca_certificate: one.ca, server_fingerprint: one.fingerprint, own_certificate: one.client_certificate,
+  endpoint: one.s3_endpoint, region: one.s3_region, addressing: one.s3_addressing, note: one.note,
+  ...Object.fromEntries(one.secrets.map((secret) => [`has_${secret === "key" ? "private_key" : secret}`, true])),
+});
+
+const addButtons = () => buttons(["sftpConnectionAdd", "ftpsConnectionAdd", "s3ConnectionAdd"]);
+const problems = ({ name, problems }) => problems.map((line) => errorNotice(WORDS.problem(name, line)));
+const stateOf = ({ problems, last_use }) =>
+  badge(problems.length || last_use?.error ? "failed" : last_use ? "ok" : "untried");
+const lastUse = (use) => (use ? html`${when(use.time)}, ${text(use.purpose)}` : "");
+const usedBy = (users) => users.map(({ kind, name }, at) =>
+  html`${at > 0 && ", "}${link(`${kind} ${name}`, kind === "job" ? "job" : "rule", { name })}`);
+
+export function Connections() {
+  const show = ({ connections }) => html`
+    ${connections.flatMap(problems).slice(0, MAX_PROBLEMS)}
+    <${Table} label=${T.pages.connections} rows=${connections} pageBy="first"
+      tone=${({ problems, last_use }) => (problems.length > 0 || last_use?.error) && "bad"}
+      empty=${emptyState(...WORDS.none, addButtons())} columns=${{
+        name: (name) => link(name, "connection", { name }),
+        state: (_, one) => stateOf(one),
+        server_url: (_, { url }) => url,
+        used_by: usedBy,
+        last_use: lastUse,
+        actions: (_, { name }) => buttons(["connectionTest"], { name }, name),
+      }} />`;
+  return html`
+    ${pageActions(addButtons())}
+    <${Loaded} state=${useAnswer("/connections")} show=${show} words="connection list" />`;
+}
+
+export function Connection({ query: { name = "?" } }) {
+  const show = (one) => {
+    const values = {
+      state: stateOf(one), server_url: code(one.url), protocol: one.protocol, endpoint: one.s3_endpoint,
+      region: one.s3_region, trusts: one.trusts.length && one.trusts.map((line) => html`<div>${text(line)}</div>`),
+      ssh_rsa: one.ssh_rsa, stored_secrets: one.secrets.map((secret) => WORDS.secret[secret]).join(", "),
+      used_by: one.used_by.length ? usedBy(one.used_by) : WORDS.unused, last_use: lastUse(one.last_use),
+      note: one.note,
+    };
+    const actions = ["connectionTest", `${one.kind}ConnectionSet`, "connectionRemove"];
+    return html`
+      ${pageActions(buttons(actions, subjectOf(one), one.name))}
+      ${problems(one)}
+      ${one.last_use?.error && errorNotice(WORDS.lastError(one.last_use))}
+      ${facts(Object.fromEntries(Object.entries(values).filter(([, value]) => value)))}`;
+  };
+  const answer = useAnswer(`/connections/${encodeURIComponent(name)}`);
+  return html`<${Loaded} state=${answer} show=${show} words="connection show ${quoted(name)}" />`;
+}

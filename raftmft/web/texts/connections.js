@@ -1,0 +1,70 @@
+// The text of the pages for connections.
+
+import { action, edit } from "../phrases.js";
+
+const PATHS = "Without a path, or after /~/, the directory is relative to the login directory.";
+const TRUST = {
+  ca_certificate: "The only CAs to trust. Without a CA or a fingerprint, the system's CAs are trusted.",
+  server_fingerprint: "Instead of a CA: the SHA-256 fingerprint of the server's certificate. The test shows it.",
+};
+const HINTS = {
+  sftp: {
+    server_url: `Example: sftp://acme@sftp.example.com:22/outbox. ${PATHS}`,
+    host_key: "Its SHA256: fingerprint, public key or known_hosts line. If this is empty, the test shows the "
+      + "fingerprint, and sends no password or key.",
+    password: "Give a password, a private key, or both.", private_key: "In OpenSSH or PEM format.",
+  },
+  ftps: {
+    server_url: `Example: ftps://acme@ftp.example.com/outbox. ${PATHS}`, password: "", ...TRUST,
+    private_key: "The key of the client certificate, in PEM format.",
+  },
+  s3: { server_url: "Example: s3://bucket/prefix.", access_key: "", secret_key: "", ...TRUST },
+};
+const TITLES = { sftp: "Add SFTP server", ftps: "Add FTPS server", s3: "Add S3 bucket" };
+const TESTED = { tryFirst: "Test", tried: "Nothing has been saved yet." };
+const STEPS = {
+  resolve: "Resolve the host", connect: "Connect", handshake: "Handshake", verify: "Verify the server",
+  login: "Log in", directory: "Find the directory", list: "List the directory",
+};
+
+export const CONNECTIONS = {
+  pages: { connections: "Connections", connection: "Connection" },
+  about: { connections: "Partners' servers and buckets, from which jobs fetch files and to which rules push them." },
+  words: { untried: "not tried" },
+  labels: {
+    server_url: "URL", server_fingerprint: "Certificate fingerprint", implicit_tls: "Implicit TLS",
+    own_certificate: "Client certificate", without_password: "Remove the stored password",
+    without_key: "Remove the stored private key", used_by: "Used by", last_use: "Last use", trusts: "Trusts",
+    stored_secrets: "Stored secrets",
+  },
+  hints: {
+    implicit_tls: "Begin with TLS instead of AUTH TLS. Port 990 implies it.",
+    own_certificate: "Only if the server asks for one. It needs the private key below.",
+  },
+  actions: {
+    ...Object.fromEntries(Object.entries(HINTS).flatMap(([kind, hints]) => [
+      [`${kind}ConnectionAdd`, action(TITLES[kind], "Rules and jobs refer to the connection by its name. Its secrets "
+        + "are stored encrypted and never shown.", { submit: "Add", hints, ...TESTED })],
+      [`${kind}ConnectionSet`, edit("The change applies to the next attempt of each push and job. If you change the "
+        + "server, the user or what is trusted, enter the secrets again.", { hints, ...TESTED })],
+    ])),
+    connectionTest: action("Test", "This member connects, verifies the server, logs in and lists the directory. "
+      + "Nothing is written, so the permission to write is not tested."),
+    connectionRemove: action("Remove", "This is refused while a rule, a waiting event or a job uses the connection."),
+  },
+  connections: {
+    none: ["No connections", "Add a partner's server, and then use it in a job or in a rule's push action."],
+    unused: "Nothing", steps: "Steps of the test", step: STEPS, notTested: "The connection was not tested.",
+    secret: {
+      password: "password", key: "private key", key_passphrase: "passphrase", access_key: "access key",
+      secret_key: "secret key",
+    },
+    works: (member) => `The connection works from ${member}.`,
+    fails: (member, step) => `The test from ${member} failed at “${STEPS[step]}”.`,
+    compare: "Trust this fingerprint only if the server's operator confirms it:",
+    compareAndEdit: "If the server's operator confirms this fingerprint, edit the connection and enter it:",
+    trust: "Trust this fingerprint",
+    problem: (name, line) => `Connection ${name} cannot be used: ${line}.`,
+    lastError: ({ purpose, member, error }) => `The last use (${purpose}, on ${member}) failed: ${error}`,
+  },
+};
