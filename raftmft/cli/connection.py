@@ -53,7 +53,7 @@ def add(client: Client, output: str, name: str, url: str, dry_run: bool, **value
     try:
         kind = kind_of(url.strip())
     except ValueError as error:
-        raise ConfigError(str(error)) from None
+        raise click.UsageError(f"{error}.") from None
     body = {"name": name, "url": url, **body_of(values)}
     if kind == S3:
         body |= s3_defaults(url.strip(), body)

@@ -51,6 +51,7 @@ def check_rules(plan: Plan, rules: Mapping[str, Fields]) -> None:
 
 
 def _plan_one(plan: Plan, name: str, given: Fields) -> None:
+    """An entry without any secret keeps the stored ones. Otherwise it lists all that the connection is to have."""
     if plan.stored.level < TWELFTH:
         raise ValueError(not_yet(TWELFTH, plan.stored.level))
     fields = resources.ConnectionInFile.read(given)
@@ -74,8 +75,12 @@ def _plan_one(plan: Plan, name: str, given: Fields) -> None:
         plan.add(Phase.CONNECTIONS, draft.command(name, before, sealed, plan.actor))
         words = differences(before.spec if before else resources.Connection.defaults(), spec, is_new=before is None,
                             text=_text)
-        has_new_secrets = before is not None and sealed != before.sealed
-        plan.describe("change" if before else "add", KIND, name, words + ["new secrets"] * has_new_secrets)
+        if before is not None and sealed != before.sealed:
+            words.append("new secrets")
+        plan.describe("change" if before else "add", KIND, name, words)
+    if before is not None:
+        plan.lose(f"change {KIND} {name}", [f"its {secret} is deleted" for secret in before.spec.get("secrets", ())
+                                            if secret not in draft.spec["secrets"]])
 
 
 def _text(field: str, value: Any) -> str:

@@ -12,7 +12,8 @@ from raftmft.repository.storage import urls
 
 FORMS = "give sftp://USER@HOST/PATH, ftps://USER@HOST/PATH or s3://BUCKET/PREFIX"
 FTP_PORT, IMPLICIT_TLS_PORT = 21, 990
-_WORDING = {urls.FORMS: FORMS, "the location": "the URL", "--sftp-password-file": "--password-file"}
+_WORDING = {urls.FORMS: FORMS, "the location": "the URL", "of location": "of URL",
+            "--sftp-password-file": "--password-file"}
 
 
 def kind_of(url: str) -> str:
