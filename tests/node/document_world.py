@@ -17,6 +17,7 @@ from raftmft.node.admin.admins import AdminsApi
 from raftmft.node.admin.api import V1, Caller
 from raftmft.node.admin.bans import BansApi
 from raftmft.node.admin.config import ConfigApi
+from raftmft.node.admin.connections import ConnectionsApi
 from raftmft.node.admin.directories import DirectoriesApi
 from raftmft.node.admin.documents import DocumentsApi
 from raftmft.node.admin.evidence import EvidenceApi
@@ -30,6 +31,7 @@ from raftmft.node.admin.user_oidc import UserOidcApi
 from raftmft.node.admin.users import UsersApi
 from raftmft.node.directory.accounts import Directories
 from raftmft.node.errors import value_of
+from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import Vault
 from raftmft.node.services.totp import Codes
 
@@ -45,6 +47,7 @@ class Cluster(World):
         self.ok(c.FeatureRaise(level))
         self.files, self.caller = folder, Caller("root", "admin")
         state = self.state
+        self.settings = Settings("n1", "n1")
         self.vault = vault = Vault(state, self, lambda: bytes(32))
         self.directories = Directories(state, vault, None)
         self.codes = Codes(state, self, vault, "id-n1")
@@ -52,6 +55,7 @@ class Cluster(World):
         themes = [*(theme(state, self) for theme in simple), RetentionApi(state, self, None),
                   DocumentsApi(state, self, vault), RulesApi(state, self, vault, None), TotpApi(self.codes),
                   DirectoriesApi(state, self, self.directories), AdminsApi(state, self, vault, "https://here"),
+                  ConnectionsApi(self.machine, self, vault, self.settings),
                   UserOidcApi(state, self, vault), EvidenceApi(state, self, None, vault)]
         self.api = Client([one for theme in themes for one in theme.operations()], self._authenticate)
         self.api.token = "any"

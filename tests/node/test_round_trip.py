@@ -20,12 +20,14 @@ from raftmft.cli.yaml_file import json_text
 from raftmft.core.identity.access.fields import DIRECTORY, SECTIONS
 from raftmft.core.retention.enforcement.policies import FOREVER_S, OFF
 from raftmft.node.admin.api import V1
+from raftmft.node.connections.specs import secrets_of
 from raftmft.node.resources.access import CLIENT_SECRET, USER_CLIENT_SECRET
 from raftmft.node.resources.directories import SEALED, sealed_as
 from raftmft.node.resources.document import schema
 from raftmft.node.rules import specs
 from raftmft.node.services import totp
 from tests import tiers
+from tests.actions.world import CA_PEM
 from tests.core.machine_world import key_line
 
 # Names and texts that YAML, JSON or a shell's quoting would misread.
@@ -44,6 +46,12 @@ QUOTAS = {"quota_bytes": NUMBER, "max_files": NUMBER, "max_directories": NUMBER}
 OPTIONS = {"login.limit_s": "1 min", "content.encryption": "off", "proxy.trusted": "10.0.0.0/8 fd00::/8",
            "guess.always": "none", "limit.upload_rate": "1MB/s", "upload.temporary_names": "*.part,!x",
            "ssh.algorithms": "compat", "login.max_startups": "10:30:60", "quota.max_directories": "0", "replicas": "2"}
+CONNECTIONS = [
+    {"url": "sftp://it's@h:2222/~/a%20b", "host_key": f"h {key_line(4)}\nSHA256:{'a' * 43}", "ssh_rsa": True,
+     "key": "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----"},
+    {"url": "ftps://no@h", "implicit_tls": True, "ca": CA_PEM}, {"url": "ftpes://007@h", "fingerprint": "12" * 32},
+    {"url": "s3://bucket/1e3", "s3_endpoint": "h:9000", "s3_region": "007", "s3_addressing": "virtual",
+     "access_key": "007"}]
 
 
 def some(optional: dict[str, Any], **required: Any) -> Any:
@@ -90,6 +98,14 @@ def configurations(draw: Any) -> tuple[list[tuple[str, str, dict[str, Any]]], di
             terms["archive"] = archives[0]
         requests += [("PATCH", "/retention", {"path": tree, **terms})] * bool(terms)
 
+    connections = draw(subset(["bank", "007", "two words"]))
+    for name in connections:
+        body = {"name": name, "note": draw(TEXT), **draw(st.sampled_from(CONNECTIONS))}
+        body["secret_key" if "access_key" in body else "password"] = draw(SECRET)
+        secrets |= {f"connections/{name}.{field}": body[field]
+                    for field in ("password", "key", "access_key", "secret_key") if field in body}
+        requests.append(("POST", "/connections", body))
+
     for name in draw(subset(["r", "no", "two words"])):
         body = draw(some({"users": subset(["ghost", *users]), "groups": subset(groups), "folders": subset(folders),
                           "names": LIMITS["names"], "networks": LIMITS["networks"], "min_bytes": NUMBER,
@@ -101,6 +117,7 @@ def configurations(draw: Any) -> tuple[list[tuple[str, str, dict[str, Any]]], di
             actions.append(f"{start} url=https://example.com/in {option}={shlex.quote(secret)}")
         subject = shlex.quote(draw(st.sampled_from(["@all", "@@", "it's {{name}}"])))
         actions += [] if inspects else [f"mail server=mail.example from=a@b.example to=c@d.example subject={subject}"]
+        actions += [] if inspects else [f"push connection={shlex.quote(one)}" for one in draw(subset(connections))]
         if inspects and (unguarded := draw(subset(folders.keys() - body.get("folders", ())))):
             body["quarantine"] = unguarded[0]
         requests.append(("POST", "/rules", {
@@ -155,6 +172,7 @@ def configuration_of(cluster: Cluster) -> dict[str, Any]:
                   for user in machine.users.list() if (row := machine.totp.get(user.name))},
         "rules": {name: rule.spec | {"actions": [specs.opened(action, vault) for action in rule.spec["actions"]]}
                   for name, rule in machine.rules.all.items()},
+        "connections": {one.name: (one.spec, secrets_of(one, vault)) for one in machine.connections.all()},
         "policies": {one.path: one.terms for one in machine.retention.policies.all() if one.terms != OFF},
         "authorities": [(row.name, row.line, row.revoked) for row in machine.user_cas.list()],
         "bans": [(ban.network, ban.until_ms, ban.reason) for ban in machine.bans.list()],
