@@ -188,9 +188,10 @@ def test_folders_import_each_other_in_no_circle() -> None:
 
 
 def test_no_protocol_imports_another() -> None:
+    shared = ("host", "long_names", "tls", "tls_contexts")
     assert_no_violations((path, line, f"imports {name}") for path in (ROOT / "protocols").glob("*/**/*.py")
                          for line, name in imports(path) if name.startswith("raftmft.protocols.")
-                         and name.split(".")[2] not in ("host", "tls", "tls_contexts", path.relative_to(ROOT).parts[1]))
+                         and name.split(".")[2] not in (*shared, path.relative_to(ROOT).parts[1]))
 
 
 def test_protocols_reach_files_only_through_a_file_session() -> None:
@@ -199,7 +200,7 @@ def test_protocols_reach_files_only_through_a_file_session() -> None:
     """
     public = ("session", "user_session", "handles", "attrs", "paths", "errors", "limits", "digests.DigestRequest",
               "operation_ids", "write.buffers", "failures.LOST", "failures.message_of", "failures.reason_of",
-              "whole_files", "whole_upload", "resumable")
+              "whole_files", "whole_upload", "resumable", "stream_upload")
     assert_no_violations((path, line, f"imports {name}") for path in (ROOT / "protocols").rglob("*.py")
                          for line, name in imports(path) if name.startswith("raftmft.files.")
                          and not name.removeprefix("raftmft.files.").startswith(public))

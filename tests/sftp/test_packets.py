@@ -11,10 +11,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftmft.files.attrs import FileAttrs
+from raftmft.protocols.long_names import longname
 from raftmft.protocols.ssh.sftp import extended as x
 from raftmft.protocols.ssh.sftp import packets as p
 from raftmft.protocols.ssh.sftp.attrs import decode_attrs, encode_attrs
-from raftmft.protocols.ssh.sftp.listing import longname
 from tests.sftp.raw_client import s
 
 MAYBE_U32 = st.none() | st.integers(0, 0xFFFFFFFF)

@@ -2,22 +2,19 @@
 
 from __future__ import annotations
 
-import stat
 import time
-from functools import lru_cache
 
 from raftmft.files.attrs import FileAttrs
+from raftmft.protocols.long_names import longname
 
 MAX_NAMES_PER_REPLY = 100
 """The same as OpenSSH's server."""
 MAX_LISTING_BYTES = 34_000
 """The Node.js client ssh2 1.2 and 1.3 rejects longer packets from a server other than OpenSSH."""
-HALF_YEAR_S = 182 * 24 * 3600
 _HEADER_BYTES = 9
 """The packet type, the request id and the number of names."""
 _ROW_BYTES = 8 + 32
 """For each name: two lengths and the attributes."""
-_MONTHS = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
 
 
 class Listing:
@@ -35,25 +32,3 @@ class Listing:
             return False
         self.rows.append((name, line, attrs))
         return True
-
-
-def longname(name: bytes, attrs: FileAttrs, user: bytes, now_s: float | None = None) -> bytes:
-    """Returns a line in the format of `ls -l`, with `user` as the owner and group, and with times in UTC.
-
-    The target of a link is omitted, because curl adds it.
-    """
-    now, moment = time.time() if now_s is None else now_s, attrs.mtime or 0
-    return b"%s %4d %-8s %-8s %8d %s %s" % (_mode_text(attrs.mode or 0), attrs.nlink, user, user, attrs.size or 0,
-                                            _date_text(moment // 60, abs(now - moment) < HALF_YEAR_S), name)
-
-
-@lru_cache(256)
-def _mode_text(mode: int) -> bytes:
-    return stat.filemode(mode).encode()
-
-
-@lru_cache(4096)
-def _date_text(minute: int, is_near: bool) -> bytes:
-    when = time.gmtime(minute * 60)
-    time_or_year = f"{when.tm_hour:02d}:{when.tm_min:02d}" if is_near else f"{when.tm_year:5d}"
-    return f"{_MONTHS[when.tm_mon - 1]} {when.tm_mday:2d} {time_or_year}".encode()
