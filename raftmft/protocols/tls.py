@@ -1,7 +1,8 @@
 """The server side of a TLS connection, as a stream that one task reads and writes.
 
 asyncio's own TLS transport reports `close_notify`, a bare FIN and a reset alike, and copies content more often. This
-one drives OpenSSL through memory BIOs on a plain transport.
+one drives OpenSSL through memory BIOs on a plain transport. A stream without a context passes bytes unchanged until
+`start_tls`, as FTP needs it.
 
 Every wait has a time limit, and no method needs to be cancelled: `abort` makes all of them raise ConnectionLost.
 """
@@ -46,24 +47,58 @@ class NotTls(ConnectionLost):
 
 
 class TlsStream(asyncio.BufferedProtocol):
-    """One connection. Deadlines are times of `time.monotonic`. `on_lost` is called once, when the socket closes."""
+    """One connection. Deadlines are times of `time.monotonic`. `on_lost` is called once, when the socket closes.
 
-    def __init__(self, context: ssl.SSLContext) -> None:
+    `drain` waits while more than `max_unsent_bytes` have not reached the kernel. With `reads_after_reset`, input that
+    arrived before the client reset the connection can still be read.
+    """
+
+    def __init__(self, context: ssl.SSLContext | None, *, max_unsent_bytes: int = MAX_UNSENT_BYTES,
+                 reads_after_reset: bool = False) -> None:
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
-        self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
+        self._tls: ssl.SSLObject | None = None
+        self._max_unsent_bytes, self._reads_after_reset = max_unsent_bytes, reads_after_reset
         self._transport: asyncio.Transport
         self._waiter: asyncio.Future[None] | None = None
         self._first_byte: int | None = None
         self._is_reading = self._may_write = True
-        self._is_discarding = self._has_fin = self._has_close_notify = False
+        self._is_discarding = self._has_fin = self._has_close_notify = self._is_shut_down = False
         self._sent_since_yield = 0
         self.is_bulk = self.is_lost = False
         self.on_lost: Callable[[], None] = lambda: None
+        if context is not None:
+            self.start_tls(context)
+
+    def start_tls(self, context: ssl.SSLContext) -> None:
+        """Treats all further input and output as TLS. `handshake` must follow, and `has_input` must be false."""
+        assert self._tls is None and not self.has_input
+        self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
+        self._first_byte = None
+
+    @property
+    def is_tls(self) -> bool:
+        """Whether the stream is encrypted."""
+        return self._tls is not None
+
+    @property
+    def is_resumed(self) -> bool:
+        """Whether the handshake has resumed an earlier TLS session."""
+        return self._tls is not None and bool(self._tls.session_reused)
+
+    @property
+    def peer_certificate(self) -> bytes | None:
+        """The client's certificate in DER format, if it has presented one."""
+        return None if self._tls is None else self._tls.getpeercert(binary_form=True)
+
+    @property
+    def has_input(self) -> bool:
+        """Whether bytes have arrived that were not read yet."""
+        return bool(self._incoming.pending or (self._tls is not None and self._tls.pending()))
 
     # --- called by the transport ---------------------------------------------------------------------------------
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
-        self._transport.set_write_buffer_limits(MAX_UNSENT_BYTES, MAX_UNSENT_BYTES // 2)
+        self._transport.set_write_buffer_limits(self._max_unsent_bytes, self._max_unsent_bytes // 2)
 
     def get_buffer(self, sizehint: int) -> memoryview:
         return _RECEIVED if self.is_bulk or self._is_discarding else _RECEIVED[:RECORD_BYTES]
@@ -97,6 +132,7 @@ class TlsStream(asyncio.BufferedProtocol):
     # --- receiving -----------------------------------------------------------------------------------------------
     async def handshake(self, deadline: float) -> None:
         """Performs the TLS handshake. Raises ConnectionLost."""
+        assert self._tls is not None
         while self._first_byte is None:
             await self._await_input(deadline)
         if self._first_byte != _TLS_HANDSHAKE:
@@ -110,22 +146,33 @@ class TlsStream(asyncio.BufferedProtocol):
             except ssl.SSLError as error:
                 raise ConnectionLost(f"the TLS handshake failed: {error.reason}") from None
             finally:
-                self._flush()
+                self.flush()
             await self._await_input(deadline)
 
     async def receive_into(self, buffer: memoryview, deadline: float) -> int:
         """Fills the beginning of a non-empty buffer, and returns the number of bytes. Raises ConnectionLost.
 
         It returns 0 after the client's `close_notify`. An end without that raises, since an attacker can cause one.
+        Without TLS, it returns 0 after the client's FIN.
         """
-        while not (size := self.try_receive_into(buffer)) and not self._has_close_notify:
-            await self._await_input(deadline)
+        while not (size := self.try_receive_into(buffer)):
+            if self._has_close_notify or (self._tls is None and self._has_fin):
+                break
+            try:
+                await self._await_input(deadline)
+            except ConnectionLost:
+                if not (self._reads_after_reset and self.has_input):
+                    raise
         return size
 
     def try_receive_into(self, buffer: memoryview) -> int:
         """Like `receive_into`, but returns 0 instead of waiting."""
-        if self.is_lost:
+        if self.is_lost and not (self._reads_after_reset and (self.has_input or self._has_close_notify)):
             raise ConnectionLost("the connection was closed")
+        if self._tls is None:
+            data = self._incoming.read(len(buffer))
+            buffer[:len(data)] = data
+            return len(data)
         read, incoming, size, wanted = self._tls.read, self._incoming, 0, len(buffer)
         try:
             while size < wanted and not self._has_close_notify and (incoming.pending or self._tls.pending()):
@@ -140,7 +187,7 @@ class TlsStream(asyncio.BufferedProtocol):
         if self._outgoing.pending:  # the answer to a key update
             if not self._may_write:
                 self.abort()  # otherwise, a client that does not read could fill the memory with such answers
-            self._flush()
+            self.flush()
         return size
 
     async def wait_for_input(self, deadline: float) -> bool:
@@ -166,6 +213,9 @@ class TlsStream(asyncio.BufferedProtocol):
         """Encrypts data, which `drain` then sends. The caller may reuse its buffer. Raises ConnectionLost."""
         if self.is_lost:
             raise ConnectionLost("the connection was closed")
+        if self._tls is None:
+            self._outgoing.write(data)
+            return
         try:
             written = self._tls.write(data) if data else 0
             while written < len(data):
@@ -179,7 +229,7 @@ class TlsStream(asyncio.BufferedProtocol):
         The client must take at least `least_bytes` in each period of `patience_s`.
         """
         self._sent_since_yield += self._outgoing.pending
-        self._flush()
+        self.flush()
         if self._may_write and self._sent_since_yield >= YIELD_EVERY_BYTES:
             self._sent_since_yield = 0
             await asyncio.sleep(0)
@@ -218,15 +268,17 @@ class TlsStream(asyncio.BufferedProtocol):
         connection = self._transport.get_extra_info("socket")
         try:
             # After a FIN, the transport does not watch the socket, and would not notice a reset.
-            if self._has_fin and _has_been_reset(connection):
+            is_closed = self._has_fin and _is_closed(connection)
+            queued = int.from_bytes(fcntl.ioctl(connection.fileno(), termios.TIOCOUTQ, bytes(4)), sys.byteorder)
+            if is_closed and (queued or not self._is_shut_down):  # otherwise, both FINs were acknowledged
                 raise ConnectionResetError
-            queued = fcntl.ioctl(connection.fileno(), termios.TIOCOUTQ, bytes(4))
         except (OSError, ValueError):
             self.abort()
             raise ConnectionLost("the client reset the connection") from None
-        return self._transport.get_write_buffer_size() + int.from_bytes(queued, sys.byteorder)
+        return self._transport.get_write_buffer_size() + queued
 
-    def _flush(self) -> None:
+    def flush(self) -> None:
+        """Sends what was written, without waiting. The caller must bound how much it sends in this way."""
         if self._outgoing.pending and not self.is_lost and not self._transport.is_closing():
             self._transport.write(self._outgoing.read())
 
@@ -243,18 +295,31 @@ class TlsStream(asyncio.BufferedProtocol):
         """
         if self.is_lost or self._transport.is_closing():
             return
-        with suppress(ssl.SSLError):
-            self._tls.unwrap()
-        self._flush()
-        self._is_discarding, deadline = True, time.monotonic() + linger_s
-        with suppress(ConnectionLost, OSError):
-            self._transport.write_eof()
+        self.shut_down()
+        deadline = time.monotonic() + linger_s
+        with suppress(ConnectionLost):
             while await self.wait_for_input(deadline):
                 pass
         self.abort()
 
+    def shut_down(self) -> None:
+        """Sends what was written, `close_notify` and a FIN. Further input is discarded."""
+        if self._is_shut_down or self.is_lost or self._transport.is_closing():
+            return
+        if self._tls is not None:
+            with suppress(ssl.SSLError):
+                self._tls.unwrap()
+        self.flush()
+        self._is_discarding = self._is_shut_down = True
+        try:
+            if not self._transport.is_closing():
+                self._transport.write_eof()
+        except OSError:
+            self.abort()
+
     def abort(self) -> None:
         """Closes the connection without `close_notify`, and discards what has not reached the kernel."""
+        self._reads_after_reset = False
         if not self.is_lost:
             self._transport.abort()
             self._set_lost()
@@ -288,5 +353,5 @@ class TlsStream(asyncio.BufferedProtocol):
             self._waiter.set_result(None)
 
 
-def _has_been_reset(connection: socket.socket) -> bool:
+def _is_closed(connection: socket.socket) -> bool:
     return connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1)[0] == _TCP_CLOSE
