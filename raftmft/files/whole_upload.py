@@ -15,7 +15,7 @@ from raftmft.core.retention.kept_items import KeptContent
 from raftmft.errors import RaftmftError
 from raftmft.files.attrs import FileAttrs
 from raftmft.files.errors import FILE_ERRORS
-from raftmft.files.handles import REPLACE, Handle, InlineHandle, WriteHandle
+from raftmft.files.handles import REPLACE, Handle, InlineHandle, WriteHandle, WriteMode
 from raftmft.files.session import FileSession
 from raftmft.files.write.saves import SessionOver
 from raftmft.files.write.upload import Upload
@@ -41,8 +41,9 @@ class WholeUpload:
     _handle: Handle
 
     def __init__(self, files: FileSession, path: bytes, size: int | None, condition: Precondition | None = None, *,
-                 mode: int | None = None, is_checked_first: bool = False) -> None:
+                 mode: int | None = None, is_checked_first: bool = False, how: WriteMode = REPLACE) -> None:
         self._files, self._path, self._condition, self._mode = files, path, condition, mode
+        self._how = how
         parts = files.parts()
         self._lookup, self._failures = parts.lookup, parts.failures
         self._announced = size or 0
@@ -60,7 +61,7 @@ class WholeUpload:
                 await self._failures.report(UPLOAD, self._path, error)
                 raise
         files.keeps_partials = False
-        self._handle = await files.open_write(self._path, REPLACE, self._mode)
+        self._handle = await files.open_write(self._path, self._how, self._mode)
         self._is_open = True
         return self
 
@@ -105,6 +106,11 @@ class WholeUpload:
             return Stored(upload.published_version, upload.size, not upload.file)
         assert isinstance(handle, InlineHandle)
         return Stored(handle.published_version, handle.size, not handle.target.file)
+
+    @property
+    def handle(self) -> Handle:
+        """The handle of the open upload, for other modules of the file layer."""
+        return self._handle
 
     async def _check(self, size: int, condition: Precondition | None) -> None:
         path = await self._lookup.resolve(self._path)

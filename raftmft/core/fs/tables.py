@@ -7,7 +7,7 @@ be valid text. A partial upload never has the same name as a published entry.
 
 from __future__ import annotations
 
-from raftmft.core.command import EIGHTH, ELEVENTH, FIRST, SECOND, SEVENTH, SIXTH
+from raftmft.core.command import EIGHTH, ELEVENTH, FIRST, SECOND, SEVENTH, SIXTH, TWELFTH
 from raftmft.core.layout import Layout, Table
 
 
@@ -131,6 +131,19 @@ _RESUMABLE = (
     "BEGIN DELETE FROM resumable WHERE parent = old.id; END",
 )
 
+_OVERWRITES = (
+    # See `Uploads.has_unfinished_overwrite`. Removing a file's last name also changes its version.
+    "CREATE TABLE overwrites (file INTEGER NOT NULL, uid INTEGER NOT NULL, PRIMARY KEY (file, uid)) WITHOUT ROWID",
+    "CREATE TRIGGER overwrite_begun AFTER INSERT ON uploads WHEN new.file > 0 AND new.truncate "
+    "BEGIN INSERT OR IGNORE INTO overwrites SELECT new.file, new.uid FROM sessions WHERE id = new.session "
+    "AND protocol = 'ftps'; END",
+    "CREATE TRIGGER overwrite_file_changed AFTER UPDATE OF version ON inodes "
+    "BEGIN DELETE FROM overwrites WHERE file = old.id; END",
+    "CREATE TRIGGER overwrite_file_removed AFTER DELETE ON inodes "
+    "BEGIN DELETE FROM overwrites WHERE file = old.id; END",
+    "CREATE TRIGGER overwrite_user_removed AFTER DELETE ON users BEGIN DELETE FROM overwrites WHERE uid = old.uid; END",
+)
+
 LAYOUTS = {
     FIRST: Layout(_LEVEL_1, [
         Table("opens", "session, id", 16), Table("inodes", "id", 17), Table("dentries", "parent, name", 18),
@@ -141,4 +154,5 @@ LAYOUTS = {
     SEVENTH: Layout(_LEVEL_7, [Table("directory_counts", "tree", 4), Table("directory_scan", "inode", 5)]),
     EIGHTH: Layout(_LEVEL_8),
     ELEVENTH: Layout(_RESUMABLE, [Table("resumable", "id")]),
+    TWELFTH: Layout(_OVERWRITES, [Table("overwrites", "file, uid")]),
 }

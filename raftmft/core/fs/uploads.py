@@ -23,7 +23,7 @@ from typing import Any, NamedTuple
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers, Path
-from raftmft.core.features import ELEVENTH, FIFTH, SECOND
+from raftmft.core.features import ELEVENTH, FIFTH, SECOND, TWELFTH
 from raftmft.core.fs.commands import BeginUpload, Checkpoint, EndUpload
 from raftmft.core.fs.namespace import FILE, FILE_MODE, LINK, PERMISSION_BITS, S_IFREG, Namespace, Resolved, not_found
 from raftmft.core.fs.partials import Partials
@@ -87,6 +87,16 @@ class Uploads:
         """Returns whether a live upload is bound to the file."""
         return self._state.db.execute(
             "SELECT 1 FROM uploads WHERE file = +? AND file > 0 LIMIT 1", (file,)).fetchone() is not None
+
+    def has_unfinished_overwrite(self, user: str, file: int) -> bool:
+        """Returns whether the user has begun to replace the file's current version by FTP, and has not finished.
+
+        An FTP client takes the size of the old file for the progress of such an upload, and would append the rest of
+        the new content to it. Triggers maintain the table (tables.py).
+        """
+        return self._settings.level >= TWELFTH and self._state.db.execute(
+            "SELECT 1 FROM overwrites JOIN users USING (uid) WHERE file = ? AND name = ?",
+            (file, user)).fetchone() is not None
 
     def count(self) -> int:
         """Returns the number of live uploads."""

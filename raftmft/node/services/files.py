@@ -83,6 +83,13 @@ class Files:
         reply.after_barrier(self._epoch, lambda: reply.send(_answer(self._answers.stat(user, request, now_ms()))))
 
     @handles
+    def _restart_point(self, worker: Worker, request: names.FindRestartPoint,
+                       reply: Responder[names.RestartPoint]) -> None:
+        user = _user(worker, request.session)
+        reply.after_barrier(
+            self._epoch, lambda: reply.send(_answer(self._answers.restart_point(user, request, now_ms()))))
+
+    @handles
     def _list(self, worker: Worker, request: names.ListDirectory, reply: Responder[names.Page]) -> None:
         def send_page() -> None:
             reply.send(_answer(self._answers.page(user, request)))

@@ -63,6 +63,15 @@ class Answers:
             entry = found[0].entry
         return names.Found(tuple(looked["path"]), None if entry is None else entry_of(entry), own)
 
+    def restart_point(self, user: str, request: names.FindRestartPoint, now_ms: int) -> names.RestartPoint | Rejection:
+        """Like `stat`, and also returns whether the user has begun to replace the file."""
+        found = self.stat(user, names.Stat(request.session, request.path, True, []), now_ms)
+        if isinstance(found, Rejection):
+            return found
+        is_old = (found.entry is not None and self._uploads.has_unfinished_overwrite(user, found.entry.id)
+                  and self._pending.own(user, request.path) is None)
+        return names.RestartPoint(found.entry, is_old)
+
     def page(self, user: str, request: names.ListDirectory) -> names.Page | Rejection:
         """Returns one page of a directory."""
         path, after = request.path, request.after

@@ -56,6 +56,24 @@ class Stat(Request[Found]):
 
 
 @dataclass(slots=True)
+class RestartPoint:
+    """What an upload would continue."""
+
+    entry: Entry | None
+    """As in `Found`."""
+    has_unfinished_overwrite: bool
+    """Whether the entry is the old version of a file that the user has begun to replace."""
+
+
+@message("fs.restart_point")
+class FindRestartPoint(Request[RestartPoint]):
+    """Looks up a path for a client that may resume an upload to it."""
+
+    session: int
+    path: Path
+
+
+@dataclass(slots=True)
 class Page:
     """Consecutive names of a directory, in byte order."""
 
