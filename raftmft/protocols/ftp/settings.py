@@ -27,6 +27,7 @@ class FtpSettings:
     allows_active: bool = False
     requires_session_reuse: bool = False
     count: Callable[[str], None] = lambda problem: None
+    keepalive_s: float = 0
 
     @classmethod
     def of(cls, config: FtpConfig, count: Callable[[str], None]) -> FtpSettings:
@@ -34,7 +35,7 @@ class FtpSettings:
         return cls(config.listen, port_range_of(config.passive_ports), advertised_of(config.advertise),
                    frozenset(config.own_ports), tuple(map(ipaddress.ip_network, config.trusted_proxies)),
                    tuple(map(ipaddress.ip_network, config.plain_networks)), config.allows_active,
-                   config.requires_session_reuse, count)
+                   config.requires_session_reuse, count, config.keepalive_s)
 
     def allows_plain(self, client: Client) -> bool:
         """Whether the client may log in and transfer files without TLS."""

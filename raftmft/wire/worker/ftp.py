@@ -29,6 +29,7 @@ class FtpConfig:
     requires_session_reuse: bool = False
     client_cas: bytes = b""
     """Concatenated DER certificates."""
+    keepalive_s: float = 0
 
 
 @message("ftp.login")

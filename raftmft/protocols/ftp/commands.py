@@ -1,0 +1,46 @@
+"""The table of all commands."""
+
+from __future__ import annotations
+
+from raftmft.files.errors import FILE_ERRORS
+from raftmft.protocols.ftp import access, downloads, listings, names, parameters, uploads
+from raftmft.protocols.ftp.parser import Command
+from raftmft.protocols.ftp.replies import CommandFailed, Reply, reply_for
+from raftmft.protocols.ftp.session import Handler, Session
+
+VERBS_PER_LINE = 14
+NOT_IMPLEMENTED = frozenset({"REIN", "SMNT", "ADAT", "MIC", "CONF", "ENC", "HOST", "LANG", "LPRT", "LPSV"})
+
+
+async def _help(session: Session, argument: bytes) -> Reply:
+    verbs = sorted(verb.encode() for verb in COMMANDS)
+    lines = [b" ".join(verbs[start : start + VERBS_PER_LINE]) for start in range(0, len(verbs), VERBS_PER_LINE)]
+    return Reply(214, "These commands are supported:", lines)
+
+
+async def _quit(session: Session, argument: bytes) -> Reply:
+    return Reply(221, "Goodbye")
+
+
+BEFORE_LOGIN: dict[str, Handler] = {**access.BEFORE_LOGIN, **parameters.BEFORE_LOGIN, "HELP": _help, "QUIT": _quit}
+COMMANDS: dict[str, Handler] = {**BEFORE_LOGIN, **parameters.COMMANDS, **names.COMMANDS, **listings.COMMANDS,
+                                **uploads.COMMANDS, **downloads.COMMANDS}
+
+
+async def execute(session: Session, command: Command) -> Reply | None:
+    """Executes a command, and returns its last reply unless that was sent. Raises ConnectionLost."""
+    if session.user is None and command.verb not in BEFORE_LOGIN:
+        return Reply(530, "Log in with USER and PASS first")
+    try:
+        if command.verb in NOT_IMPLEMENTED:
+            return Reply(502, "This command is not supported")
+        if command.verb not in COMMANDS:
+            return Reply(500, "Unknown command; see HELP")
+        return await COMMANDS[command.verb](session, command.argument)
+    except CommandFailed as failure:
+        return failure.reply
+    except FILE_ERRORS as error:
+        return reply_for(error)
+    finally:
+        if command.verb not in ("RNFR", "NOOP"):
+            session.rename_source = None

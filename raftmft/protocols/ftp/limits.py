@@ -1,0 +1,24 @@
+"""The limits that protect the FTP ports. docs/guides/ftps.md lists them."""
+
+MAX_LINE_BYTES = 4096 + 256
+"""A command with the longest path."""
+MAX_COMMANDS_BEFORE_LOGIN = 32
+MAX_PASSWORDS = 3
+MAX_IDLE_COMMANDS, IDLE_COMMANDS_PERIOD_S = 1000, 10.0
+"""Limits the consecutive commands that concern no file, such as NOOP, in one period."""
+MAX_QUEUED_COMMANDS = 64
+"""Limits the commands that wait for the end of a transfer."""
+MAX_CLOSING = 8
+"""Limits a session's data connections that are still open after their transfer's last reply."""
+MAX_SOFTWARE_CHARS = 128
+
+HANDSHAKE_LIMIT_S = 30.0
+"""For the TLS handshake of a data connection. That of the control connection counts toward the time to log in."""
+REPLY_LIMIT_S = 60.0
+"""How long a client may leave replies unread once the kernel's buffers are full."""
+STALL_LIMIT_S = 300.0
+"""How long a data connection may make no progress. It is the same as vsftpd's."""
+LINGER_S = 2.0
+"""How long input is discarded before a connection is closed, so that a client that is still sending gets the reply."""
+ACTIVE_S = 5.0
+"""A draining worker ends sessions that have no open file and were silent this long."""

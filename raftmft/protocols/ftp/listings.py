@@ -1,0 +1,165 @@
+"""LIST, NLST, MLSD, MLST and STAT. A listing is sent page by page, so a directory may have any size."""
+
+from __future__ import annotations
+
+import stat
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import suppress
+
+from raftmft.files.attrs import FileAttrs
+from raftmft.files.errors import FILE_ERRORS, FileError, Refused
+from raftmft.files.failures import message_of, reason_of
+from raftmft.files.paths import path_bytes
+from raftmft.files.session import FileSession
+from raftmft.protocols.ftp import arguments
+from raftmft.protocols.ftp.listing_formats import facts_line, is_pattern, matcher
+from raftmft.protocols.ftp.replies import CommandFailed, Reply, inner_lines, one_line
+from raftmft.protocols.ftp.session import Handler, Session
+from raftmft.protocols.ftp.transfer import PATIENCE, Transfer
+from raftmft.protocols.long_names import longname
+
+LINES_PER_WRITE = 200
+Lines = AsyncIterator[bytes]
+
+
+async def list_long(session: Session, argument: bytes) -> Reply:
+    """LIST: lines in the format of `ls -l`."""
+    return await _send(session, lambda files: _open_ls(session, files, argument, is_long=True))
+
+
+async def list_names(session: Session, argument: bytes) -> Reply:
+    """NLST: names that RETR accepts, or with -l the same as LIST."""
+    is_long = b"l" in arguments.flags_and_path(argument).flags
+    return await _send(session, lambda files: _open_ls(session, files, argument, is_long=is_long))
+
+
+async def list_facts(session: Session, argument: bytes) -> Reply:
+    """MLSD: the facts of all names in a directory."""
+    return await _send(session, lambda files: _open_facts(session, files, session.path(argument or b".")))
+
+
+async def describe(session: Session, argument: bytes) -> Reply:
+    """MLST: the facts of one name."""
+    path = session.path(argument or b".")
+    attrs = await session.files.stat(path)
+    return Reply(250, "Facts follow", [facts_line(path_bytes(await session.files.resolve(path)), attrs, session.facts)])
+
+
+async def status(session: Session, argument: bytes) -> Reply:
+    """STAT: the state of the session or, with an argument, a listing on the control connection."""
+    if not argument:
+        return Reply(211, "Status of this session", [
+            b"Logged in as " + session.files.user.user_bytes,
+            b"TYPE: " + (b"ASCII" if session.is_ascii else b"BINARY"),
+            b"Control connection is " + (b"encrypted" if session.control.stream.is_tls else b"plain text"),
+            b"Data connections are " + (b"encrypted" if session.protects_data else b"plain text")])
+    files = session.host.file_session(session.files.user)
+    try:
+        await _send_status(session, await _open_ls(session, files, argument, is_long=True))
+    finally:
+        await files.close()
+    return Reply(213, "End")
+
+
+async def _send_status(session: Session, lines: Lines) -> None:
+    await session.control.send(b"213-Status follows\r\n")
+    try:
+        async for batch in _batches(lines):
+            await session.control.send(inner_lines(batch))
+    except FILE_ERRORS as error:  # the reply's code cannot be changed any more
+        raise CommandFailed(421, f"The listing is incomplete: {message_of(error)}") from None
+
+
+async def _send(session: Session, open_lines: Callable[[FileSession], Awaitable[Lines]]) -> Reply:
+    session.restart_offset = 0
+    async with Transfer(session) as transfer:
+        lines = await open_lines(transfer.files)
+        stream = await transfer.connect("Sending the listing")
+        async for batch in _batches(lines):
+            await stream.drain(*PATIENCE)
+            data = b"".join(one_line(line) + b"\r\n" for line in batch)
+            stream.write(data)
+            transfer.bytes += len(data)
+        stream.shut_down()
+        await stream.drain(*PATIENCE)
+        transfer.close_later()
+    return Reply(226, "The listing is complete")
+
+
+async def _batches(lines: Lines) -> AsyncIterator[list[bytes]]:
+    batch: list[bytes] = []
+    async for line in lines:
+        batch.append(line)
+        if len(batch) == LINES_PER_WRITE:
+            yield batch
+            batch = []
+    yield batch
+
+
+async def _open_facts(session: Session, files: FileSession, path: bytes) -> Lines:
+    """Opens a directory, so that a refusal precedes the transfer, and returns its lines."""
+    try:
+        directory = await files.open_directory(path)
+    except Refused as refusal:
+        if reason_of(refusal) == "not found" and await _find(files, path) is not None:
+            raise CommandFailed(501, "This is not a directory; use MLST") from None
+        raise
+
+    async def lines() -> Lines:
+        async for name, attrs in files.entries(directory):
+            if stat.S_ISLNK(attrs.mode or 0):  # a link to a directory stays a link, or a mirror could loop
+                target = await _find(files, path + b"/" + name)
+                attrs = target if target is not None and stat.S_ISREG(target.mode or 0) else attrs
+            yield facts_line(name, attrs, session.facts)
+
+    return lines()
+
+
+async def _open_ls(session: Session, files: FileSession, argument: bytes, *, is_long: bool) -> Lines:
+    """Like `_open_facts`, for a directory, a file, or a pattern in the last name. Names that exist are no patterns."""
+    flags, given = arguments.flags_and_path(argument)
+    path, owner = session.path(given or b"."), files.user.owner_bytes
+    parent, slash, last = given.rpartition(b"/")
+    prefix, pattern = given.rstrip(b"/") + b"/" if given not in (b"", b".") else b"", b"*"
+    if given and not given.endswith(b"/"):
+        found = await _find(files, path)
+        if found is None and is_pattern(last):
+            prefix, pattern = parent + slash, last
+            path = session.path(prefix or b".")
+        elif found is not None and (b"d" in flags or not stat.S_ISDIR(found.mode or 0)):
+            return _only(longname(last, found, owner) if is_long else given)
+    directory = await files.open_directory(path)
+    matches, shows_hidden = matcher(pattern), b"a" in flags.lower() or pattern.startswith(b".")
+
+    async def lines() -> Lines:
+        async for name, attrs in files.entries(directory):
+            if (shows_hidden or not name.startswith(b".")) and matches(name):
+                yield await _long_line(files, path, name, attrs) if is_long else prefix + name
+
+    return lines()
+
+
+async def _long_line(files: FileSession, directory: bytes, name: bytes, attrs: FileAttrs) -> bytes:
+    line = longname(name, attrs, files.user.owner_bytes)
+    if stat.S_ISLNK(attrs.mode or 0):
+        with suppress(Refused, FileError):  # it has been removed meanwhile
+            return line + b" -> " + await files.read_link(directory + b"/" + name)
+    return line
+
+
+async def _only(line: bytes) -> Lines:
+    yield line
+
+
+async def _find(files: FileSession, path: bytes) -> FileAttrs | None:
+    """Returns the attributes at a path, or None if it leads to nothing that the user may see."""
+    try:
+        return await files.stat(path)
+    except (Refused, FileError) as error:
+        if reason_of(error) not in ("not found", "permission"):
+            raise
+        return None
+
+
+COMMANDS: dict[str, Handler] = {"LIST": list_long, "NLST": list_names, "MLSD": list_facts, "MLST": describe,
+                                "STAT": status}

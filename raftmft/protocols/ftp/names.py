@@ -1,0 +1,138 @@
+"""The commands on names and attributes, which need no data connection."""
+
+from __future__ import annotations
+
+import asyncio
+import stat
+
+from raftmft.files.attrs import FileAttrs
+from raftmft.files.digests import DigestRequest
+from raftmft.files.errors import Refused
+from raftmft.files.failures import reason_of
+from raftmft.files.paths import path_bytes
+from raftmft.files.stream_upload import progress_at
+from raftmft.protocols.ftp import arguments
+from raftmft.protocols.ftp.listing_formats import time_text
+from raftmft.protocols.ftp.parameters import HASHES
+from raftmft.protocols.ftp.replies import CommandFailed, Reply, quoted
+from raftmft.protocols.ftp.session import Handler, Session
+
+
+async def print_directory(session: Session, argument: bytes) -> Reply:
+    """PWD."""
+    return Reply(257, quoted(session.directory) + b" is the current directory")
+
+
+async def change_directory(session: Session, argument: bytes) -> Reply:
+    """CWD."""
+    path = path_bytes(await session.files.resolve(session.path(argument)))
+    if not stat.S_ISDIR((await session.files.stat(path)).mode or 0):
+        raise CommandFailed(550, "This is not a directory")
+    session.directory = path
+    return Reply(250, "The directory was changed")
+
+
+async def change_to_parent(session: Session, argument: bytes) -> Reply:
+    """CDUP: also works if the current directory has been removed."""
+    return await change_directory(session, session.directory.rpartition(b"/")[0] or b"/")
+
+
+async def make_directory(session: Session, argument: bytes) -> Reply:
+    """MKD."""
+    path = session.path(argument)
+    await session.files.mkdir(path)
+    return Reply(257, quoted(path) + b" was created")
+
+
+async def remove_directory(session: Session, argument: bytes) -> Reply:
+    """RMD."""
+    await session.files.rmdir(session.path(argument))
+    return Reply(250, "The directory was removed")
+
+
+async def delete(session: Session, argument: bytes) -> Reply:
+    """DELE: also discards the user's partial upload."""
+    session.last_size = None
+    await session.files.remove(session.path(argument))
+    return Reply(250, "The file was deleted")
+
+
+async def rename_from(session: Session, argument: bytes) -> Reply:
+    """RNFR."""
+    path = session.path(argument)
+    try:
+        await session.files.stat(path, follow=False)
+    except Refused as refusal:
+        if reason_of(refusal) != "permission":  # the rename itself decides about rights, and is audited
+            raise
+    session.rename_source = path
+    return Reply(350, "Send RNTO with the new name")
+
+
+async def rename_to(session: Session, argument: bytes) -> Reply:
+    """RNTO: replaces a file that has the new name, as other servers do."""
+    if session.rename_source is None:
+        raise CommandFailed(503, "Send RNFR first")
+    session.last_size = None
+    await session.files.rename(session.rename_source, session.path(argument), replace=True)
+    return Reply(250, "Renamed")
+
+
+async def size(session: Session, argument: bytes) -> Reply:
+    """SIZE: the stored size of a file or of the user's partial upload, also in ASCII mode."""
+    path, session.last_size = session.path(argument), None
+    progress = await progress_at(session.files, path)
+    session.last_size = path, progress
+    return Reply(213, str(progress.size))
+
+
+async def modification_time(session: Session, argument: bytes) -> Reply:
+    """MDTM."""
+    return Reply(213, time_text((await session.files.stat(session.path(argument))).mtime))
+
+
+async def set_modification_time(session: Session, argument: bytes) -> Reply:
+    """MFMT."""
+    seconds, name = arguments.time_and_path(argument)
+    await session.files.set_attrs(session.path(name), FileAttrs(atime=seconds, mtime=seconds))
+    return Reply(213, b"Modify=%s; %s" % (time_text(seconds).encode(), name))
+
+
+async def site(session: Session, argument: bytes) -> Reply:
+    """SITE: only CHMOD and HELP."""
+    verb, _, rest = argument.partition(b" ")
+    if verb.upper() == b"HELP":
+        return Reply(214, "CHMOD HELP")
+    if verb.upper() != b"CHMOD":
+        raise CommandFailed(500, "Unknown SITE command; see SITE HELP")
+    mode, name = arguments.mode_and_path(rest)
+    await session.files.set_attrs(session.path(name), FileAttrs(mode=mode))
+    return Reply(200, "The mode was changed")
+
+
+async def file_hash(session: Session, argument: bytes) -> Reply:
+    """HASH (draft-bryan-ftpext-hash): the digest of the stored bytes. ABOR and the end of the session stop it."""
+    path = session.path(argument)
+    last_byte = max(0, ((await session.files.stat(path)).size or 0) - 1)
+    hashing = asyncio.create_task(session.files.digest_path(path, DigestRequest([HASHES[session.hash_name]])))
+
+    def interrupt() -> None:
+        hashing.cancel()
+
+    session.interrupt = interrupt
+    watching = asyncio.create_task(session.control.watch(interrupt, lambda: Reply(213, "Computing a digest")))
+    await asyncio.wait([hashing])
+    session.interrupt = None
+    watching.cancel()
+    await asyncio.wait([watching])
+    if hashing.cancelled():
+        raise CommandFailed(426, "The command was aborted")
+    _, digest = hashing.result()
+    return Reply(213, f"{session.hash_name} 0-{last_byte} {digest.hex()} ".encode() + argument)
+
+
+COMMANDS: dict[str, Handler] = {
+    "PWD": print_directory, "XPWD": print_directory, "CWD": change_directory, "XCWD": change_directory,
+    "CDUP": change_to_parent, "XCUP": change_to_parent, "MKD": make_directory, "XMKD": make_directory,
+    "RMD": remove_directory, "XRMD": remove_directory, "DELE": delete, "RNFR": rename_from, "RNTO": rename_to,
+    "SIZE": size, "MDTM": modification_time, "MFMT": set_modification_time, "SITE": site, "HASH": file_hash}

@@ -1,0 +1,146 @@
+"""The commands that describe the server, or prepare the next transfer."""
+
+from __future__ import annotations
+
+from raftmft.protocols.ftp import arguments, data_ports
+from raftmft.protocols.ftp.data_ports import ActiveRefused, DataPortError, PassivePort
+from raftmft.protocols.ftp.listing_formats import FACTS
+from raftmft.protocols.ftp.replies import CommandFailed, Reply
+from raftmft.protocols.ftp.session import Handler, Session
+
+HASHES = {"SHA-256": "sha256", "SHA-1": "sha1", "MD5": "md5", "BLAKE3": "blake3"}
+"""The names of HASH's algorithms, and those of the file layer."""
+
+
+async def features(session: Session, argument: bytes) -> Reply:
+    """FEAT (RFC 2389)."""
+    hashes = ";".join(name + "*" * (name == session.hash_name) for name in HASHES)
+    facts = "".join(fact + "*" * (fact in session.facts) + ";" for fact in FACTS)
+    names = ["AUTH TLS", "CLNT", "EPSV", f"HASH {hashes}", "MDTM", "MFMT", f"MLST {facts}", "PASV", "PBSZ", "PROT",
+             "REST STREAM", "SIZE", "TVFS", "UTF8", *["EPRT"] * session.settings.allows_active]
+    return Reply(211, "Features:", [name.encode() for name in sorted(names)])
+
+
+async def options(session: Session, argument: bytes) -> Reply:
+    """OPTS, for UTF8, MLST and HASH."""
+    name, _, value = arguments.word(argument).partition(" ")
+    if name in ("UTF8", "UTF-8") and value != "OFF":
+        return Reply(200, "Names are always passed unchanged, so UTF-8 works")
+    if name == "MLST":
+        session.facts = tuple(fact for fact in FACTS if fact.upper() in value.split(";"))
+        return Reply(200, "MLST OPTS " + "".join(f"{fact};" for fact in session.facts))
+    if name != "HASH":
+        raise CommandFailed(501, "Unknown option; see FEAT")
+    if value and value not in HASHES:
+        raise CommandFailed(501, f"Unknown algorithm; use one of {', '.join(HASHES)}")
+    session.hash_name = value or session.hash_name
+    return Reply(200, session.hash_name)
+
+
+async def system(session: Session, argument: bytes) -> Reply:
+    """SYST: clients choose their parser for LIST by this text."""
+    return Reply(215, "UNIX Type: L8")
+
+
+async def do_nothing(session: Session, argument: bytes) -> Reply:
+    """NOOP."""
+    return Reply(200, "OK")
+
+
+async def superfluous(session: Session, argument: bytes) -> Reply:
+    """ALLO and ACCT."""
+    return Reply(202, "This command is not needed here")
+
+
+async def transfer_type(session: Session, argument: bytes) -> Reply:
+    """TYPE."""
+    name = arguments.word(argument)
+    if name not in ("A", "A N", "I", "L 8", "L8"):
+        raise CommandFailed(504 if name[:1] in ("A", "E", "L") else 501, "Use TYPE I for binary, or TYPE A for ASCII")
+    session.is_ascii = name.startswith("A")
+    return Reply(200, "Switched to ASCII mode" if session.is_ascii else "Switched to binary mode")
+
+
+async def transfer_mode(session: Session, argument: bytes) -> Reply:
+    """MODE."""
+    return Reply(200, "Stream mode") if arguments.word(argument) == "S" else Reply(504, "Only MODE S is supported")
+
+
+async def structure(session: Session, argument: bytes) -> Reply:
+    """STRU."""
+    return Reply(200, "File structure") if arguments.word(argument) == "F" else Reply(504, "Only STRU F is supported")
+
+
+async def restart(session: Session, argument: bytes) -> Reply:
+    """REST: sets the offset of the next transfer."""
+    session.restart_offset = arguments.offset(argument)
+    return Reply(350, f"The next transfer begins at byte {session.restart_offset}")
+
+
+async def abort(session: Session, argument: bytes) -> Reply:
+    """ABOR: a transfer that was in progress has already ended with a reply of its own (`Control.watch`)."""
+    session.set_data_port(None)
+    session.restart_offset = 0
+    for stream in session.closing:
+        stream.abort()
+    return Reply(226, "No transfer is in progress now")
+
+
+async def passive(session: Session, argument: bytes) -> Reply:
+    """PASV."""
+    _check_not_epsv_only(session)
+    port = await _listen(session, needs_address=True)
+    return Reply(227, f"Entering Passive Mode ({port.advertised.replace('.', ',')},{port.port >> 8},{port.port & 255})")
+
+
+async def extended_passive(session: Session, argument: bytes) -> Reply:
+    """EPSV (RFC 2428). The client's address family may differ from ours behind a proxy, so both are accepted."""
+    family = arguments.word(argument)
+    if family == "ALL":
+        session.is_epsv_only = True
+        return Reply(200, "Only EPSV is accepted from now on")
+    if family not in ("", "1", "2"):
+        raise CommandFailed(522, "Network protocol not supported, use (1,2)")
+    return Reply(229, f"Entering Extended Passive Mode (|||{(await _listen(session, needs_address=False)).port}|)")
+
+
+async def active(session: Session, argument: bytes) -> Reply:
+    """PORT."""
+    return _use_active(session, *arguments.host_and_port(argument))
+
+
+async def extended_active(session: Session, argument: bytes) -> Reply:
+    """EPRT."""
+    return _use_active(session, *arguments.extended_host_and_port(argument))
+
+
+async def _listen(session: Session, *, needs_address: bool) -> PassivePort:
+    session.set_data_port(None)
+    try:
+        port = await data_ports.listen(session.settings, session.client, needs_address=needs_address)
+    except DataPortError as error:
+        raise CommandFailed(425, str(error)) from None
+    session.set_data_port(port)
+    return port
+
+
+def _use_active(session: Session, host: str, port: int) -> Reply:
+    _check_not_epsv_only(session)
+    session.set_data_port(None)
+    try:
+        data_ports.check_active(session.settings, session.client, host, port)
+    except ActiveRefused as refusal:
+        raise CommandFailed(500, str(refusal)) from None
+    session.set_data_port((host, port))
+    return Reply(200, "The server will connect to that port")
+
+
+def _check_not_epsv_only(session: Session) -> None:
+    if session.is_epsv_only:
+        raise CommandFailed(503, "Only EPSV is accepted after EPSV ALL")
+
+
+BEFORE_LOGIN: dict[str, Handler] = {"FEAT": features, "OPTS": options, "SYST": system, "NOOP": do_nothing}
+COMMANDS: dict[str, Handler] = {
+    "ALLO": superfluous, "ACCT": superfluous, "TYPE": transfer_type, "MODE": transfer_mode, "STRU": structure,
+    "REST": restart, "ABOR": abort, "PASV": passive, "EPSV": extended_passive, "PORT": active, "EPRT": extended_active}

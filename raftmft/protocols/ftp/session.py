@@ -1,0 +1,77 @@
+"""What the commands of one control connection share."""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+
+from raftmft.files.session import FileSession
+from raftmft.files.stream_upload import Progress
+from raftmft.files.user_session import UserSession
+from raftmft.protocols.ftp.control import Control
+from raftmft.protocols.ftp.data_ports import PassivePort
+from raftmft.protocols.ftp.listing_formats import FACTS
+from raftmft.protocols.ftp.replies import CommandFailed, Reply
+from raftmft.protocols.ftp.settings import FtpSettings
+from raftmft.protocols.host import Authenticator, Client, Host
+from raftmft.protocols.tls import TlsStream
+
+
+@dataclass(eq=False)
+class Session:
+    """The state of a control connection. `user` and `files` exist once the client has logged in."""
+
+    host: Host
+    authenticator: Authenticator
+    settings: FtpSettings
+    context: ssl.SSLContext
+    control: Control
+    client: Client
+
+    user_name: bytes | None = None
+    passwords: int = 0
+    user: UserSession | None = None
+    files: FileSession = field(init=False)
+    """For commands on names. Each transfer has a FileSession of its own."""
+
+    directory: bytes = b"/"
+    is_ascii: bool = False
+    """RFC 959 makes ASCII the default. Here, a client that never sends TYPE gets its bytes unchanged."""
+    protects_data: bool = False
+    facts: tuple[str, ...] = FACTS
+    hash_name: str = "SHA-256"
+
+    data_port: PassivePort | tuple[str, int] | None = None
+    """The port for the next transfer: our own, or in active mode the client's address."""
+    is_epsv_only: bool = False
+    restart_offset: int = 0
+    rename_source: bytes | None = None
+    last_size: tuple[bytes, Progress] | None = None
+    """The path and the answer of the last SIZE since the last change, from which APPE continues."""
+
+    interrupt: Callable[[], None] | None = None
+    """Interrupts the transfer that is in progress."""
+    closing: dict[TlsStream, asyncio.Task[None]] = field(default_factory=dict)
+    """The data connections that are still open after their transfer's last reply, oldest first."""
+
+    def path(self, argument: bytes) -> bytes:
+        """Returns the absolute path for the argument of a command. Raises CommandFailed if it is empty."""
+        if not argument:
+            raise CommandFailed(501, "This command needs a name")
+        self.control.note_work()
+        return argument if argument.startswith(b"/") else self.directory.rstrip(b"/") + b"/" + argument
+
+    def set_data_port(self, port: PassivePort | tuple[str, int] | None) -> None:
+        """Replaces the port for the next transfer."""
+        if isinstance(self.data_port, PassivePort):
+            self.data_port.close()
+        self.data_port = port
+
+
+Handler = Callable[[Session, bytes], Awaitable[Reply | None]]
+"""Executes a command and returns its last reply, or None if it has sent that.
+
+It raises CommandFailed or one of FILE_ERRORS, which become the reply, or ConnectionLost for the control connection.
+"""

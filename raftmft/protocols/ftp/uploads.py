@@ -1,0 +1,83 @@
+"""STOR, APPE and STOU. An upload has no announced length, so only the way in which it ends shows that it is whole."""
+
+from __future__ import annotations
+
+import secrets
+import time
+
+from raftmft.files.errors import FILE_ERRORS, FileError, Reason
+from raftmft.files.handles import REPLACE, WriteMode
+from raftmft.files.limits import MAX_DATA
+from raftmft.files.stream_upload import APPEND, CONTINUE, CREATE, StreamUpload
+from raftmft.protocols.ftp import limits
+from raftmft.protocols.ftp.line_endings import FromNetwork
+from raftmft.protocols.ftp.replies import CommandFailed, Reply
+from raftmft.protocols.ftp.session import Handler, Session
+from raftmft.protocols.ftp.transfer import Transfer
+from raftmft.protocols.tls import RECORD_BYTES, ConnectionLost, TlsStream, TooSlow
+
+PIECE_BYTES = MAX_DATA // RECORD_BYTES * RECORD_BYTES
+GRACE_SHARE, LEAST_GRACE_S, MAX_GRACE_S = 0.02, 0.001, 0.1
+"""An upload waits this share of its duration for an ABOR, or for the end of the control connection, that its end has
+overtaken."""
+NO_ASCII_RESTART = "A transfer cannot be resumed in ASCII mode; use binary mode (TYPE I), or start again"
+
+
+async def store(session: Session, argument: bytes) -> Reply:
+    """STOR: replaces a file or, after REST, continues it."""
+    return await _upload(session, session.path(argument), REPLACE, "Send the file")
+
+
+async def append(session: Session, argument: bytes) -> Reply:
+    """APPE: appends to a file or a partial upload, or creates the file."""
+    return await _upload(session, session.path(argument), APPEND, "Send the file")
+
+
+async def store_unique(session: Session, argument: bytes) -> Reply:
+    """STOU: creates a file with a new name, which the reply 150 gives (RFC 1123, 4.1.2.9)."""
+    name = b"%s.%s" % (argument or b"upload", secrets.token_hex(6).encode())
+    session.restart_offset = 0
+    return await _upload(session, session.path(name), CREATE, b"FILE: " + name)
+
+
+async def _upload(session: Session, path: bytes, how: WriteMode, announcement: str | bytes) -> Reply:
+    offset, session.restart_offset = session.restart_offset, 0
+    last_size, session.last_size = session.last_size, None
+    seen = last_size[1] if last_size is not None and last_size[0] == path else None
+    async with Transfer(session, is_upload=True) as transfer:
+        if offset and session.is_ascii:
+            await transfer.files.report_refused_upload(path, FileError(Reason.INVALID, NO_ASCII_RESTART))
+            raise CommandFailed(555, NO_ASCII_RESTART)
+        async with StreamUpload(transfer.files, path, CONTINUE if offset else how, offset=offset, seen=seen,
+                                is_resumable=not session.is_ascii) as upload:
+            stream = await transfer.connect(announcement)
+            began_s = time.monotonic()
+            try:
+                await _receive(transfer, stream, upload, FromNetwork() if session.is_ascii else None)
+            except FILE_ERRORS:
+                transfer.close_later()  # after a reset, most clients would not read the reply that gives the reason
+                raise
+            transfer.close_later()
+            grace_s = min(MAX_GRACE_S, (time.monotonic() - began_s) * GRACE_SHARE)
+            await transfer.settle(grace_s if grace_s >= LEAST_GRACE_S else 0)
+            await upload.commit()
+    return Reply(226, f"Stored {transfer.bytes} bytes")
+
+
+async def _receive(transfer: Transfer, stream: TlsStream, upload: StreamUpload, text: FromNetwork | None) -> None:
+    buffer = memoryview(bytearray(PIECE_BYTES))
+    stream.is_bulk = True
+    try:
+        while size := await stream.receive_into(buffer, time.monotonic() + limits.STALL_LIMIT_S):
+            transfer.bytes += size
+            await upload.write(buffer[:size] if text is None else memoryview(text.convert(buffer[:size])))
+    except TooSlow:
+        raise ConnectionLost(f"nothing has arrived for {limits.STALL_LIMIT_S:g} seconds") from None
+    except ConnectionLost:
+        ending = "ended without a TLS close_notify" if stream.is_tls else "was reset"
+        raise ConnectionLost(f"the data connection {ending}, so the file was not published") from None
+    if text is not None:
+        await upload.write(memoryview(text.finish()))
+
+
+COMMANDS: dict[str, Handler] = {"STOR": store, "APPE": append, "STOU": store_unique}
