@@ -92,6 +92,7 @@ class Node(Components):
                 nursery.start_soon(part)
             nursery.start_soon(self.file_restores.run)
             nursery.start_soon(self.backups.run)
+            nursery.start_soon(self.pulls.run)
             nursery.start_soon(self.transfers.run)
             nursery.start_soon(self.failures.run)
             nursery.start_soon(self.sign_ins.run)

@@ -116,6 +116,7 @@ from raftmft.node.members.roster import INTRODUCTION, Roster
 from raftmft.node.members.view import ClusterView
 from raftmft.node.offline.bootstrap import bootstrap_command
 from raftmft.node.panel.port import AdminPort
+from raftmft.node.pulls.service import PullService
 from raftmft.node.restore.source import RESTORE_COMMANDS, BackupSource
 from raftmft.node.restore.wiring import Restoring
 from raftmft.node.rules.attempt import Services as ActionServices
@@ -398,6 +399,7 @@ class Components:
             lambda: [m.id for m in self.view.members() if self.view.alive(m.id)], self.vault.content_keys))
         self.file_restores.open_backup = sources.open
         self.recreation = Recreation(self.state, self.epoch, self.vault, sources.open_tree)
+        self.pulls = PullService(self)
         self.admin_port = AdminPort(self, self.listeners)
 
     def _load(self) -> Load:

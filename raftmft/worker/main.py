@@ -33,6 +33,7 @@ from raftmft.errors import RaftmftError
 from raftmft.files.board import BoardReader
 from raftmft.files.node_link import NodeLink
 from raftmft.files.read.content import ChunkReader
+from raftmft.files.user_session import UserSession
 from raftmft.files.write.chunk_writer import ChunkWriter
 from raftmft.logs.lines import LineFormatter, fields, log_what_nobody_catches
 from raftmft.protocols.host import Client
@@ -174,6 +175,8 @@ class Worker:
         if not fds:  # the kernel drops the descriptor if the limit on open files is reached
             if isinstance(message, handover.NewConnection | handover.NewFtpConnection):
                 self._connections.ended_without_login(Client("", message.connection, 0))
+            elif isinstance(message, handover.NewPull):
+                self._connections.end_orphan(message.session)
             return
         if isinstance(message, handover.NewLogFile):
             os.dup2(fds[0], 2)
@@ -192,6 +195,9 @@ class Worker:
             return
         if isinstance(message, handover.NewFtpConnection):
             self._arrived_by_ftp(connection, message)
+            return
+        if isinstance(message, handover.NewPull):
+            self._arrived_from_job(connection, message)
             return
         client = Client(message.address, message.connection, message.limit_s)
         if self._is_full(connection, client, message.protocol):
@@ -216,6 +222,15 @@ class Worker:
         connection.setblocking(False)
         self._connections.spawn(self._ftp.serve(connection, client, self._ftp_config, self._https_certificate,
                                                 is_implicit=message.is_implicit))
+
+    def _arrived_from_job(self, stream: socket.socket, message: handover.NewPull) -> None:
+        from raftmft.protocols.pull.server import PullConnection
+
+        connections = self._connections
+        assert connections is not None
+        session = UserSession(message.session, message.user, message.uid, message.address, connections.memory.budget())
+        stream.setblocking(False)
+        connections.spawn(PullConnection(connections, session).serve(stream))
 
     def _is_full(self, connection: socket.socket, client: Client, protocol: str) -> bool:
         """Refuses the client and returns True if the remaining file descriptors are needed for the store."""

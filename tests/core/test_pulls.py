@@ -298,7 +298,8 @@ def test_a_job_needs_its_connection(w):
 @pytest.mark.parametrize(("field", "changes"), [
     ("source", {"source": "a/../b"}), ("target", {"target": "a\\b"}), ("source", {"source": "a\r\nDELE b"}),
     ("patterns", {"patterns": "a/*.csv"}), ("marker", {"marker": "{{name}}"}), ("marker", {"marker": "{{nam}}.ok"}),
-    ("move_to", {"after": "move"}), ("move_to", {"move_to": "done"}), ("move_to", {"after": "move", "move_to": "./out/"}),
+    ("move_to", {"after": "move"}), ("move_to", {"move_to": "done"}),
+    ("move_to", {"after": "move", "move_to": "./out/"}),
     ("move_to", {"after": "move", "move_to": "/home/u/out/done", "recursive": True}),
     ("move_to", {"after": "move", "source": "a/b", "move_to": "a", "recursive": True}),
     ("after", {"after": "burn"}), ("stable_for_s", {"stable_for_s": -1})])

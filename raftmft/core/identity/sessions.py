@@ -15,7 +15,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from raftmft.core.audit.kinds import CLIENT, PROTOCOL, PULL
+from raftmft.core.audit.kinds import CLIENT, PROTOCOL
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import ELEVENTH, TENTH, Handlers
 from raftmft.core.fs.failures import FailureRecords
@@ -43,7 +43,7 @@ from raftmft.core.identity.ftp_logins import transport_problem
 from raftmft.core.identity.session_protocols import remember_ending
 from raftmft.core.options import SESSIONS_KEY, Options
 from raftmft.core.outcome import Code
-from raftmft.core.protocols import HTTPS, NOT_ALLOWED, SESSION_PROTOCOLS, SFTP, level_of_protocols
+from raftmft.core.protocols import HTTPS, NOT_ALLOWED, PULL, SESSION_PROTOCOLS, SFTP, level_of_protocols
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 

@@ -92,7 +92,7 @@ class PullForget(Command):
 class PullLogin(Command):
     """Begins the session in which an attempt stores its files, and ends its previous one. `address` is the server's.
 
-    Value: {"session", "uid", "user"}.
+    Value: {"session", "uid"}.
     """
 
     run: int

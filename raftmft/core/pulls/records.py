@@ -124,7 +124,8 @@ class FileRecords:
         """Marks the files in all jobs that have taken them, since whatever appears under their keys is new to each."""
         for sharing in self._store.using(job.settings.connection):
             count = self._each(f"UPDATE pull_files SET state = '{REMOVED}', detail = '', retry_ms = 0, missing_ms = 0 "
-                               f"WHERE job = ? AND key = ? AND state = '{TAKEN}'", sharing, keys)
+                               f"WHERE job = ?1 AND key = ?2 AND state = '{TAKEN}' AND digest = (SELECT digest FROM "
+                               f"pull_files WHERE job = {job.id} AND key = ?2)", sharing, keys)
             if sharing.id == job.id:
                 self._store.rows("UPDATE pull_runs SET removed = removed + ? WHERE id = ?", count, run.id)
             if count and sharing.records > MAX_REMOVED_RECORDS:

@@ -181,7 +181,7 @@ class PullJobs:
         self._sessions.begin_pull(job.uid, job.settings.user, run.member, run.epoch, command.address,
                                   source=job.session_source,
                                   client=f"job {job.name}, connection {job.settings.connection}")
-        return {"session": self._state.index, "uid": job.uid, "user": job.settings.user}
+        return {"session": self._state.index, "uid": job.uid}
 
     def _assign(self, command: PullAssign) -> Value:
         job, run = self._store.current(command.run, command.attempt)

@@ -50,6 +50,10 @@ class PullStore:
         """Returns the jobs that use a connection, by name."""
         return self._jobs("json_extract(settings, '$.connection') = ? ORDER BY name", connection)
 
+    def schedule_times(self) -> list[tuple[int, ...]]:
+        """Returns the id of each job, followed by values of which one changes whenever its next run does."""
+        return self.rows("SELECT id, version, due_ms, retry_ms FROM pull_jobs")
+
     def user_problem(self, job: Job, now_ms: int) -> str:
         """Returns why the job cannot store files as its user, or "" if it can."""
         user = job.settings.user
@@ -120,10 +124,9 @@ class PullStore:
         """Returns the job's records of all versions of a remote path, newest first."""
         return self._files("job = ? AND path = ? ORDER BY +number DESC", job, path)
 
-    def presence(self, job: int, after: bytes, limit: int) -> list[tuple[bytes, int]]:
-        """Returns the key and `missing_ms` of the records that follow the key `after`, except for removed files."""
-        return self.rows(f"SELECT key, missing_ms FROM pull_files WHERE job = ? AND key > ? AND state != '{REMOVED}' "
-                         "ORDER BY key LIMIT ?", job, after, limit)
+    def unremoved(self, job: int, after: bytes, limit: int) -> list[FileRecord]:
+        """Returns the records that follow the key `after`, in that order, except for those of removed files."""
+        return self._files(f"job = ? AND key > ? AND state != '{REMOVED}' ORDER BY key LIMIT ?", job, after, limit)
 
     def is_marker_used(self, job: int, marker: bytes, path: bytes | None = None) -> bool:
         """Returns whether the job has stored any file, or a version of `path`, with the marker that has this key."""

@@ -23,6 +23,7 @@ from raftmft.core.fs.namespace import Namespace
 from raftmft.core.identity.access.fields import FOLDER, USER
 from raftmft.core.identity.access.permissions import session_of
 from raftmft.core.names import bytes_of
+from raftmft.core.protocols import PULL
 from raftmft.core.rules.commands import Happened
 from raftmft.core.rules.events import Events
 from raftmft.core.rules.registry import Facts, Rule, RuleRegistry
@@ -110,7 +111,7 @@ class Triggers:
             detail = record["outcome"].removeprefix("ok: ")
         protocol = protocol_of_refusal(record) if is_refusal else record.get("protocol")  # `rule test` provides it
         facts |= self._registry.protocol_facts(record["session"], protocol)
-        if kind == "login" and facts.get("protocol") == kinds.PULL:  # a job's session is not a login of its user
+        if kind == "login" and facts.get("protocol") == PULL:  # a job's session is not a login of its user
             return "", {}
         return trigger, {**facts, "before": before, "digest": record["digest"] or "", "member": record["member"] or "",
                          "detail": detail}

@@ -9,7 +9,7 @@ from zoneinfo import ZoneInfo
 
 from raftmft.core.identity.access.hours import parse_hours
 from raftmft.core.machine.state_machine import Machine
-from raftmft.core.protocols import NOT_ALLOWED
+from raftmft.core.protocols import NOT_ALLOWED, PULL
 from raftmft.logs.lines import fields
 from raftmft.node.host.clock import now_ms
 from raftmft.node.workers.workers import Workers
@@ -23,10 +23,10 @@ LOOK_EVERY_S = 1.0
 def denial_reason(machine: Machine, user: str, address: str, protocol: str | None = None) -> str:
     """Returns why the user may not have a session now, by this host's clock, or "" if a session is allowed.
 
-    The protocol is checked only if one is given.
+    The protocol is checked only if one is given. Restrictions on logins do not apply to the session of a pull job.
     """
     profile, now = machine.profiles.get(user), now_ms()
-    if profile is None:
+    if profile is None or protocol == PULL:
         return ""
     if protocol is not None and not machine.profiles.allows_protocol(user, protocol):
         return NOT_ALLOWED

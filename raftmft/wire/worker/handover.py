@@ -35,6 +35,16 @@ class NewFtpConnection(Notification):
     is_proxied: bool
 
 
+@message("handover.pull")
+class NewPull(Notification):
+    """The descriptor is the stream from the fetch process of a job (wire/pull.py), whose session is committed."""
+
+    session: int
+    uid: int
+    user: str
+    address: str
+
+
 @message("handover.log")
 class NewLogFile(Notification):
     """The descriptor is the reopened log file, which becomes the worker's standard error."""
@@ -50,8 +60,8 @@ class ReportPipe(Notification):
     """The descriptor is the non-blocking write end of the worker's report pipe (reports.py)."""
 
 
-Handover = NewConnection | NewFtpConnection | NewLogFile | PlacesFile | ReportPipe
-_KINDS = {kind.NAME: kind for kind in (NewConnection, NewFtpConnection, NewLogFile, PlacesFile, ReportPipe)}
+Handover = NewConnection | NewFtpConnection | NewPull | NewLogFile | PlacesFile | ReportPipe
+_KINDS = {kind.NAME: kind for kind in (NewConnection, NewFtpConnection, NewPull, NewLogFile, PlacesFile, ReportPipe)}
 
 
 def encode(handover: Handover) -> bytes:

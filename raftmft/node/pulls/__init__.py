@@ -1,0 +1,1 @@
+"""The scheduling and the runs of pull jobs. See DESIGN.md."""

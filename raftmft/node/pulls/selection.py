@@ -1,0 +1,68 @@
+"""Decides by their paths which remote files concern a job, and which are their markers."""
+
+from __future__ import annotations
+
+import re
+
+from raftmft.core.identity.access.patterns import name_fits
+from raftmft.core.pulls.files import name_problem
+from raftmft.core.pulls.jobs import MOVE, NAME_PLACEHOLDER, STEM_PLACEHOLDER, JobSettings, below, joined
+from raftmft.text.temporary_names import TemporaryNames
+
+_NAME, _STEM = NAME_PLACEHOLDER.encode(), STEM_PLACEHOLDER.encode()
+
+
+class Selection:
+    """The paths of one job. Markers and the directory for moved files match without regard to the case of A to Z."""
+
+    def __init__(self, settings: JobSettings, temporary_names: TemporaryNames) -> None:
+        self._settings, self._temporary_names = settings, temporary_names
+        self._marker = settings.marker.encode().lower()
+        literal_parts = self._marker.replace(_STEM, _NAME).split(_NAME)
+        self._any_marker = re.compile(b".+".join(map(re.escape, literal_parts)), re.DOTALL)
+
+    def reason_to_ignore(self, name: bytes) -> str:
+        """Returns why the job does not take files with this name, or "" if it does."""
+        if self.is_marker(name):
+            return "it is a marker"
+        if not name_fits(self._settings.patterns, name):
+            return "its name does not match the patterns"
+        if self._temporary_names.is_temporary(name):
+            return "its name is temporary (option upload.temporary_names)"
+        return ""
+
+    def selects(self, path: bytes) -> bool:
+        """Returns whether the job would take the file at any remote path, once it is ready."""
+        names = below(self._settings.source_path, path)
+        if names is None or (len(names) > 1 and not self._settings.recursive) or any(map(name_problem, names)):
+            return False
+        return not self.reason_to_ignore(names[-1]) and not (len(names) > 1 and self.is_archive(path))
+
+    def is_archive(self, path: bytes) -> bool:
+        """Returns whether a path is, or is below, the directory to which the job moves files."""
+        archive = self._settings.move_path.lower()
+        return self._settings.after == MOVE and (path.lower() == archive or below(archive, path.lower()) is not None)
+
+    def is_marker(self, name: bytes) -> bool:
+        """Returns whether a name has the form of the job's markers."""
+        return bool(self._marker) and self._any_marker.fullmatch(name.lower()) is not None
+
+    def marker_of(self, path: bytes) -> bytes:
+        """Returns the path of a file's marker in lower case. The job must have markers."""
+        directory, slash, name = path.lower().rpartition(b"/")
+        if _NAME in self._marker:
+            return directory + slash + self._marker.replace(_NAME, name)
+        return directory + slash + self._marker.replace(_STEM, name.rpartition(b".")[0] or name)
+
+    def local_path(self, path: bytes) -> tuple[bytes, ...]:
+        """Returns where a listed file is stored in the user's view, unless that name is in use."""
+        return (*self._settings.target_path, *self._names_of(path))
+
+    def moved_path(self, path: bytes) -> bytes | None:
+        """Returns the remote path to which a listed file is moved, or None if the job does not move files."""
+        return joined(self._settings.move_path, *self._names_of(path)) if self._settings.after == MOVE else None
+
+    def _names_of(self, path: bytes) -> tuple[bytes, ...]:
+        names = below(self._settings.source_path, path)
+        assert names is not None, "a listing has only paths below the job's directory"
+        return names

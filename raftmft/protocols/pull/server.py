@@ -1,0 +1,160 @@
+"""Stores the files of a pull job as resumable uploads of the job's user.
+
+The node has already committed the session. The state machine decides where each file goes, and records it as taken in
+the entry that publishes it (core/pulls/uploads.py).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import time
+from contextlib import suppress
+
+from raftmft.core.fs.commands import ResumableSpec
+from raftmft.errors import RaftmftError
+from raftmft.files.errors import FILE_ERRORS
+from raftmft.files.failures import message_of, reason_of
+from raftmft.files.paths import Path, parse_path, path_bytes
+from raftmft.files.resumable import Resumables, Writer, is_content_missing, is_temporary
+from raftmft.files.user_session import UserSession
+from raftmft.protocols.host import Client, Host
+from raftmft.wire import pull
+from raftmft.wire.pull import Kind, Offer, Result
+
+_DISCONNECTED = (EOFError, OSError)
+
+
+class PullConnection:
+    """The stream from one fetch process. Implements `ClientConnection` of protocols/host.py."""
+
+    _reader: asyncio.StreamReader
+    _sender: asyncio.StreamWriter
+
+    def __init__(self, host: Host, session: UserSession) -> None:
+        self._host, self._files = host, host.file_session(session)
+        self.session: UserSession | None = session
+        self.client = Client(session.address, 0, 0)
+        self._resumables = Resumables(self._files)
+        self._is_receiving = False
+        """Whether the frame that ends the current file has not arrived yet."""
+
+    async def serve(self, stream: socket.socket) -> None:
+        """Stores files until the stream ends, and then ends the session. It owns the socket."""
+        self._reader, self._sender = await asyncio.open_unix_connection(sock=stream, limit=pull.MAX_DATA_BYTES)
+        self._host.connected(self)
+        self._host.logged_in(self)
+        try:
+            with suppress(*_DISCONNECTED):
+                while True:
+                    kind, body = await self._receive()
+                    assert kind == Kind.OFFER, "a file begins with its offer"
+                    self._sender.write(pull.encode(Kind.RESULT, await self._result_of(Offer(*pull.decode(body)))))
+                    while self._is_receiving:
+                        await self._receive()
+        finally:
+            self.disconnect("")
+            self._host.disconnected(self, [self._host.spawn(self._files.close())])
+
+    def is_busy(self) -> bool:
+        """A drain need not wait, because another member continues the run."""
+        return False
+
+    def disconnect(self, reason: str) -> None:
+        """Ends the stream. The current file keeps its checkpoint."""
+        self._sender.transport.abort()
+        self._files.connection_lost()
+
+    async def _receive(self) -> tuple[Kind, bytes]:
+        kind, length = pull.head_of(await self._reader.readexactly(pull.HEAD.size))
+        self._is_receiving = kind == Kind.DATA
+        return kind, await self._reader.readexactly(length)
+
+    def _ready(self, offset: int) -> None:
+        self._is_receiving = True
+        self._sender.write(pull.encode(Kind.READY, offset))
+
+    async def _result_of(self, offer: Offer) -> Result:
+        began_s = time.monotonic()
+        try:
+            spec = ResumableSpec(offer.key, parse_path(offer.path).names, offer.size, offer.overwrite, None,
+                                 offer.metadata)
+            await self._make_directory(spec.path[:-1])
+            await (self._store_small if self._resumables.may_put(offer.size) else self._store_large)(spec, began_s)
+        except FILE_ERRORS as error:
+            return Result(reason_of(error), message_of(error))
+        return Result()
+
+    async def _make_directory(self, path: Path) -> None:
+        """Creates a directory and those above it, unless they exist."""
+        if path and await self._is_missing(path):
+            await self._make_directory(path[:-1])
+            try:
+                await self._files.mkdir(path_bytes(path))
+            except FILE_ERRORS as error:
+                if reason_of(error) != "exists":
+                    raise
+
+    async def _is_missing(self, path: Path) -> bool:
+        try:
+            await self._files.stat(path_bytes(path), follow=False)
+        except FILE_ERRORS as error:
+            return reason_of(error) == "not found"  # the upload reports any other error
+        return False
+
+    async def _store_small(self, spec: ResumableSpec, began_s: float) -> None:
+        """Publishes a file in one entry, if nothing prevents that."""
+        self._ready(0)
+        content = bytearray()
+        while (frame := await self._receive())[0] == Kind.DATA:
+            content += frame[1]
+        if frame[0] != Kind.PUBLISH or await self._resumables.put(spec, content, began_s) is not None:
+            return
+        writer = await self._create(spec, began_s)
+        await self._write(writer, memoryview(content)[writer.offset:])
+        await self._publish(writer, spec)
+
+    async def _store_large(self, spec: ResumableSpec, began_s: float) -> None:
+        writer = await self._create(spec, began_s)
+        self._ready(writer.offset)
+        try:
+            await writer.expect((spec.length or 0) - writer.offset)
+            while (frame := await self._receive())[0] == Kind.DATA:
+                await self._write(writer, memoryview(frame[1]))
+        except _DISCONNECTED:
+            await self._suspend(writer)
+            raise
+        if frame[0] == Kind.PUBLISH:
+            await self._publish(writer, spec)
+        elif frame[0] == Kind.SUSPEND:
+            await self._suspend(writer)
+        else:
+            await writer.discard(RaftmftError("the remote file was changed, or cannot be read or resumed"))
+
+    async def _create(self, spec: ResumableSpec, began_s: float) -> Writer:
+        writer = await self._resumables.create(spec, began_s, has_content=True)
+        assert isinstance(writer, Writer), "the state keeps no completed uploads of a job"
+        return writer
+
+    async def _write(self, writer: Writer, data: memoryview) -> None:
+        """Appends content, and ends the writer if that fails."""
+        try:
+            await writer.write(data)
+        except FILE_ERRORS as error:
+            await (writer.end() if is_temporary(error) and not is_content_missing(error) else writer.discard(error))
+            raise
+
+    async def _publish(self, writer: Writer, spec: ResumableSpec) -> None:
+        assert writer.offset == spec.length, "the fetch process counts the bytes"
+        try:
+            await writer.finish()
+        except RaftmftError as error:
+            if is_content_missing(error):  # resuming it again would fail in the same way
+                await self._resumables.cancel(spec.key)
+            raise
+
+    async def _suspend(self, writer: Writer) -> None:
+        """Keeps what has arrived. Even with all its bytes, a file is not published before it is known to be unchanged.
+        """
+        with suppress(RaftmftError):
+            await (writer.end() if writer.offset == writer.length else writer.finish())

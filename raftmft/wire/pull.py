@@ -1,0 +1,80 @@
+"""The frames that the fetch process of a pull job exchanges with a worker and with its node.
+
+All three run the same version on one host. A frame is a kind, a 32-bit length and a body, which is file content for
+DATA and otherwise msgpack. One file passes to the worker as follows:
+
+    process to worker    OFFER                        an Offer
+    worker to process    READY                        the offset from which it needs the content
+    process to worker    DATA, ...
+    process to worker    PUBLISH, SUSPEND or DISCARD  the content is complete and unchanged, is cut off, or is wrong
+    worker to process    RESULT                       a Result
+
+The worker sends exactly one RESULT for each offer. If it fails, it sends that early, in place of READY or while content
+still arrives. In the second case, it ignores the content up to the frame that ends it.
+"""
+
+from __future__ import annotations
+
+import struct
+from enum import IntEnum
+from typing import Any, NamedTuple
+
+import msgpack
+
+HEAD = struct.Struct(">BI")
+MAX_DATA_BYTES = 256 << 10
+MAX_BODY_BYTES = 16 << 20
+
+
+class Kind(IntEnum):
+    """The kinds of frames. Those from CALL on are between a node and the process (node/pulls/fetcher.py)."""
+
+    OFFER = 1
+    READY = 2
+    DATA = 3
+    PUBLISH = 4
+    SUSPEND = 5
+    DISCARD = 6
+    RESULT = 7
+    CALL = 8
+    PROGRESS = 9
+    STORING = 10
+    ENTRIES = 11
+    RETURN = 12
+    ERROR = 13
+
+
+class Offer(NamedTuple):
+    """The resumable upload of a remote file. `path` is in the user's view; the state machine may number its name."""
+
+    key: bytes
+    path: bytes
+    size: int
+    overwrite: bool
+    metadata: str
+
+
+class Result(NamedTuple):
+    """How an offer has ended. `reason` is "" for success, and otherwise one of REASONS in core/audit/kinds.py."""
+
+    reason: str = ""
+    text: str = ""
+
+
+def encode(kind: Kind, value: Any = None) -> bytes:
+    """Returns a frame other than DATA."""
+    body = msgpack.packb(value, unicode_errors="replace")
+    return HEAD.pack(kind, len(body)) + bytes(body)
+
+
+def decode(body: bytes | bytearray) -> Any:
+    """Returns the value in the body of a frame other than DATA. Raises ValueError."""
+    return msgpack.unpackb(body)
+
+
+def head_of(head: bytes | bytearray) -> tuple[Kind, int]:
+    """Returns the kind and the length of the body. Raises ValueError."""
+    kind, length = HEAD.unpack(head)
+    if length > MAX_BODY_BYTES:
+        raise ValueError(f"a frame has {length} bytes")
+    return Kind(kind), length
