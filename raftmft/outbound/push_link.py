@@ -35,7 +35,10 @@ READ_BACK_SHARE = 1 / 6
 """The share of the action's timeout after which the saved progress replaces reading back."""
 FIRST_CHECKPOINT_BYTES = 1 << 20
 CHECKPOINT_EVERY_S = 60
+RENAME_PAUSES_S = (0.3, 1.5)
+"""A rename that fails without a specific status is repeated after these pauses: a virus scanner may lock the file."""
 MAX_PATH_CHARACTERS = 60
+EMPTY_DIGEST = blake3().hexdigest()
 
 
 class PushError(Exception):
@@ -81,6 +84,8 @@ class Progress:
     The server acknowledged the first `offset` bytes, whose BLAKE3 hash is `digest`. `temporary` is the name that they
     were written to. That file has at most `max_size` bytes; a checkpoint has no such limit, because writing continues
     after it. `replaced` identifies the file that was at the target before, if there was one.
+
+    By FTPS, the bytes were only sent. In S3, `temporary` is the id of the multipart upload.
     """
 
     stage: str = Stage.NEW
@@ -89,6 +94,12 @@ class Progress:
     digest: str = ""
     max_size: int | None = None
     replaced: str = ""
+
+
+def report_failure(error: Exception) -> int:
+    """Prints the error for the node, and returns the exit status."""
+    print(clipped(getattr(error, "strerror", "") or str(error) or type(error).__name__), file=sys.stderr)
+    return FINAL_STATUS if isinstance(error, PushError) and error.final else 1
 
 
 def shown(path: bytes) -> str:
@@ -144,6 +155,11 @@ class Journal:
             self.progress = Progress(**fields) if scope == task.scope else Progress()
         except (ValueError, TypeError):  # nothing was saved, or another kind of action saved it
             self.progress = Progress()
+
+    async def has_delivered(self, source: Source) -> bool:
+        """Whether an earlier attempt has delivered this content."""
+        progress = self.progress
+        return progress.stage == Stage.DELIVERED and await source.begins_with(progress) and await source.at_end()
 
     def note(self, progress: Progress) -> None:
         """Has the node save the progress if this attempt fails."""

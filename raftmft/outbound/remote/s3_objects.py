@@ -11,7 +11,6 @@ import hashlib
 import socket
 from collections.abc import Callable, Generator, Mapping, Sequence
 from contextlib import suppress
-from functools import partial
 from xml.sax.saxutils import escape
 
 from raftmft.outbound.network import PIECE_BYTES, Buffer, PermanentError, Retrier, TransientError
@@ -31,7 +30,7 @@ USUAL_LIMITS = Limits(8 << 20)
 SLOW_LIMITS = Limits(1 << 20, stall_s=900.0)
 """For copies and completions, during which the service sends at most a few spaces."""
 IF_ABSENT = {"If-None-Match": "*"}
-_CONDITIONS = ("If-Match", "If-None-Match")
+_CONDITIONS = {"If-Match", "If-None-Match"}
 _REFUSALS_OF_OBJECTS = ("AccessDenied", "InvalidObjectState", "InvalidRequest", "InvalidArgument", "KeyTooLongError",
                         "XMinioInvalidObjectName", "XMinioInvalidResourceName", "MethodNotAllowed")
 _ADVICE = responses.Advice(settings="connection", bucket_is_full="ask its owner to raise the quota",
@@ -48,6 +47,8 @@ class Objects:
     def __init__(self, endpoint: Endpoint, on_passed: OnPassed) -> None:
         self.step = Step.TRANSFER
         """The step that an error is reported for."""
+        self.may_omit_conditions = True
+        """Set it to False if the condition of a request could not be checked beforehand."""
         self._endpoint = endpoint
         self._on_passed = on_passed
         self._trust = dialing.Trust(endpoint) if endpoint.uses_tls else None
@@ -108,7 +109,8 @@ class Objects:
         try:
             action = f"{method} {_shown(key)}" if key else "list it"
             response = self._retrier.run(action, attempt)
-            if response.status == 501 and [all_headers.pop(name) for name in _CONDITIONS if name in all_headers]:
+            if response.status == 501 and self.may_omit_conditions and all_headers.keys() & _CONDITIONS:
+                all_headers = {name: value for name, value in all_headers.items() if name not in _CONDITIONS}
                 response = self._retrier.run(action, attempt)
         except ResponseTooLarge:
             raise RemoteError(self.step, "the answer is larger than was requested; check that this is an S3 service "
@@ -121,8 +123,6 @@ class Objects:
         if key and code == "NoSuchKey":
             return checks.not_found(_path_of(key))
         text = str(self._service.error_of(response, method))
-        if method == "HEAD" and response.status == 403:  # the answer has no body
-            return FileError(f"{_shown(key)}: access is denied; allow s3:GetObject and s3:ListBucket for this key")
         if code in _REFUSALS_OF_OBJECTS:
             return FileError(f"{_shown(key)}: {text}" if key else text)
         return RemoteError(Step.DIRECTORY if code == "NoSuchBucket" else self.step, text)
@@ -195,9 +195,8 @@ class Objects:
         parts = "".join(f'<Part><PartNumber>{number}</PartNumber><ETag>"{escape(etag)}"</ETag></Part>'
                         for number, etag in enumerate(etags, 1))
         body = f"<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>".encode()
-        send = partial(self.request, "POST", key, query={"uploadId": upload}, limits=SLOW_LIMITS)
-        return send(headers={"Content-Type": "application/xml", **headers}, body=body,
-                    before_last_piece=before_last_piece)
+        return self.request("POST", key, query={"uploadId": upload}, body=body, limits=SLOW_LIMITS,
+                            headers={"Content-Type": "application/xml", **headers}, before_last_piece=before_last_piece)
 
     def abort_upload(self, key: str, upload: str) -> None:
         """Discards the parts of an upload if the service allows it."""

@@ -24,7 +24,7 @@ _TRANSIENT_CODES = {"RequestTimeout", "SlowDown", "OperationAborted", "Incomplet
                     "XAmzContentSHA256Mismatch", "InternalError", "ServiceUnavailable", "ConditionalRequestConflict"}
 _FULL = re.compile(r"quota|storage.?full|insufficient.?(storage|capacity)|cap.?exceeded", re.IGNORECASE)
 _PERMISSIONS = {"PUT": "s3:PutObject", "GET": "s3:GetObject and s3:ListBucket", "DELETE": "s3:DeleteObject",
-                "POST": "s3:PutObject", "HEAD": "s3:GetObject"}
+                "POST": "s3:PutObject"}
 _NUMBER = re.compile(r"[0-9]{1,18}")
 _ETAG = re.compile(r"[!#-~]{0,200}")
 _CONTENT_RANGE = re.compile(r"bytes ([0-9]{1,18})-[0-9]+/([0-9]{1,18}|\*)")

@@ -22,8 +22,6 @@ from raftmft.outbound.sftp.link import Order
 from raftmft.outbound.sftp.transfer import DISCONNECTED, NOT_FOUND, Comparison, Entry, Transfer, look_up, refusal_of
 from raftmft.text.display import clipped
 
-RENAME_PAUSES_S = (0.3, 1.5)
-"""A rename that fails without a specific status is repeated after these pauses: a virus scanner may lock the file."""
 MIN_KEPT_BYTES = 256 << 10
 """After the server has refused a write, a smaller temporary file is removed instead of kept for resuming."""
 MAX_REASON_CHARACTERS = 50
@@ -190,7 +188,7 @@ class Delivery:
             await self._journal.save(replace(progress, stage=Stage.WRITING, offset=0, digest=""))
 
     async def _rename(self, temporary: bytes) -> None:
-        pauses = list(RENAME_PAUSES_S)
+        pauses = list(push_link.RENAME_PAUSES_S)
         while error := await self._try_rename(temporary):
             leftover = await look_up(self._sftp, temporary, strict=True)
             target = await look_up(self._sftp, self._target, strict=True)

@@ -35,7 +35,7 @@ class OptionNames:
     allow_sha1: str
 
 
-_PUSH_NAMES = OptionNames("key=, passphrase= and host_key=", "host_key", "set ssh_rsa=yes")
+PUSH_NAMES = OptionNames("key=, passphrase= and host_key=", "host_key", "set ssh_rsa=yes")
 
 
 class UnknownHostKey(PushError):
@@ -103,7 +103,7 @@ def _key_pairs(key: asyncssh.SSHKey | None, ssh_rsa: bool) -> Sequence[asyncssh.
     return pairs
 
 
-async def log_in(login: Login, names: OptionNames = _PUSH_NAMES, *, dial: Callable[[Login], socket.socket] = _dial,
+async def log_in(login: Login, names: OptionNames = PUSH_NAMES, *, dial: Callable[[Login], socket.socket] = _dial,
                  on_verified: OnVerified | None = None, **options: Any) -> asyncssh.SSHClientConnection:
     """Connects to a server that has a pinned host key. Raises PushError, asyncssh.Error or OSError.
 

@@ -1,0 +1,192 @@
+"""Delivers a pushed file to an S3 bucket, once, and without replacing the partner's own objects.
+
+An object appears only when it is complete. Content of up to one part is sent with a single request, and anything larger
+as a multipart upload, whose id is saved before the first part. A later attempt keeps the parts that the saved progress
+covers or whose MD5 is right. The upload is aborted when the service refuses it or the content has changed.
+
+The stage CLOSING is committed before the last bytes of the request that creates the object. If the object is missing
+after that stage, and no unfinished upload shows that it never existed, the partner may have collected it. Only an
+administrator can then have it sent again.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import itertools
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+
+from raftmft.outbound import push_link
+from raftmft.outbound.push.comparing import is_prefix
+from raftmft.outbound.push_link import Journal, Progress, PushError, Source, Stage, Task, shown
+from raftmft.outbound.remote.base import FileError, RemoteError
+from raftmft.outbound.remote.s3_objects import IF_ABSENT, MAX_PARTS, NoAnswer, Objects, is_condition_false
+from raftmft.outbound.s3 import responses
+from raftmft.outbound.s3.http_client import Response
+from raftmft.outbound.s3.responses import Part
+
+MIN_PART_BYTES = 8 << 20
+MAX_PART_BYTES = 512 << 20
+"""One part is in memory at a time. Parts are larger than the minimum only for more than 78 GiB of content."""
+SCOPE_HEADER = "x-amz-meta-raftmft-push"
+"""Marks an object with the push that created it."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Existing:
+    """An object at the target."""
+
+    size: int
+    etag: str
+    scope: str
+
+
+class S3Delivery:
+    """One attempt at a task. It raises PushError or RemoteError."""
+
+    def __init__(self, objects: Objects, task: Task, size: int, source: Source, journal: Journal) -> None:
+        self._objects = objects
+        self._task = task
+        self._source = source
+        self._journal = journal
+        self._target = bytes.fromhex(task.target)
+        self._key = objects.key_of(self._target)
+        self._part_bytes = min(max(MIN_PART_BYTES, -(-size // MAX_PARTS)), MAX_PART_BYTES)
+        self._metadata = {"Content-Type": "application/octet-stream", SCOPE_HEADER: task.scope}
+        self._condition = {} if task.overwrite else IF_ABSENT
+
+    async def deliver(self) -> None:
+        """Delivers the file, or finishes what an earlier attempt began."""
+        if self._key != self._key.encode(errors="replace").decode():
+            raise PushError(f"{shown(self._target)} is not valid UTF-8, which S3 requires; change to=", final=True)
+        progress = self._journal.progress
+        is_same_content = await self._source.begins_with(progress)
+        was_closed = is_same_content and progress.stage == Stage.CLOSING and await self._source.at_end()
+        if not is_same_content:
+            self._abort()
+        parts = self._uploaded_parts()
+        is_unfinished = parts is not None
+        if was_closed and not is_unfinished:
+            existing = self._existing()
+            if existing and (existing.scope, existing.size) == (self._task.scope, progress.offset):
+                return
+            if existing and await self._is_equal(existing):
+                return
+            raise push_link.unconfirmed(self._target)
+        if not self._task.overwrite and (existing := self._existing()):
+            return await self._accept_if_equal(existing)
+        await self._source.seek(0)
+        first_part = await self._source.read(self._part_bytes)
+        if await self._source.at_end() and not is_unfinished:
+            return await self._put(first_part)
+        if not is_unfinished:
+            self._abort()
+            upload = self._objects.begin_upload(self._key, self._metadata)
+            await self._journal.save(Progress(Stage.WRITING, upload, digest=push_link.EMPTY_DIGEST))
+        etags = await self._send_parts(first_part, {part.number: part for part in parts or ()})
+        await self._complete(etags)
+
+    def _uploaded_parts(self) -> list[Part] | None:
+        """Returns None if there is no upload that can be continued."""
+        if not (upload := self._journal.progress.temporary):
+            return None
+        try:
+            return self._objects.parts(self._key, upload)
+        except FileError:  # the key may only write
+            return None
+
+    def _existing(self) -> _Existing | None:
+        """Returns None also if the key may not read. If-None-Match then protects the partner's object."""
+        response = self._objects.request("HEAD", self._key)
+        size = response.headers.get("Content-Length", "")
+        if response.status != 200 or not (size.isascii() and size.isdigit()):
+            self._objects.may_omit_conditions = response.status == 404 or self._task.overwrite
+            return None
+        return _Existing(int(size[:18]), responses.etag_of(response.headers.get("ETag", "")),
+                         response.headers.get(SCOPE_HEADER, ""))
+
+    async def _is_equal(self, existing: _Existing) -> bool:
+        pieces = self._objects.content(self._key, existing.etag, existing.size)
+        return await is_prefix(pieces, self._source) and await self._source.at_end()
+
+    async def _accept_if_equal(self, existing: _Existing | None) -> None:
+        self._abort()
+        if existing is None or not await self._is_equal(existing):
+            raise push_link.conflict(self._target, is_unreadable=existing is None)
+
+    async def _put(self, content: bytes) -> None:
+        self._abort()
+        try:
+            response = self._objects.request("PUT", self._key, headers=self._metadata | self._condition, body=content,
+                                             before_last_piece=self._save_closing)
+        except RemoteError as error:
+            if not isinstance(error, NoAnswer):
+                self._journal.note(Progress())
+            raise
+        if response.status == 200 and "ETag" not in response.headers:
+            self._journal.note(Progress())
+            raise PushError(responses.NOT_S3)
+        await self._check_created(response)
+
+    async def _send_parts(self, first_part: bytes, uploaded: Mapping[int, Part]) -> list[str]:
+        """Returns the ETags of all parts."""
+        source, earlier = self._source, self._journal.progress
+        etags = []
+        content, first_part = first_part, b""
+        is_aligned = True
+        for number in itertools.count(1):
+            if number > MAX_PARTS:
+                self._abort()
+                raise PushError(f"the file needs more than {MAX_PARTS} parts, which S3 does not allow; split it",
+                                final=True)
+            part = uploaded.get(number, Part(number, -1, ""))
+            is_aligned = is_aligned and part.size == len(content)
+            is_covered = is_aligned and source.position <= earlier.offset
+            if is_covered or (uploaded and part.etag == hashlib.md5(content, usedforsecurity=False).hexdigest()):
+                etags.append(part.etag)
+            else:
+                etags.append(self._send_part(earlier.temporary, number, content))
+                progress = replace(earlier, stage=Stage.WRITING, offset=source.position, digest=source.digest)
+                self._journal.checkpoint_if_due(progress, source.position)
+                self._journal.note(progress)
+            if not (content := await source.read(self._part_bytes)):
+                break
+        return etags
+
+    def _send_part(self, upload: str, number: int, content: bytes) -> str:
+        response = self._objects.request("PUT", self._key, query={"partNumber": str(number), "uploadId": upload},
+                                         body=content)
+        if response.status != 200:
+            self._abort()
+            raise self._objects.error_of(response, "PUT", self._key)
+        return responses.etag_of(response.headers.get("ETag", ""))
+
+    async def _complete(self, etags: list[str]) -> None:
+        response = self._objects.complete_upload(self._key, self._journal.progress.temporary, etags, self._condition,
+                                                 self._save_closing)
+        if responses.code_of(response) == "NoSuchUpload":  # a request that reported an error may have completed it
+            raise PushError("the service no longer has the upload; the next attempt checks whether it is complete")
+        await self._check_created(response)
+
+    def _save_closing(self) -> None:
+        self._journal.save_blocking(replace(self._journal.progress, stage=Stage.CLOSING, offset=self._source.position,
+                                            digest=self._source.digest))
+
+    async def _check_created(self, response: Response) -> None:
+        if is_condition_false(response):
+            await self._accept_if_equal(self._existing())
+        elif response.status != 200:
+            self._abort()
+            if response.status == 501 and self._condition:
+                raise PushError(f"the service can neither show nor protect an existing {shown(self._target)}; allow "
+                                "s3:GetObject and s3:ListBucket for this key, or set overwrite=yes")
+            raise self._objects.error_of(response, "PUT", self._key)
+
+    def _abort(self) -> None:
+        """Forgets the progress, and aborts its upload. A missing upload after CLOSING would mean a completed one."""
+        progress = self._journal.progress
+        if progress.stage == Stage.CLOSING:
+            self._journal.save_blocking(replace(progress, stage=Stage.WRITING))
+        if progress.temporary:
+            self._objects.abort_upload(self._key, progress.temporary)
+        self._journal.note(Progress())
