@@ -146,7 +146,7 @@ class _Handler(BaseHTTPRequestHandler):
         if fault == STALL:
             healed.wait()
         answer = fault if isinstance(fault, Answer) else self._forward(request, body)
-        headers = {**answer.headers, "Content-Length": str(len(answer.body))}
+        headers = {"Content-Length": str(len(answer.body)), **answer.headers}
         lines = [f"HTTP/1.1 {answer.status} Status", *(f"{name}: {value}" for name, value in headers.items()), "", ""]
         data = "\r\n".join(lines).encode() + answer.body
         if fault in (CUT, LOSE_RESPONSE):
@@ -156,7 +156,7 @@ class _Handler(BaseHTTPRequestHandler):
             data = data[self.wfile.write(data[:1]):]
         self.wfile.write(data)
 
-    do_PUT = do_DELETE = do_GET
+    do_PUT = do_POST = do_HEAD = do_DELETE = do_GET
 
     def _hang_up(self) -> None:
         self.close_connection = True
@@ -164,12 +164,12 @@ class _Handler(BaseHTTPRequestHandler):
 
     def _forward(self, request: Request, body: bytes) -> Answer:
         proxy, path, headers = self.server.proxy, request.path, request.headers
-        if proxy.page_size and "list-type=2" in path:
+        if proxy.page_size and "list-type=2" in path and "max-keys" not in path:
             path += f"&max-keys={proxy.page_size}"
             headers = signed("GET", headers["Host"], path)
         with closing(http.client.HTTPConnection(HOST, proxy.minio.port)) as connection:
             connection.request(request.method, path, body or None, dict(headers))
             response = connection.getresponse()
             kept = {name: value for name, value in response.getheaders()
-                    if name.lower() not in ("content-length", "transfer-encoding", "connection")}
+                    if name.lower() not in ("transfer-encoding", "connection")}
             return Answer(response.status, response.read(), kept)

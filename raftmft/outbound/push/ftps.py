@@ -100,8 +100,10 @@ class FtpsDelivery:
             # This member's own name: a member that was wrongly declared dead may still be writing to the other.
             await self._prepare()
             if leftover.entry:
+                await self._forget_sent_bytes()
                 self._remove(self._beside(name))
             name = self._task.temporary
+            await self._journal.save(Progress(Stage.WRITING, name))  # so that any member can clean up
             await self._write(self._beside(name), 0, Progress(temporary=name))
         await self._journal.save(Progress(Stage.CLOSING, name, self._source.position, self._source.digest,
                                           replaced=target.version))
@@ -118,9 +120,9 @@ class FtpsDelivery:
         replaced = target.version
         if target.entry and (was_opened or not self._task.overwrite):
             found = await self._compare(self._target, target.entry, is_ours=was_opened)
-            if found.complete and (found.is_readable or self._was_closed):
-                return
             was_created = progress.stage == Stage.CREATING and found.is_readable
+            if found.complete and not was_opened and not was_created:
+                return
             if (was_opened or was_created) and not found.different:
                 replaced = ""
                 if await self._resume(self._target, found, Progress()):
@@ -132,6 +134,8 @@ class FtpsDelivery:
         await self._prepare()
         if not target.entry:
             await self._journal.save(Progress(Stage.CREATING))
+        else:
+            await self._forget_sent_bytes()
         await self._write(self._target, 0, Progress(replaced=replaced))
 
     async def _compare(self, path: bytes, entry: Entry, *, is_ours: bool) -> _Comparison:
@@ -158,8 +162,8 @@ class FtpsDelivery:
 
     async def _resume(self, path: bytes, found: _Comparison, progress: Progress) -> bool:
         """Completes a leftover. Returns False if it must be written from its start."""
-        # An unreadable file is completed again: a server may report the size of an upload that it has not published.
-        if found.complete and (found.is_readable or self._was_closed):
+        # A file with all bytes may still lack the end of its transfer, at which a server publishes or processes it.
+        if found.complete and (self._was_closed or (found.is_readable and path != self._target)):
             return True
         if found.good_bytes:
             with suppress(CannotResume):
@@ -172,6 +176,9 @@ class FtpsDelivery:
         await self._source.seek(0)
         await self._source.at_end()
         self._remote.make_directories(posixpath.dirname(self._target))
+
+    async def _forget_sent_bytes(self) -> None:
+        """Must precede the removal or truncation of what they were sent to."""
         progress = self._journal.progress
         if progress.offset or progress.stage == Stage.CLOSING:
             await self._journal.save(replace(progress, stage=Stage.WRITING, offset=0, digest=""))

@@ -1,7 +1,7 @@
 """A process that pushes one file through a connection, for node/actions/push.py.
 
 outbound/push_link.py describes its standard input and output. The order is a Task with two more fields: `endpoint`, and
-`size`, which is the size of the content or 0 if that is not known. A relative target begins at the endpoint's directory.
+`size`, which is the size of the content or 0 if that is unknown. A relative target begins at the endpoint's directory.
 """
 
 from __future__ import annotations
@@ -18,8 +18,11 @@ from raftmft.outbound.remote.base import RemoteError
 from raftmft.outbound.remote.endpoint import FTPS, SFTP, Endpoint
 
 
-async def _push(endpoint: Endpoint, task: Task, size: int) -> None:
-    """The clients block, which is harmless because the process does nothing else. Each is slow to import."""
+async def push(endpoint: Endpoint, task: Task, size: int) -> None:
+    """Delivers the file by FTPS or S3. Raises PushError or RemoteError.
+
+    The clients block, which is harmless because the process does nothing else. Each is slow to import.
+    """
     source, journal = Source(), Journal(task)
     if await journal.has_delivered(source):
         return journal.finish()
@@ -56,7 +59,7 @@ def main() -> int:
     if endpoint.kind == SFTP:
         return _push_by_sftp(endpoint, Task(**order))
     try:
-        asyncio.run(_push(endpoint, Task(**order), size))
+        asyncio.run(push(endpoint, Task(**order), size))
     except (PushError, RemoteError) as error:
         return report_failure(error)
     return 0

@@ -52,30 +52,25 @@ class S3Remote:
     def entries(self, directory: bytes) -> Iterator[Entry]:
         """See Remote."""
         self._objects.step = Step.LIST
-        prefix, token = self._prefix(directory), ""
+        prefix = self._prefix(directory)
         bounds = checks.ListingBounds(_bytes_of(prefix or self._bucket))
-        seen_tokens: set[int] = set()
-        while hash(token) not in seen_tokens and len(seen_tokens) < MAX_PAGES:
-            seen_tokens.add(hash(token))
-            page = self._objects.page(prefix, continuation_token=token)
+        for page in self._pages(prefix):
             found = [Entry(_bytes_of(each[len(prefix):].removesuffix("/")), True, 0, None) for each in page.prefixes]
             found += [_entry_of(listed, prefix) for listed in page.objects if not listed.key.endswith("/")]
             bounds.count(len(found), sum(len(entry.name) for entry in found))
             yield from (entry for entry in found if entry.name not in (b"", b".", b".."))
-            if not (token := page.token):
-                return
-        raise RemoteError(Step.LIST, "the listing does not end; check the service and any proxy in front of it")
 
     def stat(self, path: bytes) -> Entry | None:
         """See Remote. A key sorts before all others that begin with it."""
         self._objects.step = Step.TRANSFER
-        key, token = self._objects.key_of(path), ""
-        for _ in range(MAX_PAGES):
-            page = self._objects.page(key, max_keys="2", continuation_token=token)
-            if page.objects or page.prefixes or not (token := page.token):
+        key = self._objects.key_of(path)
+        bounds = checks.ListingBounds(_bytes_of(key))
+        for page in self._pages(key, max_keys="2"):
+            if page.objects or page.prefixes:
                 prefix = key.removesuffix(posixpath.basename(key))
                 return next((_entry_of(listed, prefix) for listed in page.objects if listed.key == key), None)
-        raise RemoteError(Step.TRANSFER, "the listing does not end; check the service and any proxy in front of it")
+            bounds.count(0, 0)
+        return None
 
     def read(self, path: bytes, expected: Entry, offset: int = 0) -> Generator[bytes, None, None]:
         """See Remote."""
@@ -118,6 +113,17 @@ class S3Remote:
     def _prefix(self, directory: bytes) -> str:
         key = self._objects.key_of(directory)
         return key and key + "/"
+
+    def _pages(self, prefix: str, **options: str) -> Iterator[responses.Page]:
+        """Any page may be empty, such as one that covers only deleted versions."""
+        token = ""
+        seen_tokens: set[int] = set()
+        while hash(token) not in seen_tokens and len(seen_tokens) < MAX_PAGES:
+            seen_tokens.add(hash(token))
+            yield (page := self._objects.page(prefix, continuation_token=token, **options))
+            if not (token := page.token):
+                return
+        raise RemoteError(self._objects.step, "the listing does not end; check the service and any proxy before it")
 
     def _is_copy(self, key: str, entry: Entry | None, original_key: str, original: Entry) -> bool:
         if entry is None or entry.size != original.size:

@@ -1,0 +1,78 @@
+"""Runs the push process's code in this process, with a node that keeps its progress and can kill it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from unittest.mock import patch
+
+from raftmft.outbound import push_link
+from raftmft.outbound.push import main
+from raftmft.outbound.push_link import PushError, Task
+from raftmft.outbound.remote.endpoint import Endpoint
+
+PIECE_BYTES = 1 << 20
+
+
+class Killed(BaseException):
+    """The member has died, so only the progress that was committed remains."""
+
+
+@dataclass
+class Event:
+    """The attempts at one push. `before_request` is called with each request of the process, and may raise Killed."""
+
+    endpoint: Endpoint
+    content: bytes = b"content"
+    target: bytes = b"in/a.csv"
+    overwrite: bool = False
+    is_temporary: bool = True
+    committed: str = ""
+    before_request: Callable[[str], object] = lambda request: None
+    position: int = 0
+    _attempts: int = field(default=0, init=False)
+
+    def push(self) -> None:
+        """Each attempt is made by another member."""
+        self._attempts += 1
+        self.position = 0
+        latest, replies = self.committed, []
+
+        def send(line: str) -> None:
+            nonlocal latest
+            request, _, progress = line.partition(" ")
+            self.before_request(request)
+            latest = progress or latest
+            if request in ("save", "checkpoint"):
+                self.committed = progress
+            if request == "save":
+                replies.append(b"")
+            elif request == "rewind":
+                self.position = 0
+            elif request == "read":
+                replies.append(self.content[self.position:self.position + PIECE_BYTES])
+                self.position += len(replies[-1])
+
+        task = Task(self.target.hex(), f".{self._attempts}.part" * self.is_temporary, ".old.part", self.overwrite,
+                    "scope", self.committed, 600)
+        with patch.object(push_link, "_send", send), patch.object(push_link, "_receive", replies.pop):
+            try:
+                asyncio.run(main.push(self.endpoint, task, len(self.content)))
+            except Exception as error:
+                self.committed = "" if isinstance(error, PushError) and error.final else latest
+                raise
+
+    def kill_at(self, position: int) -> None:
+        """Makes one attempt that dies when it asks for the content at this position."""
+        def die(request: str) -> None:
+            if request == "read" and self.position >= position:
+                raise Killed
+
+        self.before_request = die
+        try:
+            self.push()
+        except Killed:
+            self.before_request = lambda request: None
+        else:
+            raise AssertionError("the attempt was not killed")
