@@ -62,8 +62,10 @@ def verify(source: str, key_file: str, content: IO[bytes] | None, output: str) -
     transfer, checkpoint = proven["transfer"], proven["checkpoint"]
     size = "size not recorded" if transfer["size"] is None else counted(transfer["size"], "byte")
     who = f"a visitor of link {link} of {transfer['user']}" if (link := transfer.get("link")) else transfer["user"]
+    origin = transfer.get("pulled_from")
+    pulled = [f"the job {origin['job']} fetched it from {origin['path']} on {origin['connection']}"] if origin else []
     lines = [f"the receipt is genuine: {checkpoint['cluster']} signed it at {checkpoint['time']}",
-             f"{who} {transfer['kind']}ed {transfer['path']} ({size}) at {transfer['time']}",
+             f"{who} {transfer['kind']}ed {transfer['path']} ({size}) at {transfer['time']}", *pulled,
              f"{transfer['algorithm']} digest: {transfer['digest'] or 'not recorded'}",
              *["your file has this size and digest"] * (content is not None)]
     say(output, {"ok": True, "transfer": transfer, "checkpoint": checkpoint, "file_checked": content is not None},

@@ -14,6 +14,7 @@ from raftmft.core.pulls import records, registry
 from raftmft.core.pulls.files import Mark, RemoteFile
 from raftmft.core.pulls.jobs import InvalidSetting
 from raftmft.core.pulls.runs import Report
+from raftmft.node.reports.records import origin_of
 
 A, B = remote("a.csv"), remote("b.csv", 20)
 
@@ -307,3 +308,17 @@ def test_bad_settings_name_their_field(field, changes):
     with pytest.raises(InvalidSetting) as caught:
         replace(SETTINGS, **changes).check()
     assert caught.value.field == field
+
+
+def test_the_timeline_and_the_receipt_name_the_job_the_connection_and_the_remote_path(w):
+    passed = w.rule(on=("inspect",), hold=True, names="b.*")
+    w.connect()
+    w.ok(w.putting(A))
+    w.take(B, verdict=Verdict())
+    w.ok(c.HeldVerdict(w.index, passed))
+    w.take(refused := remote("b.exe"), verdict=Verdict((), "r", "a virus"))
+    for transfer, file in zip(w.transfers(), (A, B, refused), strict=True):
+        remote_path = file.path.decode()
+        assert f"Fetched from {remote_path} on the connection bank by the job in" in [
+            step.text for step in w.timeline(transfer).steps]
+        assert (transfer.protocol, origin_of(w.machine.audit, transfer)) == ("pull", ("in", "bank", remote_path))

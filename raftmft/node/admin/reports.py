@@ -27,7 +27,7 @@ from raftmft.node.errors import BadRequest, Rejected
 from raftmft.node.host.clock import now_ms
 from raftmft.node.reports import formats, receipts
 from raftmft.node.reports.periods import DAY, PERIODS, period_of
-from raftmft.node.reports.records import records_of
+from raftmft.node.reports.records import origin_of, records_of
 from raftmft.node.reports.totals import report_of
 from raftmft.node.state import ReplicatedState
 from raftmft.node.transfers.model import OK, PENDING, UPLOAD, Transfer
@@ -83,8 +83,9 @@ class ReportsApi:
         (count, root, proofs), settings = await self._reader.read(prove), self._machine.settings
         checkpoint = sign(key, cluster=settings.cluster, cluster_id=settings.cluster_id, time=iso(now_ms()),
                           records=count, root=root.hex())
-        return receipts.issue(key, transfer.id, checkpoint, proofs, computed, transfer.protocol,
-                              transfer.link)._asdict()
+        origin = await self._reader.read(lambda audit: origin_of(audit, transfer))
+        return receipts.issue(key, transfer.id, checkpoint, proofs, computed, transfer.protocol, transfer.link,
+                              origin)._asdict()
 
     async def _compute_digest(self, transfer: Transfer) -> str | None:
         """Returns the digest of an upload that recorded none, if its version is still stored. Raises RaftmftError."""

@@ -4,7 +4,7 @@ A receipt is an inclusion proof (audit/signing.py) for the audit records of one 
 
 - `transfer` is what the records say. If the upload recorded no digest, the issuer computes one from the stored file and
   sets `digest_computed`. Such a digest is covered by the signature, but not by the inclusion proof. So are
-  `protocol` and `link`, which are derived from the session's login.
+  `protocol` and `link`, which are derived from the session's login, and `pulled_from`, which a pull job records.
 - `key` is the fingerprint of the audit key. The key itself is left out, because a verifier must not trust it from here.
 - `page_sha256` is the hash of the page without its data block. It lets a later version, whose pages look different,
   detect a change to the visible text.
@@ -29,6 +29,7 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from raftmft.core.audit.formats import iso
+from raftmft.core.audit.kinds import PullOrigin
 from raftmft.core.audit.query import Record
 from raftmft.core.identity.credentials.public_keys import fingerprint_of
 from raftmft.errors import RaftmftError
@@ -42,7 +43,8 @@ FORMAT = "raftmft receipt 1"
 ALGORITHM = "BLAKE3"
 TRANSFER = {"id": str, "kind": str, "name": str, "path": str, "uploaded_as": (str, None), "size": (int, None),
             "digest": (str, None), "digest_computed": bool, "algorithm": str, "time": str, "user": str,
-            "address": (str, None), "protocol": (str, None), "link": (int, None)}
+            "address": (str, None), "protocol": (str, None), "link": (int, None),
+            "pulled_from": (dict.fromkeys(PullOrigin._fields, str), None)}
 BEGIN, END = "-----BEGIN RAFTMFT RECEIPT-----", "-----END RAFTMFT RECEIPT-----"
 NO_DIGEST = "the file was not uploaded in one piece from start to end, for example because the upload was resumed"
 READ_BYTES = 1 << 20
@@ -61,11 +63,12 @@ class Issued(NamedTuple):
 
 
 def issue(key: Ed25519PrivateKey, transfer_id: str, checkpoint: dict[str, Any], proofs: list[dict[str, Any]],
-          computed_digest: str | None = None, protocol: str = "", link: int | None = None) -> Issued:
+          computed_digest: str | None = None, protocol: str = "", link: int | None = None,
+          origin: PullOrigin | None = None) -> Issued:
     """Returns the receipt for the proofs of an upload and its final renames, or of a download's open and end."""
     transfer = _summary(transfer_id, [proof["record"] for proof in proofs])
     transfer |= {"digest": computed_digest or transfer["digest"], "digest_computed": bool(computed_digest),
-                 "protocol": protocol or None, "link": link}
+                 "protocol": protocol or None, "link": link, "pulled_from": origin and origin._asdict()}
     name = pages.filename("receipt", transfer_id, transfer["name"], extension="html")
     receipt = {"format": FORMAT, "transfer": transfer, "key": _fingerprint(signing.public_line(key)),
                "checkpoint": checkpoint, "proofs": proofs}
@@ -149,8 +152,11 @@ def _page(receipt: Receipt) -> str:
              ("Completed", _time(transfer["time"])),
              ("Uploaded by" if is_upload else "Downloaded by",
               f"A visitor of link {link} of {transfer['user']}" if (link := transfer["link"]) else transfer["user"]),
-             ("Client address", transfer["address"] or "Not recorded"),
+             ("Server address" if transfer["pulled_from"] else "Client address",
+              transfer["address"] or "Not recorded"),
              ("Protocol", (transfer["protocol"] or "").upper() or "Not recorded"), ("Transfer ID", transfer["id"])]
+    if origin := transfer["pulled_from"]:
+        rows += [("Job", origin["job"]), ("Connection", origin["connection"]), ("Remote path", origin["path"])]
     command = "raftmft transfer verify THIS_RECEIPT --key audit.pub" + " --file YOUR_FILE" * bool(digest)
     return pages.page(f"{title}: {transfer['name']}", [
         tag("h1", title),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from raftmft.core.audit.kinds import PULL, PullOrigin
 from raftmft.core.audit.log import AuditLog
 from raftmft.core.audit.query import AuditQuery, Record
 from raftmft.core.fs.fresh_uploads import FRESH_MS
@@ -23,6 +24,17 @@ def records_of(audit: AuditLog, transfer: Transfer, steps: Iterable[Step]) -> li
     if transfer.kind == UPLOAD:
         return [result, *_renames(audit, transfer, result, steps)]
     return [*_open(audit, transfer, result), result]
+
+
+def origin_of(audit: AuditLog, transfer: Transfer) -> PullOrigin | None:
+    """Returns where a pull job has fetched a file, or None for any other transfer."""
+    if transfer.protocol != PULL:
+        return None
+    # An upload that awaited inspection is named after the entry that held it, which is not the one that published it.
+    for index in (transfer.record_index, int(transfer.id.partition(".")[0])):
+        for record in _at(audit, index, transfer.user, PULL):
+            return PullOrigin.parse(record["target"])
+    return None
 
 
 def _renames(audit: AuditLog, transfer: Transfer, publish: Record, steps: Iterable[Step]) -> Iterator[Record]:

@@ -13,7 +13,7 @@ import {
 export const KINDS = ["login", "login_refused", "logout", "open", "read_end", "publish", "partial", "rename", "remove",
   "mkdir", "rmdir", "setstat", "symlink", "link", "copy", "session_expired", "session_killed", "inspect", "retention",
   "admin", "upload_failed", "download_failed", "operation_failed", "client", "action", "expectation", "locations",
-  "protocol", "share_link"];
+  "protocol", "share_link", "pull"];
 
 /** Returns "bad" for a record of a failure, and "warn" for one of something that is tried again. */
 function toneOf({ kind, outcome }) {

@@ -18,6 +18,7 @@ from raftmft.core.audit.kinds import (
     LOCATIONS,
     OPERATION_FAILED,
     PROTOCOL,
+    PULL,
     UPLOAD_FAILED,
 )
 from raftmft.core.identity.access.permissions import VISITOR_METHOD
@@ -55,7 +56,7 @@ class Indexer:
             UPLOAD_FAILED: uploads.failed, "read_end": downloads.ended, DOWNLOAD_FAILED: downloads.failed,
             "rename": changes.renamed, "link": changes.linked, "copy": changes.copied, "remove": changes.removed,
             "retention": changes.retention, OPERATION_FAILED: changes.operation_failed,
-            ACTION: Actions(writer).attempted}
+            PULL: uploads.pulled, ACTION: Actions(writer).attempted}
 
     def add(self, records: Iterable[Record]) -> None:
         """Indexes the next records of the log."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
-from raftmft.core.audit.kinds import Failure
+from raftmft.core.audit.kinds import Failure, PullOrigin
 from raftmft.core.command import TENTH
 from raftmft.core.fs.fresh_uploads import FRESH_MS
 from raftmft.node.transfers.indexing.failures import ENDING, REFUSAL, REPORT, Failures
@@ -73,6 +73,15 @@ class Uploads:
                 self._resumed(record, opened)
         writer.attach_scan(no, record, location)
         writer.arrive(record, location, no, mark, there)
+
+    def pulled(self, record: Record) -> None:
+        """Handles `pull`, whose entry has already published, held or refused the file."""
+        row = self._db.execute("SELECT no FROM transfers WHERE idx = ? AND ordinal = 1", (record.idx,)).fetchone()
+        if row is None and record.outcome == "ok" and (there := self._places.current(record.location)) is not None:
+            row = (there.upload,)  # it has replaced an empty file, and continues that upload
+        if row is not None and (origin := PullOrigin.parse(record.target or "")) is not None:
+            detail = f"from {origin.path} on the connection {origin.connection} by the job {origin.job}"
+            self._writer.step(row[0], record, "pulled", record.location, detail=detail)
 
     def failed(self, record: Record) -> None:
         """Handles `upload_failed`."""
