@@ -19,7 +19,9 @@ def remote(name, size=10, mtime=1000):
 
 
 class Pulling(Indexed):
-    """`run` and `session` are those that were started last."""
+    """`run` and `session` are those that were started last. The methods apply to the job `name`."""
+
+    name = "in"
 
     def __init__(self, file):
         super().__init__(file)
@@ -29,18 +31,18 @@ class Pulling(Indexed):
 
     @property
     def job(self):
-        return self.machine.pulls.job("in")
+        return self.machine.pulls.job(self.name)
 
     @property
     def attempt_now(self):
         return self.run, self.machine.pulls.run(self.run).attempt
 
     def edit(self, binds_user=False, **changes):
-        self.ok(c.PullJobSet("in", self.job.version, replace(self.job.settings, **changes).encode(), binds_user))
+        self.ok(c.PullJobSet(self.name, self.job.version, replace(self.job.settings, **changes).encode(), binds_user))
 
     def start(self, is_scheduled=False):
         self.now_ms += 1000
-        self.run = self.ok(c.PullBegin("in", "id-n1", self.now_ms * is_scheduled))["run"]
+        self.run = self.ok(c.PullBegin(self.name, "id-n1", self.now_ms * is_scheduled))["run"]
 
     def connect(self):
         """Starts a run unless there is one, and begins its session."""
