@@ -212,6 +212,20 @@ groups:
         annotations:
           summary: "An expectation refers to a user or folder that does not exist"
           runbook: docs/operations/runbook.md#raftmftexpectationbroken
+      - alert: RaftmftJobFailing
+        expr: max by (job, pull_job) (raftmft_pull_job_failing) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The pull job {{ $labels.pull_job }} keeps failing, or cannot run as configured"
+          runbook: docs/operations/runbook.md#raftmftjobfailing
+      - alert: RaftmftJobFilesFailed
+        expr: max by (job, pull_job) (raftmft_pull_job_failed_files) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The pull job {{ $labels.pull_job }} cannot take, delete or move some remote files"
+          runbook: docs/operations/runbook.md#raftmftjobfilesfailed
       - alert: RaftmftBackupFailed
         expr: max by (job, target) (raftmft_backup_failing) > 0
         for: 15m

@@ -57,6 +57,7 @@ HEADINGS: dict[str, dict[str, tuple[str, str, str]]] = {
         "rule": ("raftmft.cli.rule", "rule", "Manage rules that run actions on events or on a schedule."),
         "event": ("raftmft.cli.event", "event", "List, retry and drop the events of rules."),
         "connection": ("raftmft.cli.connection", "connection", "Manage connections to partners' servers."),
+        "job": ("raftmft.cli.job", "job", "Fetch files from partners' servers on a schedule."),
         "expect": ("raftmft.cli.expect", "expect", "Report files that do not arrive or are not collected."),
         "inspection": ("raftmft.cli.inspection", "inspection", "Manage uploads that are pending inspection."),
         "audit": ("raftmft.cli.audit", "audit", "Search, export and verify the audit log."),

@@ -66,7 +66,8 @@ def _setting_row(field: dataclasses.Field[Any], hint: Any) -> tuple[str, str, st
 
 def metrics_page() -> str:
     """Returns docs/reference/metrics.md."""
-    families = Metrics(lambda: defaultdict(float), "cluster", "member", lambda: {"name": defaultdict(float)}).collect()
+    labeled = {"name": defaultdict[str, float](float)}
+    families = Metrics(lambda: defaultdict(float), "cluster", "member", lambda: labeled, lambda: labeled).collect()
     return page(
         "Metrics", "`raftmft/node/admin/metrics.py` and `raftmft/node/meters.py`",
         paragraph("Each node serves these metrics in the Prometheus format at `/metrics` on its admin port. "

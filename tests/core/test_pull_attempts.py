@@ -19,7 +19,7 @@ from raftmft.node.errors import value_of
 from raftmft.node.pulls import attempt, listing, planning, recorder
 from raftmft.node.pulls.dry_run import dry_run
 from raftmft.node.pulls.fetcher import Progress
-from raftmft.node.pulls.schedule import check_schedule, next_run
+from raftmft.node.pulls.schedule import next_run
 from raftmft.outbound.remote.base import Changed, Entry, FileError, NotFound, RemoteError, Step
 from raftmft.wire.pull import Result
 
@@ -356,5 +356,3 @@ def test_only_the_latest_missed_run_is_due(w, schedule):
     assert next_run(replace(w.job, due_ms=first, retry_ms=first + 5), first) == first + 5
     w.edit(enabled=False)
     assert next_run(w.job, first) == 0
-    with pytest.raises(ValueError, match="is not a schedule"):
-        check_schedule(schedule.replace("5", "0"))

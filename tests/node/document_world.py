@@ -22,6 +22,9 @@ from raftmft.node.admin.directories import DirectoriesApi
 from raftmft.node.admin.documents import DocumentsApi
 from raftmft.node.admin.evidence import EvidenceApi
 from raftmft.node.admin.expectations import ExpectationsApi
+from raftmft.node.admin.impact import ImpactApi
+from raftmft.node.admin.pull_jobs import PullJobsApi
+from raftmft.node.admin.pull_runs import PullRunsApi
 from raftmft.node.admin.retention import RetentionApi
 from raftmft.node.admin.rules import RulesApi
 from raftmft.node.admin.sharing import SharingApi
@@ -56,6 +59,8 @@ class Cluster(World):
                   DocumentsApi(state, self, vault), RulesApi(state, self, vault, None), TotpApi(self.codes),
                   DirectoriesApi(state, self, self.directories), AdminsApi(state, self, vault, "https://here"),
                   ConnectionsApi(self.machine, self, vault, self.settings),
+                  PullJobsApi(self.machine, self, None), PullRunsApi(self.machine, self, None),
+                  ImpactApi(state, self, None),
                   UserOidcApi(state, self, vault), EvidenceApi(state, self, None, vault)]
         self.api = Client([one for theme in themes for one in theme.operations()], self._authenticate)
         self.api.token = "any"

@@ -18,7 +18,7 @@ from raftmft.core.names import MAX_NAME_BYTES, MAX_PATH_BYTES, bytes_of
 from raftmft.text.display import clipped
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
-NAME_RULE = "a job's name has 1 to 64 letters, digits, '.', '_' or '-', and begins with a letter or digit"
+NAME_RULE = "a job's name must have 1 to 64 letters, digits, '.', '_' or '-', and begin with a letter or digit"
 KEEP, DELETE, MOVE = AFTER = ("keep", "delete", "move")
 RENAME, REPLACE, SKIP = IF_EXISTS = ("rename", "replace", "skip")
 NAME_PLACEHOLDER, STEM_PLACEHOLDER = "{{name}}", "{{stem}}"

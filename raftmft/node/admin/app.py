@@ -23,7 +23,7 @@ from raftmft.node.admin.bans import BansApi
 from raftmft.node.admin.certs import CertsApi
 from raftmft.node.admin.check import CheckApi
 from raftmft.node.admin.cluster import NodeApi
-from raftmft.node.admin.collectors import measure, measure_targets
+from raftmft.node.admin.collectors import measure, measure_jobs, measure_targets
 from raftmft.node.admin.config import ConfigApi
 from raftmft.node.admin.connections import ConnectionsApi
 from raftmft.node.admin.context import NodeContext
@@ -46,6 +46,8 @@ from raftmft.node.admin.logo import LogoApi
 from raftmft.node.admin.members import MembersApi
 from raftmft.node.admin.metrics import Metrics
 from raftmft.node.admin.openapi import with_document
+from raftmft.node.admin.pull_jobs import PullJobsApi
+from raftmft.node.admin.pull_runs import PullRunsApi
 from raftmft.node.admin.recreation import RecreationApi
 from raftmft.node.admin.reports import ReportsApi
 from raftmft.node.admin.restore import RestoreApi
@@ -96,6 +98,8 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
         *EventsApi(state, epoch, reuse, node.audit_service.reader).operations(),
         *ExpectationsApi(state, epoch).operations(),
         *ConnectionsApi(machine, epoch, node.vault, node.settings).operations(),
+        *PullJobsApi(machine, epoch, node.pulls).operations(),
+        *PullRunsApi(machine, epoch, node.pulls).operations(),
         *InspectionApi(state, epoch, reuse).operations(),
         *BansApi(state, epoch).operations(),
         *ConfigApi(state, epoch).operations(),
@@ -125,7 +129,8 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
         *DrillsApi(epoch, node.faults, members.named).operations(),
         doctor_operation(node.doctor, machine),
     ]
-    metrics = Metrics(lambda: measure(node), node.seed.cluster, node.settings.name, lambda: measure_targets(machine))
+    metrics = Metrics(lambda: measure(node), node.seed.cluster, node.settings.name, lambda: measure_targets(machine),
+                      lambda: measure_jobs(machine))
     return with_document([_recorded(one, epoch) for one in operations]), [*about.open_routes(), *metrics.open_routes()]
 
 

@@ -16,6 +16,7 @@ from raftmft.node.admin.status import status_of
 from raftmft.node.backup_health import OVERDUE, health_of
 from raftmft.node.expectations import references
 from raftmft.node.host.clock import now_ms
+from raftmft.node.pulls.health import BROKEN, health_of_all
 
 ATTENTION = {"events_retrying": "retrying-events", "events_overdue": "overdue-events", "syslog_failing": "syslog",
              "inspections_stuck": "stuck-inspections", "inspectors_failing": "failing-inspectors",
@@ -36,6 +37,20 @@ def measure_targets(machine: Machine) -> dict[str, dict[str, float]]:
             "backup_failing": bool(health.target.errors), "backup_damaged_snapshots": len(health.target.damaged),
             "backup_running": health.job is not None, "backup_failures": health.target.failures}
         for health in health_of(machine, now_ms())}
+
+
+def measure_jobs(machine: Machine) -> dict[str, dict[str, float]]:
+    """Returns the values of the metrics that each pull job has, by the job's name."""
+    return {
+        health.job.name: {
+            "pull_job_last_success_timestamp_seconds": health.job.succeeded_ms / 1000,
+            "pull_job_last_file_timestamp_seconds": health.job.taken_ms / 1000,
+            "pull_job_enabled": health.job.settings.enabled, "pull_job_running": health.running is not None,
+            "pull_job_failing": health.state == BROKEN or health.keeps_failing,
+            "pull_job_failed_files": health.failed_files if health.job.settings.enabled else 0,
+            "pull_job_failures": health.job.failures, "pull_job_files": health.job.taken_files,
+            "pull_job_bytes": health.job.taken_bytes}
+        for health in health_of_all(machine, now_ms())}
 
 
 def _of_cluster(node: NodeContext) -> dict[str, float]:

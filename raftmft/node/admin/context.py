@@ -39,6 +39,7 @@ from raftmft.node.members.inviting import Inviting
 from raftmft.node.members.redundancy import RedundancyCheck
 from raftmft.node.members.renewal import Renewal
 from raftmft.node.members.view import ClusterView
+from raftmft.node.pulls.service import PullService
 from raftmft.node.restore.wiring import Restoring
 from raftmft.node.services.dispatch import Dispatch
 from raftmft.node.services.logins import Logins
@@ -72,6 +73,7 @@ class NodeContext(Protocol):
     audit_service: AuditService
     transfers: Transfers
     backups: BackupService
+    pulls: PullService
     restoring: Restoring
     handover: Handover
     locator: ChunkLocator

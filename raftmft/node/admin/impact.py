@@ -32,7 +32,7 @@ from raftmft.node.admin.retention import POLICY_TERMS, TREE
 from raftmft.node.admin.share_links import LINK_ID, visible_link
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest, Rejected
-from raftmft.node.impact import access, cluster, data, retention
+from raftmft.node.impact import access, cluster, data, pull_jobs, retention
 from raftmft.node.impact.report import SHAPE, Amount, Impact
 from raftmft.node.impact.view import open_view
 from raftmft.node.members.status import Facts
@@ -140,7 +140,11 @@ class ImpactApi:
         return self._with_rules(await self._scan(data.user_removal, name), USER, name, call)
 
     async def _user_disable(self, call: Call) -> Impact:
-        return await self._scan(access.user_disabling, self._user(call).uid)
+        user = self._user(call)
+        impact = await self._scan(access.user_disabling, user.uid)
+        afterwards = pull_jobs.without(self._machine.catalog.show, USER, user.name)
+        impact.warnings += access.job_warnings(self._machine, afterwards, call.actor)
+        return impact
 
     async def _key_remove(self, call: Call) -> Impact:
         return access.key_removal(self._machine, self._user(call).name, call.query["fingerprint"])

@@ -96,6 +96,19 @@ TARGET_GAUGES = {
     "backup_running": "1 while a backup, verification or prune of the target is in progress, otherwise 0",
 }
 TARGET_COUNTERS = {"backup_failures": "Backups, verifications and prunes that have failed since the target was added"}
+JOB_GAUGES = {
+    "pull_job_last_success_timestamp_seconds": "End of the job's last successful run, in Unix time, or 0 without one",
+    "pull_job_last_file_timestamp_seconds": "When the job last took a file, in Unix time, or 0 if it has taken none",
+    "pull_job_enabled": "1 if the job is enabled, otherwise 0",
+    "pull_job_running": "1 while a run of the job is in progress, otherwise 0",
+    "pull_job_failing": "1 if the job is enabled and keeps failing or is broken; see raftmft job list",
+    "pull_job_failed_files": "Remote files that the enabled job could not take, delete or move in its last full run",
+}
+JOB_COUNTERS = {
+    "pull_job_failures": "Runs that have failed since the job was added",
+    "pull_job_files": "Files that the job has taken since it was added",
+    "pull_job_bytes": "Bytes of the files that the job has taken since it was added",
+}
 COUNTERS = {
     "operations": "SFTP requests other than READ and WRITE that this node has received since it started",
     "raft_leader_changes":
@@ -122,12 +135,14 @@ COUNTERS = {
 class Metrics:
     """A Prometheus collector. `values()` returns the current value of each metric in GAUGES and COUNTERS.
 
-    `of_targets()` returns those in TARGET_GAUGES and TARGET_COUNTERS, by the name of the backup target.
+    `of_targets()` returns those in TARGET_GAUGES and TARGET_COUNTERS, by the name of the backup target, and
+    `of_jobs()` those in JOB_GAUGES and JOB_COUNTERS, by the name of the pull job.
     """
 
     def __init__(self, values: Callable[[], Mapping[str, float]], cluster: str, member: str,
-                 of_targets: Callable[[], Mapping[str, Mapping[str, float]]] = dict) -> None:
-        self._values, self._of_targets = values, of_targets
+                 of_targets: Callable[[], Mapping[str, Mapping[str, float]]] = dict,
+                 of_jobs: Callable[[], Mapping[str, Mapping[str, float]]] = dict) -> None:
+        self._values, self._of_targets, self._of_jobs = values, of_targets, of_jobs
         self._build = {"version": __version__, "python": platform.python_version(), "cluster_name": cluster,
                        "member": member}
         self._registry = CollectorRegistry(auto_describe=False)
@@ -144,13 +159,8 @@ class Metrics:
             yield GaugeMetricFamily(f"raftmft_{name}", text, value=values[name])
         for name, text in COUNTERS.items():
             yield CounterMetricFamily(f"raftmft_{name}", text, value=values[name])
-        targets = self._of_targets()
-        for name, text in (TARGET_GAUGES | TARGET_COUNTERS).items():
-            kind = GaugeMetricFamily if name in TARGET_GAUGES else CounterMetricFamily
-            family = kind(f"raftmft_{name}", text, labels=["target"])
-            for target, of_target in targets.items():
-                family.add_metric([target], of_target[name])
-            yield family
+        yield from _labeled("target", TARGET_GAUGES, TARGET_COUNTERS, self._of_targets())
+        yield from _labeled("pull_job", JOB_GAUGES, JOB_COUNTERS, self._of_jobs())  # Prometheus sets the label "job"
 
     def open_routes(self) -> list[Route]:
         """Returns the routes that need no authentication."""
@@ -158,3 +168,14 @@ class Metrics:
 
     async def _metrics(self, _: Request) -> Response:
         return Response(generate_latest(self._registry), headers={"content-type": CONTENT_TYPE_LATEST})
+
+
+def _labeled(label: str, gauges: Mapping[str, str], counters: Mapping[str, str],
+             values: Mapping[str, Mapping[str, float]]) -> Iterable[Metric]:
+    """Yields metrics that have a sample for each key of `values`, with that key as the value of `label`."""
+    for name, text in {**gauges, **counters}.items():
+        kind = GaugeMetricFamily if name in gauges else CounterMetricFamily
+        family = kind(f"raftmft_{name}", text, labels=[label])
+        for key, of_key in values.items():
+            family.add_metric([key], of_key[name])
+        yield family

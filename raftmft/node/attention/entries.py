@@ -1,7 +1,7 @@
 """Builds the entries of `attention` from the local state and the known outages.
 
 Nothing here waits, so it works without a quorum. Open panels ask every two seconds, so every query is bounded by the
-number of rules or misses, by MAX_PENDING or by MAX_EVENTS_EXAMINED.
+number of rules, jobs or misses, by MAX_PENDING or by MAX_EVENTS_EXAMINED.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from raftmft.core.rules.backlog import Backlog, Delayed
 from raftmft.node.attention.outages import DIRECTORY, INSPECTOR, Outage, Outages
 from raftmft.node.expectations import references
 from raftmft.node.members.status import BrokenRule
+from raftmft.node.pulls.health import BROKEN, JobHealth, health_of_all
 from raftmft.text.ages import age_text
 from raftmft.text.display import clipped, counted
 
@@ -30,7 +31,7 @@ ENTRY = {"kind": str, "count": int, "text": str, "command": str, "name": str}
 
 
 class Entry(NamedTuple):
-    """One kind of problem. `name` is the rule, directory or expectation that it concerns, if there is only one."""
+    """One kind of problem. `name` is the rule, directory, expectation or job that it concerns, if it is only one."""
 
     kind: str
     count: int  # type: ignore[assignment]  # hides tuple.count
@@ -43,6 +44,7 @@ def attention(machine: Machine, outages: Outages, broken_rules: Sequence[BrokenR
     """Returns at most one entry of each kind. Those that make clients fail come first."""
     backlog = machine.backlog
     return [*_failing_inspectors(machine, outages), *_directories(machine, outages), *_missed_files(machine),
+            *_pull_jobs(health_of_all(machine, now_ms)),
             *_stuck_inspections(machine, now_ms), *_failed_events(backlog), *_lost_events(backlog, now_ms),
             *(() if machine.settings.is_paused else _delayed_events(backlog, now_ms)),
             *_broken_rules(broken_rules), *_broken_expectations(machine), *_syslog(machine)]
@@ -92,6 +94,24 @@ def _broken_expectations(machine: Machine) -> Iterator[Entry]:
         yield Entry("broken-expectations", len(names),
                     f"The user or folder of {_named('expectation', names)} does not exist.",
                     _command("expect show", names[0]), _only(names))
+
+
+def _pull_jobs(jobs: Sequence[JobHealth]) -> Iterator[Entry]:
+    if errors := {one.job.name: one.problems[0] for one in jobs if one.state == BROKEN}:
+        yield _about_jobs("broken-jobs", errors, "cannot run as configured", "cannot run as configured")
+    if errors := {one.job.name: one.job.error for one in jobs if one.keeps_failing and one.state != BROKEN}:
+        yield _about_jobs("failing-jobs", errors, "is failing", "are failing")
+    if counts := {one.job.name: one.failed_files for one in jobs if one.failed_files and one.job.settings.enabled}:
+        count = sum(counts.values())
+        yield Entry("failed-job-files", count, f"{counted(count, 'remote file')} of {_named('job', counts)} could not "
+                    "be taken, deleted or moved.", _command("job show", next(iter(counts))), _only(counts))
+
+
+def _about_jobs(kind: str, errors: Mapping[str, str], singular: str, plural: str) -> Entry:
+    subject = f"The {_named('job', errors)}"
+    if name := _only(errors):
+        return Entry(kind, 1, f"{subject} {singular}: {_error(errors[name])}", _command("job show", name), name)
+    return Entry(kind, len(errors), f"{subject} {plural}.", "raftmft job list")
 
 
 def _stuck_inspections(machine: Machine, now_ms: int) -> Iterator[Entry]:

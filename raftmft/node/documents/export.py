@@ -13,6 +13,7 @@ from raftmft.node.resources import access, directories
 from raftmft.node.resources.common.references import FILE
 from raftmft.node.resources.connections import Connection
 from raftmft.node.resources.expectations import Expectation
+from raftmft.node.resources.pull_jobs import PullJob, fields_in
 from raftmft.node.resources.rules import Action, Rule
 from raftmft.node.resources.tenants import MODELS
 
@@ -38,6 +39,7 @@ def export(stored: Stored, keyring: Keyring, *, hashes: bool = False) -> Fields:
         "rules": {name: _changed(rule.spec, rule_defaults) | {"actions": _action_lines(name, rule.spec)}
                   for name, rule in stored.rules.items()},
         **({"expectations": expectations} if stored.level >= TENTH else {}),
+        **({"jobs": _jobs(stored)} if stored.level >= TWELFTH else {}),
         "retention": {path: _changed(policy.terms, OFF) for path, policy in stored.policies.items()},
         "user_cas": {name: _changed({"key": row.line, "revoked": list(row.revoked)}, access.UserCa.defaults())
                      for name, row in stored.user_cas.items()},
@@ -86,6 +88,11 @@ def _connections(stored: Stored) -> Fields:
     return {name: _changed({field: one.spec.get(field, default) for field, default in defaults.items()}, defaults)
             | {secret: _reference(f"connections/{name}.{secret}") for secret in one.spec.get("secrets", ())}
             for name, one in stored.connections.items()}
+
+
+def _jobs(stored: Stored) -> Fields:
+    defaults = PullJob.defaults()
+    return {job.name: _changed(fields_in(job.settings), defaults) for job in stored.view.pulls.jobs()}
 
 
 def _action_lines(rule: str, spec: Fields) -> list[str]:

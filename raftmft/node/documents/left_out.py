@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from raftmft.core.branding.logo import HASH_KEY
-from raftmft.core.features import ELEVENTH, FIFTH, FIRST, NINTH, THIRD
+from raftmft.core.features import ELEVENTH, FIFTH, FIRST, NINTH, THIRD, TWELFTH
 from raftmft.core.identity.access.fields import DIRECTORY
 from raftmft.core.options import ENCRYPTION_KEY, ON, OPTIONS
 from raftmft.node.documents.export import SECRETS, has_client_secret
@@ -23,7 +23,7 @@ from raftmft.text.display import counted, one_line
 
 EXPORTED = ("settings", "users", "user_keys", "totp", "terms", "folders", "memberships", "grants", "rules",
             "rule_specs", "policies", "user_cas", "revoked_proofs", "bans", "provider", "syslog", "expectations",
-            "user_provider", "connections")
+            "user_provider", "connections", "pull_jobs")
 
 
 class Omission(NamedTuple):
@@ -58,6 +58,11 @@ LEFT_OUT = (
              "another cluster binds each user at the first single sign-on", ELEVENTH),
     Omission("backup_targets", "backup targets", "SELECT name FROM backup_targets",
              "add them with raftmft backup target add, which needs their passphrases", NINTH),
+    Omission("pull_files", "the records of the files that pull jobs have taken",
+             "SELECT name FROM pull_jobs WHERE records", "another cluster takes all files that are still on the "
+             "partners' servers, so do not enable a job in both", TWELFTH),
+    Omission("pull_runs", "the runs of pull jobs", "SELECT name FROM pull_jobs WHERE id IN (SELECT job FROM pull_runs)",
+             "see raftmft job runs", TWELFTH),
 )
 ALWAYS_LEFT_OUT = {
     "host_keys": "SSH host keys: clients see new keys unless you use raftmft hostkey import or restore a backup",

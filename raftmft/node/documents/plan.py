@@ -39,6 +39,7 @@ class Phase(Enum):
     DIRECTORIES = auto()
     PROVIDER = auto()
     EXPECTATIONS = auto()
+    JOBS = auto()
     REMOVED_TENANTS = auto()
     REMOVED_PROTECTIONS = auto()
     REMOVED_CONNECTIONS = auto()

@@ -7,7 +7,7 @@ from raftmft.core.identity.access.fields import OPTION, Change
 from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY
 from raftmft.core.identity.staging import MAX_CHANGES, TOO_MANY
 from raftmft.core.options import OPTIONS
-from raftmft.node.documents import access, connections, expectations, retention, rules, tenants
+from raftmft.node.documents import access, connections, expectations, pull_jobs, retention, rules, tenants
 from raftmft.node.documents.plan import Phase, Plan, about
 from raftmft.node.resources.document import LEFT_OUT, SECTIONS
 from raftmft.node.resources.options import OptionValues
@@ -30,6 +30,7 @@ def fill(plan: Plan) -> Plan:
     connections.plan_all(plan)
     rules.plan_all(plan)
     expectations.plan_all(plan)
+    pull_jobs.plan_all(plan)
     access.plan_all(plan)
     if len(plan.changes) > MAX_CHANGES:
         raise ValueError(TOO_MANY)

@@ -20,8 +20,10 @@ from raftmft.core.outcome import Code
 from raftmft.core.protocols import PROTOCOLS, is_allowed, parse_protocols
 from raftmft.core.state import Refuse
 from raftmft.node.expectations.references import naming
+from raftmft.node.impact import pull_jobs
 from raftmft.node.impact.report import Amount, Impact, some_of
 from raftmft.node.impact.view import StateView
+from raftmft.node.pulls.targets import Lookup
 from raftmft.node.rules.references import rules_naming
 from raftmft.text.display import counted
 
@@ -40,10 +42,20 @@ class Grant(NamedTuple):
 
 
 def rule_warnings(machine: Machine, kind: str, name: str, actor: str) -> list[str]:
-    """Returns a sentence for each rule and expectation that names a user, group or folder. A manager learns only how
-    many there are.
+    """Returns a sentence for each rule, expectation and pull job that needs a user, group or folder. A manager learns
+    only how many there are.
     """
-    return [*_of_rules(machine, kind, name, actor), *_of_expectations(machine, kind, name, actor)]
+    return [*_of_rules(machine, kind, name, actor), *_of_expectations(machine, kind, name, actor),
+            *job_warnings(machine, pull_jobs.without(machine.catalog.show, kind, name), actor)]
+
+
+def job_warnings(machine: Machine, afterwards: Lookup, actor: str) -> list[str]:
+    """Returns a sentence for each pull job that a change stops or redirects. A manager learns only how many there are.
+    """
+    sentences = list(pull_jobs.target_changes(machine.pulls.jobs(), machine.catalog.show, afterwards))
+    if sentences and machine.managers.part_of(actor) is not None:
+        return [f"This affects {counted(len(sentences), 'pull job')}; ask an administrator to check the jobs."]
+    return sentences
 
 
 def _of_rules(machine: Machine, kind: str, name: str, actor: str) -> list[str]:
@@ -108,6 +120,8 @@ def membership_removal(view: StateView, name: str, user: str) -> Impact:
         raise Refuse(Code.NOT_FOUND, f"{user} is not in the group {name}; see raftmft group show")
     impact = Impact()
     _leave_group(view, impact, name, [user])
+    impact.warnings += pull_jobs.target_changes(view.pulls.jobs(), view.catalog.show,
+                                                pull_jobs.without_membership(view.catalog.show, name, user))
     return impact
 
 
@@ -122,6 +136,9 @@ def revocation(view: StateView, folder: str, kind: str, name: str, at: str | Non
         raise Refuse(Code.NOT_FOUND, f"the {kind} {name} has no such grant; see raftmft folder show")
     impact = Impact()
     add_lost_access(view, impact, [name] if kind == USER else view.catalog.members(name), is_removed)
+    afterwards = pull_jobs.without_grants(view.catalog.show, lambda of_kind, of_name, one: is_removed(
+        Grant(of_kind, of_name, one["folder"], one["at"], one["path"], one["rights"])))
+    impact.warnings += pull_jobs.target_changes(view.pulls.jobs(), view.catalog.show, afterwards)
     return impact
 
 

@@ -11,6 +11,7 @@ from raftmft.core.retention.commands import RetentionSet
 from raftmft.core.retention.forecast import forecast
 from raftmft.core.rules.triggers import SCHEDULE
 from raftmft.node.chunks.unreferenced import Unreferenced
+from raftmft.node.impact.pull_jobs import add_resumed_jobs
 from raftmft.node.impact.report import Amount, Impact, some_of
 from raftmft.node.impact.view import StateView
 from raftmft.node.members.paused import time_text
@@ -45,6 +46,7 @@ def complete(impact: Impact, machine: Machine, pause: Pause, counts: Counts, dro
     if overdue := machine.expectations.deadlines.passed(now_ms):
         impact.lines.append(f"Checks the past deadlines of {counted(len(overdue), 'expectation')} "
                             f"({some_of(overdue)}). Files that arrived after the backup are reported as missed.")
+    add_resumed_jobs(impact, machine.pulls.jobs())
     _add_syslog(impact, machine, pause)
     impact.warnings += [f"Takes over the backup target {target.name} ({target.settings.location}): this cluster will "
                         "write to it and prune it, and the old cluster will be refused."

@@ -10,6 +10,7 @@ from typing import Any
 from raftmft.core.command import FIRST
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.machine import database
+from raftmft.core.pulls.store import PullStore
 from raftmft.core.retention.enforcement.policies import Policies
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
@@ -25,6 +26,7 @@ class StateView:
         self.db = db
         self.level = settings.level
         self.catalog = Catalog(state, settings)
+        self.pulls = PullStore(state, settings)
         self.policies = Policies(state, settings)
 
     def rows(self, query: str, *values: Any, level: int = FIRST) -> list[Any]:

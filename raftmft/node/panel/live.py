@@ -22,6 +22,7 @@ from raftmft.node.admin.status import status_of
 from raftmft.node.host.clock import now_ms
 from raftmft.node.panel.history import LoadHistory
 from raftmft.node.panel.tickets import Tickets
+from raftmft.node.pulls.descriptions import live_statuses
 
 EVERY_S, PROGRESS_LIMIT_S = 2.0, 0.5
 MAX_STREAMS = 64
@@ -52,6 +53,7 @@ class Live:
         if after is None:
             await self._history.fetch_past()
         progress = await self._backup_progress()
+        jobs = await live_statuses(self._node.state.machine, self._node.pulls)
         if (person := self._tickets.find(ticket)) is None or person.role == MANAGER:
             return None
         node = self._node
@@ -64,7 +66,7 @@ class Live:
             "members": {m.name: {"id": m.id, "weight": m.weight, "panel": self._history.panels.get(m.id, ""),
                                  "certificate_end": iso(ends[m.id]) if m.id in ends else None}
                         for m in node.view.members()},
-            "backup_progress": progress,
+            "backup_progress": progress, "pull_jobs": jobs,
             "is_first": after is None, "samples": [one for one in self._history.samples if one[0] > (after or 0)]}
 
     async def _backup_progress(self) -> dict[int, Any]:

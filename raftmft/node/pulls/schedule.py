@@ -7,19 +7,8 @@ from contextlib import suppress
 from raftmft.core.pulls.jobs import Job
 from raftmft.node.resources.rules import runs
 from raftmft.text.amounts import duration_of
-from raftmft.text.display import clipped
 
 EVERY = "every "
-
-
-def check_schedule(schedule: str) -> None:
-    """Raises ValueError unless the text is a schedule or is empty."""
-    try:
-        if schedule:
-            _scheduled(schedule, 0, back=False)
-    except ValueError:
-        raise ValueError(f"'{clipped(schedule, 64)}' is not a schedule like 'every 5m' or "
-                         "'30 6 * * mon-fri Europe/Berlin'") from None
 
 
 def next_run(job: Job, now_ms: int) -> int:

@@ -14,6 +14,7 @@ from raftmft.node.resources.connections import ConnectionInFile
 from raftmft.node.resources.directories import DirectoryInFile
 from raftmft.node.resources.expectations import Expectation
 from raftmft.node.resources.options import OptionValues
+from raftmft.node.resources.pull_jobs import PullJob
 from raftmft.node.resources.retention import RetentionPolicy
 from raftmft.node.resources.rules import Rule
 from raftmft.node.resources.syslog import SyslogInFile
@@ -41,6 +42,7 @@ SECTIONS = {
     "connections": Section(ConnectionInFile, "connections to partners' servers, by name", needs_admin=True),
     "rules": Section(Rule, "rules and inspections, by name", needs_admin=True),
     "expectations": Section(Expectation, "expected files, by name"),
+    "jobs": Section(PullJob, "pull jobs, by name", needs_admin=True),
     "retention": Section(RetentionPolicy, "retention policies, by /:FOLDER or /USER", needs_admin=True),
     "user_cas": Section(UserCa, "certificate authorities for user logins, by name"),
     "bans": Section(Ban, "permanent bans, by address or network"),

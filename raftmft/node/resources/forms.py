@@ -10,12 +10,14 @@ from raftmft.core.identity.access import rights
 from raftmft.node.resources.common.form import Form
 from raftmft.node.resources.common.model import Fields, Resource, Shape
 from raftmft.node.resources.directories import NOT_IN_TEMPLATE, DirectoryModel
+from raftmft.node.resources.pull_jobs import PullJob
 from raftmft.node.resources.retention import RetentionPolicy
 from raftmft.node.resources.rules import Rule
 from raftmft.node.resources.tenants import MODELS, Grant, User
 
 RESOURCES: dict[str, type[Resource]] = {
-    **MODELS, "grant": Grant, "directory": DirectoryModel, "retention": RetentionPolicy, "rule": Rule}
+    **MODELS, "grant": Grant, "directory": DirectoryModel, "retention": RetentionPolicy, "rule": Rule,
+    "job": PullJob}
 _CONTROLS = {"text": "text", "whole": "number", "flag": "flag", "texts": "list"}
 
 

@@ -1,0 +1,61 @@
+"""Where a job's target directory leads, and whether the job's user may write there.
+
+The answers depend only on the configuration, so they are also available for one that a change would produce.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from raftmft.core.identity.access import rights
+from raftmft.core.identity.access.fields import GROUP, SUBDIRECTORY, USER, USER_PLACEHOLDER, Fields, path_of
+from raftmft.core.identity.access.views import Mount, Rule, View
+from raftmft.core.names import path_text
+from raftmft.core.pulls.jobs import REPLACE, Job, JobSettings
+
+Lookup = Callable[[str, str], Fields | None]
+"""Returns the fields of a user or group, as `Catalog.show` does."""
+
+
+class Target(NamedTuple):
+    """A target directory. `location` is like "/:inbox/bank" or "/acme/in", and `problem` is "" if it is writable."""
+
+    location: str
+    rights: int
+    problem: str
+
+
+def target_of(settings: JobSettings, lookup: Lookup) -> Target | None:
+    """Returns the target of a job, or None if its user does not exist."""
+    user, path = settings.user, settings.target_path
+    if (account := lookup(USER, user)) is None:
+        return None
+    view = _view_of(user, account, lookup)
+    rule, needed = view.rule(path), rights.WRITE | (rights.OVERWRITE if settings.if_exists == REPLACE else 0)
+    location = (view.label(path) or f"/{user}{path_text(path)}").rstrip("/")
+    problem = ""
+    if account["read_only"]:
+        problem = f"the user {user} is read-only; choose another user, or change that with raftmft user set"
+    elif lacking := rights.words_of(needed & ~rule.rights):
+        problem = (f"the user {user} has no {' or '.join(lacking)} right in {settings.target} ({location}); choose "
+                   "another directory, or add the right with raftmft folder grant")
+    return Target(location, rule.rights, problem)
+
+
+def is_retargeted(before: Job | None, settings: JobSettings) -> bool:
+    """Returns whether a job is new, or gets another value for a setting that decides which rights it needs."""
+    return before is None or any(getattr(before.settings, name) != getattr(settings, name)
+                                 for name in ("user", "target", "if_exists"))
+
+
+def _view_of(user: str, account: Fields, lookup: Lookup) -> View:
+    """Like the view of the user's profile, but its trees have no ids."""
+    holders = [((), account), *(((group,), lookup(GROUP, group)) for group in sorted(account["groups"]))]
+    rules = []
+    for groups, holder in holders:
+        for grant in holder["grants"] if holder else ():
+            at, below = path_of(grant["at"]), grant.get(SUBDIRECTORY, "").replace(USER_PLACEHOLDER, user)
+            mount = Mount(at, 0, 0, grant["folder"], tuple(below.encode().split(b"/")[1:]))
+            rules.append(Rule(mount, at + path_of(grant["path"]), rights.rights_of(grant["rights"]), groups))
+    return View(0, 0, rules)
