@@ -26,6 +26,7 @@ import { EVENT_ACTIONS } from "./actions/events.js";
 import { EXPECTATION_ACTIONS } from "./actions/expectations.js";
 import { admin } from "./actions/fields.js";
 import { MEMBERS } from "./actions/members.js";
+import { PULL_JOB_ACTIONS } from "./actions/pull-jobs.js";
 import { RETENTION } from "./actions/retention.js";
 import { RULE_ACTIONS } from "./actions/rules.js";
 import { SECURITY } from "./actions/security.js";
@@ -43,6 +44,7 @@ export const ACTIONS = {
   ...EVENT_ACTIONS,
   ...EXPECTATION_ACTIONS,
   ...MEMBERS,
+  ...PULL_JOB_ACTIONS,
   ...RETENTION,
   ...SECURITY,
   ...SHARING,

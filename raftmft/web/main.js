@@ -19,6 +19,7 @@ import { Held, PendingFile } from "./pages/held.js";
 import { Links } from "./pages/links.js";
 import { Rule, Rules } from "./pages/rules.js";
 import { Onboard } from "./pages/onboard.js";
+import { Job, Jobs } from "./pages/pull-jobs.js";
 import { Reports } from "./pages/reports.js";
 import { Retention } from "./pages/retention.js";
 import { Bans, Sessions } from "./pages/sessions.js";
@@ -64,6 +65,7 @@ const MENU = {
   },
   automation: {
     rules: [Rules, "bolt"],
+    jobs: [Jobs, "download"],
     connections: [Connections, "servers"],
     events: [Events, "list"],
     held: [Held, "busy"],
@@ -87,6 +89,7 @@ const DETAILS = {
   "pending-file": [PendingFile, "held"],
   expectation: [Expectation, "expectations"],
   connection: [Connection, "connections"],
+  job: [Job, "jobs"],
   member: [Member, "cluster"],
   user: [User, "users"],
   sheet: [Sheet, "users"],

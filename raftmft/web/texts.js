@@ -8,6 +8,7 @@ import { CONNECTIONS } from "./texts/connections.js";
 import { EXPECTATIONS } from "./texts/expectations.js";
 import { FORMS } from "./texts/forms.js";
 import { OVERVIEW } from "./texts/overview.js";
+import { PULL_JOBS } from "./texts/pull-jobs.js";
 import { REPORTS } from "./texts/reports.js";
 import { RULES } from "./texts/rules.js";
 import { LINK_TEXTS } from "./texts/links.js";
@@ -535,6 +536,7 @@ export const T = merged(
   FORMS,
   USERS,
   EXPECTATIONS,
+  PULL_JOBS,
   CONNECTIONS,
   RULES,
   REPORTS,

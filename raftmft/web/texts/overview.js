@@ -34,6 +34,8 @@ export const OVERVIEW = {
       directory: ["LDAP", "Test the directory"], syslog: ["Syslog", "Show forwarding"],
       "missed-files": ["Missed files", "Show missed files"],
       "broken-expectations": ["Expected files", "Show the expectation"],
+      "broken-jobs": ["Broken jobs", "Show the job"], "failing-jobs": ["Failing jobs", "Show the job"],
+      "failed-job-files": ["Remote files", "Show the job"],
       "failed-events": ["Failed events", "Show failed events"], "lost-events": ["Lost events", "Show the rule"],
       "retrying-events": ["Retrying", "Show waiting events"], "overdue-events": ["Overdue", "Show waiting events"],
       "broken-rules": ["Broken rules", "Show the rule"],

@@ -9,12 +9,12 @@ import { href } from "./place.js";
 /** The states of each tone. A tone has its own colour and its own symbol. All other states are "idle". */
 const TONES = {
   good: ["ok", "alive", "fine", "enabled", "current", "listed", "good", "done", "complete", "delivered", "resolved",
-    "met", "arrived", "passed", "applied"],
+    "met", "arrived", "passed", "applied", "taken"],
   busy: ["pending", "waiting", "running", "next", "scanning", "uploading", "restoring", "reading", "comparing"],
   warn: ["degraded", "suspect", "filling", "unknown", "incomplete", "retrying", "expired", "late", "draining",
     "leaving", "partial", "paused", "at-risk", "silent"],
   bad: ["no-quorum", "blind", "dead", "full", "stalled", "stuck", "lost", "revoked", "damaged", "failed", "refused",
-    "interrupted", "missed", "open", "error"],
+    "interrupted", "missed", "open", "error", "broken"],
 };
 const toneOf = (state) => Object.keys(TONES).find((tone) => TONES[tone].includes(state)) ?? "idle";
 

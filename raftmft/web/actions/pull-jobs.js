@@ -1,0 +1,38 @@
+// Actions on pull jobs, their runs and the records of their files.
+
+import { T } from "../texts.js";
+import { admin, fieldsOf, needed, operator } from "./fields.js";
+
+/** The fields whose names in the API already have other labels in the panel. */
+const RENAMED = {
+  from: "remote_directory", names: "remote_names", user: "job_user", to: "target_directory", schedule: "job_schedule",
+  after: "afterwards",
+};
+const settings = fieldsOf("job", { without: ["enabled"] })
+  .map((one) => (RENAMED[one.name] ? { ...one, name: RENAMED[one.name], sentAs: one.name } : one));
+const disabled = {
+  name: "unchecked", sentAs: "enabled", option: "--disabled", type: "checkbox", read: (isOff) => !isOff };
+
+/** Returns the values with which a job's edit form starts. */
+export const subjectOf = (job) => ({
+  ...Object.fromEntries(Object.entries(job).map(([key, value]) => [RENAMED[key] ?? key, value])),
+  stable_for_s: `${job.stable_for_s}s`,
+});
+
+const saved = { reword: (job) => T.pullJobs.saved(job), result: ["outcome"] };
+const switched = (verb, enabled) => admin("PATCH /jobs/{name}", `job ${verb} {name}`, { body: { enabled } });
+
+export const PULL_JOB_ACTIONS = {
+  jobAdd: admin("POST /jobs", "job add {name}", { fields: [needed("name"), ...settings, disabled], ...saved }),
+  jobSet: admin("PATCH /jobs/{name}", "job set {name}", { fields: settings, edits: true, ...saved }),
+  jobEnable: switched("enable", true),
+  jobDisable: switched("disable", false),
+  jobRemove: admin("DELETE /jobs/{name}", "job remove {name}", {
+    confirm: "name", leadsTo: "jobs", impact: "job-remove?name" }),
+  jobRun: operator("POST /jobs/{name}/run", "job run {name} --no-wait"),
+  jobDryRun: operator("POST /jobs/{name}/dry-run", "job run {name} --dry-run", {
+    reword: (plan) => T.pullJobs.plan(plan), result: ["outcome", "remote_files"] }),
+  jobCancel: operator("POST /jobs/{name}/cancel", "job cancel {name}"),
+  jobForget: admin("POST /jobs/{name}/forget", "job forget {name}", {
+    fields: [needed("remote_file", "-- {}", { sentAs: "path" })] }),
+};
