@@ -46,6 +46,7 @@ nav:
       - guides/transfers.md
       - guides/failures.md
       - guides/expected-files.md
+      - guides/pull-jobs.md
       - guides/rules.md
       - guides/actions.md
       - guides/inspection.md

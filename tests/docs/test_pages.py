@@ -30,6 +30,7 @@ from tests.docs.fences import CHECKOUT, Block, Terminal, labelled_blocks, shell_
 from tests.docs.forking import command_server
 from tests.e2e import settling
 from tests.e2e.harness import kill_node, wait_for
+from tests.partners.partners import Partner
 
 HOSTS = {"a": "127.0.0.1", "b": "127.0.0.2", "c": "127.0.0.3", "d": "127.0.0.4"}
 ROUTINE_OPERATIONS = tuple(f"docs/operations/{name}.md"
@@ -48,6 +49,7 @@ HERE = (
     "docs/guides/limits.md",
     "docs/guides/links.md",
     "docs/guides/panel.md",
+    "docs/guides/pull-jobs.md",
     "docs/guides/retention.md",
     "docs/guides/rules.md",
     "docs/guides/sharing.md",
@@ -255,6 +257,17 @@ def test_evidence(hosts: Hosts) -> None:
     with_a_file_of_acme(hosts)
     run_all(hosts.terminal("a"), "docs/guides/evidence.md")
     run_all(hosts.terminal("a"), "docs/guides/expected-files.md")
+
+
+def test_pull_jobs(hosts: Hosts, sftp_partner: Partner) -> None:
+    url, _, host_key, _, key = sftp_partner.arguments
+    for name in ("day1.xml", "notes.txt"):
+        sftp_partner.put(f"out/{name}", name.encode(), mtime=1_700_000_000)
+    hosts.run("a", f"raftmft config set rules.allowed_hosts {sftp_partner.address}")
+    run_all(hosts.terminal("a", **{"sftp://acme@sftp.bank.example": url, "bank_host_key.pub": host_key, "bank.key": key,
+                                   "--every 5m": "--every 5m --stable-for 0"}), "docs/guides/pull-jobs.md")
+    assert sftp_partner.names() == ["out/notes.txt"]
+    assert "day1.xml" in hosts.run("a", "raftmft file list /:statements")
 
 
 def with_acme(hosts: Hosts) -> None:
