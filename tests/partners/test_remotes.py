@@ -8,6 +8,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
@@ -16,7 +17,8 @@ from raftmft.outbound.remote.base import Changed, Entry, Exists, FileError, NotF
 from raftmft.outbound.remote.clients import connect
 from raftmft.outbound.remote.endpoint import S3
 from tests import tiers
-from tests.partners.partners import DirectoryPartner, Partner
+from tests.partners.partners import DirectoryPartner, Partner, on_sshd
+from tests.repository.servers import Sshd
 
 pytestmark = pytest.mark.slow
 LARGE = os.urandom((5 << 20) + 17)
@@ -138,6 +140,17 @@ def test_links_and_special_files_are_omitted_and_old_times_are_exact(kind: str, 
     with closing(connect(replace(partner.endpoint, directory=partner.directory.name))) as remote:
         assert list(remote.entries(b"")) == [Entry(b"old", False, 7, 1_000_000_007)]
         assert remote.stat(bytes(partner.directory / "old")) == Entry(b"old", False, 7, 1_000_000_007)
+
+
+def test_a_refusal_or_an_outage_of_sshd_is_not_a_missing_file(tmp_path: Path) -> None:
+    with Sshd(tmp_path, "-P lstat,opendir") as sshd, closing(connect(on_sshd(sshd).endpoint)) as remote:
+        for operation in (lambda: remote.stat(b"a"), lambda: listed(remote)):
+            with pytest.raises(FileError, match="refuses to .* rights"):
+                operation()
+        sshd.stop()
+        with pytest.raises(RemoteError, match="connection was lost") as failure:
+            remote.stat(b"a")
+    assert not isinstance(failure.value, FileError)
 
 
 def test_the_ftps_client_imports_no_other_library() -> None:

@@ -72,6 +72,8 @@ class S3Delivery:
                 return
             if existing and await self._is_equal(existing):
                 return
+            if progress.temporary:  # it may exist, if the key may not list its parts
+                self._objects.abort_upload(self._key, progress.temporary)
             raise push_link.unconfirmed(self._target)
         if not self._task.overwrite and (existing := self._existing()):
             return await self._accept_if_equal(existing)

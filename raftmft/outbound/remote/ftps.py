@@ -25,6 +25,7 @@ from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.outbound.remote.ftps_control import UNKNOWN_COMMAND, Control, Refused, Reply, can_send
 
 ENTRIES_PER_BATCH = 32
+_BUSY = 450
 _VSFTPD_NO_FILE = "Could not get file size."
 _VSFTPD_NOT_LISTED = "failed to open directory"
 
@@ -72,7 +73,7 @@ class FtpsRemote:
         except Refused as refused:
             checks.require(whole, self._look_up(whole), expected)
             error = self._refusal("read", whole, refused.reply)
-            raise (CannotResume(str(error)) if offset else error) from None
+            raise (CannotResume(str(error)) if offset and refused.reply.code != _BUSY else error) from None
         if data:
             with self._transferring(data):
                 while piece := data.receive():
@@ -224,7 +225,7 @@ class FtpsRemote:
     def _is_missing(self, path: bytes, reply: Reply) -> bool:
         """Whether a refusal means that the name does not exist. Returns False if that cannot be established."""
         text = _without(path, reply)
-        if parsing.says_missing(text) or parsing.says_denied(text) or reply.code < 500:
+        if parsing.says_missing(text) or parsing.says_denied(text) or reply.is_temporary:
             return parsing.says_missing(text)
         with suppress(FileError):
             return self._in_parent(path) is None
@@ -250,10 +251,12 @@ class FtpsRemote:
             lines = reply.text.encode("latin-1").split(b"\n")[1:2]
             listed = parsing.facts_of(b"".join(lines).removeprefix(b"250-").removeprefix(b" "))
         elif reply.is_ok and (size := parsing.size_of(reply.text)) is not None:
-            return Entry(name, False, size, _time_in(self._control.ask("MDTM", path)))
+            if (time_reply := self._control.ask("MDTM", path)).is_temporary:  # it must not change the file's identity
+                raise self._refusal("check", path, time_reply)
+            return Entry(name, False, size, _time_in(time_reply))
         elif parsing.says_missing(_without(path, reply)):
             return None
-        elif not reply.is_ok and (parsing.says_denied(_without(path, reply)) or reply.code < 500):
+        elif not reply.is_ok and (parsing.says_denied(_without(path, reply)) or reply.is_temporary):
             raise self._refusal("check", path, reply)
         elif self._is_directory(path):
             return Entry(name, True, 0, None)
@@ -353,4 +356,5 @@ def _time_in(reply: Reply) -> int | None:
 def _without(path: bytes, reply: Reply) -> str:
     """Returns the text of a reply without the path that it repeats, whose words must not be taken for the reason."""
     text = reply.text.replace(path.decode("latin-1"), "", 1)
-    return text.removeprefix(posixpath.basename(path).decode("latin-1") + ":")
+    name = posixpath.basename(path).decode("latin-1")
+    return text.removeprefix(f"{name}:").removesuffix(f": {name}")

@@ -52,6 +52,11 @@ class Reply(NamedTuple):
         """Whether the command has been completed."""
         return 200 <= self.code < 300
 
+    @property
+    def is_temporary(self) -> bool:
+        """Whether the command was refused, but may succeed later."""
+        return 400 <= self.code < 500
+
 
 class Refused(Exception):
     """The server refused a transfer. The control connection remains usable."""
