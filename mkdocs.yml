@@ -86,6 +86,7 @@ nav:
       - reference/metrics.md
       - reference/exit-codes.md
       - reference/backup-format.md
+      - reference/partner-servers.md
       - reference/glossary.md
       - contract.md
       - surface.md

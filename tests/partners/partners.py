@@ -117,8 +117,8 @@ def on_vsftpd(vsftpd: Vsftpd) -> DirectoryPartner:
     endpoint = Endpoint(kind=FTPS, host=HOST, port=vsftpd.port, addresses=[HOST], directory=str(directory),
                         user=vsftpd.user, password=vsftpd.password, ca=vsftpd.ca_file.read_text(),
                         is_implicit_tls=vsftpd.is_implicit)
-    url = f"{'ftps' if vsftpd.is_implicit else 'ftpes'}://{vsftpd.user}@{vsftpd.address}{directory}"
-    arguments = (url, "--ca-file", str(vsftpd.ca_file), "--password-file", str(vsftpd.password_file))
+    arguments = (f"ftps://{vsftpd.user}@{vsftpd.address}{directory}", "--ca-file", str(vsftpd.ca_file),
+                 "--password-file", str(vsftpd.password_file), *["--implicit-tls"] * vsftpd.is_implicit)
     return DirectoryPartner(endpoint, arguments, directory)
 
 

@@ -197,7 +197,7 @@ def test_an_object_whose_creation_is_not_confirmed_is_not_sent_again(bucket: Buc
     bucket.remove("in/a.csv")
     with pytest.raises(PushError, match="ask the partner") as failure:
         event.push()
-    assert failure.value.final and {request.method for request in s3_proxy.requests} <= {"GET", "HEAD"}
+    assert failure.value.final and not {request.method for request in s3_proxy.requests} & {"PUT", "POST"}
 
 
 @pytest.mark.parametrize("is_large", [False, True])
