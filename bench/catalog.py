@@ -8,6 +8,7 @@ BENCHMARKS = {
     "transfer": {
         "compare": "Small files, large files and listings, compared with a release, sshd and GlusterFS (the default)",
         "https": "Speed, CPU time and memory of transfers by HTTPS, compared with SFTP and nginx",
+        "ftps": "Speed and CPU time of transfers by FTPS, compared with SFTP and vsftpd",
         "web-listing": "Time until the web client shows, sorts and filters a folder of 10,000 files",
         "small-files": "Rate, latency, CPU time, commits and syncs for 4 KiB files, compared with sshd",
         "file-cost": "Python calls, Raft entries, messages, thread sleeps and CPU time per small file, by process",

@@ -240,6 +240,12 @@ def test_https(tmp_path: Path) -> None:
 
 
 @pytest.mark.soak
+def test_ftps(tmp_path: Path) -> None:
+    (line,) = run("ftps", "--nodes", "1", "--rounds", "1", "--mib", "8", "--files", "5", "--dir", str(tmp_path))
+    assert {row["subject"] for row in json.loads(line)["rows"] if row["per_s"] > 0} == {"ftps", "sftp", "vsftpd"}
+
+
+@pytest.mark.soak
 def test_file_cost(tmp_path: Path) -> None:
     (line,) = run("file-cost", "--nodes", "1", "--files", "50", "--profile", "3", "--dir", str(tmp_path))
     put, get = json.loads(line)["rows"]

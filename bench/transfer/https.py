@@ -24,7 +24,7 @@ import subprocess
 import sys
 import tempfile
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -39,6 +39,7 @@ from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.https import demo_login
 
 PATCH_BYTES = 64 * MIB
+ROW = "{operation:11} {subject:6} {per_s:9.1f} per s {cpu_ms:8.3f} CPU ms each"
 NGINX = CHECKOUT / ".venv/nginx/usr/sbin/nginx"
 NGINX_CONFIG = """
 daemon off; user root; worker_processes auto; pid {folder}/pid; error_log {folder}/error.log;
@@ -58,11 +59,12 @@ http {{
 
 @dataclass(frozen=True, slots=True)
 class Web:
-    """An HTTPS server whose files are below /files/. `options` are curl's."""
+    """A server that curl talks to, with its files in `directory`. `options` are curl's."""
 
     server: Server
     url: str
     options: tuple[str, ...]
+    directory: str = "/files"
 
     def command(self, *words: str) -> list[str]:
         """Returns a command line of curl."""
@@ -121,20 +123,22 @@ class Files:
             path.unlink()
 
 
-def by_https(web: Web, files: Files) -> Figures:
-    """Transfers the files with PUT and GET."""
+def by_curl(web: Web, files: Files) -> Figures:
+    """Transfers the files with PUT and GET, or with STOR and RETR."""
+    base = web.url + web.directory
+
     def put(paths: list[Path]) -> None:
-        web.curl(config=[f'upload-file = "{path}"\nurl = "{web.url}/files/{path.name}"' for path in paths])
+        web.curl(config=[f'upload-file = "{path}"\nurl = "{base}/{path.name}"' for path in paths])
 
     def get(paths: list[Path]) -> None:
-        web.curl(config=[f'url = "{web.url}/files/{path.name}"' for path in paths])
+        web.curl(config=[f'url = "{base}/{path.name}"' for path in paths])
 
     server, count = web.server, len(files.small)
     found = {"put, MB": timed(server, files.mb, lambda: put([files.large])),
              "get, MB": timed(server, files.mb, lambda: get([files.large])),
              "put, files": timed(server, count, lambda: put(files.small)),
              "get, files": timed(server, count, lambda: get(files.small))}
-    web.curl("--output", str(files.back), f"{web.url}/files/{files.large.name}")
+    web.curl("--output", str(files.back), f"{base}/{files.large.name}")
     return found
 
 
@@ -182,20 +186,26 @@ def by_sftp(server: Server, files: Files) -> Figures:
 
 def compare(folder: Path, options: argparse.Namespace) -> list[dict[str, object]]:
     """Returns the median rate and CPU time of each subject and operation."""
-    (local := folder / "local").mkdir()
-    figures = defaultdict(list)
     with ExitStack() as stack:
         web = web_of(stack.enter_context(dev_cluster(folder / "cluster", options.nodes)))
         peer = stack.enter_context(nginx(folder / "nginx", web.server))
-        subjects = {"https": lambda files: by_https(web, files), "tus": lambda files: by_tus(web, files),
-                    "sftp": lambda files: by_sftp(web.server, files), "nginx": lambda files: by_https(peer, files)}
-        for number in range(options.rounds):
-            print(f"round {number + 1} of {options.rounds}", file=sys.stderr)
-            for subject, transfer in subjects.items():
-                files = Files(local, options.mib, 0 if subject == "tus" else options.files)
-                for operation, figure in transfer(files).items():
-                    figures[operation, subject].append(figure)
-                files.verify_and_remove()
+        subjects = {"https": lambda files: by_curl(web, files), "tus": lambda files: by_tus(web, files),
+                    "sftp": lambda files: by_sftp(web.server, files), "nginx": lambda files: by_curl(peer, files)}
+        return alternate(folder, options, subjects)
+
+
+def alternate(folder: Path, options: argparse.Namespace,
+              subjects: Mapping[str, Callable[[Files], Figures]]) -> list[dict[str, object]]:
+    """Runs each subject once in each round, and returns the medians."""
+    (local := folder / "local").mkdir()
+    figures = defaultdict(list)
+    for number in range(options.rounds):
+        print(f"round {number + 1} of {options.rounds}", file=sys.stderr)
+        for subject, transfer in subjects.items():
+            files = Files(local, options.mib, 0 if subject == "tus" else options.files)
+            for operation, figure in transfer(files).items():
+                figures[operation, subject].append(figure)
+            files.verify_and_remove()
     return [{"operation": operation, "subject": subject,
              "per_s": round(statistics.median(figure.per_s for figure in found), 1),
              "cpu_ms": round(statistics.median(figure.cpu_ms for figure in found), 3)}
@@ -228,12 +238,17 @@ def peak_memory(folder: Path, gb: float) -> list[dict[str, object]]:
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Adds this benchmark's options."""
-    parser.add_argument("--dir", type=Path, help="directory on the disk to measure")
     parser.add_argument("--nodes", type=int, default=1, help="number of raftmft nodes")
+    add_size_options(parser)
+    parser.add_argument("--memory-gb", type=float, default=0, help="size of the file for measuring memory")
+
+
+def add_size_options(parser: argparse.ArgumentParser) -> None:
+    """Adds the options of `alternate`, and the directory."""
+    parser.add_argument("--dir", type=Path, help="directory on the disk to measure")
     parser.add_argument("--rounds", type=int, default=5, help="number of rounds; 0 skips the comparison")
     parser.add_argument("--mib", type=int, default=512, help="size of the large file")
     parser.add_argument("--files", type=int, default=500, help="number of small files")
-    parser.add_argument("--memory-gb", type=float, default=0, help="size of the file for measuring memory")
 
 
 def run(options: argparse.Namespace) -> None:
@@ -242,7 +257,7 @@ def run(options: argparse.Namespace) -> None:
         rows = compare(Path(name), options) if options.rounds else []
         peaks = peak_memory(Path(name), options.memory_gb) if options.memory_gb else []
     for row in rows:
-        print("{operation:11} {subject:6} {per_s:9.1f} per s {cpu_ms:8.3f} CPU ms each".format(**row), file=sys.stderr)
+        print(ROW.format(**row), file=sys.stderr)
     for row in peaks:
         print("{operation} of {mib:6} MiB: node {node_mib} MiB, worker {worker_mib} MiB".format(**row), file=sys.stderr)
     print(json.dumps({"nodes": options.nodes, "rows": rows, "memory": peaks}))
