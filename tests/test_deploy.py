@@ -218,3 +218,18 @@ def test_the_chart_serves_https_with_the_certificate_of_a_secret():
     (volume,) = [one["name"] for one in pod["volumes"] if one.get("secret", {}).get("secretName") == "tls"]
     (mount,) = [one["mountPath"] for one in container["volumeMounts"] if one["name"] == volume]
     assert (settings.https_certificate, settings.https_key) == (f"{mount}/tls.crt", f"{mount}/tls.key")
+
+
+@pytest.mark.slow
+@needs_helm
+def test_the_chart_gives_each_pod_a_service_with_its_ftp_ports():
+    assert "ftp.domain is required" in helm_template("ftp.enabled=true").stderr
+    specs = render("ftp.enabled=true,ftp.domain=ftp.example,ftp.implicitPort=990")
+    (container,) = specs["StatefulSet", "files"]["template"]["spec"]["containers"]
+    given = {one["name"]: one.get("value", "").replace("$(POD_NAME)", "files-2") for one in container["env"]}
+    settings = read(given | SECRET | {"RAFTMFT_SET_NAME": "files-2"}).settings
+    service = specs["Service", "files-2-ftp"]
+    assert settings.ftp_advertise == "files-2.ftp.example"
+    assert service["selector"] == {"statefulset.kubernetes.io/pod-name": "files-2"}
+    assert {one["port"]: one.get("targetPort", one["port"]) for one in service["ports"]} == {
+        21: settings.ftp_port, 990: settings.ftp_implicit_port, **{port: port for port in settings.passive_ports}}

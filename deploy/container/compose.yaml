@@ -5,6 +5,8 @@ x-environment: &environment
   RAFTMFT_PEERS: members
   RAFTMFT_CLUSTER_NAME: files
   RAFTMFT_SET_HTTPS_PORT: "8443"
+  RAFTMFT_SET_FTP_PORT: "2121"
+  RAFTMFT_SET_FTP_ADVERTISE: 127.0.0.1
   RAFTMFT_JOIN_SECRET: ${RAFTMFT_JOIN_SECRET:?set it in the file .env, see docs/getting-started/containers.md}
 
 x-member: &member
@@ -21,20 +23,20 @@ services:
   files-0:
     <<: *member
     hostname: files-0
-    environment: {<<: *environment, RAFTMFT_SET_ADVERTISE: files-0}
-    ports: ["127.0.0.1:2220:2222", "127.0.0.1:8441:8443"]
+    environment: {<<: *environment, RAFTMFT_SET_ADVERTISE: files-0, RAFTMFT_SET_FTP_PASSIVE_PORTS: 61000-61019}
+    ports: ["127.0.0.1:2220:2222", "127.0.0.1:8441:8443", "127.0.0.1:2120:2121", "127.0.0.1:61000-61019:61000-61019"]
     volumes: ["files-0:/data"]
   files-1:
     <<: *member
     hostname: files-1
-    environment: {<<: *environment, RAFTMFT_SET_ADVERTISE: files-1}
-    ports: ["127.0.0.1:2221:2222", "127.0.0.1:8442:8443"]
+    environment: {<<: *environment, RAFTMFT_SET_ADVERTISE: files-1, RAFTMFT_SET_FTP_PASSIVE_PORTS: 61020-61039}
+    ports: ["127.0.0.1:2221:2222", "127.0.0.1:8442:8443", "127.0.0.1:2121:2121", "127.0.0.1:61020-61039:61020-61039"]
     volumes: ["files-1:/data"]
   files-2:
     <<: *member
     hostname: files-2
-    environment: {<<: *environment, RAFTMFT_SET_ADVERTISE: files-2}
-    ports: ["127.0.0.1:2222:2222", "127.0.0.1:8443:8443"]
+    environment: {<<: *environment, RAFTMFT_SET_ADVERTISE: files-2, RAFTMFT_SET_FTP_PASSIVE_PORTS: 61040-61059}
+    ports: ["127.0.0.1:2222:2222", "127.0.0.1:8443:8443", "127.0.0.1:2122:2121", "127.0.0.1:61040-61059:61040-61059"]
     volumes: ["files-2:/data"]
 
 volumes: {files-0: {}, files-1: {}, files-2: {}}

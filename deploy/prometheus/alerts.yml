@@ -126,7 +126,7 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "The HTTPS port certificate of {{ $labels.instance }} expires in less than 10 days"
+          summary: "The HTTPS and FTPS certificate of {{ $labels.instance }} expires in less than 10 days"
           runbook: docs/operations/runbook.md#raftmfthttpscertificateending
       - alert: RaftmftHostKeysChanging
         expr: max by (job) (raftmft_host_key_end_timestamp_seconds > 0) - time() < 3 * 86400

@@ -47,6 +47,20 @@ https:
   # certificate without a restart. If this is empty, the cluster issues its own certificate.
   certificateSecret: ""
 
+# FTPS. A session's data connections must reach the pod that has its control connection, so each pod gets a Service of
+# its own, named like files-0-ftp. The certificate is that of https.certificateSecret. See docs/operations/ftps.md.
+ftp:
+  enabled: false
+  # Required: each pod announces POD.DOMAIN, like files-0.ftp.example. Point these names at the pods' Services.
+  domain: ""
+  # The ports of each Service for explicit and implicit TLS. 0 turns one off.
+  port: 21
+  implicitPort: 0
+  # Many load balancers limit the number of ports of a Service.
+  firstPassivePort: 61000
+  passivePorts: 20
+  annotations: {}
+
 # The number of machines that the pods must be spread over; null means 3. If there are fewer machines, each runs at
 # most one pod and the other pods stay Pending. Set this to 1 for a single-machine test cluster.
 minHosts: null

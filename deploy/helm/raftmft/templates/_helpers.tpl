@@ -41,3 +41,15 @@ Pending, and the rollout would stop with one member down. Setting minHosts skips
 {{- end }}
 {{- end }}
 {{- end }}
+
+{{/*
+Returns the FTP ports as YAML. It has defaults of its own, because `helm upgrade --reuse-values` omits those of a newer
+chart.
+*/}}
+{{- define "raftmft.ftp" -}}
+{{- $low := .Values.ftp.firstPassivePort | default 61000 | int }}
+port: {{ dig "port" 21 .Values.ftp | int }}
+implicitPort: {{ dig "implicitPort" 0 .Values.ftp | int }}
+low: {{ $low }}
+high: {{ add $low (.Values.ftp.passivePorts | default 20 | int) -1 }}
+{{- end }}

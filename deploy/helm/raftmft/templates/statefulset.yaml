@@ -1,7 +1,8 @@
 {{- if lt (int .Values.replicas) 3 }}{{ fail "replicas must be 3 or more, because a smaller cluster tolerates no failure" }}{{ end }}
 {{- include "raftmft.checkPlacement" . }}
 {{- $https := .Values.https | default dict }}
-{{- $hasCertificate := and $https.enabled $https.certificateSecret }}
+{{- $ftp := .Values.ftp | default dict }}
+{{- $hasCertificate := and (or $https.enabled $ftp.enabled) $https.certificateSecret }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata: {{ include "raftmft.metadata" . }}
@@ -65,6 +66,14 @@ spec:
             {{- end }}
             {{- if $https.enabled }}
             - {name: RAFTMFT_SET_HTTPS_PORT, value: "8443"}
+            {{- end }}
+            {{- if $ftp.enabled }}
+            {{- $settings := include "raftmft.ftp" . | fromYaml }}
+            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: RAFTMFT_SET_FTP_PORT, value: "{{ if $settings.port }}2121{{ else }}0{{ end }}"}
+            - {name: RAFTMFT_SET_FTP_IMPLICIT_PORT, value: "{{ if $settings.implicitPort }}9990{{ else }}0{{ end }}"}
+            - {name: RAFTMFT_SET_FTP_PASSIVE_PORTS, value: "{{ int $settings.low }}-{{ int $settings.high }}"}
+            - {name: RAFTMFT_SET_FTP_ADVERTISE, value: "$(POD_NAME).{{ required "ftp.domain is required with ftp.enabled: pass --set ftp.domain=NAME; see docs/operations/ftps.md" $ftp.domain }}"}
             {{- end }}
             {{- if $hasCertificate }}
             - {name: RAFTMFT_SET_HTTPS_CERTIFICATE, value: /run/raftmft-https/tls.crt}
