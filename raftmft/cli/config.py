@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from typing import Any
 from urllib.parse import quote
 
 import click
@@ -30,7 +31,11 @@ def list_options(client: Client, output: str) -> None:
         print_json(options)
         return
     print_table(("key", "value", "default", "what"),
-                [(o["key"], o["value"], o["default"] if o["is_set"] else o["value"], o["help"]) for o in options])
+                [(o["key"], _shown(o), o["default"] if o["is_set"] else o["value"], o["help"]) for o in options])
+
+
+def _shown(option: dict[str, Any]) -> str:
+    return "(certificates)" if option["kind"] == "certificates" and option["value"] else str(option["value"])
 
 
 @config.command(epilog="Example: raftmft config get login.limit_s")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import click
 
 from raftmft.cli.client import Client, node_options
@@ -35,6 +37,11 @@ def show(client: Client, output: str) -> None:
     print_table(("member", "url", "certificate group"),
                 [(one["name"], one["url"] or "off", one["certificate_group"] or "none") for one in about["members"]])
     click.echo(f"public URL: {about['public_url'] or 'not set (option https.public_url)'}")
+    print_certificate(about)
+
+
+def print_certificate(about: dict[str, Any]) -> None:
+    """Prints the `certificate` and `problem` of an API response."""
     if certificate := about["certificate"]:
         click.echo(f"certificate of this node: {_SOURCES[certificate['source']]}, valid until {certificate['expires']}")
         click.echo(f"names: {one_line(', '.join(certificate['names']))}")

@@ -32,6 +32,7 @@ HEADINGS: dict[str, dict[str, tuple[str, str, str]]] = {
         "cert": ("raftmft.cli.cert", "cert", "Manage the TLS certificates of members."),
         "hostkey": ("raftmft.cli.hostkey", "hostkey", "Manage the SSH host keys."),
         "logo": ("raftmft.cli.logo", "logo", "Set the logo that the web client shows."),
+        "ftp": ("raftmft.cli.ftp", "ftp", "Show the FTPS ports, and manage the CAs of client certificates."),
         "https": ("raftmft.cli.https", "https", "Show the HTTPS port and its certificate."),
         "pre-stop": ("raftmft.cli.pre_stop", "pre_stop", "Prepare a Kubernetes pod to stop (preStop hook)."),
     },

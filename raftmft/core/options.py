@@ -76,6 +76,12 @@ class Option:
     level: int = FIRST
     max_chars: int = MAX_VALUE_CHARS
 
+    def shown(self, text: str) -> str:
+        """Returns a valid value as audit records and plans show it: certificates by their fingerprints."""
+        if self.kind != "certificates":
+            return text
+        return ",".join(map(certificate_lists.fingerprint_of, self.parse(text)))
+
     def level_of(self, text: str) -> int:
         """Returns the feature level from which the option can have this value."""
         return max(self.level, level_of_protocols(text) if self.kind == "protocols" else 0)
@@ -390,7 +396,7 @@ class Options:
             # From this entry on, members may serve reads that are not in the log yet. Each reports its progress later.
             self._state.db.execute("UPDATE members SET reads_from = ? WHERE reads_from = 0 AND epoch > 0 AND "
                                    "epoch = nonce_epoch", (self._state.index,))
-        self._audit.admin(clipped(f"config set {key}={text}", MAX_VALUE_CHARS), actor=command.actor)
+        self._audit.admin(clipped(f"config set {key}={option.shown(text)}", MAX_VALUE_CHARS), actor=command.actor)
         return {"value": self._text(key)}
 
     def _text(self, key: str) -> str:

@@ -81,6 +81,7 @@ from raftmft.node.chunks.survey import Survey
 from raftmft.node.chunks.sweep import CONTENT_COMMANDS, Sweeper
 from raftmft.node.chunks.unreferenced import UnreferencedCounter
 from raftmft.node.doctor.doctor import Doctor
+from raftmft.node.doctor.ftp import examine as examine_ftp
 from raftmft.node.doctor.https import examine as examine_https
 from raftmft.node.epoch import Epoch
 from raftmft.node.fault_injection import fault_injectors
@@ -383,14 +384,16 @@ class Components:
         self.inviting = Inviting(self.seed, self.data_dir.certificates, self.epoch, self.view, self.keys.present)
         self.faults = Faults(self.me, self.links, self.view.facts, fault_injectors(self), self.not_ready)
         self.doctor = Doctor(self.me, self.settings, self.data_dir, self.view, self.links, self.gossip, self._dial,
-                             self.had_crashed, lambda: self.admin_tls.end_s, partial(examine_https, self.ports))
+                             self.had_crashed, lambda: self.admin_tls.end_s, partial(examine_https, self.ports),
+                             [lambda: examine_ftp(self.ports, self.settings, self.state.machine.options)])
         self.delivery = Delivery(self.me, self.state, ActionServices(
             self.state.machine, self.epoch, self.vault, self.contents, self.inspection_runner, self.settings,
             lambda: self.space.volume([member.id for member in self.view.storing()], self.view.replicas()),
             self.transfers))
         self.rule_scheduler = RuleScheduler(self.state.machine, self.epoch, self.driver, self.view.dead, lambda: {
             f"the certificate of {self.settings.name}'s admin port": self.admin_tls.end_s,
-            f"the certificate of {self.settings.name}'s HTTPS port": self.ports.certificate_end_s,
+            f"the certificate of {self.settings.name}'s {self.ports.certificate_protocol} port":
+                self.ports.certificate_end_s,
             "the certificate of the cluster's authority": self.admin_tls.authority_end_s})
         self.file_restores = FileRestores(RestoreServices(self.state.machine, self.epoch, self.presence,
                                                           self.inspection_runner, self.data_dir.state.parent))

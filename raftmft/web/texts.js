@@ -156,6 +156,7 @@ const COMMON = {
   // --- users, groups, shared folders and bans
   findUser: "Name contains", findSession: "User, address or member",
   rightsInForce: "Effective rights", limitsInForce: "Effective limits", atPath: "Check a path",
+  certificateCount: (count) => (count === 1 ? "1 certificate" : `${count} certificates`),
   protocolsInForce: (names) => (names.length ? `Allowed protocols: ${names.join(", ")}.`
     : "The user cannot log in, because their settings and those of their groups have no protocol in common."),
   home: "home directory", itself: "this user",
@@ -243,7 +244,8 @@ const COMMON = {
     max_upload_bytes: "Maximum upload size", names: "File name patterns", networks: "Networks", of: "Source",
     quota_bytes: "Quota", rights: "Rights", subdirectory: "Subdirectory", upload_rate: "Upload rate",
     used_bytes: "Used", with_files: "Also delete its files", protocol: "Protocol", protocols: "Protocols",
-    links: "Allowed links",
+    links: "Allowed links", ftp_certificates: "FTPS client certificates",
+    ftp_certificate_required: "FTPS requires a client certificate",
     // LDAP directories
     base: "Search base", bind_dn: "Bind DN", bind_password: "Bind password", bind_pattern: "Bind pattern",
     ca_certificate: "CA certificate", cache_seconds: "Cache lifetime (seconds)", directory: "LDAP directory",
@@ -305,8 +307,9 @@ const COMMON = {
     names: "Example: *.csv,!tmp*. Leave empty for any name.",
     networks: "Example: 192.0.2.0/24,!192.0.2.7. Leave empty for any address.",
     links: "Enter share, request or share,request. Leave empty to allow none.",
-    protocols: "Enter sftp, https, sftp,https or all. If neither a user nor their groups set any, the option "
+    protocols: "Enter a list of sftp, https and ftps, or all. If neither a user nor their groups set any, the option "
       + "login.protocols applies.",
+    ftp_certificates: "Enter SHA-256 fingerprints, separated by commas. FTPS then requires one of these certificates.",
     quota_bytes: "Example: 50GiB. Enter 0 for no limit.",
     subdirectory: "Mounts only this directory of the folder, and creates it when needed. {user} is replaced by the "
       + "user name. Default: the current mount's subdirectory, or the whole folder.",

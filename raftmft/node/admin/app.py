@@ -37,6 +37,7 @@ from raftmft.node.admin.evidence import EvidenceApi
 from raftmft.node.admin.expectations import ExpectationsApi
 from raftmft.node.admin.file_restores import FileRestoresApi
 from raftmft.node.admin.files import FilesApi
+from raftmft.node.admin.ftp import FtpApi
 from raftmft.node.admin.hostkeys import HostKeysApi
 from raftmft.node.admin.https import HttpsApi
 from raftmft.node.admin.impact import ImpactApi
@@ -84,7 +85,7 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
         *members.operations(),
         *CertsApi(state, epoch, node.renewal, node.handover).operations(),
         *UsersApi(state, epoch).operations(),
-        *SheetApi(machine, epoch, node.host_keys.list, node.ports.urls).operations(),
+        *SheetApi(machine, epoch, node.host_keys.list, node.ports.urls, node.ports.ftp_members.collect).operations(),
         *TotpApi(node.logins.codes).operations(),
         *ApiKeysApi(state, epoch).operations(),
         *UserOidcApi(state, epoch, node.vault).operations(),
@@ -105,6 +106,7 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
         *ConfigApi(state, epoch).operations(),
         *HostKeysApi(epoch, node.host_keys, node.worker_settings.settled).operations(),
         *HttpsApi(node).operations(),
+        *FtpApi(node).operations(),
         *LogoApi(state, epoch).operations(),
         *FilesApi(state, epoch, node.placing, node.locator.who_holds, node.fetcher.read).operations(),
         *RetentionApi(state, epoch, reuse).operations(),

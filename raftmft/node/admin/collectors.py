@@ -10,13 +10,14 @@ from typing import Any
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.members.certificates import LISTED
 from raftmft.core.members.key_exports import OUTDATED
-from raftmft.core.protocols import HTTPS
+from raftmft.core.protocols import FTPS, HTTPS
 from raftmft.node.admin.context import NodeContext
 from raftmft.node.admin.status import status_of
 from raftmft.node.backup_health import OVERDUE, health_of
 from raftmft.node.expectations import references
 from raftmft.node.host.clock import now_ms
 from raftmft.node.pulls.health import BROKEN, health_of_all
+from raftmft.wire.worker.ftp import BAD_HEADER, BOUNCE, EXHAUSTED, STRANGER, TIMED_OUT
 
 ATTENTION = {"events_retrying": "retrying-events", "events_overdue": "overdue-events", "syslog_failing": "syslog",
              "inspections_stuck": "stuck-inspections", "inspectors_failing": "failing-inspectors",
@@ -95,14 +96,21 @@ def _of_raft(node: NodeContext) -> dict[str, float]:
 
 def _of_clients(node: NodeContext) -> dict[str, float]:
     workers, (received, sent) = list(node.workers.live.values()), node.workers.moved
-    https = node.ports.https
+    https, ftp = node.ports.https, node.ports.ftp.values()
+    protocols = [row.protocol for row in node.state.machine.sessions.list(node.seed.me)]
+    problems = node.ftp_logins.data_problems
     return {
         "sessions": node.workers.sessions, "workers": len(workers),
-        "https_sessions": sum(row.protocol == HTTPS for row in node.state.machine.sessions.list(node.seed.me)),
+        "https_sessions": protocols.count(HTTPS), "ftp_sessions": protocols.count(FTPS),
         "waiting_logins": sum(worker.waiting for worker in workers), "connections": node.client_listener.accepted,
         "https_connections": https.accepted, "https_relayed_connections": https.begun_relays,
         "https_refused_connections": https.unserved + https.counts.total(),
         "https_waiting_connections": sum(worker.https_waiting for worker in workers),
+        "ftp_connections": sum(port.accepted for port in ftp),
+        "ftp_refused_connections": sum(port.unserved + port.counts.total() for port in ftp),
+        "ftp_waiting_connections": sum(worker.ftp_waiting for worker in workers),
+        "ftp_passive_exhausted": problems[EXHAUSTED], "ftp_data_timeouts": problems[TIMED_OUT],
+        "ftp_refused_data_connections": problems[STRANGER] + problems[BAD_HEADER] + problems[BOUNCE],
         "received_bytes": received, "sent_bytes": sent, "operations": node.dispatch.operations,
         "refused_logins": node.logins.refused_count, "last_stop_unclean": node.had_crashed}
 

@@ -26,6 +26,7 @@ from raftmft.node.doctor.doctor import Doctor
 from raftmft.node.epoch import Epoch
 from raftmft.node.file_restore.service import FileRestores
 from raftmft.node.from_backup.recreation import Recreation
+from raftmft.node.ftp.logins import FtpLogins
 from raftmft.node.host.datadir import DataDir, Seed
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.clusterkeys import ClusterKeys
@@ -92,6 +93,7 @@ class NodeContext(Protocol):
     space: DiskSpace
     repairer: Repairer
     logins: Logins
+    ftp_logins: FtpLogins
     workers: Workers
     client_listener: ClientListener
     ports: ClientPorts

@@ -77,8 +77,10 @@ GAUGES = {
     "admin_certificate_end_timestamp_seconds":
         "Expiry of the admin port's certificate, in Unix time, or 0 if the port does not use TLS",
     "https_certificate_end_timestamp_seconds":
-        "Expiry of the HTTPS port's certificate, in Unix time, or 0 if the port is off",
+        "Expiry of the certificate for HTTPS and FTPS, in Unix time, or 0 if those ports are off",
     "https_waiting_connections": "HTTPS connections to this node whose first request has not arrived yet",
+    "ftp_sessions": "FTP sessions that this node serves, with or without TLS",
+    "ftp_waiting_connections": "FTP connections to this node that have not logged in yet",
     "host_key_end_timestamp_seconds":
         "When the SSH host keys are replaced by their successors, in Unix time, or 0 if no rotation is in progress",
     "backup_targets": "Number of backup targets of the cluster",
@@ -119,6 +121,13 @@ COUNTERS = {
         "Attempts of this node to relay an HTTPS connection to another member since it started",
     "https_refused_connections":
         "HTTPS connections that this node has closed since it started because of a ban, a limit or a lack of members",
+    "ftp_connections": "Control connections that this node's FTP ports have accepted since it started",
+    "ftp_refused_connections":
+        "FTP connections that this node has closed since it started because of a ban or a limit, or while unavailable",
+    "ftp_passive_exhausted": "PASV and EPSV commands for which this node has had no free port since it started",
+    "ftp_data_timeouts": "FTP transfers since this node started whose client never reached the passive port",
+    "ftp_refused_data_connections":
+        "FTP data connections that this node has refused since it started, for their address or their PROXY header",
     "dropped_raft_messages": "Incoming Raft messages that this node has discarded since it started",
     "chunk_syncs": "Number of times that this node has synced chunks to its disk since it started",
     "received_bytes": "Bytes that this node has received from clients since it started",

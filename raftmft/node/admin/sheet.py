@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from typing import Any
 
-from raftmft.core.identity.access.fields import FOLDER, USER, Fields
+from raftmft.core.identity.access.fields import CERTIFICATE_REQUIRED, CERTIFICATES, FOLDER, USER, Fields
 from raftmft.core.identity.credentials.host_keys import CURRENT, NEXT, HostKey
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.identity.users import UserRow
 from raftmft.core.machine.state_machine import Machine
-from raftmft.core.options import PUBLIC_ADDRESS_KEY, PUBLIC_URL_KEY
+from raftmft.core.members.registry import MemberRow
+from raftmft.core.options import FTP_ADDRESS_KEY, FTP_CERTIFICATES_KEY, ON, PUBLIC_ADDRESS_KEY, PUBLIC_URL_KEY
 from raftmft.core.outcome import Code
-from raftmft.core.protocols import HTTPS, PROTOCOLS, SFTP
+from raftmft.core.protocols import FTPS, HTTPS, SFTP
 from raftmft.node.admin.api import V1, Call, Operation
 from raftmft.node.admin.audit import iso
 from raftmft.node.admin.effective import effective
@@ -21,17 +22,19 @@ from raftmft.node.admin.fields import Field
 from raftmft.node.audit.access import account_of
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest, Rejected
+from raftmft.node.ftp.members import MemberFtp
 from raftmft.node.host.clock import now_ms
-from raftmft.text.addresses import address_of, address_text, hosts_of, is_ipv6
+from raftmft.text.addresses import address_text, hosts_of, is_ipv6, with_port
 from raftmft.text.amounts import size_text
 from raftmft.text.display import clipped, one_line
 
-SSH_PORT = 22
+SSH_PORT, FTP_PORT = 22, 21
 SHEET = {
     "user": str, "host": str, "port": int, "addresses": [str], "address_source": str, "user_keys": [str],
     "has_password": bool, "has_totp": bool, "host_keys": [{"type": str, "fingerprint": str, "from": (str, None)}],
     "known_hosts": [str], "folders": [{"path": str, "rights": [str]}], "limits": [{"limit": str, "value": str}],
-    "command": str, "warnings": [str], "text": str, "protocols": [str], "https_urls": [str]}
+    "command": str, "warnings": [str], "text": str, "protocols": [str], "https_urls": [str],
+    "ftps_addresses": [str], "ftps_implicit_addresses": [str], "needs_ftps_certificate": bool}
 _RIGHTS = {"list": "list", "read": "download", "write": "upload", "overwrite": "overwrite", "rename": "rename",
            "delete": "delete", "mkdir": "create directories", "attributes": "set times and modes"}
 _LIMITS = {"quota_bytes": "Home directory quota", "max_files": "Files in the home directory",
@@ -41,16 +44,19 @@ _LIMITS = {"quota_bytes": "Home directory quota", "max_files": "Files in the hom
 _SFTP_SECTIONS = ("Connection", "Host key fingerprints", "Example for OpenSSH")
 
 Address = tuple[str, int]
+FtpPorts = Sequence[tuple[MemberRow, MemberFtp | None]]
 
 
 class SheetApi:
     """The operation behind `raftmft user sheet`. A manager can use it for the users in its groups.
 
-    `https_urls` returns the URLs of the members' HTTPS ports, by member id.
+    `https_urls` returns the URLs of the members' HTTPS ports, by member id. `ftp_ports` asks the members for theirs.
     """
 
     def __init__(self, machine: Machine, epoch: Epoch, host_keys: Callable[[], Sequence[HostKey]],
-                 https_urls: Callable[[], Mapping[str, str]] = dict) -> None:
+                 https_urls: Callable[[], Mapping[str, str]] = dict,
+                 ftp_ports: Callable[[], Awaitable[FtpPorts]] | None = None) -> None:
+        self._ftp_ports = ftp_ports
         self._machine, self._epoch, self._host_keys, self._https_urls = machine, epoch, host_keys, https_urls
 
     def operations(self) -> list[Operation]:
@@ -66,11 +72,15 @@ class SheetApi:
         user = machine.users.get(name) or machine.users.get(composed(name))
         if user is None or not machine.managers.has(machine.managers.part_of(call.actor), user.name):
             raise Rejected(Code.NO_USER, f"there is no user '{clipped(name, 64)}'; see raftmft user list")
-        return sheet_of(machine, user, self._host_keys(), call.query.get("address", ""), self._https_urls())
+        may_use_ftps = FTPS in machine.profiles.protocols(user.name)
+        ftp_ports = await self._ftp_ports() if self._ftp_ports is not None and may_use_ftps else ()
+        if machine.users.get(user.name) is None:
+            raise Rejected(Code.NO_USER, f"the user {user.name} was removed meanwhile")
+        return sheet_of(machine, user, self._host_keys(), call.query.get("address", ""), self._https_urls(), ftp_ports)
 
 
 def sheet_of(machine: Machine, user: UserRow, host_keys: Sequence[HostKey], address: str = "",
-             https_urls: Mapping[str, str] | None = None) -> Fields:
+             https_urls: Mapping[str, str] | None = None, ftp_ports: FtpPorts = ()) -> Fields:
     """Returns a user's sheet. `address` replaces the cluster's. Raises BadRequest if it is invalid."""
     addresses, source = _addresses(machine, address)
     (host, port), access = addresses[0], effective(machine, user.name, None)
@@ -87,8 +97,9 @@ def sheet_of(machine: Machine, user: UserRow, host_keys: Sequence[HostKey], addr
         "known_hosts": [f"{names} {key.line}" for key in keys],
         "folders": [{"path": rule["path"], "rights": rule["rights"]} for rule in rules],
         "limits": [*_limits(access["limits"]), *_folder_quotas(machine, rules)]}
-    sheet["protocols"] = [one for one in PROTOCOLS if machine.profiles.allows_protocol(user.name, one)]
+    sheet["protocols"] = machine.profiles.protocols(user.name)
     sheet["https_urls"] = _https_urls(machine, https_urls or {}) if HTTPS in sheet["protocols"] else []
+    sheet |= _ftps(machine, user.name, ftp_ports if FTPS in sheet["protocols"] else ())
     sheet["command"] = _command(sheet)
     return sheet | {"warnings": list(_warnings(machine, sheet)), "text": _text(sheet)}
 
@@ -100,8 +111,7 @@ def _addresses(machine: Machine, given: str) -> tuple[list[Address], str]:
     except ValueError:
         raise BadRequest("the address must be HOST or HOST:PORT, like files.example.com:2222") from None
     if texts := typed or machine.options.get(PUBLIC_ADDRESS_KEY):
-        return ([address_of(text) if ":" in text and not is_ipv6(text) else (text, SSH_PORT) for text in texts],
-                "given" if typed else "option")
+        return [with_port(text, SSH_PORT) for text in texts], "given" if typed else "option"
     members = sorted(machine.members.list(), key=lambda member: (member.mode != "active", member.name))
     return [(member.host, member.sftp_port) for member in members if member.mode != "witness"], "members"
 
@@ -112,6 +122,26 @@ def _https_urls(machine: Machine, of_members: Mapping[str, str]) -> list[str]:
     urls = [of_members[member.id] for member in members if member.id in of_members and member.mode != "witness"]
     public = machine.options.get(PUBLIC_URL_KEY)
     return [public] if public and urls else urls
+
+
+def _ftps(machine: Machine, user: str, of_members: FtpPorts) -> Fields:
+    """A public address replaces the members' own. Its port for implicit TLS is assumed to be that of the members."""
+    serving = [(member.host, ftp) for member, ftp in of_members if ftp is not None and member.mode != "witness"]
+    explicit = [(host, ftp.port) for host, ftp in serving if ftp.port]
+    implicit = [(host, ftp.implicit_port) for host, ftp in serving if ftp.implicit_port]
+    if public := [with_port(text, FTP_PORT) for text in machine.options.get(FTP_ADDRESS_KEY)]:
+        explicit = public if explicit else []
+        implicit = [(host, implicit[0][1]) for host, _ in public] if implicit else []
+    profile = machine.profiles.of(user)
+    needs_certificate = (profile.each(CERTIFICATES) or profile.each(CERTIFICATE_REQUIRED)
+                         or machine.options.get(FTP_CERTIFICATES_KEY) == ON)
+    return {"ftps_addresses": [address_text(*one) for one in explicit],
+            "ftps_implicit_addresses": [address_text(*one) for one in dict.fromkeys(implicit)],
+            "needs_ftps_certificate": bool(needs_certificate)}
+
+
+def _has_ftps(sheet: Fields) -> bool:
+    return bool(sheet["ftps_addresses"] or sheet["ftps_implicit_addresses"])
 
 
 def _limits(limits: list[Fields]) -> Iterator[Fields]:
@@ -146,13 +176,18 @@ def _warnings(machine: Machine, sheet: Fields) -> Iterator[str]:
     """For the administrator. They are not part of the text."""
     if (state := account_of(machine, sheet["user"], now_ms())) != "enabled":
         yield f"the account is {state}, so the partner cannot log in"
-    if SFTP not in sheet["protocols"] and not sheet["https_urls"]:
-        reason = "no member has the setting https_port" if sheet["protocols"] else "may not use HTTPS either"
+    if SFTP not in sheet["protocols"] and not sheet["https_urls"] and not _has_ftps(sheet):
+        missing = " or ".join({HTTPS: "https_port", FTPS: "ftp_port"}[name] for name in sheet["protocols"])
+        reason = f"no member has the setting {missing}" if missing else "may not use HTTPS either"
         yield f"the user may not use SFTP, and {reason}; see raftmft user show --effective"
     if not (sheet["user_keys"] or sheet["has_password"]):
         yield "the user has no key and no password, and can log in only with a certificate"
     if sheet["https_urls"] and not machine.options.get(PUBLIC_URL_KEY):
         yield f"the HTTPS addresses are the members' own; to give partners another, set the option {PUBLIC_URL_KEY}"
+    if _has_ftps(sheet) and not sheet["has_password"]:
+        yield "the user has no password, which FTPS needs"
+    if _has_ftps(sheet) and not machine.options.get(FTP_ADDRESS_KEY):
+        yield f"the FTPS addresses are the members' own; to give partners another, set the option {FTP_ADDRESS_KEY}"
     if sheet["address_source"] == "members" and SFTP in sheet["protocols"]:
         yield ("these are the members' own addresses; if partners connect through a load balancer or another name, "
                f"give that address, or set the option {PUBLIC_ADDRESS_KEY}")
@@ -173,6 +208,7 @@ def _text(sheet: Fields) -> str:
             [(one["type"], one["fingerprint"] + (f" (from {one['from']})" if one["from"] else ""))
              for one in sheet["host_keys"]])],
         "Web browser and HTTPS": _columns(_https_rows(sheet)),
+        "FTPS": _columns(_ftps_rows(sheet)),
         "Folders": _columns([(one["path"], "full access" if len(one["rights"]) == len(_RIGHTS) else ", ".join(
             _RIGHTS[right] for right in one["rights"])) for one in sheet["folders"]]),
         "Limits": _columns([(one["limit"], one["value"]) for one in sheet["limits"]]),
@@ -181,7 +217,8 @@ def _text(sheet: Fields) -> str:
     has_sftp = SFTP in sheet["protocols"]
     if not has_sftp:
         sections = {title: lines for title, lines in sections.items() if title not in _SFTP_SECTIONS}
-    heading = "SFTP connection sheet" if has_sftp and not sheet["https_urls"] else "Connection sheet"
+    has_others = sheet["https_urls"] or _has_ftps(sheet)
+    heading = "SFTP connection sheet" if has_sftp and not has_others else "Connection sheet"
     blocks = ["\n".join([title, "-" * len(title), *lines]) for title, lines in sections.items() if lines]
     return "\n\n".join([f"{heading} for {one_line(sheet['user'])}", *blocks]) + "\n"
 
@@ -191,6 +228,16 @@ def _https_rows(sheet: Fields) -> list[tuple[str, str]]:
         return []
     return [("Address", urls[0]), *(("Alternative address", url) for url in urls[1:]), ("User name", sheet["user"]),
             *([("Second factor", "a one-time code (TOTP)")] if sheet["has_totp"] else [])]
+
+
+def _ftps_rows(sheet: Fields) -> list[tuple[str, str]]:
+    if not _has_ftps(sheet):
+        return []
+    password = "password, directly followed by a one-time code (TOTP)" if sheet["has_totp"] else "password"
+    return [*(("Explicit TLS", address) for address in sheet["ftps_addresses"]),
+            *(("Implicit TLS", address) for address in sheet["ftps_implicit_addresses"]),
+            ("Transfer mode", "passive"), ("User name", sheet["user"]), ("Log in with", password),
+            *([("Client certificate", "required")] if sheet["needs_ftps_certificate"] else [])]
 
 
 def _columns(rows: list[tuple[str, str]]) -> list[str]:

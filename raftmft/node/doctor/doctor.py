@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from datetime import UTC, datetime
 from functools import partial
 from typing import Any
@@ -53,10 +53,12 @@ class Doctor:
 
     def __init__(self, me: str, settings: Settings, data_dir: DataDir, view: ClusterView, links: PeerLinks,
                  gossip: Gossip, dial: Callable[[str], Awaitable[TlsStream]], had_crashed: bool,
-                 admin_end_s: Callable[[], float], https: Callable[[], list[Finding]] = list) -> None:
+                 admin_end_s: Callable[[], float], https: Callable[[], list[Finding]] = list,
+                 others: Sequence[network.Check] = ()) -> None:
         self._me, self._settings, self._data_dir, self._view = me, settings, data_dir, view
         self._links, self._gossip, self._dial = links, gossip, dial
         self._had_crashed, self._admin_end_s, self._https = had_crashed, admin_end_s, https
+        self._others = others
         self._turn, self._at_disk = trio.Lock(), trio.CapacityLimiter(1)
         links.handle(CLOCK, self._report_clock)
         links.handle(CALL_BACK, lambda member, _: self._connection_error(member))
@@ -66,7 +68,8 @@ class Doctor:
         members = sorted(self._view.members(), key=lambda member: member.name)
         async with self._turn:
             return await network.run_concurrently([
-                self._node, self._host, *(partial(network.dns, name) for name in sorted({m.host for m in members})),
+                self._node, *self._others, self._host,
+                *(partial(network.dns, name) for name in sorted({m.host for m in members})),
                 *(partial(check, member) for member in members if member.id != self._me
                   for check in (self._tcp, self._udp, self._ask))])
 

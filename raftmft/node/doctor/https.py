@@ -1,4 +1,4 @@
-"""The checks of the HTTPS port."""
+"""The checks of the HTTPS port, and of the certificate that it shares with FTPS."""
 
 from __future__ import annotations
 
@@ -9,18 +9,17 @@ from raftmft.node.doctor import host
 from raftmft.node.doctor.finding import PROBLEM, WARNING, Finding, judged
 from raftmft.node.listener.ports import ClientPorts
 
-CERTIFICATE = "HTTPS certificate"
-
 
 def examine(ports: ClientPorts) -> list[Finding]:
-    """Returns the findings for this node's certificate. There are none while the port is off."""
+    """Returns the findings for this node's certificate. There are none while those ports are off."""
     certificate, problem, findings = ports.certificate, ports.certificates.problem, []
     if problem:
-        findings.append(Finding("HTTPS port", PROBLEM if certificate is None else WARNING, problem,
-                                "correct the files; the node loads them within 5 seconds"))
+        findings.append(Finding(f"{ports.certificate_protocol} port", PROBLEM if certificate is None else WARNING,
+                                problem, "correct the files; the node loads them within 5 seconds"))
     if certificate is None:
         return findings
-    findings.append(host.expiry(CERTIFICATE, datetime.fromtimestamp(certificate.end_s, UTC),
+    findings.append(host.expiry(f"{ports.certificate_protocol} certificate",
+                                datetime.fromtimestamp(certificate.end_s, UTC),
                                 "renew the certificate that https_certificate names"))
     if certificate.is_from_site and (public := urlsplit(ports.public_url).hostname):
         is_covered = certificate.covers(public)

@@ -51,7 +51,8 @@ def _plan_options(plan: Plan) -> None:
             raise ValueError(f"option {key}: {not_yet(needed, plan.stored.level)}")
         plan.add(Phase.LAST_OPTIONS if key == ALGORITHMS_KEY else Phase.OPTIONS,
                  Change("set", OPTION, key, {"value": text}))
-        plan.describe("change", OPTION, key, [f"from {stored.get(key, 'its default')} to {text or 'its default'}"])
+        before, after = (OPTIONS[key].shown(one) or "its default" for one in (stored.get(key, ""), text))
+        plan.describe("change", OPTION, key, [f"from {before} to {after}"])
         if key == "replicas" and (copies := int(text or plan.stored.settings.first_replicas)) < (
                 plan.stored.settings.replicas):
             plan.lose("change option replicas", [f"all copies of each file beyond {copies} are deleted"])

@@ -39,6 +39,8 @@ class FtpListener(ClientListener):
                  unavailable: Callable[[], Unavailable | None], *, is_implicit: bool) -> None:
         super().__init__(me, workers, rules, lambda _: None if unavailable() else me, _never_relay)
         self._unavailable, self._is_implicit = unavailable, is_implicit
+        self.unserved = 0
+        """The number of connections that were refused because this node could not serve them."""
 
     @property
     def half_open(self) -> int:
@@ -66,6 +68,7 @@ class FtpListener(ClientListener):
                                    server_host=server_host, is_proxied=header is not None)
 
     async def _serve_without_member(self, connection: socket.socket, client: str, deadline: float) -> None:
+        self.unserved += 1
         why = self._unavailable()
         await self.refuse(connection, NO_QUORUM if why is None else why.reason)
 

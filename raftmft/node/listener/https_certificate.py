@@ -1,9 +1,9 @@
-"""The certificate of the HTTPS port: the site's own, or the cluster's (cluster/https_certificates.py).
+"""The certificate for HTTPS and FTPS: the site's own, or the cluster's (cluster/https_certificates.py).
 
 TLS ends at the member that serves a connection, which may not be the one that the client dialed. The client must accept
 the certificate all the same. Each certificate therefore has an *audience*, a hash of its names and its root CA, and
 connections are relayed only between members with the same audience. The cluster's certificate contains the hosts of all
-members and of `https.public_url`, so all members that use it have the same audience.
+members, of `https.public_url` and of `ftp.public_address`, so all members that use it have the same audience.
 
 A problem is logged once and the port keeps its current certificate, so that a failed renewal stops no transfer.
 """
@@ -82,7 +82,8 @@ class CertificateSource:
             failure = _attempt("cannot issue a certificate", lambda: self._issue(hosts, cluster_authority_key))
             problem = problem or failure
         if problem and problem != self.problem:
-            log.warning("the HTTPS port keeps its current certificate; %s", problem)
+            log.warning("the %s port keeps its current certificate; %s",
+                        "HTTPS" if self._settings.https_port else "FTPS", problem)
         self.problem = problem
 
     def _load(self) -> None:

@@ -23,6 +23,7 @@ from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.epoch import Epoch
 from raftmft.node.ftp.config import ftp_config
+from raftmft.node.ftp.members import FtpMembers
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
 from raftmft.node.host.sockets import Listeners
@@ -80,6 +81,8 @@ class ClientPorts:
         self.ftp = {port: FtpListener(node.me, node.workers, policy, self.ftp_unavailable,
                                       is_implicit=port is node.listeners.ftp_implicit)
                     for port in (node.listeners.ftp, node.listeners.ftp_implicit) if port is not None}
+        self.ftp_members = FtpMembers(node.me, node.settings, node.links, node.view,
+                                      lambda: why.reason if (why := self.ftp_unavailable()) else "")
         self._listeners = [self.sftp, self.https, *self.ftp.values()]
         if self.ftp:
             node.worker_settings.ftp_config = partial(ftp_config, node.settings, node.state.machine.options,
@@ -106,6 +109,11 @@ class ClientPorts:
     def certificate_end_s(self) -> float:
         """The Unix time at which the certificate expires, or 0 if there is none."""
         return self.certificate.end_s if self.certificate is not None else 0.0
+
+    @property
+    def certificate_protocol(self) -> str:
+        """The protocol after which messages name the certificate."""
+        return "FTPS" if self.ftp and not self._node.settings.https_port else "HTTPS"
 
     @property
     def public_url(self) -> str:

@@ -8,7 +8,8 @@ import { badge, buttons, code, command, href, List, Loaded, pageActions, Table, 
 export const Options = () => html`
   <${List} path="/config" of="options" label=${T.pages.options} words="config list" primary=${["option"]} columns=${{
     option: (_, { key }) => code(key),
-    value: null,
+    value: (value, { kind }) =>
+      text(kind === "certificates" && value ? T.certificateCount(value.split(",").length) : value),
     default: null,
     help: sentence,
     actions: (_, option) => buttons(["optionSet"], option, option.key),

@@ -7,7 +7,8 @@ import { T } from "../texts.js";
 import { buttons, emptyState, link, PagedTable, section, text, when } from "../widgets.js";
 
 const TERMS = ["directory", "must_change_password", "expires", "max_files", "max_directories", "max_sessions",
-  "max_upload_bytes", "upload_rate", "download_rate", "names", "networks", "hours", "protocols", "links", "note"];
+  "max_upload_bytes", "upload_rate", "download_rate", "names", "networks", "hours", "protocols", "links",
+  "ftp_certificates", "ftp_certificate_required", "note"];
 
 export const quota = (bytes) => (bytes ? size(bytes) : T.none);
 

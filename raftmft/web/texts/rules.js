@@ -47,7 +47,7 @@ export const RULES = {
       schedule: "Minute, hour, day, month and weekday, as in cron, and optionally a time zone. The default is UTC.",
       names: "Patterns such as *.csv,!tmp*. A leading ! excludes names.",
       networks: "Example: 192.0.2.0/24,2001:db8::/32",
-      protocols: "Enter sftp or https.",
+      protocols: "Enter a list of sftp, https, ftps and pull.",
       min_bytes: "Example: 1 KiB", max_bytes: "Example: 2 GiB",
       quarantine: "Receives refused files. If empty, they are deleted.",
       hold: "The upload is acknowledged at once. Otherwise the client waits for the verdict.",
