@@ -33,3 +33,9 @@ def claim() -> Iterator[int]:
         os.environ[PORTS_VARIABLE] = f"{low + RESERVED}-{low + BLOCK}"
         return iter(range(low, low + RESERVED))
     raise RuntimeError("all blocks of test ports are in use; stop other test runs")
+
+
+def own_address(last: int) -> str:
+    """Returns a loopback address that no other test process uses, for servers whose port numbers are fixed."""
+    claim()
+    return f"127.1.{int(os.environ[PORTS_VARIABLE].partition('-')[0]) // BLOCK}.{last}"

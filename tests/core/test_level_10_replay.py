@@ -34,13 +34,13 @@ msgpack.pack(results, sys.stdout.buffer)
 """
 
 
-class AtLevel10(Keeps):
-    def __init__(self):
-        self.outcomes = []
+class AtLevel(Keeps):
+    def __init__(self, level):
+        self.outcomes, self.highest = [], level
         super().__init__(":memory:")
 
     def rise(self):
-        super().rise(TENTH)
+        super().rise(self.highest)
 
     def apply(self, command, **options):
         self.outcomes.append(encode_outcome(outcome := super().apply(command, **options)))
@@ -73,16 +73,16 @@ def change_accounts(w):
     w.apply(c.UserRemove("bob"))
 
 
-@pytest.mark.slow
-def test_a_random_log_gives_the_older_programs_state_and_outcomes(tmp_path):
+def assert_same_as_released(commit, level, use_newer_names, folder):
+    """Plays random logs at a level, and compares the outcomes and states with those of the program of `commit`."""
     moves = {move.__name__: weight for move, weight in MOVES.items()} | {"finish": 4, "read": 3, "regrant": 1}
     worlds = []
     for seed in range(scaled(1, 20)):
-        w, dice = AtLevel10(), random.Random(seed)
+        w, dice = AtLevel(level), random.Random(seed)
         w.policy("/:f", versions=2, write_once_s=1200 * (seed & 1))
         set_rule(w, "all", on=["upload", "download", "rename", "delete", "login", "login-refused", "upload-failed"])
         set_rule(w, "scan", on=["inspect"], names="*.csv", hold=seed % 2 == 0)
-        use_names_of_level_11(w)
+        use_newer_names(w)
         play = OldPlay(w, dice)
         for name in dice.choices(list(moves), list(moves.values()), k=400):
             with suppress(IndexError):  # nothing to choose from
@@ -90,10 +90,15 @@ def test_a_random_log_gives_the_older_programs_state_and_outcomes(tmp_path):
         change_accounts(w)
         worlds.append(w)
     logs = [[(entry.index, entry.stamp_ms, encode_envelope(entry.envelope)) for entry in w.entries] for w in worlds]
-    unpack(LEVEL_10, tmp_path)
-    replayed = subprocess.run([sys.executable, "-c", REPLAY], input=msgpack.packb(logs), cwd=tmp_path,
+    unpack(commit, folder)
+    replayed = subprocess.run([sys.executable, "-c", REPLAY], input=msgpack.packb(logs), cwd=folder,
                               stdout=subprocess.PIPE, check=True)
     for w, (outcomes, digest) in zip(worlds, msgpack.unpackb(replayed.stdout), strict=True):
         for entry, ours, theirs in zip(w.entries, w.outcomes, outcomes, strict=True):
             assert ours == theirs, entry
         assert w.machine.digest() == digest
+
+
+@pytest.mark.slow
+def test_a_random_log_gives_the_older_programs_state_and_outcomes(tmp_path):
+    assert_same_as_released(LEVEL_10, TENTH, use_names_of_level_11, tmp_path)

@@ -35,7 +35,8 @@ class Mixed(Indexed):
         return self.ok(self.login_command("https", user))["session"]
 
     def admitted(self, user="ann"):
-        outcomes = {protocol: self.apply(self.login_command(protocol, user)) for protocol in ("sftp", "https", "ftp")}
+        outcomes = {protocol: self.apply(self.login_command(protocol, user))
+                    for protocol in ("sftp", "https", "ftps", "ftp")}
         assert {one.rejection.text for one in outcomes.values() if one.rejection} == {"protocol not allowed"}
         return [protocol for protocol, outcome in outcomes.items() if outcome.rejection is None]
 
@@ -52,8 +53,9 @@ def test_the_user_and_all_groups_must_allow_a_protocol_and_otherwise_the_option_
     w.do("add group other")
     w.do("join user ann", group="other")
     for option, own, first, second, allowed in (
-            ("", "", "", "", "sftp"), ("https", "", "", "", "https"), ("all", "", "", "", "sftp https"),
-            ("", "all", "", "", "sftp https"), ("all", "https", "", "", "https"), ("", "", "", "https", "https"),
+            ("", "", "", "", "sftp"), ("https", "", "", "", "https"), ("all", "", "", "", "sftp https ftps"),
+            ("", "all", "", "", "sftp https ftps"), ("ftps", "", "", "", "ftps"),
+            ("all", "https", "", "", "https"), ("", "", "", "https", "https"),
             ("all", "all", "sftp", "", "sftp"), ("", "", "sftp,https", "https", "https"),
             ("all", "https", "", "sftp", "")):
         w.ok(c.ConfigSet("login.protocols", option))
