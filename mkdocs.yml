@@ -63,6 +63,7 @@ nav:
       - operations/members.md
       - operations/availability.md
       - operations/https.md
+      - operations/ftps.md
       - operations/storage.md
       - operations/monitoring.md
       - operations/logs.md
