@@ -177,7 +177,7 @@ def test_a_replaced_certificate_is_served_without_a_restart_also_with_implicit_t
 @contextmanager
 def haproxy(cluster: Cluster, public: str) -> Iterator[None]:
     """Runs the configuration of the manual with the cluster's addresses. One data port uses version 1 of the header."""
-    (config,) = [block.text for block in blocks("docs/operations/ftps.md") if block.kind == "haproxy"]
+    (config,) = [block.text for block in blocks("docs/operations/ftps.md") if "listen ftp" in block.text]
     for number, name in enumerate(cluster.names, 1):
         admin_port = cluster.node(name)["admin"].rpartition(":")[2]
         config = config.replace(f"10.0.0.{number}:21 port 7480", f"{cluster.node(name)['ftp']} port {admin_port}")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import asdict, dataclass, fields
+from dataclasses import asdict, dataclass
 from typing import Any
 
 import trio
@@ -63,7 +63,9 @@ class FtpMembers:
                     answer = await self._links.request(member, OPERATION, timeout_s=ASK_LIMIT_S)
                 except RequestFailed:  # its version has no FTP
                     answer = asdict(MemberFtp())
-                answers[member] = MemberFtp(*(type(one.default)(answer[one.name]) for one in fields(MemberFtp)))
+                answers[member] = MemberFtp(int(answer["port"]), int(answer["implicit_port"]),
+                                            str(answer["passive_ports"]), str(answer["advertise"]),
+                                            str(answer["unavailable"]))
 
         async with trio.open_nursery() as nursery:
             for member in members:

@@ -116,8 +116,8 @@ def _protocols(account: Account, filters: Fields, has_other_http_limits: bool) -
         account.fields["protocols"] = SFTP
     elif "SSH" in filters["denied_protocols"]:  # the account is disabled, and enabling it must not allow SFTP
         account.fields["protocols"] = HTTPS
-    elif "FTP" in filters["denied_protocols"] + with_codes or filters["tls_username"] not in ("", "None"):
-        account.remark("FTP was denied or needed a second factor; do not allow ftps for it without checking that")
+    elif "FTP" in filters["denied_protocols"] + with_codes:
+        account.remark("FTP was denied or needed a one-time code, which matters if you allow ftps for it")
 
 
 def _credentials(account: Account, user: Fields, with_passwords: bool) -> None:
