@@ -108,7 +108,7 @@ def test_large_files_resume_after_their_owners_die_or_drain(cluster, sftp_partne
     wait_for("the end of the dead node's children", lambda: orphans and not any(map(is_running, orphans)))
     jobs.wait("sftp", "another owner", lambda job: job["running"]["member"] != owners[0])
     if (drained := owners[1]) != owners[0]:
-        jobs.run("member", "set", drained, "--mode", "draining")
+        jobs.run("member", "drain", drained)
         jobs.wait("ftps", "another owner", lambda job: job["running"]["member"] != drained)
     jobs.call("PATCH", "jobs/s3", {"names": "*,!other"})
     jobs.run("user", "set", "demo", "--upload-rate", "0")

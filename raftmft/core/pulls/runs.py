@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, field, fields
-from typing import Any
+from typing import Any, NamedTuple
 
 from raftmft.text.display import clipped
 
@@ -48,6 +48,15 @@ class Report:
         report.problems = [(clipped(str(path), MAX_LINE_CHARS), clipped(str(reason), MAX_LINE_CHARS))
                            for path, reason in report.problems[:MAX_PROBLEMS]]
         return report
+
+
+class Assignment(NamedTuple):
+    """The current attempt of an unfinished run. Reading it is much cheaper than reading the Run."""
+
+    run: int
+    attempt: int
+    member: str
+    epoch: int
 
 
 @dataclass(frozen=True, slots=True)

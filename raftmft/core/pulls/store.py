@@ -10,7 +10,7 @@ from raftmft.core.outcome import Code
 from raftmft.core.pulls import jobs, runs
 from raftmft.core.pulls.files import HELD, REMOVED, TAKEN, FileRecord
 from raftmft.core.pulls.jobs import Job, no_job
-from raftmft.core.pulls.runs import Run
+from raftmft.core.pulls.runs import Assignment, Run
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
 
@@ -86,6 +86,11 @@ class PullStore:
     def running(self) -> list[Run]:
         """Returns the unfinished runs of all jobs."""
         return self._runs("ended_ms = 0 ORDER BY job")
+
+    def assignments(self) -> list[Assignment]:
+        """Returns who performs the unfinished runs."""
+        return list(map(Assignment._make, self.rows(
+            "SELECT id, attempt, member, epoch FROM pull_runs WHERE ended_ms = 0 ORDER BY job")))
 
     def unfinished(self, job: int) -> Run | None:
         """Returns the job's unfinished run, or None."""

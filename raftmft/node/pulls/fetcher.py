@@ -150,8 +150,9 @@ class Fetcher:
     async def _call(self, *call: Any, on_entries: Callable[[Any], bool] = lambda batch: True) -> Any:
         """Returns the result of a function, or None if `on_entries` has ended it by returning False."""
         link, reached = (await self._connected()).link, 0
-        error = RemoteError(Step.TRANSFER, f"the server has made no progress for {MAX_STALL_S:g} s; check it with "
-                                           "raftmft connection test")
+        step = Step.CONNECT if call[0] == "connect" else Step.TRANSFER
+        error = RemoteError(step, f"the server has made no progress for {MAX_STALL_S:g} s; check it with raftmft "
+                                  "connection test")
         try:
             with trio.move_on_after(MAX_STALL_S) as limit:
                 await link.send_all(pull.encode(Kind.CALL, call))
@@ -167,13 +168,13 @@ class Fetcher:
                         return await self.close()
                 if frame[0] == Kind.RETURN:
                     return frame[1]
-                name, step, text = frame[1]
+                name, failed_step, text = frame[1]
                 if name in _FILE_ERRORS:
                     raise _FILE_ERRORS[name](text)
-                error = RemoteError(Step(step), text)
+                error = RemoteError(Step(failed_step), text)
         except (EOFError, ValueError, trio.BrokenResourceError):
-            error = RemoteError(Step.TRANSFER, "the fetch process has ended unexpectedly; see the node's standard "
-                                               "error and the system log")
+            error = RemoteError(step, "the fetch process has ended unexpectedly; see the node's standard error and the "
+                                      "system log")
         await self.close()
         raise error
 

@@ -9,6 +9,7 @@ from typing import TypeVar
 
 import trio
 
+from raftmft.core.identity.access.patterns import name_fits
 from raftmft.core.manifest import MAX_FILE_SIZE
 from raftmft.core.names import MAX_PATH_BYTES, text_of
 from raftmft.core.pulls.files import MAX_MTIME, RemoteFile, name_problem
@@ -63,7 +64,7 @@ async def list_source(fetcher: Fetcher, settings: JobSettings, selection: Select
             if entry.is_directory and (not settings.recursive or selection.is_archive(path)):
                 continue
             if problem := _problem(entry, path, depth):
-                if entry.is_directory or not selection.reason_to_ignore(entry.name.rpartition(b"/")[2] or b"-"):
+                if entry.is_directory or name_fits(settings.patterns, entry.name):
                     listing.problems.append((text_of(path), problem))
             elif entry.is_directory:
                 directories.append((path, depth + 1))

@@ -8,6 +8,7 @@ from typing import NamedTuple
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.pulls.files import FAILED, HELD, REFUSED, SKIPPED, TAKEN, FileRecord, RemoteFile
 from raftmft.core.pulls.jobs import KEEP, MOVE, SKIP, Job
+from raftmft.core.pulls.records import MAX_PAUSE_MS
 from raftmft.core.state import Refuse
 from raftmft.node.host.clock import now_ms
 from raftmft.node.pulls.listing import Listing
@@ -48,6 +49,8 @@ class Planner:
         self._machine, self._store, self._job, self._settings = machine, machine.pulls, job, job.settings
         self._retries_at_once = retries_at_once
         self.selection = Selection(job.settings, machine.namespace.fresh.names)
+        self._sharing: list[tuple[Job, Selection]] = []
+        self._sharing_as_of = -1
         self.failed: set[bytes] = set()
         """The keys of the files that have failed in this run, and are not tried again in it."""
 
@@ -71,8 +74,7 @@ class Planner:
             return Decision(file, Action.SKIP, record.detail)
         if record.state == TAKEN and self._settings.after == KEEP:
             return Decision(file, Action.DONE, "it has been taken")
-        is_pausing = record.key in self.failed or (record.retry_ms > now_ms() and not self._retries_at_once)
-        if record.state in (TAKEN, FAILED) and is_pausing:
+        if record.state in (TAKEN, FAILED) and self._is_pausing(record):
             return Decision(file, Action.PROBLEM, record.detail)
         if record.state != TAKEN:
             return None
@@ -101,13 +103,20 @@ class Planner:
 
     def sharing(self) -> list[tuple[Job, Selection]]:
         """Returns all jobs on the same connection, including this one and those that are disabled."""
-        names = self._machine.namespace.fresh.names
-        return [(job, Selection(job.settings, names)) for job in self._store.using(self._settings.connection)]
+        if self._sharing_as_of != self._machine.applied:
+            names, self._sharing_as_of = self._machine.namespace.fresh.names, self._machine.applied
+            self._sharing = [(job, Selection(job.settings, names))
+                             for job in self._store.using(self._settings.connection)]
+        return self._sharing
 
     def records_of_others(self, file: RemoteFile, key: bytes) -> list[tuple[Job, FileRecord | None]]:
         """Returns the other jobs that want a file, each with its record of it."""
         return [(job, self._store.file(job.id, key)) for job, selection in self.sharing()
                 if job.id != self._job.id and selection.selects(file.path)]
+
+    def _is_pausing(self, record: FileRecord) -> bool:
+        is_early = 0 < record.retry_ms - now_ms() <= 2 * MAX_PAUSE_MS  # a later time comes from a wrong clock
+        return record.key in self.failed or (is_early and not self._retries_at_once)
 
     def _needed_by_others(self, file: RemoteFile, own: FileRecord) -> Decision | None:
         for job, record in self.records_of_others(file, own.key):

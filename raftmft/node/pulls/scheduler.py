@@ -41,7 +41,7 @@ class PullScheduler:
         """Returns the available member with the fewest runs. Raises RaftmftError."""
         if not (available := [member for member in self._available() if self._view.is_here(member)]):
             raise RaftmftError("no member that stores content is available to run the job; see raftmft status")
-        runs, loads = Counter(run.member for run in self._machine.pulls.running()), self._view.loads()
+        runs, loads = Counter(one.member for one in self._machine.pulls.assignments()), self._view.loads()
         # A member that is still starting, or has lost its quorum, comes last.
         return min(available, key=lambda member: (not loads.get(member, {}).get("has_quorum"), runs[member]))
 
@@ -53,9 +53,11 @@ class PullScheduler:
         return [row.id for row in self._view.members() if row.stores and row.mode != "draining" and row.id not in gone]
 
     async def _reassign(self) -> None:
-        for run in self._machine.pulls.running():
-            if run.member not in self._available() or self._machine.members.epoch(run.member) != run.epoch:
-                await self._epoch.execute(PullAssign(run.id, run.attempt, self.choose_member()))
+        assignments = self._machine.pulls.assignments()
+        available = self._available() if assignments else []
+        for one in assignments:
+            if one.member not in available or self._machine.members.epoch(one.member) != one.epoch:
+                await self._epoch.execute(PullAssign(one.run, one.attempt, self.choose_member()))
 
     async def _begin_due(self) -> None:
         pulls, known, self._next_ms = self._machine.pulls, self._next_ms, {}

@@ -146,18 +146,17 @@ class PullService:
         self._changed.set()
 
     def _follow_assignments(self, nursery: trio.Nursery) -> None:
-        node = self._node
-        may_run = node.epoch.is_valid and not node.stop.is_set()
-        mine = {(run.id, run.attempt): run for run in self._machine.pulls.running()
-                if may_run and (run.member, run.epoch) == (node.me, node.epoch.number)}
-        for key in self._attempts.keys() - mine.keys():
+        mine = {(one.run, one.attempt) for one in self._machine.pulls.assignments()
+                if one.member == self._node.me and self._may_run(one.epoch)}
+        for key in self._attempts.keys() - mine:
             self._attempts.pop(key)[0].cancel()
             self._sessions.pop(key[0], None)
-        for key in mine.keys() - self._attempts.keys():
-            job = self._machine.pulls.job_by_id(mine[key].job)
-            assert job is not None, "a job's runs are removed with it"
+        for key in sorted(mine - self._attempts.keys()):
             self._attempts[key] = trio.CancelScope(), Progress()
-            nursery.start_soon(self._attempt, job, mine[key], *self._attempts[key])
+            nursery.start_soon(self._attempt, *self._machine.pulls.current(*key), *self._attempts[key])
+
+    def _may_run(self, epoch: int) -> bool:
+        return self._node.epoch.is_valid and self._node.epoch.number == epoch and not self._node.stop.is_set()
 
     async def _attempt(self, job: Job, run: Run, scope: trio.CancelScope, progress: Progress) -> None:
         """Performs an attempt and commits its end. That is retried until the attempt is cancelled."""
@@ -169,10 +168,10 @@ class PullService:
                 await trio.sleep(AGAIN_S)
                 while not self._node.view.has_quorum():
                     await trio.sleep(AGAIN_S)
-            if end.error and end.error != job.error:
-                log.error("job %s failed: %s", job.name, end.error, extra=fields(index=run.id))
             await self._await_logout(run)
-            while True:
+            if end.error and end.error != job.error and self._may_run(run.epoch):
+                log.error("job %s failed: %s", job.name, end.error, extra=fields(index=run.id))
+            while self._may_run(run.epoch):  # otherwise, the run has not failed, and the leader moves it
                 with suppress(RaftmftError):
                     await self._node.epoch.execute(end)
                     return

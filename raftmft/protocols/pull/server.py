@@ -111,7 +111,10 @@ class PullConnection:
         if frame[0] != Kind.PUBLISH or await self._resumables.put(spec, content, began_s) is not None:
             return
         writer = await self._create(spec, began_s)
-        await self._write(writer, memoryview(content)[writer.offset:])
+        if writer.offset:  # the node takes the stored content for what was just read, so nothing older may remain
+            await writer.discard(RaftmftError("the file is fetched again"))
+            writer = await self._create(spec, began_s)
+        await self._write(writer, memoryview(content))
         await self._publish(writer, spec)
 
     async def _store_large(self, spec: ResumableSpec, began_s: float) -> None:
