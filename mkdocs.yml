@@ -49,6 +49,7 @@ nav:
       - guides/pull-jobs.md
       - guides/rules.md
       - guides/actions.md
+      - guides/connections.md
       - guides/inspection.md
       - Retention and legal holds: guides/retention.md
       - Restore files and users: guides/restore.md

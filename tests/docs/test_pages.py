@@ -61,6 +61,7 @@ HERE = (
     *ROUTINE_OPERATIONS,
 )
 ELSEWHERE = {
+    "docs/guides/connections.md": "its servers are examples; tests/e2e/test_connections.py uses real ones",
     "docs/guides/receipts.md": "its transfers are examples; tests/panel/test_reports_page.py uses a real one",
     "docs/guides/restore.md": "its snapshots are examples; tests/e2e/test_restore_from_backup.py makes real ones",
     "docs/operations/backup-targets.md": "its servers are examples; tests/repository uses real ones",

@@ -1,0 +1,50 @@
+"""A connection is tested, added, edited, used in a rule and removed in the panel."""
+
+from playwright.sync_api import expect
+
+from tests.panel.steps import ONE_NODE, begin, do, enter, picture, row, visit
+
+
+@ONE_NODE
+def test_a_server_is_trusted_by_its_fingerprint_and_used_in_a_rule(page, ann, cluster, ftps_partner, vsftpd):
+    cluster.run("config", "set", "rules.allowed_hosts", ftps_partner.address)
+    visit(page, "connections")
+    dialog = begin(page, "Add FTPS server", {"Name": "bank", "URL": ftps_partner.arguments[0],
+                                             "Password": vsftpd.password})
+    dialog.get_by_role("button", name="Test", exact=True).click()
+    expect(dialog.get_by_role("listitem").filter(has_text="Verify the server")).to_contain_text("failed")
+    picture(page, "connection-test")
+    dialog.get_by_role("button", name="Trust this fingerprint").click()
+    dialog.get_by_role("button", name="Test", exact=True).click()
+    expect(dialog).to_contain_text("The connection works from n1.")
+    dialog.get_by_role("button", name="Add", exact=True).click()
+    expect(row(page, "bank")).to_contain_text("not tried")
+    assert ann.ask("GET", "/api/v1/connections/bank").json["fingerprint"] == vsftpd.fingerprint
+
+    visit(page, "rule-editor")
+    page.get_by_role("button", name="Push to a server", exact=True).click()
+    card = page.locator(".action-card")
+    enter(card, "User", "left over")
+    card.get_by_label("Connection", exact=True).click()
+    card.get_by_role("option", name="bank").click()
+    expect(card.get_by_label("User", exact=True)).to_have_count(0)
+    enter(page.get_by_role("main"), "Name", "to-bank")
+    page.get_by_role("button", name="Add rule", exact=True).click()
+    expect(page.locator("h1")).to_contain_text("to-bank")
+    assert ann.ask("GET", "/api/v1/rules/to-bank").json["actions"] == ["push connection=bank"]
+
+    visit(page, "connection?name=bank")
+    expect(page.get_by_role("link", name="rule to-bank")).to_be_visible()
+    cluster.run("config", "set", "rules.allowed_hosts", "none")
+    dialog = begin(page, "Edit: bank", {"Note": "Statements"})
+    dialog.get_by_role("button", name="Test", exact=True).click()
+    dialog.get_by_role("button", name="Save", exact=True).click()
+    expect(page.get_by_role("main")).to_contain_text("Statements")
+    dialog = begin(page, "Test: bank")
+    dialog.locator(".primary").click()
+    expect(dialog).to_contain_text("add it to rules.allowed_hosts")
+    dialog.get_by_role("button", name="Close").click()
+
+    cluster.run("rule", "remove", "to-bank")
+    do(page, "Remove: bank", {"Type bank to confirm": "bank"})
+    expect(page.get_by_role("main")).to_contain_text("No connections")
