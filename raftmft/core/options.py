@@ -241,7 +241,7 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
            "minimum number of character classes in a user's new password; the classes are lowercase letters, "
            "uppercase letters, digits and other characters", _whole(1, 4), level=FOURTH),
     Option(HOSTS_KEY, "hosts", "", "HOST or HOST:PORT with commas between, or nothing",
-           "loopback addresses, link-local addresses and members' own ports that rules may connect to; such "
+           "loopback addresses, link-local addresses and members' own ports that rules and connections may use; such "
            "destinations are otherwise blocked", hosts_of, ",".join, FIFTH),
     Option(QUEUE_KEY, "int", "100000", "a whole number, 1 to 1000000",
            "maximum number of waiting and failed events per rule; further events are discarded and reported as missed",

@@ -181,6 +181,9 @@ def test_codes_outlive_cluster_keys_recovery_and_restore(hosts: Hosts, tmp_path:
     for user in ("ann", "bob", "cid"):
         assert hosts.run("user", "add", user, "--password-stdin", *here, input=PASSWORD.encode()).returncode == 0
         secrets[user] = str(hosts.json(first, "user", "totp", "enable", user)["secret"])
+    added = hosts.run("connection", "add", "bank", "ftps://acme@ftp.example.com", "--password-file", "-", *here,
+                      input=PASSWORD.encode())
+    assert added.returncode == 0  # its secrets are in the same vault as the seeds
     ring = first.data_dir / "keys" / "cluster.key"
     (before,) = KeyRing.load(ring).names()
     hosts.join("b", hosts.token(first))
@@ -213,6 +216,7 @@ def test_codes_outlive_cluster_keys_recovery_and_restore(hosts: Hosts, tmp_path:
     hosts.start(kept)
     hosts.wait_ready(kept)
     assert get_in(kept, "cid", secrets["cid"])
+    assert hosts.json(kept, "connection", "show", "bank")["problems"] == []
     hosts.end(kept)
     made = hosts.run(*words, "--data-dir", str(tmp_path / "s"), "--name", "s", *port_options(), "--new-host-key")
     assert b"3 users with one-time codes cannot log in" in made.stdout
@@ -220,4 +224,5 @@ def test_codes_outlive_cluster_keys_recovery_and_restore(hosts: Hosts, tmp_path:
     hosts.start(lost)
     hosts.wait_ready(lost)
     assert not get_in(lost, "cid", secrets["cid"]), "nobody can open its seed any more"
+    assert "secrets are not available" in hosts.json(lost, "connection", "show", "bank")["problems"][0]
     assert get_in(lost, "cid", str(hosts.json(lost, "user", "totp", "enable", "cid")["secret"]))

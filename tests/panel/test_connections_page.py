@@ -3,6 +3,7 @@
 from playwright.sync_api import expect
 
 from tests.panel.steps import ONE_NODE, begin, do, enter, picture, row, visit
+from tests.panel.test_for_everybody import faults
 
 
 @ONE_NODE
@@ -17,6 +18,7 @@ def test_a_server_is_trusted_by_its_fingerprint_and_used_in_a_rule(page, ann, cl
     dialog.get_by_role("button", name="Trust this fingerprint").click()
     dialog.get_by_role("button", name="Test", exact=True).click()
     expect(dialog).to_contain_text("The connection works from n1.")
+    assert not faults(page)
     dialog.get_by_role("button", name="Add", exact=True).click()
     expect(row(page, "bank")).to_contain_text("not tried")
     assert ann.ask("GET", "/api/v1/connections/bank").json["fingerprint"] == vsftpd.fingerprint
@@ -29,13 +31,14 @@ def test_a_server_is_trusted_by_its_fingerprint_and_used_in_a_rule(page, ann, cl
     card.get_by_role("option", name="bank").click()
     expect(card.get_by_label("User", exact=True)).to_have_count(0)
     enter(page.get_by_role("main"), "Name", "to-bank")
-    page.get_by_role("button", name="Add rule", exact=True).click()
-    expect(page.locator("h1")).to_contain_text("to-bank")
+    page.get_by_label("upload", exact=True).check()
+    page.get_by_role("button", name="Save rule").click()
+    expect(page.get_by_role("heading", name="Conditions")).to_be_visible()
     assert ann.ask("GET", "/api/v1/rules/to-bank").json["actions"] == ["push connection=bank"]
 
     visit(page, "connection?name=bank")
     expect(page.get_by_role("link", name="rule to-bank")).to_be_visible()
-    cluster.run("config", "set", "rules.allowed_hosts", "none")
+    cluster.run("config", "set", "rules.allowed_hosts", "other.example")
     dialog = begin(page, "Edit: bank", {"Note": "Statements"})
     dialog.get_by_role("button", name="Test", exact=True).click()
     dialog.get_by_role("button", name="Save", exact=True).click()
