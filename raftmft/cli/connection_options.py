@@ -76,7 +76,7 @@ def body_of(values: dict[str, Any]) -> dict[str, Any]:
         "password": lambda file: _secret("Password", file), "key_passphrase": lambda file: _secret("Passphrase", file),
         "key": _private_key, "ca": _certificates, "client_certificate": _certificates, "fingerprint": "\n".join,
         "host_key": lambda keys: "\n".join(map(_host_key, keys))}
-    body = {name: ("" if value == NONE else readers[name](value)) if name in readers else value
+    body = {name: "" if value == NONE and name != "note" else readers[name](value) if name in readers else value
             for name, value in given.items()}
     if file := body.pop("credentials", ""):
         body |= _permanent(s3_credentials(file, _variable("AWS_PROFILE")))

@@ -47,7 +47,7 @@ export function Dialog({ name, subject, about, onDone, onClose }) {
       const answer = await perform(mustTry ? asTrial(action) : action, now, before, tell, end.signal);
       if (mustTry) return setState({ trial: { of: now, answer } });
       if (action.leadsTo) location.hash = href(action.leadsTo);
-      onDone(T.done(title));
+      onDone(answer?.ok === false ? "" : T.done(title)); // a test that found a fault is no success
       action.result ? setState({ answer }) : close();
     } catch ({ message }) {
       setState({ error: message });

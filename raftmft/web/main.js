@@ -67,6 +67,7 @@ const MENU = {
     rules: [Rules, "bolt"],
     jobs: [Jobs, "download"],
     connections: [Connections, "servers"],
+    connections: [Connections, "plug"],
     events: [Events, "list"],
     held: [Held, "busy"],
   },

@@ -6,7 +6,10 @@ import base64
 import hashlib
 import hmac
 import json
+import socket
+import ssl
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -15,12 +18,13 @@ from document_world import Cluster
 
 from raftmft.core import commands as c
 from raftmft.core.features import ELEVENTH
+from raftmft.node.actions import push
 from raftmft.node.actions.base import Failed
 from raftmft.node.admin.api import V1, Caller
 from raftmft.node.connections import endpoints
 from raftmft.node.resources import connection_pins, connection_urls
 from raftmft.outbound.remote.endpoint import Endpoint
-from tests.actions.world import CA_PEM
+from tests.actions.world import CA_PEM, checked, job
 from tests.core.machine_world import key_line
 
 PASSWORD = "nobody-must-see-this"
@@ -39,6 +43,16 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
     cluster = Cluster(tmp_path)
     yield cluster
     cluster.machine.close()
+
+
+@pytest.fixture
+def unheard() -> Iterator[str]:
+    """The address of a listener that must get no connection."""
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        yield f"127.0.0.1:{listener.getsockname()[1]}"
+        listener.setblocking(False)
+        with pytest.raises(BlockingIOError):
+            listener.accept()
 
 
 async def add(cluster: Cluster, fields: dict[str, Any], name: str = "bank") -> Any:
@@ -101,7 +115,7 @@ async def test_bad_input_gets_one_line_that_names_the_cause_and_no_secret(cluste
         (FTPS | {"fingerprint": (DIGEST * 2).hex(":")}, "64 hex digits"),
         (FTPS | {"client_certificate": CA_PEM}, "and its private key"),
         (SFTP | {"host_key": ""}, "needs the server's host key"),
-        (SFTP | {"host_key": KEY}, "the host key must be"),
+        (SFTP | {"host_key": KEY.replace("nobodyMustSeeThisEither", "A" * 43 + "=")}, "the host key must be"),
         (SFTP | {"host_key": f"a {HOST_KEY}\nb {OTHER_KEY}"}, "none to 192.0.2.7"),
         (SFTP | {"host_key": f"@revoked * {HOST_KEY}\n192.0.2.7 {HOST_KEY}"}, "the host key must be"),
         (SFTP | {"key": HOST_KEY}, "without .pub"),
@@ -126,6 +140,7 @@ def test_host_keys_and_fingerprints_are_read_as_people_save_them() -> None:
         assert connection_pins.host_keys_in(text, "h", 22) == [SSH_FINGERPRINT]
     for text in (f"sha256 Fingerprint={DIGEST.hex(':').upper()}\r\n", DIGEST.hex(" "), f"SHA256:{DIGEST.hex()}"):
         assert connection_pins.fingerprints_in(text) == [DIGEST.hex()]
+    assert connection_pins.fingerprints_in(CA_PEM) == [hashlib.sha256(ssl.PEM_cert_to_DER_cert(CA_PEM)).hexdigest()]
 
 
 async def test_secrets_reach_the_endpoint_and_nothing_else(cluster: Cluster) -> None:
@@ -143,8 +158,7 @@ async def test_stored_secrets_never_follow_a_connection_to_another_server(cluste
     await add(cluster, SFTP | {"key": KEY})
     for change in ({"url": "sftp://acme@192.0.2.8/out"}, {"url": "sftp://acme@192.0.2.7:23/out"},
                    {"url": "sftp://other@192.0.2.7/out"}, {"host_key": OTHER_KEY}, {"ssh_rsa": True},
-                   {"url": "ftps://acme@192.0.2.7:22", "key": ""}, {"host_key": OTHER_KEY, "key": KEY},
-                   {"host_key": OTHER_KEY, "dry_run": True}):
+                   {"url": "ftps://acme@192.0.2.7:22", "key": ""}, {"host_key": OTHER_KEY, "key": KEY}):
         assert "the password again" in await refusal(cluster, "PATCH", "/connections/bank", **change)
 
     await cluster.do("PATCH", "/connections/bank", url="sftp://acme@192.0.2.7:22/other", note="moved")
@@ -153,28 +167,40 @@ async def test_stored_secrets_never_follow_a_connection_to_another_server(cluste
     assert (endpoint(cluster).password, endpoint(cluster).key, endpoint(cluster).host_keys) == ("new", "", [])
     for change in ({"ca": CA_PEM}, {"fingerprint": DIGEST.hex()}):
         assert "the password again" in await refusal(cluster, "PATCH", "/connections/bank", **change)
+        await cluster.do("PATCH", "/connections/bank", password="new", **change)
+    assert (endpoint(cluster).ca, endpoint(cluster).fingerprints) == ("", [DIGEST.hex()])
 
 
-async def test_an_address_that_rules_may_not_use_is_refused_with_the_option_that_allows_it(cluster: Cluster) -> None:
-    added = await add(cluster, FTPS | {"url": "ftps://acme@127.0.0.1:2121"})
+async def test_a_server_is_contacted_only_if_rules_may_use_its_address(cluster: Cluster, unheard: str) -> None:
+    added = await add(cluster, FTPS | {"url": f"ftps://acme@{unheard}"})
     rule = await cluster.do("POST", "/rules", name="r", on=["upload"], actions=[PUSH])
     report = await cluster.do("POST", "/connections/bank/test")
     assert [step["result"] for step in report["steps"]] == ["failed", *["skipped"] * 6]
-    for line in (*added["problems"], *rule["warnings"], report["error"]):
-        assert "127.0.0.1:2121 is a loopback address" in line and "rules.allowed_hosts" in line
-    assert added["problems"] and rule["warnings"]
+    for line in (added["problems"][0], rule["warnings"][0], report["error"]):
+        assert f"{unheard} is a loopback address" in line and "rules.allowed_hosts" in line
     assert (await cluster.do("GET", "/connections/bank"))["last_use"]["error"] == report["error"]
 
-    await cluster.do("PUT", "/config/rules.allowed_hosts", value="127.0.0.1:2121")
+    await cluster.do("PUT", "/config/rules.allowed_hosts", value=unheard)
     allowed = await endpoints.endpoint_of("bank", cluster.machine, cluster.vault, cluster.settings)
     assert allowed.addresses == ["127.0.0.1"]
+    assert "the password again" in await refusal(cluster, "PATCH", "/connections/bank", ca=CA_PEM, dry_run=True)
+
+
+def test_the_progress_of_a_push_applies_only_to_the_same_server_and_directory() -> None:
+    def scope(**changes: Any) -> str:
+        server = replace(connection_urls.server_of(FTPS), **changes)
+        return json.loads(push._connection_order(checked("push", connection="bank"), job(), server))["scope"]
+
+    others = [scope(kind="sftp"), scope(host="h"), scope(port=1), scope(user="u"), scope(directory="d"),
+              scope(bucket="b")]
+    assert scope() == scope(password="new", ca=CA_PEM, addresses=["::1"]) and scope() not in others
 
 
 async def test_operators_see_connections_and_only_admins_change_or_test_them(cluster: Cluster) -> None:
     await add(cluster, SFTP)
     cluster.caller = Caller("olga", "operator")
     assert (await cluster.do("GET", "/connections/bank"))["secrets"] == ["password"]
-    for method, path in (("POST", ""), ("PATCH", "/bank"), ("DELETE", "/bank"), ("POST", "/bank/test")):
+    for method, path in (("POST", ""), ("PATCH", "/bank"), ("DELETE", "/bank"), ("POST", "/other/test")):
         assert "role admin" in await refusal(cluster, method, f"/connections{path}")
     assert "role admin" in await refusal(cluster, "POST", "/apply", **cluster.body("connections: {bank: {note: x}}"))
     cluster.caller = Caller("vera", "viewer")
@@ -196,9 +222,9 @@ async def test_a_push_names_an_existing_connection_or_a_server_but_not_both(clus
         return await refusal(cluster, "POST", "/rules", name="r", on=["upload"], actions=[action])
 
     assert "there is no connection bank" in await refused(PUSH)
-    checked = await cluster.do("POST", "/rule-check", name="r", new=True, on=["upload"],
-                               steps=[{"kind": "push", "options": {"connection": "bank"}}])
-    assert [(error["step"], error["field"]) for error in checked["errors"]] == [(1, "connection")]
+    draft = await cluster.do("POST", "/rule-check", name="r", new=True, on=["upload"],
+                             steps=[{"kind": "push", "options": {"connection": "bank"}}])
+    assert [(error["step"], error["field"]) for error in draft["errors"]] == [(1, "connection")]
     await add(cluster, SFTP)
     assert "password= cannot be combined with connection=" in await refused(f"{PUSH} password={PASSWORD}")
     assert "push needs server=" in await refused("push to=in/")

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import base64
+import hashlib
 import hmac
 import re
+import ssl
 from contextlib import suppress
 from fnmatch import fnmatchcase
 
 from raftmft.node.keys.publickeys import read_public_keys
 from raftmft.outbound.sftp.pins import pins_in
+from raftmft.outbound.tls import certificates_in
 from raftmft.text.encodings import unquoted
 
 _HEX = re.compile(r"(?<![0-9a-z])(?<!\b[0-9a-f]{2}:)[0-9a-f]{2}(?:[: -]?[0-9a-f]{2}){31}(?!:?[0-9a-z])", re.IGNORECASE)
@@ -18,7 +21,13 @@ _KNOWN_HOST = re.compile(r"(\S+)[ \t]+(?:ssh|ecdsa|sk)-\S+[ \t]+AAAA")
 
 
 def fingerprints_in(text: str) -> list[str]:
-    """Returns the SHA-256 fingerprints in a text, in lowercase hex. Raises ValueError if there is none."""
+    """Returns the SHA-256 fingerprints in a text, in lowercase hex, or that of a certificate in PEM format.
+
+    Raises ValueError if there is none.
+    """
+    if "-----BEGIN" in text:
+        first = certificates_in(text).partition(ssl.PEM_FOOTER)[0] + ssl.PEM_FOOTER
+        return [hashlib.sha256(ssl.PEM_cert_to_DER_cert(first)).hexdigest()]
     found = [re.sub(r"[: -]", "", one).lower() for one in _HEX.findall(text)]
     found += [base64.b64decode(f"{one}=").hex() for one in _BASE64.findall(text)]
     if not found:
@@ -40,7 +49,7 @@ def host_keys_in(text: str, host: str, port: int) -> list[str]:
     if not pins:
         with suppress(ValueError):
             pins = pins_in("\n".join(read_public_keys(text)))
-    if not pins:
+    if not pins and "BEGIN" not in text and "PuTTY" not in text:  # a line of a private key can look like a fingerprint
         with suppress(ValueError):
             pins = [f"SHA256:{base64.b64encode(bytes.fromhex(one)).decode()[:-1]}" for one in fingerprints_in(text)]
     if not (pins := [" ".join(pin.split()) for pin in pins if pin not in revoked]):

@@ -94,18 +94,22 @@ def applies(name: str, kind: str) -> bool:
 def changed(before: Fields, fields: Fields) -> Fields:
     """Returns all fields of the connection `before` with these canonical ones. Raises ValueError.
 
-    A change of the kind of URL drops the stored fields that the new kind does not have.
+    A change of the kind of URL drops the stored fields that the new kind does not have. A new CA replaces the
+    stored fingerprints, and the reverse.
     """
     if not (url := fields.get("url", before.get("url"))):
         raise ValueError(f"a connection needs a URL; {urls.FORMS}")
     kind, defaults = urls.kind_of(url), Connection.defaults()
-    spec = defaults | {name: before[name] for name in defaults if name in before and applies(name, kind)} | fields
+    kept = {name: before[name] for name in defaults if name in before and applies(name, kind)}
+    if fields.get("ca") or fields.get("fingerprint"):
+        kept |= {"ca": "", "fingerprint": ""}
+    spec = defaults | kept | fields
     _check_kind([name for name, value in spec.items() if value], kind)
     server = urls.server_of(spec)
     if spec["host_key"]:
         spec["host_key"] = "\n".join(pins.host_keys_in(spec["host_key"], server.host, server.port))
     if spec["ca"] and spec["fingerprint"]:
-        raise ValueError("give either a CA or a fingerprint; to remove the other one, set it to none")
+        raise ValueError("give either a CA or a fingerprint, not both")
     if (spec["ca"] or spec["fingerprint"]) and not server.uses_tls:
         raise ValueError("a CA or fingerprint is given, but the endpoint does not use TLS; use https://, or omit it")
     return spec

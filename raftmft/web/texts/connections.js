@@ -29,7 +29,7 @@ const STEPS = {
 
 export const CONNECTIONS = {
   pages: { connections: "Connections", connection: "Connection" },
-  about: { connections: "Partners' servers and buckets, from which jobs fetch files and to which rules push them." },
+  about: { connections: "Partners' servers and buckets, for jobs and for rules that push files." },
   words: { untried: "not tried" },
   labels: {
     server_url: "URL", server_fingerprint: "Certificate fingerprint", implicit_tls: "Implicit TLS",
