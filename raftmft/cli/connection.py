@@ -190,7 +190,7 @@ def _finish_test(output: str, report: dict[str, Any], value: dict[str, Any], rem
             click.echo(f"The connection works from {report['member']}.{remark}")
         return
     where = report["failed_step"] and f"the test from {report['member']} failed at the step {report['failed_step']}: "
-    click.echo(one_line(f"Error: {where}{report['error']}"), err=True)
+    click.echo(one_line(f"raftmft: {where}{report['error']}"), err=True)
     if presented := report["presented"]:
         option = "--host-key" if presented.startswith("SHA256:") else "--fingerprint"
         click.echo(one_line(f"If the server's operator confirms this fingerprint, give {option} {presented} to "

@@ -26,7 +26,7 @@ MAX_CONNECTIONS = 5000
 MAX_ERROR_CHARS = 500
 MAX_NAMED_REFERENCES = 5
 MAX_VALUE_CHARS = 1000
-"""A longer value, such as a certificate, is audited as its length and hash."""
+"""Certificates and longer values are audited as their length and hash."""
 
 
 class Connections(ConnectionStore):
@@ -142,7 +142,7 @@ def _parsed(text: str) -> dict[str, Any]:
 def _audit_text(command: ConnectionSet, before: Connection | None) -> str:
     old, new = before.spec if before else {}, _parsed(command.spec)
     changed = sorted((field for field in old.keys() | new.keys() if (old.get(field) or "") != (new.get(field) or "")),
-                     key=lambda field: (field != "url", field))
+                     key=lambda field: (field != "url", field == "note", field))  # a note may be clipped
     details = [f"{field}: {_value(old.get(field))} -> {_value(new.get(field))}" if before else
                f"{field}={_value(new[field])}" for field in changed]
     if before is not None and before.sealed != command.sealed:
@@ -153,6 +153,6 @@ def _audit_text(command: ConnectionSet, before: Connection | None) -> str:
 
 def _value(value: Any) -> str:
     text = json.dumps(value, ensure_ascii=False) if value else "none"
-    if len(text) <= MAX_VALUE_CHARS:
+    if len(text) <= MAX_VALUE_CHARS and "-----BEGIN" not in text:
         return text
     return f"({len(str(value))} characters, SHA-256 {hashlib.sha256(str(value).encode()).hexdigest()})"
