@@ -62,7 +62,7 @@ def test_a_rule_pushes_through_a_connection(node: Cluster, each_partner: Partner
     assert (shown["last_use"]["purpose"], shown["last_use"]["error"]) == (f"rule {name}", "")
     assert f"is used by rule {name}" in failure(node, "connection", "remove", name)
 
-    (transfer,) = as_json(node, "transfer", "list", "--name", file.name)
+    (transfer,) = as_json(node, "transfer", "list", "--name", file.name)["transfers"]
     for words in (("rule", "test", name, "--event", str(event_of(node, name)["id"])),
                   ("transfer", "show", str(transfer["id"])), ("transfer", "receipt", str(transfer["id"]))):
         assert f"{each_partner.address} (connection {name})" in node.run(*words).stdout.decode(), words
