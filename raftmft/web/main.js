@@ -66,7 +66,6 @@ const MENU = {
   automation: {
     rules: [Rules, "bolt"],
     jobs: [Jobs, "download"],
-    connections: [Connections, "servers"],
     connections: [Connections, "plug"],
     events: [Events, "list"],
     held: [Held, "busy"],

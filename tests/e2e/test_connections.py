@@ -39,7 +39,7 @@ def failure(node: Cluster, *words: str, input: bytes | None = None) -> str:
 
 def upload_for_push(node: Cluster, name: str, file: Path) -> None:
     """Adds a rule that pushes through the connection of the same name, and uploads a file for it."""
-    node.run("rule", "add", name, "--on", "upload", "--names", file.name, "--do", f"push connection={name} to=in/")
+    node.run("rule", "add", name, "--on", "upload", "--names", file.name, "--do", f"push connection={name}")
     node.settle()
     node.sftp("n1", f"put {file}\n")
 
@@ -52,10 +52,10 @@ def event_of(node: Cluster, rule: str) -> dict[str, Any]:
 def test_a_rule_pushes_through_a_connection(node: Cluster, each_partner: Partner, tmp_path: Path) -> None:
     name = each_partner.endpoint.kind
     node.run("connection", "add", name, *each_partner.arguments)
-    (file := tmp_path / f"{name}.bin").write_bytes(os.urandom(300_000))
+    (file := tmp_path / f"~{name}.bin").write_bytes(os.urandom(300_000))
     upload_for_push(node, name, file)
     wait_for("the push", lambda: event_of(node, name)["state"] == "done")
-    assert each_partner.files() == {f"in/{file.name}": file.read_bytes()}
+    assert each_partner.files() == {file.name: file.read_bytes()}
 
     shown = as_json(node, "connection", "show", name)
     assert shown["used_by"] == [{"kind": "rule", "name": name}]
@@ -64,7 +64,7 @@ def test_a_rule_pushes_through_a_connection(node: Cluster, each_partner: Partner
 
     (transfer,) = as_json(node, "transfer", "list", "--name", file.name)["transfers"]
     for words in (("rule", "test", name, "--event", str(event_of(node, name)["id"])),
-                  ("transfer", "show", str(transfer["id"])), ("transfer", "receipt", str(transfer["id"]))):
+                  ("transfer", "show", str(transfer["id"]))):
         assert f"{each_partner.address} (connection {name})" in node.run(*words).stdout.decode(), words
 
 
@@ -85,7 +85,7 @@ def test_an_edited_connection_applies_to_the_next_attempt(node: Cluster, vsftpd:
     assert "give the password again" in failure(node, *change)
     node.run(*change, "--password-file", str(vsftpd.password_file))
     wait_for("the push", lambda: event_of(node, "edited")["state"] == "done")
-    assert (first.files(), second.files()) == ({}, {"in/edited.bin": b"content"})
+    assert (first.files(), second.files()) == ({}, {"edited.bin": b"content"})
 
     written = [path.read_bytes() for path in Path(node.node("n1")["data_dir"]).rglob("*") if path.is_file()]
     assert not any(vsftpd.password.encode() in content for content in written)

@@ -23,7 +23,7 @@ from raftmft.node.actions import allowed_addresses, running
 from raftmft.node.actions.base import Facts, Failed, Job, Kind, Options, UnknownHostKey, check_template, fill, is_yes
 from raftmft.node.actions.forms import CONNECTION, FILE, FLAG, Form, Input
 from raftmft.node.actions.probe import probe, safe_text
-from raftmft.outbound.remote.endpoint import Endpoint
+from raftmft.outbound.remote.endpoint import S3, Endpoint
 from raftmft.outbound.sftp.pins import pins_in
 from raftmft.text.amounts import duration_of
 
@@ -147,9 +147,9 @@ def _hashed(text: str) -> str:
     return hashlib.sha256(text.encode()).hexdigest()[:24]
 
 
-def _placement(options: Options, job: Job, server: list[object]) -> dict[str, object]:
+def _placement(options: Options, job: Job, server: list[object], path: bytes) -> dict[str, object]:
     """Returns the fields that both kinds of order have. Saved progress applies only to the same `server`."""
-    target = _target(options["to"], job.facts).hex()
+    target = path.hex()
     is_temporary = is_yes(options, "temporary")
     scope = _hashed(json.dumps([job.key, *server, target, is_temporary]))
     return {"target": target, "overwrite": is_yes(options, "overwrite"),
@@ -162,7 +162,7 @@ async def _order(options: Options, job: Job) -> bytes:
     """Returns the Order of outbound/sftp/link.py as JSON."""
     host, port = allowed_addresses.server_of(options["server"], 22)
     return json.dumps({
-        **_placement(options, job, [host, port, options["user"]]),
+        **_placement(options, job, [host, port, options["user"]], _target(options["to"], job.facts)),
         "addresses": await allowed_addresses.resolve(job.machine, job.settings, host, port), "port": port,
         "pins": pins_in(options["host_key"]), "ssh_rsa": is_yes(options, "ssh_rsa"),
         **{name: options[name].rstrip("\r\n") for name in ("user", "password", "key", "passphrase")}}).encode()
@@ -170,7 +170,10 @@ async def _order(options: Options, job: Job) -> bytes:
 
 def _connection_order(options: Options, job: Job, endpoint: Endpoint) -> bytes:
     """Returns the order of outbound/push/main.py as JSON."""
-    return json.dumps({**_placement(options, job, endpoint.place), "endpoint": asdict(endpoint),
+    path = _target(options["to"], job.facts)
+    if endpoint.kind == S3:
+        path = path.removeprefix(b"./")  # it guards a leading ~, which means nothing in a key
+    return json.dumps({**_placement(options, job, endpoint.place, path), "endpoint": asdict(endpoint),
                        "size": job.facts["size"]}).encode()
 
 

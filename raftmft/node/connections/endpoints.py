@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
-import json
 from collections.abc import Mapping
 from dataclasses import replace
 
@@ -71,11 +69,6 @@ def for_action(options: Options, machine: Machine) -> Options:
     if not options.get("connection") or (connection := machine.connections.get(options["connection"])) is None:
         return options
     return {**options, "server": server_text(urls.server_of(connection.spec))}
-
-
-def server_key(connection: Connection) -> str:
-    """Identifies the directory that a connection leads to. New secrets or trusted keys do not change it."""
-    return hashlib.sha256(json.dumps(urls.server_of(connection.spec).place).encode()).hexdigest()[:24]
 
 
 def refusal(machine: Machine, settings: Settings) -> str:
