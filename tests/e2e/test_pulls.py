@@ -92,7 +92,7 @@ def is_running(pid):
 
 def test_large_files_resume_after_their_owners_die_or_drain(cluster, sftp_partner, ftps_partner, s3_partner):
     jobs, partners = Jobs(cluster), {"sftp": sftp_partner, "ftps": ftps_partner, "s3": s3_partner}
-    files = {"a empty": b"", "a small é": b"small", "d/e/large": os.urandom(24 * MIB), "z": os.urandom(100_000)}
+    files = {"a empty": b"", "a small é": b"small", "d/e/large": os.urandom(16 * MIB), "z": os.urandom(100_000)}
     jobs.run("user", "set", "demo", "--upload-rate", "1M")
     for name, partner in partners.items():
         for path, content in files.items():
@@ -110,7 +110,9 @@ def test_large_files_resume_after_their_owners_die_or_drain(cluster, sftp_partne
     if (drained := owners[1]) != owners[0]:
         jobs.run("member", "drain", drained)
         jobs.wait("ftps", "another owner", lambda job: job["running"]["member"] != drained)
-    jobs.call("PATCH", "jobs/s3", {"names": "*,!other"})
+    session = wait_for("the third job's session", lambda: [
+        one["id"] for one in json.loads(jobs.run("sessions", "list", "-o", "json")) if "job s3" in one["client"]])
+    cluster.run("sessions", "kill", str(session[0]), node=cluster.running()[0], check=False)  # it may just have moved
     jobs.run("user", "set", "demo", "--upload-rate", "0")
 
     for name, partner in partners.items():
@@ -120,6 +122,7 @@ def test_large_files_resume_after_their_owners_die_or_drain(cluster, sftp_partne
         assert partner.names() == [f"done/{path}" for path in files] * (name == "ftps")
         offsets = [record["size"] for record in jobs.audit("open", name) if record["path"].endswith("/large")]
         assert offsets[0] == 0 < offsets[-1], "the file has resumed"
+    assert not [log.name for log in cluster.folder.glob("*.log") if "Traceback" in log.read_text()]
 
 
 @pytest.mark.promise(12)

@@ -55,7 +55,15 @@ class FileRecords:
 
     def released(self, pending: int) -> None:
         """Records that a pending file is being published."""
-        self._store.rows(f"UPDATE pull_files SET state = '{TAKEN}' WHERE number = ? AND state = '{HELD}'", pending)
+        is_it = f"number = ? AND state = '{HELD}'"
+        for job, size in self._store.rows(f"SELECT job, size FROM pull_files WHERE {is_it}", pending):
+            self._store.rows(f"UPDATE pull_files SET state = '{TAKEN}' WHERE {is_it}", pending)
+            self.count_taken(job, size)
+
+    def count_taken(self, job: int, size: int) -> None:
+        """Adds a published file to the totals of a job."""
+        self._store.rows("UPDATE pull_jobs SET taken_files = taken_files + 1, taken_bytes = taken_bytes + ?, "
+                         "taken_ms = ? WHERE id = ?", size, self._state.now_ms, job)
 
     def abandon(self, job: Job, keys: list[bytes], why: str) -> None:
         """Deletes the job's partial uploads of these files."""
@@ -101,8 +109,8 @@ class FileRecords:
             case Mark.REMOVED:
                 self._removed(job, run, keys)
             case Mark.MARKER_REMOVED:
-                self._each("UPDATE pull_files SET marker = x'' WHERE job = ? AND marker = ? AND marker > x''",
-                           job, keys)
+                self._each("UPDATE pull_files INDEXED BY pull_files_by_marker SET marker = x'' "
+                           "WHERE job = ? AND marker = ? AND marker != x''", job, keys)
             case Mark.DIFFERENT:
                 self._each(f"DELETE FROM pull_files WHERE job = ? AND key = ? AND state = '{TAKEN}'", job, keys)
             case Mark.MISSING:

@@ -30,7 +30,7 @@ from raftmft.core.pulls.files import HELD
 from raftmft.core.pulls.jobs import MOVE, NAME, NAME_RULE, InvalidSetting, Job, JobSettings
 from raftmft.core.pulls.records import FileRecords
 from raftmft.core.pulls.runs import CANCELLED, DONE, FAILED, MAX_LINE_CHARS, RUNNING, Report, Run
-from raftmft.core.pulls.store import PullStore
+from raftmft.core.pulls.store import AT_PATH, PullStore
 from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context
 from raftmft.text.display import clipped, counted
@@ -131,8 +131,7 @@ class PullJobs:
 
     def _forget(self, command: PullForget) -> Value:
         job, path = self._store.require(command.job), clipped(text_of(command.path), MAX_LINE_CHARS)
-        count = self._state.db.execute(f"DELETE FROM pull_files WHERE job = ? AND path = ? AND state != '{HELD}'",
-                                       (job.id, command.path)).rowcount
+        count = self._state.db.execute(f"DELETE FROM {AT_PATH} AND state != '{HELD}'", (job.id, command.path)).rowcount
         if not count and self._store.files_at(job.id, command.path):
             raise Refuse(Code.CONFLICT, f"{path} awaits its inspection; see raftmft inspection list")
         if not count:

@@ -65,6 +65,7 @@ class Run:
 
     `member` performs the current attempt for as long as its boot epoch is `epoch`. Attempts are numbered from 1.
     `taken`, `taken_bytes` and `removed` (deleted or moved on the server) cover all attempts, and grow during the run.
+    A file that awaits inspection counts as taken until it is refused.
     `error` is why the run as a whole has failed; a run that is DONE may still have failed files in its `report`.
 
     A scheduled run that changes nothing replaces the previous run if that had the same result. `repeats` counts the

@@ -14,6 +14,8 @@ from raftmft.core.pulls.runs import Assignment, Run
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
 
+AT_PATH = "pull_files INDEXED BY pull_files_by_path WHERE job = ? AND path = ?"
+"""SQLite would otherwise prefer the primary key, and read all records of the job."""
 _LAST = 1 << 62
 
 
@@ -127,7 +129,8 @@ class PullStore:
 
     def files_at(self, job: int, path: bytes) -> list[FileRecord]:
         """Returns the job's records of all versions of a remote path, newest first."""
-        return self._files("job = ? AND path = ? ORDER BY +number DESC", job, path)
+        rows = self.rows(f"SELECT * FROM {AT_PATH} ORDER BY number DESC", job, path)
+        return list(map(FileRecord._make, rows))
 
     def unremoved(self, job: int, after: bytes, limit: int) -> list[FileRecord]:
         """Returns the records that follow the key `after`, in that order, except for those of removed files."""
@@ -137,10 +140,9 @@ class PullStore:
         """Returns whether the job has stored any file, or a version of `path`, with the marker that has this key."""
         stored = f"state IN ('{TAKEN}', '{HELD}', '{REMOVED}')"
         if path is not None:
-            return bool(self.rows(f"SELECT 1 FROM pull_files WHERE job = ? AND path = ? AND +marker = ? AND {stored}",
-                                  job, path, marker))
-        return bool(self.rows("SELECT 1 FROM pull_files WHERE job = ? AND marker = ? AND marker > x'' AND "
-                              f"{stored} LIMIT 1", job, marker))
+            return bool(self.rows(f"SELECT 1 FROM {AT_PATH} AND marker = ? AND {stored}", job, path, marker))
+        return bool(self.rows(f"SELECT 1 FROM pull_files INDEXED BY pull_files_by_marker WHERE job = ? AND marker = ? "
+                              f"AND marker != x'' AND {stored} LIMIT 1", job, marker))
 
     def partials(self, job: Job) -> list[bytes]:
         """Returns the keys of the files that the job has stored a part of."""

@@ -29,7 +29,7 @@ _LEVEL_12 = (
         PRIMARY KEY (job, key)) WITHOUT ROWID""",
     "CREATE INDEX pull_files_by_number ON pull_files (job, number)",
     "CREATE INDEX pull_files_by_path ON pull_files (job, path)",
-    "CREATE INDEX pull_files_by_marker ON pull_files (job, marker) WHERE marker > x''",
+    "CREATE INDEX pull_files_by_marker ON pull_files (job, marker) WHERE marker != x''",
     "CREATE INDEX pull_files_held ON pull_files (number) WHERE state = 'held'",
     "CREATE INDEX pull_files_removed ON pull_files (job, number) WHERE state = 'removed'",
     "CREATE TRIGGER pull_file_added AFTER INSERT ON pull_files "
@@ -37,9 +37,14 @@ _LEVEL_12 = (
     "CREATE TRIGGER pull_file_deleted AFTER DELETE ON pull_files "
     "BEGIN UPDATE pull_jobs SET records = records - 1 WHERE id = old.job; END",
     # A release has already changed the state. However else a pending file ends, its content is not stored.
-    "CREATE TRIGGER pull_file_dropped AFTER DELETE ON held BEGIN UPDATE pull_files SET state = 'refused', "
-    "detail = 'the file was refused or dropped while it awaited inspection' "
-    "WHERE number = old.id AND state = 'held'; END",
+    """CREATE TRIGGER pull_file_dropped AFTER DELETE ON held BEGIN
+        UPDATE pull_runs SET taken = taken - 1, taken_bytes = taken_bytes - (
+            SELECT size FROM pull_files WHERE number = old.id AND state = 'held')
+        WHERE id = (SELECT max(id) FROM pull_runs WHERE id < old.id AND job = (
+            SELECT job FROM pull_files WHERE number = old.id AND state = 'held'));
+        UPDATE pull_files SET state = 'refused', target = '',
+            detail = 'the file was refused or dropped while it awaited inspection'
+        WHERE number = old.id AND state = 'held'; END""",
 )
 
 LAYOUTS = {TWELFTH: Layout(_LEVEL_12, [Table("pull_jobs", "id"), Table("pull_runs", "id"),

@@ -150,9 +150,9 @@ class PullUploads:
         # The record replaces the completed upload, which would keep a later file with this key from being stored.
         self._store.rows("DELETE FROM resumable WHERE uid = ? AND link = ? AND key = ?",
                          job.uid, job.session_source, file.key(job.settings.connection))
-        if not refusal:
-            self._store.rows("UPDATE pull_jobs SET taken_files = taken_files + 1, taken_bytes = taken_bytes + ?, "
-                             "taken_ms = ? WHERE id = ?", file.size, self._state.now_ms, job.id)
+        if state == TAKEN:
+            self._records.count_taken(job.id, file.size)
+        if state != REFUSED:
             self._store.rows("UPDATE pull_runs SET taken = taken + 1, taken_bytes = taken_bytes + ? "
                              "WHERE job = ? AND ended_ms = 0", file.size, job.id)
 

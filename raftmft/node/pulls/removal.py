@@ -50,7 +50,7 @@ class Removal:
                 await self.give_up(file, reason)
                 return True
             self._progress.begin("removing", text_of(file.path))
-            await self._fetcher.remove(file, self._planner.selection.moved_path(file.path), record.number)
+            await self._fetcher.remove(file, self._planner.selection.moved_path(file.path), self._run.id)
         except NotFound:
             return True
         except Changed:

@@ -49,7 +49,7 @@ class PullConnection:
                 while True:
                     kind, body = await self._receive()
                     assert kind == Kind.OFFER, "a file begins with its offer"
-                    self._sender.write(pull.encode(Kind.RESULT, await self._result_of(Offer(*pull.decode(body)))))
+                    self._send(Kind.RESULT, await self._result_of(Offer(*pull.decode(body))))
                     while self._is_receiving:
                         await self._receive()
         finally:
@@ -70,9 +70,14 @@ class PullConnection:
         self._is_receiving = kind == Kind.DATA
         return kind, await self._reader.readexactly(length)
 
+    def _send(self, kind: Kind, value: object) -> None:
+        """The frames are small and each awaits an answer, so they need no flow control."""
+        if not self._sender.is_closing():
+            self._sender.write(pull.encode(kind, value))
+
     def _ready(self, offset: int) -> None:
         self._is_receiving = True
-        self._sender.write(pull.encode(Kind.READY, offset))
+        self._send(Kind.READY, offset)
 
     async def _result_of(self, offer: Offer) -> Result:
         began_s = time.monotonic()
