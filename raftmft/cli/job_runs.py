@@ -199,8 +199,8 @@ def files(client: Client, output: str, name: str, **query: Any) -> None:
 
 
 def _detail(file: dict[str, Any]) -> str:
-    return "; ".join(filter(None, [file["target"] and f"to {file['target']}", file["detail"],
-                                   file["retry"] and f"next try at {second(file['retry'])}"]))
+    return "; ".join(filter(None, [file["target"] and f"stored as {file['target']}", file["detail"],
+                                   file["retry"] and f"no scheduled retry before {second(file['retry'])}"]))
 
 
 @click.command(epilog="Example: raftmft job forget statements out/2027-03-01.xml")

@@ -85,6 +85,7 @@ async def test_mistakes_are_refused_with_the_next_step(cluster):
             ({"to": "/a/../b"}, "to: a directory cannot contain '..'"), ({"from": "out/*.csv"}, "--names"),
             ({"from": "sftp://h/out"}, "belongs to the connection"), ({"schedule": "at noon"}, "every 5m"),
             ({"schedule": "0 6 * * * Europe/Berln"}, "no time zone"), ({"schedule": "0s"}, "schedule"),
+            ({"schedule": "5M"}, "every 5m"), ({"schedule": "0 0 30 2 *"}, "is not a schedule"),
             ({"marker": ".done"}, "{{name}}.done"), ({"marker": "{{file}}.ok"}, "marker: a marker is"),
             ({"names": "a/*.csv"}, "without a slash"), ({"after": "move"}, "needs --move-to"),
             ({"after": "delete", "move_to": "done"}, "needs --after move"), ({"stable_for_s": 7200}, "one hour"),
@@ -205,7 +206,7 @@ async def test_a_job_needs_attention_once_it_keeps_failing_has_failed_files_or_i
     for _ in range(3):
         assert problems(cluster) == {}
         run(cluster, error="no route")
-    assert problems(cluster) == {"failing-jobs": "The job in is failing: no route"}
+    assert problems(cluster) == {"failing-jobs": "The job in failed in its last run: no route"}
     values = measure_jobs(cluster.machine)["in"]
     assert values.keys() == (JOB_GAUGES | JOB_COUNTERS).keys()
     assert (values["pull_job_failing"], values["pull_job_failures"]) == (1, 3)

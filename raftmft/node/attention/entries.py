@@ -100,7 +100,7 @@ def _pull_jobs(jobs: Sequence[JobHealth]) -> Iterator[Entry]:
     if errors := {one.job.name: one.problems[0] for one in jobs if one.state == BROKEN}:
         yield _about_jobs("broken-jobs", errors, "cannot run as configured", "cannot run as configured")
     if errors := {one.job.name: one.job.error for one in jobs if one.keeps_failing and one.state != BROKEN}:
-        yield _about_jobs("failing-jobs", errors, "is failing", "are failing")
+        yield _about_jobs("failing-jobs", errors, "failed in its last run", "failed in their last runs")
     if counts := {one.job.name: one.failed_files for one in jobs if one.failed_files and one.job.settings.enabled}:
         count = sum(counts.values())
         yield Entry("failed-job-files", count, f"{counted(count, 'remote file')} of {_named('job', counts)} could not "

@@ -9,7 +9,7 @@ import trio
 from raftmft.core.audit.formats import iso
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import text_of
-from raftmft.core.pulls.files import FileRecord
+from raftmft.core.pulls.files import REFUSED, FileRecord
 from raftmft.core.pulls.runs import DONE, Run
 from raftmft.node.host.clock import now_ms
 from raftmft.node.pulls.health import INCOMPLETE, JobHealth, health_of
@@ -74,8 +74,8 @@ def shown_file(record: FileRecord) -> Document:
     """Returns the record of a remote file in the form FILE."""
     return {"id": record.number, "path": text_of(record.path), "size": record.size,
             "modified": mtime_text(record.mtime), "state": record.state, "detail": record.detail,
-            "target": record.target, "digest": record.digest, "time": iso(record.time_ms),
-            "retry": time_text(record.retry_ms)}
+            "target": "" if record.state == REFUSED else record.target, "digest": record.digest,
+            "time": iso(record.time_ms), "retry": iso(record.retry_ms) if record.retry_ms > now_ms() else None}
 
 
 async def progress_of(service: PullService, runs: list[Run]) -> dict[int, Document | None]:

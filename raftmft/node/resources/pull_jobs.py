@@ -46,7 +46,7 @@ def schedule_of(text: str) -> str:
     schedule = " ".join(words)
     with suppress(ValueError):
         if words[0].lower() == "every" or len(words) < _CRON_FIELDS:
-            return _interval(schedule.lower().removeprefix("every").strip())
+            return _interval(re.sub("(?i)^every", "", schedule).strip())
         if runs(schedule, 0):
             return schedule
     raise ValueError(f"'{clipped(schedule, 64)}' is not a schedule like 'every 5m' or "

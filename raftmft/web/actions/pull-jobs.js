@@ -10,6 +10,8 @@ const RENAMED = {
 };
 const settings = fieldsOf("job", { without: ["enabled"] })
   .map((one) => (RENAMED[one.name] ? { ...one, name: RENAMED[one.name], sentAs: one.name } : one));
+/** An empty field would be sent as 0, which takes files at once. */
+const editable = settings.map((one) => (one.name === "stable_for_s" ? { ...one, required: true } : one));
 const disabled = {
   name: "unchecked", sentAs: "enabled", option: "--disabled", type: "checkbox", read: (isOff) => !isOff };
 
@@ -24,7 +26,7 @@ const switched = (verb, enabled) => admin("PATCH /jobs/{name}", `job ${verb} {na
 
 export const PULL_JOB_ACTIONS = {
   jobAdd: admin("POST /jobs", "job add {name}", { fields: [needed("name"), ...settings, disabled], ...saved }),
-  jobSet: admin("PATCH /jobs/{name}", "job set {name}", { fields: settings, edits: true, ...saved }),
+  jobSet: admin("PATCH /jobs/{name}", "job set {name}", { fields: editable, edits: true, ...saved }),
   jobEnable: switched("enable", true),
   jobDisable: switched("disable", false),
   jobRemove: admin("DELETE /jobs/{name}", "job remove {name}", {

@@ -10,7 +10,7 @@ import { html, Panel, useContext, useRef } from "../preact.js";
 import { T } from "../texts.js";
 import {
   badge, buttons, code, emptyState, errorNotice, facts, Filter, Input, link, Loaded, PAGE_ROWS, pageActions, pager,
-  section, Table, text, when,
+  section, Table, text, tonedBadge, when,
 } from "../widgets.js";
 
 const WORDS = T.pullJobs;
@@ -21,6 +21,7 @@ const MAX_PROBLEMS = 5;
 const toneOf = ({ state }) => TONES[state];
 const pathOf = (name) => `/jobs/${encodeURIComponent(name)}`;
 const problems = ({ name, problems }) => problems.map((line) => errorNotice(WORDS.broken(name, line)));
+const fileBadge = (state) => (state === "removed" ? tonedBadge("good", WORDS.removed, state) : badge(state));
 const runAction = (job, role) => (job.running ? "jobCancel" : (job.enabled || role === "admin") && "jobRun");
 
 /** Returns a function that updates a job from `answer` with the live status, once that is the newer of the two. */
@@ -137,13 +138,13 @@ const isFoldedInto = (next, run) => next?.repeats > run.repeats && next.text ===
 
 function Files({ name, state, before, added }) {
   const { reload } = useContext(Panel);
-  const detail = (_, file) =>
-    [file.target, file.detail, file.retry && WORDS.nextTry(file.retry)].filter(Boolean).join("; ");
+  const detail = (_, { target, detail, retry }) =>
+    [target && WORDS.storedAs(target), detail, retry && WORDS.nextTry(retry)].filter(Boolean).join("; ");
   const show = ({ files, more }) => html`
     ${added > 0 && html`<p class="notice">${WORDS.newFiles(added)} <button onClick=${reload}>${T.refresh}</button></p>`}
     <${Table} label=${WORDS.files} rows=${files} sort=${false} tone=${toneOf} searched=${!!state}
       empty=${emptyState(...WORDS.noFiles)} columns=${{
-        remote_file: (_, { path }) => path, state: badge, time: (time) => when(time), size, file_detail: detail,
+        remote_file: (_, { path }) => path, state: fileBadge, time: (time) => when(time), size, file_detail: detail,
         actions: (_, { path, state }) => buttons([state !== "held" && "jobForget"], { name, remote_file: path }, path),
       }} />
     ${pager("before", more && files.at(-1).id)}`;

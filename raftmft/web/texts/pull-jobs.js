@@ -55,6 +55,7 @@ export const PULL_JOBS = {
     none: ["No jobs", "Add a connection to a partner's server, and then a job that fetches files from it."],
     noRuns: ["No runs yet", "Check the job with a dry run, or run it now."],
     noFiles: ["No files yet", "Each file that the job takes, or fails to take, appears here."],
+    removed: "taken, removed there",
     onRequest: "only on request", bySchedule: "schedule", connections: "Show connections",
     source: (job) => `${job.from || "."}${job.recursive ? ", with subdirectories" : ""}`,
     target: ({ to, location }) => (location ? `${to} (${location})` : to),
@@ -69,7 +70,8 @@ export const PULL_JOBS = {
       `${count > 1 ? `The last ${number(count)} runs` : "The last run"} failed: ${last_run.error}`,
     otherFailures: (count) => `${counted(count, "other file")} failed too.`,
     newFiles: (count) => `The job has taken ${counted(count, "more file")} since this list was loaded.`,
-    nextTry: (moment) => `next try at ${time(moment)}`,
+    storedAs: (path) => `stored as ${path}`,
+    nextTry: (moment) => `no scheduled retry before ${time(moment)}`,
     saved: ({ next_run, enabled, schedule, warnings }) => ({ outcome: [
       next_run ? `Its next run is at ${time(next_run)}.` : !enabled ? "It is disabled."
         : schedule ? "It does not run while the cluster is paused." : "It runs only on request.",
