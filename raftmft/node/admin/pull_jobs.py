@@ -5,7 +5,6 @@ A job uses a connection's login and can delete a partner's files, so only an adm
 
 from __future__ import annotations
 
-import functools
 from typing import Any
 
 import trio
@@ -26,9 +25,9 @@ from raftmft.node.host.clock import now_ms
 from raftmft.node.impact import pull_jobs as impact
 from raftmft.node.impact.report import SHAPE
 from raftmft.node.pulls.descriptions import STATUS, Document, progress_of, shown_status
-from raftmft.node.pulls.health import health_of
+from raftmft.node.pulls.health import JobHealth
 from raftmft.node.pulls.service import PullService
-from raftmft.node.pulls.targets import Lookup, is_retargeted, target_of
+from raftmft.node.pulls.targets import current_target, is_retargeted
 from raftmft.node.pulls.warnings import warnings_of
 from raftmft.node.resources.pull_jobs import PullJob, changed, fields_in
 
@@ -69,9 +68,9 @@ class PullJobsApi:
     async def _list(self, _: Call) -> Any:
         await self._epoch.barrier()
         progress = await progress_of(self._service, self._machine.pulls.running())
-        lookup, shown = functools.cache(self._machine.catalog.show), []
+        shown = []
         for position, job in enumerate(self._machine.pulls.jobs(), 1):
-            shown.append(self._shown(job, lookup, progress))
+            shown.append(self._shown(job, progress))
             if position % JOBS_PER_TURN == 0:
                 await trio.lowlevel.checkpoint()
         return {"jobs": shown}
@@ -80,7 +79,7 @@ class PullJobsApi:
         job = await known_job(self._machine, self._epoch, call.path["name"])
         running = self._machine.pulls.unfinished(job.id)
         progress = await progress_of(self._service, [running] if running else [])
-        return self._shown(self._machine.pulls.job(job.name) or job, self._machine.catalog.show, progress)
+        return self._shown(self._machine.pulls.job(job.name) or job, progress)
 
     async def _set(self, call: Call) -> Any:
         machine = self._machine
@@ -101,15 +100,15 @@ class PullJobsApi:
             await self._epoch.value(PullJobSet(name, before.version if before else 0, settings.encode(), binds_user,
                                                call.actor))
         job = await known_job(machine, self._epoch, name)
-        shown = self._shown(job, machine.catalog.show, {})
-        doubts = warnings_of(machine, name, job.settings, target_of(job.settings, machine.catalog.show))
+        shown = self._shown(job, {})
+        doubts = warnings_of(machine, name, job.settings, current_target(machine, job.settings))
         return shown | {"warnings": [*shown["problems"], *impact.of_change(before, settings), *doubts]}
 
     def _check(self, settings: JobSettings, before: Job | None, *, names_user: bool) -> None:
         """Refuses only problems that the request introduces, so that a broken job can still be disabled."""
         if self._machine.connections.get(settings.connection) is None:
             raise BadRequest(no_connection(settings.connection))
-        target = target_of(settings, self._machine.catalog.show)
+        target = current_target(self._machine, settings)
         if target is None and names_user:
             raise BadRequest(missing(USER, settings.user))
         if target and target.problem and is_retargeted(before, settings):
@@ -123,8 +122,8 @@ class PullJobsApi:
         job = await known_job(self._machine, self._epoch, call.query["name"])
         return impact.job_removal(self._machine.pulls, job).document()
 
-    def _shown(self, job: Job, lookup: Lookup, progress: dict[int, Document | None]) -> Document:
-        health, target = health_of(self._machine, job, now_ms(), lookup), target_of(job.settings, lookup)
+    def _shown(self, job: Job, progress: dict[int, Document | None]) -> Document:
+        health = JobHealth(self._machine, job, now_ms())
         of_run = progress.get(health.running.id) if health.running else None
-        return {"name": job.name, **fields_in(job.settings), "location": target.location if target else "",
-                **shown_status(self._machine, health, of_run)}
+        return {"name": job.name, **fields_in(job.settings),
+                "location": health.target.location if health.target else "", **shown_status(self._machine, health, of_run)}

@@ -12,7 +12,7 @@ from raftmft.core.names import text_of
 from raftmft.core.pulls.files import REFUSED, FileRecord
 from raftmft.core.pulls.runs import DONE, Run
 from raftmft.node.host.clock import now_ms
-from raftmft.node.pulls.health import INCOMPLETE, JobHealth, health_of
+from raftmft.node.pulls.health import INCOMPLETE, JobHealth
 from raftmft.node.pulls.schedule import next_run
 from raftmft.node.pulls.service import PullService
 from raftmft.text.amounts import size_text
@@ -99,7 +99,7 @@ async def live_statuses(machine: Machine, service: PullService) -> dict[str, Doc
     statuses = {}
     for name, in pulls.rows("SELECT name FROM pull_jobs j ORDER BY (SELECT iif(ended_ms, ended_ms, 1 << 62) FROM "
                             "pull_runs WHERE job = j.id ORDER BY id DESC LIMIT 1) DESC LIMIT ?", MAX_LIVE_JOBS):
-        health = health_of(machine, pulls.require(name), now_ms())
+        health = JobHealth(machine, pulls.require(name), now_ms())
         statuses[name] = shown_status(machine, health, progress.get(health.running.id) if health.running else None)
     return statuses
 

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import functools
-from typing import NamedTuple
+from functools import cached_property
 
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.pulls.jobs import Job
 from raftmft.core.pulls.runs import DONE, FAILED, Run
 from raftmft.node.pulls.schedule import next_run
-from raftmft.node.pulls.targets import Lookup, target_of
+from raftmft.node.pulls.targets import Target, current_target
 
 NEW, OK, INCOMPLETE, BROKEN, DISABLED = "new", "ok", "incomplete", "broken", "disabled"
 FAILING_AFTER_RUNS = 3
@@ -17,15 +16,40 @@ NEXT_CHANCE_MS = 15 * 60_000
 """A job that has failed less often needs attention only if it does not run again within this time."""
 
 
-class JobHealth(NamedTuple):
-    """A job with its latest runs. `problems` say why it cannot store files as it is configured."""
+class JobHealth:
+    """The health of one job. Each part is read when it is first needed, because open panels ask about all jobs."""
 
-    job: Job
-    running: Run | None
-    last: Run | None
-    problems: list[str]
-    failed_files: int
-    """The files that failed in the last run that examined all files."""
+    def __init__(self, machine: Machine, job: Job, now_ms: int) -> None:
+        self._machine, self._pulls, self._now_ms = machine, machine.pulls, now_ms
+        self.job = job
+
+    @cached_property
+    def running(self) -> Run | None:
+        """The unfinished run."""
+        return self._pulls.unfinished(self.job.id)
+
+    @cached_property
+    def last(self) -> Run | None:
+        """The latest run that has ended."""
+        return self._pulls.last_finished(self.job.id)
+
+    @cached_property
+    def target(self) -> Target | None:
+        """The target directory, or None if the user does not exist."""
+        return current_target(self._machine, self.job.settings)
+
+    @cached_property
+    def problems(self) -> list[str]:
+        """Why the job cannot store files as it is configured."""
+        problem = self._pulls.user_problem(self.job, self._now_ms) or (self.target.problem if self.target else "")
+        return [problem] if problem else []
+
+    @cached_property
+    def failed_files(self) -> int:
+        """The number of files that failed in the last run that examined all files."""
+        rows = self._pulls.rows("SELECT json_extract(report, '$.failed') FROM pull_runs WHERE job = ? AND state = ? "
+                                "ORDER BY id DESC LIMIT 1", self.job.id, DONE)
+        return (rows[0][0] or 0) if rows else 0
 
     @property
     def state(self) -> str:
@@ -54,18 +78,6 @@ class JobHealth(NamedTuple):
         return not is_retrying and not 0 < next_ms <= self.last.ended_ms + NEXT_CHANCE_MS
 
 
-def health_of(machine: Machine, job: Job, now_ms: int, lookup: Lookup | None = None) -> JobHealth:
-    """Returns the health of one job."""
-    pulls = machine.pulls
-    target = target_of(job.settings, lookup or machine.catalog.show)
-    problem = pulls.user_problem(job, now_ms) or (target and target.problem)
-    failed = pulls.rows("SELECT json_extract(report, '$.failed') FROM pull_runs WHERE job = ? AND state = ? "
-                        "ORDER BY id DESC LIMIT 1", job.id, DONE)
-    return JobHealth(job, pulls.unfinished(job.id), pulls.last_finished(job.id), [problem] if problem else [],
-                     (failed[0][0] or 0) if failed else 0)
-
-
 def health_of_all(machine: Machine, now_ms: int) -> list[JobHealth]:
     """Returns the health of all jobs, by name."""
-    lookup = functools.cache(machine.catalog.show)
-    return [health_of(machine, job, now_ms, lookup) for job in machine.pulls.jobs()]
+    return [JobHealth(machine, job, now_ms) for job in machine.pulls.jobs()]

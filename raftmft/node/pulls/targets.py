@@ -11,6 +11,7 @@ from typing import NamedTuple
 from raftmft.core.identity.access import rights
 from raftmft.core.identity.access.fields import GROUP, SUBDIRECTORY, USER, USER_PLACEHOLDER, Fields, path_of
 from raftmft.core.identity.access.views import Mount, Rule, View
+from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import path_text
 from raftmft.core.pulls.jobs import REPLACE, Job, JobSettings
 
@@ -27,15 +28,26 @@ class Target(NamedTuple):
 
 
 def target_of(settings: JobSettings, lookup: Lookup) -> Target | None:
-    """Returns the target of a job, or None if its user does not exist."""
-    user, path = settings.user, settings.target_path
-    if (account := lookup(USER, user)) is None:
+    """Returns the target of a job in any configuration, or None if its user does not exist there."""
+    if (account := lookup(USER, settings.user)) is None:
         return None
-    view = _view_of(user, account, lookup)
+    return _target(settings, _view_of(settings.user, account, lookup), account["read_only"])
+
+
+def current_target(machine: Machine, settings: JobSettings) -> Target | None:
+    """Like `target_of` for the current configuration, but faster, because the users' views are cached."""
+    if (profile := machine.profiles.get(settings.user)) is None:
+        return None
+    is_read_only = bool(machine.catalog.rows("SELECT 1 FROM users WHERE name = ? AND read_only", settings.user))
+    return _target(settings, profile.view, is_read_only)
+
+
+def _target(settings: JobSettings, view: View, is_read_only: bool) -> Target:
+    user, path = settings.user, settings.target_path
     rule, needed = view.rule(path), rights.WRITE | (rights.OVERWRITE if settings.if_exists == REPLACE else 0)
     location = (view.label(path) or f"/{user}{path_text(path)}").rstrip("/")
     problem = ""
-    if account["read_only"]:
+    if is_read_only:
         problem = f"the user {user} is read-only; choose another user, or change that with raftmft user set"
     elif lacking := rights.words_of(needed & ~rule.rights):
         problem = (f"the user {user} has no {' or '.join(lacking)} right in {settings.target} ({location}); choose "

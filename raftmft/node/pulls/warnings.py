@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import posixpath
 from collections.abc import Iterator
+from functools import partial
 
 from raftmft.core.identity.access import rights
 from raftmft.core.identity.access.fields import FOLDER
@@ -14,6 +15,7 @@ from raftmft.core.pulls.jobs import DELETE, KEEP, REPLACE, JobSettings, below
 from raftmft.core.state import Refuse
 from raftmft.node.pulls.targets import Target
 from raftmft.node.resources.connection_urls import server_of
+from raftmft.outbound.remote.endpoint import Endpoint
 
 MAX_OVERLAPS = 5
 
@@ -58,12 +60,13 @@ def _exists(machine: Machine, settings: JobSettings) -> bool:
 
 def _overlaps(machine: Machine, name: str, settings: JobSettings) -> Iterator[str]:
     """Yields a line for each other job that may take the same files, if either of them deletes or moves files."""
-    server, directory = _source_of(machine, settings)
+    source_of = partial(_source_of, {one.name: server_of(one.spec) for one in machine.connections.all()})
+    server, directory = source_of(settings)
     for job in machine.pulls.jobs():
         other = job.settings
         if job.name == name or (settings.after, other.after) == (KEEP, KEEP) or not _may_share_names(settings, other):
             continue
-        other_server, other_directory = _source_of(machine, other)
+        other_server, other_directory = source_of(other)
         if server != other_server or not (
                 directory == other_directory or (settings.recursive and below(directory, other_directory))
                 or (other.recursive and below(other_directory, directory))):
@@ -77,9 +80,9 @@ def _overlaps(machine: Machine, name: str, settings: JobSettings) -> Iterator[st
                    "its own copy, and a file stays on the server until both have taken it")
 
 
-def _source_of(machine: Machine, settings: JobSettings) -> tuple[object, bytes]:
+def _source_of(servers: dict[str, Endpoint], settings: JobSettings) -> tuple[object, bytes]:
     """Returns what identifies the job's server, and the job's directory there."""
-    server = server_of(machine.connections.require(settings.connection).spec)
+    server = servers[settings.connection]
     directory = posixpath.join(server.directory.encode(), settings.source_path)
     return (server.kind, server.host, server.port, server.user, server.bucket), directory.rstrip(b"/") or directory
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import asdict
 from typing import Annotated, ClassVar, Literal
 
 from pydantic import Field
@@ -146,8 +145,7 @@ class PullJob(Resource):
 
 def fields_in(settings: JobSettings) -> Fields:
     """Returns stored settings as the fields of PullJob."""
-    stored = asdict(settings)
-    return {field: stored[_SETTING_OF.get(field, field)] for field in PullJob.fields()}
+    return {field: getattr(settings, _SETTING_OF.get(field, field)) for field in PullJob.fields()}
 
 
 def changed(before: JobSettings | None, given: Fields) -> JobSettings:
