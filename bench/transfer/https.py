@@ -59,12 +59,11 @@ http {{
 
 @dataclass(frozen=True, slots=True)
 class Web:
-    """A server that curl talks to, with its files in `directory`. `options` are curl's."""
+    """An HTTPS server whose files are below /files/. `options` are curl's."""
 
     server: Server
     url: str
     options: tuple[str, ...]
-    directory: str = "/files"
 
     def command(self, *words: str) -> list[str]:
         """Returns a command line of curl."""
@@ -123,22 +122,20 @@ class Files:
             path.unlink()
 
 
-def by_curl(web: Web, files: Files) -> Figures:
-    """Transfers the files with PUT and GET, or with STOR and RETR."""
-    base = web.url + web.directory
-
+def by_https(web: Web, files: Files) -> Figures:
+    """Transfers the files with PUT and GET."""
     def put(paths: list[Path]) -> None:
-        web.curl(config=[f'upload-file = "{path}"\nurl = "{base}/{path.name}"' for path in paths])
+        web.curl(config=[f'upload-file = "{path}"\nurl = "{web.url}/files/{path.name}"' for path in paths])
 
     def get(paths: list[Path]) -> None:
-        web.curl(config=[f'url = "{base}/{path.name}"' for path in paths])
+        web.curl(config=[f'url = "{web.url}/files/{path.name}"' for path in paths])
 
     server, count = web.server, len(files.small)
     found = {"put, MB": timed(server, files.mb, lambda: put([files.large])),
              "get, MB": timed(server, files.mb, lambda: get([files.large])),
              "put, files": timed(server, count, lambda: put(files.small)),
              "get, files": timed(server, count, lambda: get(files.small))}
-    web.curl("--output", str(files.back), f"{base}/{files.large.name}")
+    web.curl("--output", str(files.back), f"{web.url}/files/{files.large.name}")
     return found
 
 
@@ -189,8 +186,8 @@ def compare(folder: Path, options: argparse.Namespace) -> list[dict[str, object]
     with ExitStack() as stack:
         web = web_of(stack.enter_context(dev_cluster(folder / "cluster", options.nodes)))
         peer = stack.enter_context(nginx(folder / "nginx", web.server))
-        subjects = {"https": lambda files: by_curl(web, files), "tus": lambda files: by_tus(web, files),
-                    "sftp": lambda files: by_sftp(web.server, files), "nginx": lambda files: by_curl(peer, files)}
+        subjects = {"https": lambda files: by_https(web, files), "tus": lambda files: by_tus(web, files),
+                    "sftp": lambda files: by_sftp(web.server, files), "nginx": lambda files: by_https(peer, files)}
         return alternate(folder, options, subjects)
 
 

@@ -32,7 +32,7 @@ def ftp() -> None:
 @ftp.command(epilog="Example: raftmft ftp show -o json")
 @node_options
 def show(client: Client, output: str) -> None:
-    """Show the members' FTP ports, the FTP options and this node's certificate."""
+    """Show the FTP ports, options and certificate."""
     about = client.get("/api/v1/ftp")
     if output == "json":
         print_json(about)
