@@ -125,5 +125,6 @@ class PullJobsApi:
     def _shown(self, job: Job, progress: dict[int, Document | None]) -> Document:
         health = JobHealth(self._machine, job, now_ms())
         of_run = progress.get(health.running.id) if health.running else None
-        return {"name": job.name, **fields_in(job.settings),
-                "location": health.target.location if health.target else "", **shown_status(self._machine, health, of_run)}
+        location = health.target.location if health.target else ""
+        return {"name": job.name, **fields_in(job.settings), "location": location,
+                **shown_status(self._machine, health, of_run)}

@@ -38,9 +38,8 @@ export function Jobs() {
   const answer = useAnswer("/jobs");
   const current = useCurrent(answer);
   const first = html`
-    <div class="buttons">
-      ${buttons(["jobAdd"])}${mayDo(role, "operator") && link(WORDS.connections, "connections")}
-    </div>`;
+    ${buttons(["jobAdd"])}
+    ${mayDo(role, "operator") && html`<p>${link(WORDS.connections, "connections")}</p>`}`;
   const show = ({ jobs }) => {
     const rows = jobs.map(current);
     return html`
