@@ -7,7 +7,8 @@ the demo, the soaks and the benchmarks start the program as users do.
 A *fork server* has the modules loaded, and the caches filled that depend on nothing but the code (warm_up.py).
 A long-lived fork must be a child of the process that asked for it, so that `wait` and the workers' parent-death signal
 work: the server forks twice while that process is a subreaper (prctl(2)). A node has threads and locks and cannot fork
-safely, so its first workers are forked before it starts, and wait for their arguments.
+safely, so its first workers are forked before it starts, and wait for their arguments. It gets its backup
+processes from the fork server of the commands, except in soaks.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ import itertools
 import json
 import math
 import os
+import runpy
 import signal
 import socket
 import subprocess
@@ -39,6 +41,7 @@ from typing import Any
 
 RAFTMFT = [sys.executable, "-m", "raftmft"]
 WORKER_MODULE = "raftmft.worker.main"
+BACKUP_MODULE = "raftmft.node.backup.tasks.main"
 NOT_SHORT = {"node", "dev", "bench"}
 READ_AT_START = ("PYTHON", "LD_", "LC_", "LANG", "TZ", "MALLOC_")
 """Variables that a running interpreter does not read again. A process that needs other values is not forked,
@@ -51,7 +54,7 @@ MAX_DESCRIPTORS = 16
 PR_SET_CHILD_SUBREAPER = 36
 
 _ENVIRONMENT = dict(os.environ)
-_adopting = threading.Lock()
+_adoption_lock = threading.Lock()
 _turns = itertools.cycle(range(NODE_SERVERS))
 _special_servers: dict[frozenset[tuple[str, str]], socket.socket] = {}
 
@@ -68,6 +71,8 @@ class Request:
     """Only short commands have one."""
     new_session: bool = False
     prelude: str = ""
+    server_fd: int | None = None
+    """The number of a node's connection to the fork server of its backup processes."""
 
     def encoded(self) -> bytes:
         return json.dumps(asdict(self)).encode()
@@ -143,14 +148,27 @@ class _Forked(subprocess.Popen):
             "p2cread", "p2cwrite", "c2pread", "c2pwrite", "errread", "errwrite")))
 
     def _fork(self, request: Request, fds: list[int]) -> int:
-        prctl = ctypes.CDLL(None).prctl
-        with _adopting:
+        from tests import tiers
+
+        with _adopting():
             server = _special_servers.get(_read_at_start(request.env)) or _server(_server_for(request.arguments))
-            prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
-            try:
-                return _ask(server, request, fds)
-            finally:
-                prctl(PR_SET_CHILD_SUBREAPER, 0, 0, 0, 0)
+            if request.arguments[3:4] == ["node"] and not tiers.IN_SOAK:
+                request.server_fd = max(request.numbers) + 1
+                request.numbers.append(request.server_fd)
+                fds.append(_server("commands").fileno())
+            return _ask(server, request, fds)
+
+
+@contextmanager
+def _adopting() -> Iterator[None]:
+    """Within the block, this process becomes the parent of any descendant whose own parent ends."""
+    prctl = ctypes.CDLL(None).prctl
+    with _adoption_lock:
+        prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+        try:
+            yield
+        finally:
+            prctl(PR_SET_CHILD_SUBREAPER, 0, 0, 0, 0)
 
 
 def _server_for(arguments: list[str]) -> str:
@@ -222,6 +240,8 @@ def _serve(name: str, results: str = "") -> None:
     requests = socket.socket(fileno=os.dup(0))
     while received := _receive(requests):
         request, fds = received
+        if request.arguments[-1] == BACKUP_MODULE:
+            warm_up.for_backups()
         if not os.fork():
             requests.close()
             signal.signal(signal.SIGCHLD, signal.SIG_DFL)
@@ -296,8 +316,12 @@ def _run(request: Request, fds: list[int]) -> None:
     exec(request.prelude, {})
     if sys.argv[0] == WORKER_MODULE:
         sys.exit(sys.modules[WORKER_MODULE].main())
+    if sys.argv[0] == BACKUP_MODULE:
+        runpy.run_module(BACKUP_MODULE, run_name="__main__")
     if sys.argv[1] == "node":
         _fork_workers(Path(sys.argv[sys.argv.index("--data-dir") + 1]))
+    if request.server_fd is not None:
+        _fork_backup_processes(socket.socket(fileno=request.server_fd))
     sys.modules["raftmft.cli.main"].main()
 
 
@@ -333,6 +357,25 @@ def _fork_workers(data_dir: Path) -> None:
         return (Worker if waiting else subprocess.Popen)(arguments, **options)
 
     workers.subprocess = SimpleNamespace(Popen=start, DEVNULL=subprocess.DEVNULL)
+
+
+def _fork_backup_processes(server: socket.socket) -> None:
+    """Makes the node that this process is about to be ask `server` for its backup processes."""
+    import trio
+
+    server.set_inheritable(False)
+
+    class BackupProcess(_Forked):
+        def _fork(self, request: Request, fds: list[int]) -> int:
+            # In the session of the tests, its threads of low priority would hardly get to run.
+            request.new_session = True
+            with _adopting():
+                return _ask(server, request, fds)
+
+    def start(arguments: list[str], **options: Any) -> subprocess.Popen[bytes]:
+        return (BackupProcess if arguments[-1] == BACKUP_MODULE else subprocess.Popen)(arguments, **options)
+
+    trio._subprocess.subprocess = SimpleNamespace(**vars(subprocess) | {"Popen": start})
 
 
 if __name__ == "__main__":

@@ -6,7 +6,10 @@ Nothing here may start a thread, leave a descriptor open, or keep a secret that 
 from __future__ import annotations
 
 import functools
+import gc
+import importlib
 import inspect
+import pkgutil
 import ssl
 import sys
 from contextlib import suppress
@@ -35,6 +38,16 @@ def for_nodes() -> None:
     _fill_node_caches()
     _use_tls()
     _prepare_workers()
+
+
+@functools.cache
+def for_backups() -> None:
+    """Imports the tasks and the storage backends of a backup process."""
+    for name in ("raftmft.node.backup.tasks", "raftmft.repository.storage"):
+        for module in pkgutil.iter_modules(importlib.import_module(name).__path__):
+            if module.name != "main":  # each fork runs it
+                importlib.import_module(f"{name}.{module.name}")
+    gc.freeze()
 
 
 def _build_admin_api() -> None:
