@@ -23,6 +23,26 @@ from raftmft.node.resources.common.model import Resource
 
 
 def for_commands() -> None:
+    """Warms up short commands, which import much only when they need it."""
+    _import_all("raftmft.cli", "raftmft.repository")
+    _import("rich.console", "rich.text", "raftmft.node.keys.publickeys", "raftmft.node.offline.backups",
+            "raftmft.node.reports.formats", "raftmft.node.reports.receipts")
+    _build_validators()
+
+
+def _import(*names: str) -> None:
+    for name in names:
+        importlib.import_module(name)
+
+
+def _import_all(*packages: str) -> None:
+    """Imports the modules that are directly in these packages, except programs."""
+    for package in packages:
+        modules = pkgutil.iter_modules(importlib.import_module(package).__path__)
+        _import(*(f"{package}.{module.name}" for module in modules if module.name != "main"))
+
+
+def _build_validators() -> None:
     """Builds the validators of the settings and the loaded models, which each fork would build at their first use."""
     settings._model()
     models = [Resource]
@@ -33,8 +53,10 @@ def for_commands() -> None:
 
 def for_nodes() -> None:
     """Warms up nodes and their workers."""
+    _import_all("raftmft.worker", "raftmft.protocols.https")
+    _import("anyio._backends._trio", "segno")  # for the panel's live updates and QR codes
     _build_admin_api()
-    for_commands()
+    _build_validators()
     _fill_node_caches()
     _use_tls()
     _prepare_workers()
@@ -43,10 +65,7 @@ def for_nodes() -> None:
 @functools.cache
 def for_backups() -> None:
     """Imports the tasks and the storage backends of a backup process."""
-    for name in ("raftmft.node.backup.tasks", "raftmft.repository.storage"):
-        for module in pkgutil.iter_modules(importlib.import_module(name).__path__):
-            if module.name != "main":  # each fork runs it
-                importlib.import_module(f"{name}.{module.name}")
+    _import_all("raftmft.node.backup.tasks", "raftmft.repository.storage")
     gc.freeze()
 
 
