@@ -24,11 +24,16 @@ CHROMIUM = shutil.which("chromium-headless-shell") or shutil.which("chromium")
 DISABLED_FEATURES = (
     # Each window would load the address bar's suggestions as two web pages, which takes over a second of CPU time.
     "WebUIOmniboxPopup", "WebUIOmniboxAimPopup",
+    "SpareRendererForSitePerProcess",  # a process that is started in advance, for a further site
     # Chromium reads only the last --disable-features, so these repeat what Playwright disables.
     "AimEnabled", "AvoidCorsURLLoaderRestartOnRedirect", "AvoidUnnecessaryBeforeUnloadCheckSync",
     "DestroyProfileOnBrowserClose", "HttpsFirstBalancedModeAutoEnable", "HttpsUpgrades", "LensOverlay", "MediaRouter",
     "NetworkTimeServiceQuerying", "OptimizationHints", "PaintHolding", "PreconnectToSearch",
     "SuppressFullscreenFromUnfocusedView", "ThirdPartyStoragePartitioning")
+ENABLED_FEATURES = (
+    "NetworkServiceInProcess2",  # with --in-process-gpu, it saves a tenth of the browser's CPU time
+    # Likewise, these repeat what Playwright enables.
+    "CDPScreenshotNewSurface", "SkipListAccountsWithoutGaiaCookies")
 _numbers = itertools.count(2)
 
 
@@ -109,5 +114,6 @@ def chromium() -> Iterator[Browser]:
     """It finds no host but this one: the panel must work offline."""
     with sync_playwright() as playwright, playwright.chromium.launch(executable_path=CHROMIUM, args=[
             "--disable-gpu", "--disable-quic", "--no-proxy-server", f"--disable-features={','.join(DISABLED_FEATURES)}",
+            "--in-process-gpu", f"--enable-features={','.join(ENABLED_FEATURES)}",
             "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.*"]) as browser:
         yield browser
