@@ -11,6 +11,7 @@ from raftmft.cli.client import Client, node_options
 from raftmft.cli.impact import Preview, previewed
 from raftmft.cli.output import print_json, print_table
 from raftmft.cli.suggestions import CommandGroup
+from raftmft.core.options import FTP_CAS_KEY
 
 
 @click.group(cls=CommandGroup, epilog="Example: raftmft config list")
@@ -60,6 +61,7 @@ def set_option(client: Client, output: str, preview: Preview, key: str, value: s
 
     KEY is a name from 'raftmft config list'. An empty VALUE ("") restores the default.
     """
-    preview.confirm("config set", f"Set {key}?", key=key, value=value)
+    # Certificates are too long for the URL of a preview, which does not depend on them.
+    preview.confirm("config set", f"Set {key}?", key=key, value="" if key == FTP_CAS_KEY else value)
     done = client.call("PUT", f"/api/v1/config/{quote(key, safe='')}", {"value": value})
     print_json(done) if output == "json" else click.echo(f"{key} is {done['value'] or '(empty)'}")

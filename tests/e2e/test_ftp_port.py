@@ -223,6 +223,11 @@ def test_behind_haproxy_every_node_gets_its_own_data_connections(clusters: Clust
     with haproxy(cluster, public):
         wait_for("HAProxy", lambda: greeting(public, 2121).startswith(b"220"))
         curl("--upload-file", str(tmp_path / "file"))
+        with closing(ftplib.FTP_TLS(context=ssl.create_default_context(cafile=cluster.ca),
+                                    source_address=("127.0.0.8", 0))) as client:
+            client.connect(public, 2121)
+            client.login(*demo_login(cluster))
+            assert ftplib.parse227(client.sendcmd("PASV"))[0] == public
 
         def all_have_served() -> bool:
             assert curl("--disable-epsv", "--no-ftp-skip-pasv-ip") == content

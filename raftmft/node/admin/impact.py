@@ -19,7 +19,7 @@ from raftmft.core.identity.credentials.bans import parse_network
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.identity.users import UserRow
 from raftmft.core.members.registry import MemberRow
-from raftmft.core.options import MAX_CERTIFICATES_CHARS, OPTIONS
+from raftmft.core.options import OPTIONS
 from raftmft.core.outcome import Code
 from raftmft.core.retention.commands import RetentionSet
 from raftmft.core.retention.enforcement.policies import OFF
@@ -105,7 +105,7 @@ class ImpactApi:
             route("cert revoke", ADMIN, self._cert_revoke,
                   Field("which", "text", "a certificate's fingerprint, or a member's name", required=True)),
             route("config set", ADMIN, self._config_set, Field("key", "text", "the option's key", required=True),
-                  Field("value", "text", "the new value; omit it for the default", most=MAX_CERTIFICATES_CHARS)),
+                  Field("value", "text", "the new value; omit it for the default")),
             route("hostkey remove", ADMIN, self._host_key_remove, _FINGERPRINT),
             route("hostkey rotate", ADMIN, self._host_key_rotate,
                   Field("now", "flag", "preview the command with --now"),
