@@ -14,7 +14,7 @@ from test_state_properties import STEPS, Author
 
 from raftmft.core import commands as c
 from raftmft.core import features
-from raftmft.core.features import FIRST, LEVELS, SECOND, Features, Level
+from raftmft.core.features import FIFTH, FIRST, LEVELS, SECOND, Features, Level
 from raftmft.core.machine.state_machine import Entry, Machine
 from raftmft.core.outcome import Code, Outcome
 from raftmft.errors import ProgramTooOld
@@ -208,7 +208,7 @@ class BusyAuthor(Author):
         return super().send(command, has_id)
 
 
-@pytest.mark.parametrize("level", range(FIRST, NEXT + 1))
+@pytest.mark.parametrize("level", scaled([FIRST, FIFTH, *range(NEXT - 3, NEXT + 1)], range(FIRST, NEXT + 1)))
 @settings(max_examples=scaled(8, 25), deadline=None, suppress_health_check=list(HealthCheck))
 @given(steps=STEPS, cuts=st.lists(st.integers(0, 120), max_size=6))
 def test_at_one_level_two_versions_have_the_same_state(

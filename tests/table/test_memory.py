@@ -43,7 +43,8 @@ class Watch:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("what", [pytest.param("writes", marks=pytest.mark.soak), "cuts", "both"])
+@pytest.mark.parametrize("what", [pytest.param("writes", marks=pytest.mark.soak),
+                                  pytest.param("cuts", marks=pytest.mark.soak), "both"])
 def test_a_random_writer_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, what: str) -> None:
     watch, rng = Watch(monkeypatch), random.Random(what)
 

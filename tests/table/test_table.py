@@ -28,8 +28,8 @@ from tests.table.seeds import run_seed
 from tests.table.storm import run_storm
 
 ROOT = Path(__file__).parents[2]
-SEEDS, STEPS, MAX_SEEDS = tiers.scaled(6, 12), 400, 40
-SMALL_CHUNK_SEEDS = tiers.scaled(8, 40)
+SEEDS, STEPS, MAX_SEEDS = tiers.scaled(4, 12), 400, 40
+SMALL_CHUNK_SEEDS = tiers.scaled(4, 40)
 STORMS, STORM_STEPS = tiers.scaled(1, 4), 40
 
 
