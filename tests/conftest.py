@@ -25,10 +25,6 @@ MARKERS = (
     "timings(*tables): the timings of the nodes that it forks (tests/e2e/injection.py)",
     "e2e: starts real node processes and real clients",
 )
-MAX_DROPPED_DESCRIPTORS = 100
-
-_least_descriptors = 0
-"""The fewest that were open after a test, since the last collection."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -101,22 +97,6 @@ def pytest_collection_finish() -> None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
     tiers.test_is_marked_timed = item.get_closest_marker("timed") is not None
-
-
-@pytest.hookimpl(wrapper=True)
-def pytest_runtest_protocol():
-    """A state machine is full of reference cycles, so one that a test has dropped stays open until a collection."""
-    global _least_descriptors
-    result = yield
-    if _open_descriptors() > _least_descriptors + MAX_DROPPED_DESCRIPTORS:
-        gc.collect()
-        _least_descriptors = _open_descriptors()
-    _least_descriptors = min(_least_descriptors, _open_descriptors())
-    return result
-
-
-def _open_descriptors() -> int:
-    return len(os.listdir("/proc/self/fd"))
 
 
 def _skip_reason(report: pytest.TestReport | pytest.CollectReport) -> str:
