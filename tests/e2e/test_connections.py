@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -87,8 +88,9 @@ def test_an_edited_connection_applies_to_the_next_attempt(node: Cluster, vsftpd:
     wait_for("the push", lambda: event_of(node, "edited")["state"] == "done")
     assert (first.files(), second.files()) == ({}, {"edited.bin": b"content"})
 
-    written = [path.read_bytes() for path in Path(node.node("n1")["data_dir"]).rglob("*") if path.is_file()]
-    assert not any(vsftpd.password.encode() in content for content in written)
+    for path in Path(node.node("n1")["data_dir"]).rglob("*"):
+        with suppress(FileNotFoundError):  # the node is running, and replaces some files
+            assert not path.is_file() or vsftpd.password.encode() not in path.read_bytes(), path
 
 
 def test_an_unknown_host_key_is_shown_and_must_be_confirmed(node: Cluster, sftp_partner: Partner) -> None:
