@@ -147,7 +147,16 @@ class TlsStream(asyncio.BufferedProtocol):
                 raise ConnectionLost(f"the TLS handshake failed: {error.reason}") from None
             finally:
                 self.flush()
+                self._acknowledge_promptly()
             await self._await_input(deadline)
+
+    def _acknowledge_promptly(self) -> None:
+        """Many clients write their last handshake messages and first data separately, with Nagle's algorithm on. Each
+        would wait 40 ms for the delayed acknowledgment of the one before, and FTP has a handshake for every file.
+        """
+        if not self.is_lost:
+            with suppress(OSError):
+                self._transport.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
 
     async def receive_into(self, buffer: memoryview, deadline: float) -> int:
         """Fills the beginning of a non-empty buffer, and returns the number of bytes. Raises ConnectionLost.
