@@ -18,11 +18,11 @@ from typing import NamedTuple
 from raftmft.core.outcome import Code
 from raftmft.files.attrs import FileAttrs
 from raftmft.files.errors import FILE_ERRORS, FileError, Reason, Refused
-from raftmft.files.handles import REPLACE, Handle, InlineHandle, WriteMode
+from raftmft.files.handles import REPLACE, Directory, Handle, InlineHandle, WriteMode
 from raftmft.files.session import FileSession
 from raftmft.files.whole_upload import WholeUpload
 from raftmft.wire.worker.failures import UPLOAD
-from raftmft.wire.worker.names import FindRestartPoint, RestartPoint
+from raftmft.wire.worker.names import FindRestartPoint, ListOverwrites, RestartPoint
 
 APPEND = WriteMode(create=True, append=True)
 CONTINUE = WriteMode()
@@ -51,6 +51,11 @@ async def progress_at(files: FileSession, path: bytes) -> Progress:
     if point.entry.kind != "file":
         raise Refused(Code.IS_A_DIRECTORY, "this is a directory")
     return Progress(point.entry.size, is_partial=not point.entry.id)
+
+
+async def unfinished_overwrites(files: FileSession, directory: Directory) -> set[bytes]:
+    """Returns the names whose sizes the user must not take for the progress of an upload. Raises RaftmftError."""
+    return set(await files.parts().lookup.ask(ListOverwrites(files.user.id, directory.path)))
 
 
 async def _restart_point(files: FileSession, path: bytes) -> RestartPoint:

@@ -343,7 +343,7 @@ class Components:
         self.https_services.handlers.append(ResumableUploads(self.state, self.epoch, self.chunks, inline_uploads))
         self.https_services.handlers.append(WholeFiles(self.state, self.epoch, self.chunks, self.reads))
         self.sign_ins = add_web_accounts(self.https_services, self.state, self.epoch, self.logins, self.keys.present)
-        self.ftp_logins = FtpLogins(self.state, self.logins, self.bandwidth)
+        self.ftp_logins = FtpLogins(self.state, self.epoch, self.logins, self.bandwidth)
         self.dispatch = Dispatch(self.epoch, self.logins, self.files, self.chunks, self.bandwidth, self._greet,
                                  lambda: self.worker_settings.settled(), self.local_opens, inline_uploads,
                                  self.failures, [*self.https_services.handlers, self.ftp_logins])

@@ -31,7 +31,7 @@ from raftmft.store.contentkeys import ContentKeys
 from raftmft.store.segments import Location, SegmentReader
 from raftmft.wire import frames
 from raftmft.wire import link as wire
-from raftmft.wire.worker import failures, handover  # noqa: F401 (importing a message registers it)
+from raftmft.wire.worker import failures, handover, whole_files  # noqa: F401 (importing a message registers it)
 from raftmft.wire.worker.chunks import Place
 from raftmft.wire.worker.control import Greeting, Settings
 from raftmft.wire.worker.ftp import FtpConfig
@@ -445,6 +445,12 @@ class FakeNode:
 
     def _fs_restart_point(self, session: int, path: Key) -> Any:
         return RestartPoint(self._fs_stat(session, path, True, []).entry, has_unfinished_overwrite=False)
+
+    def _fs_overwrites(self, session: int, path: Key) -> Any:
+        return []
+
+    def _ftp_client(self, session: int, client: str) -> None:
+        """The request is in `log`."""
 
     def _fs_check_upload(self, session: int, path: Key, size: int, condition: None) -> Any:
         return 1 << 40

@@ -81,6 +81,7 @@ FULL: dict[type[c.Command], c.Command] = {type(x): x for x in (
     c.Guessed((("192.0.2.1:5", "ann"),)),
     c.ClientLogin("m", 1, "u", "a", "password", 2, b"k", 3, "SSH-2.0-x"),
     c.ProtocolLogin("m", 1, "u", "a", "api-key", 2, None, 0, "curl/8", "https", "api-key:7"),
+    c.SessionClient(1, "FileZilla"),
     c.FtpLogin("m", 1, "u", "a", "password", 2, None, 0, "lftp", "ftps", "", True, "SHA256:00", "u"),
     c.ProtocolLoginRefused("m", (("a", "u", "wrong password", 2),), "https"),
     c.UserSignIn("m", 1, "u", "a", "oidc", 2, 3, "t", 4, "s"), c.UserSignOut("t", "why"), c.UserSignInsExpire(),

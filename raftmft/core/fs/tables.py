@@ -134,6 +134,7 @@ _RESUMABLE = (
 _OVERWRITES = (
     # See `Uploads.has_unfinished_overwrite`. Removing a file's last name also changes its version.
     "CREATE TABLE overwrites (file INTEGER NOT NULL, uid INTEGER NOT NULL, PRIMARY KEY (file, uid)) WITHOUT ROWID",
+    "CREATE INDEX overwrites_by_user ON overwrites (uid)",
     "CREATE TRIGGER overwrite_begun AFTER INSERT ON uploads WHEN new.file > 0 AND new.truncate "
     "BEGIN INSERT OR IGNORE INTO overwrites SELECT new.file, new.uid FROM sessions WHERE id = new.session "
     "AND protocol = 'ftps'; END",

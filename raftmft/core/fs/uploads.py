@@ -38,6 +38,7 @@ from raftmft.core.state import Refuse, State
 
 MAX_UPLOADS_PER_SESSION = 1024
 MAX_SOURCES_PER_UPLOAD = 256
+MAX_LISTED_OVERWRITES = 1000
 _COLUMNS = "id, session, uid, parent, name, file, base, truncate, exclusive, append, mode"
 
 
@@ -97,6 +98,19 @@ class Uploads:
         return self._settings.level >= TWELFTH and self._state.db.execute(
             "SELECT 1 FROM overwrites JOIN users USING (uid) WHERE file = ? AND name = ?",
             (file, user)).fetchone() is not None
+
+    def unfinished_overwrites_in(self, user: str, directory: Path) -> list[bytes]:
+        """Returns the names in a directory for which `has_unfinished_overwrite` is true, up to a limit."""
+        try:
+            parent = self._namespace.find(user, directory).inode
+        except Refuse:
+            return []
+        if self._settings.level < TWELFTH:
+            return []
+        rows = self._state.db.execute(  # CROSS JOIN fixes the order: a directory may be huge, and overwrites are few
+            "SELECT d.name FROM users u CROSS JOIN overwrites o USING (uid) CROSS JOIN dentries d ON d.inode = o.file "
+            "WHERE u.name = ? AND +d.parent = ? LIMIT ?", (user, parent, MAX_LISTED_OVERWRITES))
+        return [name for (name,) in rows]
 
     def count(self) -> int:
         """Returns the number of live uploads."""

@@ -128,6 +128,14 @@ class FtpLogin(ProtocolLogin):
     common_name: str = ""
 
 
+@command(330, TWELFTH)
+class SessionClient(Command):
+    """Records the software of a session whose client has named it only after the login. Value: {}."""
+
+    session: int
+    client: str
+
+
 @command(21, FIRST)
 class LoginRefused(Command):
     """Audits refused logins, aggregated as (address, user, reason, count). Value: {}."""

@@ -33,6 +33,7 @@ from raftmft.core.identity.commands import (
     Logout,
     ProtocolLogin,
     ProtocolLoginRefused,
+    SessionClient,
     SessionKill,
 )
 from raftmft.core.identity.credentials.bans import Bans, covers, parse_host
@@ -96,7 +97,7 @@ class Sessions:
         self.handlers: Handlers = {
             TotpTry: self.attempt, Login: self.login, LoginRefused: self.login_refused, Logout: self.logout,
             ClientLogin: self.login, ProtocolLogin: self.login, SessionKill: self.kill, BanAdd: self.ban,
-            ProtocolLoginRefused: self.login_refused, FtpLogin: self.login}
+            ProtocolLoginRefused: self.login_refused, FtpLogin: self.login, SessionClient: self.name_client}
         self.on_end: Callable[[int], None] = lambda session: None
         """Called with the id of a session that is about to end, from feature level 11 on."""
         self.source_checks: dict[str, Callable[[int, str], str | None]] = {}
@@ -306,6 +307,15 @@ class Sessions:
             outcome = clipped(reason) if count <= 1 else f"{clipped(reason)}, {count} times"
             self._audit.record("login_refused", user=clipped(user), member=command.member, address=clipped(address),
                                target=protocol, outcome=outcome)
+        return {}
+
+    def name_client(self, command: SessionClient) -> dict[str, Any]:
+        """Records a session's software, unless that is already known."""
+        who, client = session_of(self._state, command.session), clipped(command.client, MAX_CLIENT_CHARS)
+        if client and self._state.db.execute("UPDATE sessions SET client = ? WHERE id = ? AND client = ''",
+                                             (client, who.session)).rowcount:
+            self._audit.record(CLIENT, user=who.user, member=who.member, address=who.address, session=who.session,
+                               target=client)
         return {}
 
     def logout(self, command: Logout) -> dict[str, Any]:

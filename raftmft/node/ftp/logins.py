@@ -8,18 +8,20 @@ from __future__ import annotations
 
 from collections import Counter
 
-from raftmft.core.identity.commands import FtpLogin, FtpTransport, Login
+from raftmft.core.identity.commands import FtpLogin, FtpTransport, Login, SessionClient
 from raftmft.core.identity.credentials.password_policy import MUST_CHANGE
 from raftmft.core.identity.ftp_logins import transport_problem
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import FTPS
+from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
 from raftmft.node.services.bandwidth import Bandwidth
 from raftmft.node.services.dispatch import register_session
+from raftmft.node.services.files import own_session
 from raftmft.node.services.logins import Logins, OtherProtocol
 from raftmft.node.state import ReplicatedState
 from raftmft.node.workers.workers import Worker
-from raftmft.wire.worker.ftp import DATA_PROBLEMS, DataProblems, LogInByFtp
+from raftmft.wire.worker.ftp import DATA_PROBLEMS, DataProblems, LogInByFtp, NameClient
 from raftmft.wire.worker.logins import LoggedIn
 from raftmft.wire.worker.routing import handles
 
@@ -30,8 +32,8 @@ CHANGE_PASSWORD = "The password must be changed first. Log in by SFTP or to the 
 class FtpLogins:
     """Answers the workers' messages about FTP. `data_problems` counts each of DATA_PROBLEMS."""
 
-    def __init__(self, state: ReplicatedState, logins: Logins, bandwidth: Bandwidth) -> None:
-        self._state, self._logins, self._bandwidth = state, logins, bandwidth
+    def __init__(self, state: ReplicatedState, epoch: Epoch, logins: Logins, bandwidth: Bandwidth) -> None:
+        self._state, self._epoch, self._logins, self._bandwidth = state, epoch, logins, bandwidth
         self.data_problems: Counter[str] = Counter(dict.fromkeys(DATA_PROBLEMS, 0))
 
     @handles
@@ -59,6 +61,10 @@ class FtpLogins:
         worker.ftp_half_open.pop(request.connection, None)
         register_session(worker, self._bandwidth, value["session"], value["user"], request.address)
         return LoggedIn(value["session"], value["uid"])
+
+    @handles
+    async def _name_client(self, worker: Worker, request: NameClient) -> None:
+        await self._epoch.value(SessionClient(own_session(worker, request.session), request.client))
 
     @handles
     def _count(self, _: Worker, report: DataProblems) -> None:

@@ -90,6 +90,11 @@ class Files:
             self._epoch, lambda: reply.send(_answer(self._answers.restart_point(user, request, now_ms()))))
 
     @handles
+    def _overwrites(self, worker: Worker, request: names.ListOverwrites, reply: Responder[list[bytes]]) -> None:
+        user = _user(worker, request.session)
+        reply.after_barrier(self._epoch, lambda: reply.send(self._answers.overwrites(user, request)))
+
+    @handles
     def _list(self, worker: Worker, request: names.ListDirectory, reply: Responder[names.Page]) -> None:
         def send_page() -> None:
             reply.send(_answer(self._answers.page(user, request)))

@@ -8,6 +8,7 @@ from raftmft.protocols.ftp import arguments, limits
 from raftmft.protocols.ftp.login import LoginFailed, log_in
 from raftmft.protocols.ftp.replies import CommandFailed, Reply
 from raftmft.protocols.ftp.session import Handler, Session
+from raftmft.wire.worker.ftp import NameClient
 
 
 async def authenticate(session: Session, argument: bytes) -> None:
@@ -50,9 +51,12 @@ async def clear_control(session: Session, argument: bytes) -> Reply:
 
 
 async def client_software(session: Session, argument: bytes) -> Reply:
-    """CLNT: the text is recorded with the login, if it precedes that."""
-    software = argument.decode("utf-8", "replace")[: limits.MAX_SOFTWARE_CHARS]
-    session.client = session.client._replace(software=software)
+    """CLNT: the first text is recorded in the audit log, with the login if it precedes that."""
+    if argument and not session.client.software:
+        software = argument.decode("utf-8", "replace")[: limits.MAX_SOFTWARE_CHARS]
+        session.client = session.client._replace(software=software)
+        if session.user is not None:
+            await session.host.ask(NameClient(session.user.id, software))
     return Reply(200, "Noted")
 
 

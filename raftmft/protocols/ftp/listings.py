@@ -11,6 +11,7 @@ from raftmft.files.errors import FILE_ERRORS, FileError, Refused
 from raftmft.files.failures import message_of, reason_of
 from raftmft.files.paths import path_bytes
 from raftmft.files.session import FileSession
+from raftmft.files.stream_upload import unfinished_overwrites
 from raftmft.protocols.ftp import arguments
 from raftmft.protocols.ftp.listing_formats import facts_line, is_pattern, matcher
 from raftmft.protocols.ftp.replies import CommandFailed, Reply, inner_lines, one_line
@@ -104,13 +105,16 @@ async def _open_facts(session: Session, files: FileSession, path: bytes) -> Line
         if reason_of(refusal) == "not found" and await _find(files, path) is not None:
             raise CommandFailed(501, "This is not a directory; use MLST") from None
         raise
+    # After an interrupted overwrite, FileZilla reports success if the old file is listed with the size of the new one.
+    unfinished = await unfinished_overwrites(files, directory)
+    without_size = [fact for fact in session.facts if fact != "size"]
 
     async def lines() -> Lines:
         async for name, attrs in files.entries(directory):
             if stat.S_ISLNK(attrs.mode or 0):  # a link to a directory stays a link, or a mirror could loop
                 target = await _find(files, path + b"/" + name)
                 attrs = target if target is not None and stat.S_ISREG(target.mode or 0) else attrs
-            yield facts_line(name, attrs, session.facts)
+            yield facts_line(name, attrs, without_size if name in unfinished else session.facts)
 
     return lines()
 

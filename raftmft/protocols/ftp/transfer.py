@@ -47,13 +47,13 @@ class Transfer:
         if session.data_port is None:
             raise CommandFailed(425, "Send EPSV or PASV first")
         if not session.protects_data and not session.settings.allows_plain(session.client):
-            session.set_data_port(None)
             raise CommandFailed(521, "Data connections must be encrypted; send PBSZ 0 and PROT P first")
         session.interrupt = self._interrupt
         return self
 
     async def __aexit__(self, _: object, error: BaseException | None, __: TracebackType | None) -> None:
-        self._session.set_data_port(None)
+        if self._connecting is not None:  # after a refusal, a client would report the closed port instead of the reply
+            self._session.set_data_port(None)
         await self.stop_watching()
         if self._stream is not None:
             self._stream.abort()
@@ -144,8 +144,8 @@ class Transfer:
         session, context = self._session, self._session.context
         tickets = context.num_tickets
         # A client that uploads never reads. If it closes with a TLS 1.3 ticket unread, its kernel resets the connection
-        # and discards the end of the file. Some clients use a ticket only once, though, and then need a new one.
-        if self._is_upload and not session.settings.requires_session_reuse:
+        # and discards the end of the file.
+        if self._is_upload:
             context.num_tickets = 0
         try:
             return TlsStream(context if session.protects_data else None, max_unsent_bytes=0,

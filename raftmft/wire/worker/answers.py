@@ -72,6 +72,10 @@ class Answers:
                   and self._pending.own(user, request.path) is None)
         return names.RestartPoint(found.entry, is_old)
 
+    def overwrites(self, user: str, request: names.ListOverwrites) -> list[bytes]:
+        """Returns the names of the files in a directory that the user has begun to replace."""
+        return self._uploads.unfinished_overwrites_in(user, request.path)
+
     def page(self, user: str, request: names.ListDirectory) -> names.Page | Rejection:
         """Returns one page of a directory."""
         path, after = request.path, request.after

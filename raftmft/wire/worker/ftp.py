@@ -44,6 +44,14 @@ class LogInByFtp(Request[LoggedIn]):
     client: str = ""
 
 
+@message("ftp.client")
+class NameClient(Request[None]):
+    """Records the software that a client has named after its login."""
+
+    session: int
+    client: str
+
+
 @message("ftp.problems")
 class DataProblems(Notification):
     """Reports how often each of DATA_PROBLEMS has occurred since the last report."""

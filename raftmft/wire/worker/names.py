@@ -73,6 +73,14 @@ class FindRestartPoint(Request[RestartPoint]):
     path: Path
 
 
+@message("fs.overwrites")
+class ListOverwrites(Request[list[bytes]]):
+    """Returns the names of the files in a directory that the user has begun to replace by FTP."""
+
+    session: int
+    path: Path
+
+
 @dataclass(slots=True)
 class Page:
     """Consecutive names of a directory, in byte order."""
