@@ -36,6 +36,7 @@ nav:
       - guides/directories.md
       - guides/import.md
       - guides/clients.md
+      - guides/ftps.md
       - guides/file-api.md
       - guides/https-logins.md
       - guides/web-client.md
