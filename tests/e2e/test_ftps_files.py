@@ -121,8 +121,8 @@ def test_refusals_name_their_cause_and_are_audited(cluster, ftp):
         finally:
             server.shutdown()
     for keeper in ("one", "two"):  # write-once requires two
-        cluster.run("admin", "add", keeper, "--role", "admin")
-    cluster.run("retention", "keepers", "one", "two")
+        cluster.run("admin-token", "create", keeper, "--role", "admin")
+    cluster.run("retention", "keepers", "token:one", "token:two")
     cluster.run("folder", "add", "once")
     cluster.run("folder", "grant", "once", "--user", "demo", "--rights", "all")
     cluster.run("retention", "set", "/:once", "--write-once", "1d")
