@@ -7,6 +7,9 @@ then join bytes that do not belong together:
   user has begun to replace it, and until the file changes, that user can neither get its size nor continue it.
 - The partial upload may have grown since the client asked, because its writer had not ended yet. It is cut back.
 - It may have expired, or been removed or published. The upload is then refused.
+
+A client that is told the size of its whole file sends nothing, and reports success. The last byte that has arrived is
+therefore stored only by `commit`, so that a partial upload is always shorter than the file.
 """
 
 from __future__ import annotations
@@ -83,6 +86,7 @@ class StreamUpload:
         self._whole = None if is_resumable else WholeUpload(files, path, None, how=how)
         self._endings = AsyncExitStack()
         self._is_open = False
+        self._last_byte = b""
 
     async def __aenter__(self) -> StreamUpload:
         is_continued = self._how in (APPEND, CONTINUE)
@@ -111,18 +115,25 @@ class StreamUpload:
     async def write(self, data: memoryview) -> None:
         """Adds at most MAX_DATA bytes."""
         if self._whole is not None:
-            return await self._whole.write(data)
-        if not self._files.try_write(self._handle, self._offset, data):
-            await self._files.write(self._handle, self._offset, data)
-        self._offset += len(data)
+            await self._whole.write(data)
+        elif data:
+            await self._store(memoryview(self._last_byte))
+            await self._store(data[:-1])
+            self._last_byte = bytes(data[-1:])
 
     async def commit(self) -> None:
         """Publishes the file. When this returns, the file is durable."""
+        await self._store(memoryview(self._last_byte))
         self._is_open = False
         if self._whole is not None:
             await self._whole.commit()
         else:
             await self._files.commit(self._handle)
+
+    async def _store(self, data: memoryview) -> None:
+        if data and not self._files.try_write(self._handle, self._offset, data):
+            await self._files.write(self._handle, self._offset, data)
+        self._offset += len(data)
 
     async def _suspend(self, _: object, error: BaseException | None, __: object) -> None:
         if not self._is_open:

@@ -123,7 +123,7 @@ def test_a_killed_session_is_told_why_and_keeps_its_partial_upload(node, ftp):
         node.ask(KillSession(session, "the user was disabled", False))
         assert ftp.rest() == ["421 the user was disabled"]
     assert (session, "the user was disabled") in node.ended
-    assert (node.has("killed"), node.partials["anna", (b"killed",)].size) == (False, 100_000)
+    assert (node.has("killed"), node.partials["anna", (b"killed",)].size) == (False, 99_999)
 
 
 def test_a_drain_ends_idle_sessions_and_waits_for_a_transfer(tmp_path):

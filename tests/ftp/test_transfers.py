@@ -61,18 +61,26 @@ def test_a_client_that_closes_without_reading_loses_nothing(node, ftp):
             raw.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT)
 
 
-@pytest.mark.parametrize(("command", "rest"), [("STOR", 1_500_000), ("STOR", 1000), ("APPE", None)])
+@pytest.mark.parametrize(("command", "rest"), [("STOR", 1_499_999), ("STOR", 1000), ("APPE", None)])
 def test_an_upload_without_close_notify_leaves_a_partial_that_is_continued(node, ftp, command, rest):
     name = f"cut-{rest}"
     assert ftp.cut(f"STOR {name}", BIG[:1_500_000]).startswith("426 The transfer is incomplete: the data connection ")
-    assert (node.has(name), ftp.size(name), name in ftp.nlst()) == (False, 1_500_000, False)
+    assert (node.has(name), ftp.size(name), name in ftp.nlst()) == (False, 1_499_999, False)
     ftp.sendcmd("TYPE I")
-    assert ftp.put(f"{command} {name}", BIG[rest or 1_500_000:], rest).startswith("226")
+    assert ftp.put(f"{command} {name}", BIG[rest or 1_499_999:], rest).startswith("226")
     assert node.content(name) == BIG
 
 
+def test_a_partial_never_has_the_size_of_the_whole_file(node, ftp):
+    """curl and lftp would take it for the file, send nothing, and report success."""
+    ftp.cut("STOR all-sent", b"abc")
+    assert ftp.size("all-sent") == 2
+    assert ftp.cut("APPE all-sent", b"c").startswith("426") and ftp.size("all-sent") == 2
+    assert ftp.put("APPE all-sent", b"c").startswith("226") and node.content("all-sent") == b"abc"
+
+
 def test_appe_continues_from_the_size_that_the_client_was_told(node, ftp):
-    ftp.cut("STOR grown", BIG[:1000])
+    ftp.cut("STOR grown", BIG[:1001])
     assert ftp.size("grown") == 1000
     with connect(node.ftp_port, node.ftp_ca, "anna", "anna-secret") as old_writer:
         old_writer.cut("APPE grown", BIG[1000:5000])
@@ -83,6 +91,7 @@ def test_appe_continues_from_the_size_that_the_client_was_told(node, ftp):
             ftp.size(name)
             old_writer.delete(name) if command == "DELE" else old_writer.put(f"STOR {name}", b"other")
             assert ftp.put(f"APPE {name}", b" rest").startswith("554")
+            wait_for("both reports", lambda name=name: failures(node, name.encode())[1:])
             assert [note.reason for note in failures(node, name.encode())] == ["connection lost", "conflict"]
     assert (node.has("changed-DELE"), node.content("changed-STOR")) == (False, b"other")
 
@@ -106,7 +115,7 @@ def test_an_upload_that_the_client_gives_up_is_not_published_despite_close_notif
     if how == "abor":
         assert [ftp.reply()[:3], ftp.reply()[:3], ftp.ask("QUIT")[:3]] == ["426", "226", "221"]
     node.wait_last_ended()
-    assert (node.has(how), node.partials["anna", (how.encode(),)].size) == (False, 100_000)
+    assert (node.has(how), node.partials["anna", (how.encode(),)].size) == (False, 99_999)
 
 
 def test_other_commands_wait_for_the_transfer(node, ftp):
