@@ -176,6 +176,16 @@ def test_ascii_mode_converts_text_and_refuses_what_it_would_damage(node, ftp):
             ftp.get(f"RETR {name}", rest)
 
 
+def test_an_option_lets_ascii_mode_accept_nul_bytes(node, ftp, set_ftp):
+    ftp.sendcmd("TYPE A")
+    assert "ftp.ascii_allows_nul" in ftp.put("STOR padded", b"a\0\r\n")
+    set_ftp(ascii_allows_nul=True)
+    with connect(node.ftp_port, node.ftp_ca, "anna", "anna-secret") as mainframe:
+        mainframe.sendcmd("TYPE A")
+        assert mainframe.put("STOR padded", b"a\0\r\n").startswith("226")
+        assert (node.content("padded"), mainframe.get("RETR padded")) == (b"a\0\n", b"a\0\r\n")
+
+
 def test_listings(node, ftp):
     ftp.mkd("d")
     for name in ("a.csv", "[b].csv", ".hidden", "ü.txt"):

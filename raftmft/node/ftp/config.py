@@ -2,7 +2,16 @@
 
 from __future__ import annotations
 
-from raftmft.core.options import FTP_ACTIVE_KEY, FTP_CAS_KEY, FTP_PLAIN_KEY, FTP_REUSE_KEY, KEEPALIVE_KEY, ON, Options
+from raftmft.core.options import (
+    FTP_ACTIVE_KEY,
+    FTP_CAS_KEY,
+    FTP_NUL_KEY,
+    FTP_PLAIN_KEY,
+    FTP_REUSE_KEY,
+    KEEPALIVE_KEY,
+    ON,
+    Options,
+)
 from raftmft.node.host.settings import Settings
 from raftmft.wire.worker.ftp import FtpConfig
 
@@ -15,4 +24,5 @@ def ftp_config(settings: Settings, options: Options, listen: str) -> FtpConfig:
         trusted_proxies=[str(network) for network in options.get("proxy.trusted")],
         plain_networks=[str(network) for network in options.get(FTP_PLAIN_KEY)],
         allows_active=options.get(FTP_ACTIVE_KEY) == ON, requires_session_reuse=options.get(FTP_REUSE_KEY) == ON,
-        client_cas=b"".join(options.get(FTP_CAS_KEY)), keepalive_s=options.get(KEEPALIVE_KEY))
+        client_cas=b"".join(options.get(FTP_CAS_KEY)), keepalive_s=options.get(KEEPALIVE_KEY),
+        ascii_allows_nul=options.get(FTP_NUL_KEY) == ON)

@@ -13,6 +13,7 @@ from raftmft.core.options import (
     FTP_ACTIVE_KEY,
     FTP_CAS_KEY,
     FTP_CERTIFICATES_KEY,
+    FTP_NUL_KEY,
     FTP_REUSE_KEY,
     OFF,
     ON,
@@ -26,7 +27,7 @@ from raftmft.text.addresses import networks_text
 from raftmft.text.amounts import duration_of
 from raftmft.text.display import clipped
 
-_SWITCHES = (ENCRYPTION_KEY, FTP_ACTIVE_KEY, FTP_CERTIFICATES_KEY, FTP_REUSE_KEY)
+_SWITCHES = (ENCRYPTION_KEY, FTP_ACTIVE_KEY, FTP_CERTIFICATES_KEY, FTP_NUL_KEY, FTP_REUSE_KEY)
 _VALUE = {"anyOf": [values.SCALAR, values.SCALARS, {"type": "null"}]}
 
 

@@ -46,7 +46,8 @@ async def retrieve(session: Session, argument: bytes) -> Reply:
             # Clients take a number of bytes in this form for the length, which is not known in ASCII mode.
             stream = await transfer.connect("Sending the file in ASCII mode" if session.is_ascii
                                             else f"Sending the file ({file.size - offset} bytes)")
-            await _send(transfer, stream, file, offset, ToNetwork() if session.is_ascii else None)
+            text = ToNetwork(allows_nul=session.settings.ascii_allows_nul) if session.is_ascii else None
+            await _send(transfer, stream, file, offset, text)
         except (CommandFailed, *FILE_ERRORS):
             await files.abort(file)
             raise

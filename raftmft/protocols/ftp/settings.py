@@ -28,6 +28,7 @@ class FtpSettings:
     requires_session_reuse: bool = False
     count: Callable[[str], None] = lambda problem: None
     keepalive_s: float = 0
+    ascii_allows_nul: bool = False
 
     @classmethod
     def of(cls, config: FtpConfig, count: Callable[[str], None]) -> FtpSettings:
@@ -35,7 +36,7 @@ class FtpSettings:
         return cls(config.listen, port_range_of(config.passive_ports), advertised_of(config.advertise),
                    frozenset(config.own_ports), tuple(map(ipaddress.ip_network, config.trusted_proxies)),
                    tuple(map(ipaddress.ip_network, config.plain_networks)), config.allows_active,
-                   config.requires_session_reuse, count, config.keepalive_s)
+                   config.requires_session_reuse, count, config.keepalive_s, config.ascii_allows_nul)
 
     def allows_plain(self, client: Client) -> bool:
         """Whether the client may log in and transfer files without TLS."""

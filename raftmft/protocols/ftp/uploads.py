@@ -52,8 +52,9 @@ async def _upload(session: Session, path: bytes, how: WriteMode, announcement: s
                                 is_resumable=not session.is_ascii) as upload:
             stream = await transfer.connect(announcement)
             began_s = time.monotonic()
+            text = FromNetwork(allows_nul=session.settings.ascii_allows_nul) if session.is_ascii else None
             try:
-                await _receive(transfer, stream, upload, FromNetwork() if session.is_ascii else None)
+                await _receive(transfer, stream, upload, text)
             except FILE_ERRORS:
                 transfer.close_later()  # after a reset, most clients would not read the reply that gives the reason
                 raise

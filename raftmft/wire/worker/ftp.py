@@ -30,6 +30,7 @@ class FtpConfig:
     client_cas: bytes = b""
     """Concatenated DER certificates."""
     keepalive_s: float = 0
+    ascii_allows_nul: bool = False
 
 
 @message("ftp.login")
