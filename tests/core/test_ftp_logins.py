@@ -82,3 +82,17 @@ def test_client_cas_are_stored_on_one_line_whatever_surrounds_them(w):
     assert w.refused(c.ConfigSet("ftp.client_cas", "ca.crt")) == Code.INVALID
     assert certificate_lists.fingerprints_of("sha256 Fingerprint=" + ":".join(["11"] * 32) + f", {OTHER}") == (
         f"{ONE},{OTHER}")
+
+
+def test_a_change_of_the_client_cas_cannot_bring_back_one_that_was_removed_meanwhile(w):
+    first, second = (certificate_lists.parse(trustme.CA().cert_pem.bytes().decode()) for _ in range(2))
+
+    def replace(old, new):
+        return change("set option ftp.client_cas", expected=certificate_lists.render(old),
+                      value=certificate_lists.render(new))
+
+    w.ok(replace((), first))
+    w.ok(replace(first, ()))
+    assert w.refused(replace(first, first + second)) == Code.CONFLICT
+    w.ok(replace((), second))
+    assert w.machine.options.get("ftp.client_cas") == second

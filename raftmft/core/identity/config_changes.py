@@ -8,7 +8,7 @@ from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers
-from raftmft.core.features import SEVENTH, not_yet
+from raftmft.core.features import SEVENTH, TWELFTH, not_yet
 from raftmft.core.fs.namespace import Namespace
 from raftmft.core.fs.tree_removal import TreeRemoval
 from raftmft.core.identity.access.catalog import COLUMNS
@@ -35,6 +35,7 @@ from raftmft.core.identity.staging import Staging
 from raftmft.core.identity.users import Users
 from raftmft.core.machine.commands import ConfigSet
 from raftmft.core.names import NAME_RULE, user_name_problem
+from raftmft.core.options import Options
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped, counted
@@ -46,7 +47,9 @@ class ConfigChanges:
     """Applies Arrange and PasswordChange. Changes of options are passed to `set_option`, the ConfigSet handler."""
 
     def __init__(self, state: State, namespace: Namespace, users: Users, managers: Managers, staging: Staging,
-                 removal: TreeRemoval, set_option: Callable[[ConfigSet], object], audit: AuditWriter) -> None:
+                 removal: TreeRemoval, options: Options, set_option: Callable[[ConfigSet], object],
+                 audit: AuditWriter) -> None:
+        self._options = options
         self._state, self._namespace, self._users, self._managers = state, namespace, users, managers
         self._staging, self._set_option, self._audit = staging, set_option, audit
         self._catalog, self._removal = namespace.profiles.catalog, removal
@@ -115,9 +118,17 @@ class ConfigChanges:
                            address=clipped(command.address))
         return {"credential": user.credential + 1}
 
+    def _check_unchanged(self, key: str, fields: Fields) -> None:
+        """A new value that was derived from the old one gives that as `expected`, so that no other change is lost."""
+        if "expected" in fields and self._catalog.level >= TWELFTH:
+            row = self._options.row(key)
+            if row is not None and row.value != fields["expected"]:
+                raise Refuse(Code.CONFLICT, f"{key} was changed at the same time; nothing was done, so try again")
+
     def _apply_change(self, change: Change, actor: str) -> None:
         verb, kind, name, fields = change
         if kind == OPTION:
+            self._check_unchanged(name, fields)
             self._set_option(ConfigSet(name, str(fields.get("value", "")), actor))
             return
         if kind not in SECTIONS:

@@ -60,7 +60,7 @@ class IdentityDomain:
         self.users.forget_api_keys = self.api_keys.forget_user
         self.staging = Staging(state)
         self.config_changes = ConfigChanges(state, fs.namespace, self.users, self.managers, self.staging,
-                                            fs.tree_removal, self.brute_force.set_option, audit)
+                                            fs.tree_removal, options, self.brute_force.set_option, audit)
         self.plans = Plans(state, settings, self.staging, self.config_changes, dispatch, audit)
         restored_trees = RestoredTrees(state, profiles.catalog, self.config_changes, audit)
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftmft.core.commands import ConfigSet
 from raftmft.core.features import TWELFTH, not_yet
+from raftmft.core.identity.access.fields import OPTION, Change
 from raftmft.core.options import FTP_CAS_KEY, MAX_CERTIFICATES_CHARS, OPTIONS
 from raftmft.core.outcome import Code
 from raftmft.node.admin.api import V1, Call, Operation
@@ -15,6 +15,7 @@ from raftmft.node.admin.fields import Field
 from raftmft.node.errors import BadRequest, Rejected
 from raftmft.node.ftp.members import MemberFtp
 from raftmft.node.resources.client_cas import check_client_cas, describe
+from raftmft.node.tenants.proposing import arrange
 from raftmft.text import certificate_lists
 from raftmft.text.addresses import address_text
 
@@ -69,7 +70,8 @@ class FtpApi:
         added = certificate_lists.parse(call.body["certificate"])
         if not added:
             raise BadRequest("the text contains no certificate; give the CA's certificate in PEM format")
-        return await self._store(tuple(dict.fromkeys((*await self._stored(), *added))), call.actor)
+        stored = await self._stored()
+        return await self._replace(stored, tuple(dict.fromkeys((*stored, *added))), call.actor)
 
     async def _remove(self, call: Call) -> Any:
         try:
@@ -80,7 +82,7 @@ class FtpApi:
         kept = tuple(one for one in stored if certificate_lists.fingerprint_of(one) != fingerprint)
         if kept == stored:
             raise Rejected(Code.NOT_FOUND, "no trusted CA has this fingerprint; see raftmft ftp client-ca list")
-        return await self._store(kept, call.actor)
+        return await self._replace(stored, kept, call.actor)
 
     async def _stored(self) -> tuple[bytes, ...]:
         await self._node.epoch.barrier()
@@ -88,8 +90,10 @@ class FtpApi:
             raise Rejected(Code.CONFLICT, not_yet(TWELFTH, level))
         return tuple(self._node.state.machine.options.get(FTP_CAS_KEY))
 
-    async def _store(self, certificates: tuple[bytes, ...], actor: str) -> Any:
-        await self._node.epoch.value(ConfigSet(FTP_CAS_KEY, certificate_lists.render(certificates), actor))
+    async def _replace(self, old: tuple[bytes, ...], new: tuple[bytes, ...], actor: str) -> Any:
+        """Raises Rejected if the list has changed since `old` was read, since that change would be undone."""
+        fields = {"value": certificate_lists.render(new), "expected": certificate_lists.render(old)}
+        await arrange(self._node.epoch, [Change("set", OPTION, FTP_CAS_KEY, fields)], actor)
         return self._client_cas()
 
     def _client_cas(self) -> dict[str, Any]:
