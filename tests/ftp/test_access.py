@@ -7,8 +7,10 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 import pytest
+import trustme
 
 from raftmft.protocols.ftp import limits
+from raftmft.text import certificate_lists
 from raftmft.wire.worker.control import Drain
 from raftmft.wire.worker.logins import KillSession
 from tests.ftp.client import HOST, connect, dial
@@ -113,6 +115,33 @@ def test_floods_and_clients_that_never_read_or_log_in_are_disconnected(tmp_path)
         node.login_timeout_s = 1
         with socket.create_connection((HOST, node.ftp_port)) as idle:
             assert idle.makefile("rb").read().endswith(b"421 The time to log in has passed\r\n")
+
+
+def test_a_data_connection_must_have_the_client_certificate_of_its_login(node, set_ftp):
+    authority, contexts = trustme.CA(), {}
+    set_ftp(client_cas=b"".join(certificate_lists.parse(authority.cert_pem.bytes().decode())))
+    for name in ("anna", "bert", "none"):
+        contexts[name] = ssl.create_default_context(cafile=node.ftp_ca)
+        if name != "none":
+            authority.issue_cert("client.example", common_name=name).configure_cert(contexts[name])
+    with dial(node.ftp_port, node.ftp_ca) as ftp:
+        ftp.context = contexts["anna"]
+        ftp.login("anna", "anna-secret")
+        ftp.prot_p()
+        for name, code in (("bert", "522"), ("none", "522"), ("anna", "226")):
+            ftp.context = contexts[name]
+            assert (ftp.put("STOR certified", b"a")[:3], node.has("certified")) == (code, code == "226")
+        ftp.reuses_session = True
+        assert ftp.get("RETR certified") == b"a"
+
+
+def test_data_without_tls_after_a_login_with_tls_is_logged_once(tmp_path, capfd):
+    with FakeNode(tmp_path, ftp={"plain_networks": ["127.0.0.0/8"]}) as node:
+        with connect(node.ftp_port, node.ftp_ca, "anna", "anna-secret") as ftp:
+            ftp.prot_c()
+            assert ftp.put("STOR clear", b"a").startswith("226") and ftp.get("RETR clear") == b"a"
+        node.wait_last_ended()
+    assert capfd.readouterr().err.count("(PROT C)") == 1
 
 
 def test_a_killed_session_is_told_why_and_keeps_its_partial_upload(node, ftp):
