@@ -32,6 +32,7 @@ from raftmft.core.audit.formats import iso
 from raftmft.core.audit.kinds import PullOrigin
 from raftmft.core.audit.query import Record
 from raftmft.core.identity.credentials.public_keys import fingerprint_of
+from raftmft.core.protocols import FTPS
 from raftmft.errors import RaftmftError
 from raftmft.node.audit import signing
 from raftmft.node.reports import pages
@@ -154,7 +155,7 @@ def _page(receipt: Receipt) -> str:
               f"A visitor of link {link} of {transfer['user']}" if (link := transfer["link"]) else transfer["user"]),
              ("Server address" if transfer["pulled_from"] else "Client address",
               transfer["address"] or "Not recorded"),
-             ("Protocol", (transfer["protocol"] or "").upper() or "Not recorded"), ("Transfer ID", transfer["id"])]
+             ("Protocol", _protocol(transfer["protocol"])), ("Transfer ID", transfer["id"])]
     if origin := transfer["pulled_from"]:
         rows += [("Job", origin["job"]), ("Connection", origin["connection"]), ("Remote path", origin["path"])]
     command = "raftmft transfer verify THIS_RECEIPT --key audit.pub" + " --file YOUR_FILE" * bool(digest)
@@ -174,6 +175,12 @@ def _page(receipt: Receipt) -> str:
         *([tag("p", "To compare only the digest, run ", tag("code", "b3sum YOUR_FILE"),
                f". {ALGORITHM} digests differ from SHA-256 digests.")] if digest else []),
         tag("details", tag("summary", "Signed proof"), Html(f"<pre>{BEGIN}{END}</pre>"))])
+
+
+def _protocol(name: str | None) -> str:
+    if name == FTPS:  # the records of a transfer do not show whether it was encrypted
+        return "FTP or FTPS"
+    return (name or "").upper() or "Not recorded"
 
 
 def _time(text: str) -> str:

@@ -40,6 +40,7 @@ class Session:
     is_ascii: bool = False
     """RFC 959 makes ASCII the default. Here, a client that never sends TYPE gets its bytes unchanged."""
     protects_data: bool = False
+    has_logged_plain_data: bool = False
     facts: tuple[str, ...] = FACTS
     hash_name: str = "SHA-256"
 

@@ -7,17 +7,21 @@ the login. File operations are never cancelled. They fail when the transfer is i
 from __future__ import annotations
 
 import asyncio
+import logging
 import socket
 import time
 from collections.abc import Awaitable, Callable
 from types import TracebackType
 
 from raftmft.files.errors import FILE_ERRORS
+from raftmft.logs.lines import fields
 from raftmft.protocols.ftp import data_ports, limits
 from raftmft.protocols.ftp.data_ports import DataPortError, PassivePort
 from raftmft.protocols.ftp.replies import CommandFailed, Reply
 from raftmft.protocols.ftp.session import Session
 from raftmft.protocols.tls import ConnectionLost, TlsStream
+
+log = logging.getLogger(__name__)
 
 PATIENCE = limits.STALL_LIMIT_S, 1
 """The arguments with which a data connection waits for the client to read."""
@@ -139,6 +143,11 @@ class Transfer:
         self._stream = stream
         if stream.is_tls:
             await self._secure(stream)
+        elif session.control.stream.is_tls and not session.has_logged_plain_data:
+            session.has_logged_plain_data = True
+            user = self.files.user
+            log.info("FTP session %d has logged in with TLS, but transfers data without it (PROT C)", user.id,
+                     extra=fields(**user.about))
 
     def _new_stream(self) -> TlsStream:
         session, context = self._session, self._session.context
