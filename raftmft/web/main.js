@@ -23,7 +23,7 @@ import { Job, Jobs } from "./pages/pull-jobs.js";
 import { Reports } from "./pages/reports.js";
 import { Retention } from "./pages/retention.js";
 import { Bans, Sessions } from "./pages/sessions.js";
-import { Certificates, Documents, HostKeys, Options } from "./pages/settings.js";
+import { Certificates, ClientCas, Documents, HostKeys, Options } from "./pages/settings.js";
 import { Folder, Folders, Group, Groups } from "./pages/sharing.js";
 import { Sheet } from "./pages/sheet.js";
 import { Invitation, SignIn } from "./pages/signin.js";
@@ -91,6 +91,7 @@ const DETAILS = {
   connection: [Connection, "connections"],
   job: [Job, "jobs"],
   member: [Member, "cluster"],
+  "client-cas": [ClientCas, "options"],
   user: [User, "users"],
   sheet: [Sheet, "users"],
   group: [Group, "groups"],

@@ -46,6 +46,7 @@ const COMMON = {
     rules: "Rules", rule: "Rule", events: "Events", held: "Pending files",
     options: "Options", documents: "Apply and export", hostkeys: "Host keys", certificates: "Certificates",
     admins: "Administrators", tokens: "API tokens", backups: "Backups", target: "Backup target",
+    "client-cas": "FTPS client CAs",
   },
 
   // --- all pages
@@ -230,6 +231,7 @@ const COMMON = {
     room_bytes: "Available for files", sftp_port: "SFTP port", to_copy: "Copies pending", version: "Version",
     weight: "Weight", zone: "Zone",
     // users, sessions and bans
+    client_ca: "CA certificate", ca_subject: "Subject",
     api_key: "API key", api_keys: "API keys", key_name: "Name of the key", last_used: "Last used",
     count: "Failures", fingerprint: "Fingerprint", force: "Allow a ban that covers loopback or all addresses",
     from: "Allowed from", has_password: "Password", has_totp: "TOTP", key: "Public key", key_id: "Key ID",
@@ -418,6 +420,9 @@ const COMMON = {
     caRevoke: action("Revoke", "Matching certificates can no longer be used to log in. "
       + "Enter a serial number, a key ID or a fingerprint."),
     caRemove: action("Remove", "Certificates signed by this CA can no longer be used to log in."),
+    clientCaAdd: action("Add CA", "FTPS clients can present certificates that this certificate authority (CA) has "
+      + "issued. They still need the user's password."),
+    clientCaRemove: action("Remove", "Certificates issued by this CA are not accepted for new connections."),
 
     // groups and shared folders
     groupAdd: action("Add group", `A group's grants and limits apply to its users. ${TOGETHER}`),

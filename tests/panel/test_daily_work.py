@@ -8,6 +8,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+import trustme
 from playwright.sync_api import expect
 
 from raftmft.core.audit.log import KINDS
@@ -189,6 +190,12 @@ def test_the_less_usual_actions(page, cluster):
     for typed, value in (("2h", b"7200\n"), ("", b"1800\n")):
         do(page, "Edit: panel.idle_s", {"Value": typed})
         assert cluster.run("config", "get", "panel.idle_s").stdout == value
+    page.get_by_role("link", name="0 certificates").click()
+    do(page, "Add CA", {"CA certificate": trustme.CA().cert_pem.bytes().decode()})
+    (authority,) = told(cluster, "ftp", "client-ca", "list")
+    name = cluster.status()["cluster"]
+    do(page, f"Remove: {authority['subject']}", {f"Type {name} to confirm": name})
+    assert told(cluster, "ftp", "client-ca", "list") == []
     visit(page, "tokens")
     token = do(page, "Create token", {"Name": "script", "Role": "operator"})
     assert Person(cluster).ask("DELETE", "/api/v1/user-cas/ca", authorization=f"Bearer {token}").status == 200

@@ -31,6 +31,10 @@ export const SECURITY = {
   certRenew: operator("POST /certs", "cert renew"),
   certRevoke: admin("DELETE /certs/{fingerprint}", "cert revoke {fingerprint}", { confirm: "name",
     impact: "cert-revoke?which={fingerprint}" }),
+  clientCaAdd: admin("POST /ftp/client-cas", "ftp client-ca add FILE", {
+    fields: [needed("client_ca", "", { ...file, sentAs: "certificate" })] }),
+  clientCaRemove: admin("DELETE /ftp/client-cas/{fingerprint}", "ftp client-ca remove {fingerprint}", {
+    confirm: "cluster" }),
 
   tokenAdd: admin("POST /admin-tokens", "admin-token create {name}", {
     fields: [needed("name"), role("--role {}")], result: ["token"] }),

@@ -1,21 +1,34 @@
-// The Options, Apply and export, Host keys and Certificates pages.
+// The Options, FTPS client CAs, Apply and export, Host keys and Certificates pages.
 
 import { useAnswer } from "../api.js";
 import { html, Panel, useContext } from "../preact.js";
 import { sentence, T } from "../texts.js";
-import { badge, buttons, code, command, href, List, Loaded, pageActions, Table, text, when } from "../widgets.js";
+import {
+  badge, buttons, code, command, emptyState, href, link, List, Loaded, pageActions, Table, text, when,
+} from "../widgets.js";
 
 export const Options = () => html`
   <${List} path="/config" of="options" label=${T.pages.options} words="config list" primary=${["option"]} columns=${{
     option: (_, { key }) => code(key),
     value: (value, { kind }) =>
-      text(kind === "certificates" && value ? T.certificateCount(value.split(",").length) : value),
+      (kind === "certificates" ? link(T.certificateCount(value ? value.split(",").length : 0), "client-cas")
+        : text(value)),
     default: null,
     help: sentence,
-    actions: (_, option) => buttons(["optionSet"], option, option.key),
+    actions: (_, option) => buttons([option.kind !== "certificates" && "optionSet"], option, option.key),
   }} />
   <h2>${T.logo}</h2>
   ${buttons(["logoSet", "logoRemove"])}`;
+
+export const ClientCas = () => html`
+  ${pageActions(buttons(["clientCaAdd"]))}
+  <${List} path="/ftp/client-cas" of="client_cas" label=${T.pages["client-cas"]} words="ftp client-ca list"
+    empty=${emptyState(...T.empty.clientCas, buttons(["clientCaAdd"]))} columns=${{
+    ca_subject: (_, { subject }) => text(subject),
+    fingerprint: code,
+    expires: (expires) => when(expires),
+    actions: (_, one) => buttons(["clientCaRemove"], one, one.subject),
+  }} />`;
 
 function LeftOut() {
   const show = ({ left_out: all }) => all.length > 0 && html`

@@ -48,6 +48,7 @@ export const SHELL = {
     apiKeys: ["No API keys", "Create a key so that a program can use the HTTPS port without the password."],
     limits: ["No limits apply", "Edit the user or one of the user's groups to set limits."],
     authorities: ["No user CAs", "Add the public key of a CA to accept the OpenSSH certificates that it signs."],
+    clientCas: ["No client CAs", "Add a CA to accept the FTPS client certificates that it issues."],
     directories: ["No LDAP directories", "Add a directory so that its users can log in with their existing accounts."],
     sessions: ["No clients are connected", "A session appears here as soon as a user logs in."],
     uploads: ["No uploads are in progress", "Completed uploads are on the Files page."],
