@@ -27,6 +27,8 @@ ERRORS = {
     "503": "The cluster has no quorum, or the node is not ready; the change was not applied",
     "504": "The outcome is unknown; the change may have been applied",
 }
+_TOO_LONG = {"431": {"description": "The URL and the headers are too long"}}
+"""The HTTP server sends this without a body. A few parameters that are each within their limit can cause it."""
 _NAMES: dict[type, str] = {str: "string", int: "integer", float: "number", bool: "boolean"}
 
 
@@ -87,7 +89,7 @@ def _operation(operation: Operation) -> dict[str, Any]:
         "description": f"Needs the role {operation.needs}{', or manager for its own groups' * operation.managers}.",
         "parameters": [*_path_parameters(operation), *(_parameter(field, "query") for field in operation.query)],
         "responses": {"200": {"description": "Success", "content": {"application/json": {
-            "schema": shape(operation.answer)}}}, **errors},
+            "schema": shape(operation.answer)}}}, **errors, **_TOO_LONG},
     }
     if operation.body:
         described["requestBody"] = {
