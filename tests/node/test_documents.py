@@ -43,7 +43,7 @@ NOT_CONFIGURATION = {
     "downloads", "event_results", "plans", "plan_steps", "expiry_grace", "directory_counts", "directory_scan",
     "restored_trees", "backup_jobs", "histories", "past_inodes", "past_names",
     "share_link_downloads", "share_link_codes", "share_link_mail",
-    "connection_uses", "resumable", "expectation_progress", "arrivals", "uncollected", "misses",
+    "connection_uses", "resumable", "overwrites", "expectation_progress", "arrivals", "uncollected", "misses",
 }
 """Tables of stored files, of work in progress, and of the members' own bookkeeping."""
 
