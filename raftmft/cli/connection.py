@@ -170,11 +170,16 @@ def _save(client: Client, output: str, method: str, route: str, body: dict[str, 
     if dry_run:
         with progress("testing"):
             tried = client.call(method, route, {**body, "dry_run": True}, timeout_s=TEST_LIMIT_S)
+        _warn(tried["warnings"])
         _finish_test(output, tried["test"], tried, " Dry run: nothing was saved.")
         return
     saved = client.call(method, route, body)
     say(output, saved, f"{done}; to try it, run: raftmft connection test {saved['name']}")
-    for line in saved["problems"]:
+    _warn(saved["problems"] + saved["warnings"])
+
+
+def _warn(lines: list[str]) -> None:
+    for line in lines:
         click.echo(f"warning: {one_line(line)}", err=True)
 
 

@@ -275,6 +275,16 @@ def test_a_file_stays_on_the_server_until_it_has_passed_inspection_and_a_virus_i
     assert (w.poll(is_manual=True).failed, server.names(), server.count("fetch")) == (1, ["bad"], 2)
 
 
+def test_a_job_whose_target_leads_elsewhere_deletes_nothing(w, server):
+    w.edit(after="delete")
+    server.put("a")
+    w.poll_until_killed("remove")
+    w.do("revoke group all", folder="f")
+    with pytest.raises(attempt.UserProblem, match="confirm the target"):
+        w.poll()
+    assert server.names() == ["a"]
+
+
 def test_a_restored_cluster_does_not_delete_what_it_may_have_lost(w, server):
     w.edit(after="delete")
     server.put("a")

@@ -1,5 +1,6 @@
 """Pull jobs in the state machine: one run at a time, each file once, and files that stay in their directory."""
 
+import json
 from dataclasses import replace
 
 import pytest
@@ -63,6 +64,21 @@ def test_a_former_owner_stores_nothing_and_the_next_one_resumes(w):
     assert w.sizes("f") == {"a.csv": 10}
 
 
+def test_another_url_ends_the_attempt_and_its_partial_uploads_but_keeps_the_records(w):
+    def set_connection(**spec):
+        w.ok(c.ConnectionSet("bank", json.dumps(spec), b"", w.machine.connections.get("bank").version))
+
+    w.connect()
+    w.take(B)
+    w.checkpoint(w.session, w.ok(w.creating(A))["upload"], 4)
+    set_connection(url="sftp://u@bank.example", note="the same server")
+    assert w.attempt_now == (w.run, 1)
+    set_connection(url="sftp://u@other.example")
+    assert w.attempt_now == (w.run, 2)
+    w.connect()
+    assert (w.ok(w.creating(A))["offset"], w.record(B).state) == (0, "taken")
+
+
 def test_a_file_without_a_time_or_an_etag_starts_again(w):
     w.connect()
     timeless = remote("a", mtime=None)
@@ -103,6 +119,22 @@ def test_remote_names_and_links_do_not_lead_out_of_the_directory(w):
     w.connect()
     assert w.refused(w.creating(A._replace(size=11))) == Code.PERMISSION
     assert w.names("f/d") == []
+
+
+def test_a_remote_directory_does_not_lead_into_a_folder_that_is_mounted_below_the_target(w):
+    w.edit(target="/", recursive=True)
+    w.connect()
+    assert w.refused(w.putting(remote("f/a.csv"))) == w.refused(c.Mkdir(w.session, path("f/new"))) == Code.PERMISSION
+    w.take(remote("f"))
+    assert w.record(remote("f")).target == "/f (2)"
+
+
+def test_nothing_is_stored_while_the_target_leads_to_another_location(w):
+    w.connect()
+    publishing = w.publishing(A)
+    w.do("revoke group all", folder="f")
+    for command in (publishing, w.putting(B), c.Mkdir(w.session, path("f")), c.PullLogin(*w.attempt_now, "x")):
+        assert "leads to /ann/f instead of /:f" in w.apply(command).rejection.text
 
 
 def test_what_happens_to_an_existing_name(w):
@@ -150,6 +182,7 @@ def test_only_a_file_that_has_passed_its_inspection_counts_as_taken(w):
     w.take(refused, verdict=Verdict((), "r", "a virus"))
     w.take(doubtful, verdict=Verdict((), "r", "no answer", True))
     assert [w.record(file).state for file in (good, bad, dropped, refused)] == ["taken", *["refused"] * 3]
+    assert "a virus" in w.record(bad).detail and w.record(dropped).detail == "the file was dropped by root"
     assert w.record(doubtful) is None
     assert (w.job.taken_files, w.machine.pulls.run(w.run).taken, w.machine.pulls.run(w.run).taken_bytes) == (1, 1, 10)
 

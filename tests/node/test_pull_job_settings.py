@@ -170,7 +170,26 @@ async def test_a_job_passes_to_a_new_account_of_the_same_name_only_on_request(cl
     assert (await cluster.do("GET", "/jobs/in"))["state"] == "new"
 
 
-async def test_previews_name_the_jobs_that_stop_or_store_their_files_elsewhere(cluster):
+async def test_a_job_whose_target_leads_elsewhere_is_broken_until_the_target_is_named_again(cluster):
+    await cluster.apply_file(ACCOUNTS + JOB)
+    await cluster.apply_file(ACCOUNTS.replace("groups: [staff]", "groups: []"))
+    again = await cluster.apply_file(await cluster.export(), prune=True)
+    assert again["changes"] == [] and "raftmft job set in --to /inbox" in again["warnings"][0]
+    assert (await cluster.do("PATCH", "/jobs/in", names="*.xml", user="ann"))["state"] == "broken"
+    assert (await cluster.do("PATCH", "/jobs/in", to="/inbox"))["state"] == "new"
+
+
+async def test_another_url_of_a_connection_says_what_happens_to_its_jobs(cluster):
+    await cluster.apply_file(ACCOUNTS + JOB)
+    run(cluster, takes=b"out/a.xml")
+    assert (await cluster.do("PATCH", "/connections/bank", note="the same server"))["warnings"] == []
+    moved = await cluster.do("PATCH", "/connections/bank", url="ftpes://u@bank.example/other")
+    assert "1 job (in)" in moved["warnings"][0] and "keep their records" in moved["warnings"][1]
+    applied = await cluster.apply_file("connections: {bank: {url: 'ftpes://u@bank.example/home'}}")
+    assert "1 job (in)" in applied["warnings"][0]
+
+
+async def test_previews_name_the_jobs_that_stop(cluster):
     async def preview(command, **query):
         impact = await cluster.api.get(f"{V1}/impact/{command}", **query)
         return " ".join(impact["lines"] + impact["warnings"])
@@ -182,7 +201,7 @@ async def test_previews_name_the_jobs_that_stop_or_store_their_files_elsewhere(c
     for command, query in (("folder-remove", {"name": "inbox"}), ("group-remove", {"name": "staff"}),
                            ("folder-revoke", {"name": "inbox", "group": "staff"}),
                            ("group-member-remove", {"name": "staff", "user": "ann"})):
-        assert "Job in then stores its files in /ann/inbox instead of /:inbox." in await preview(command, **query)
+        assert "Job in stops, because its target /inbox would lead to /ann/inbox" in await preview(command, **query)
     assert "Job" not in await preview("folder-remove", name="archive")
     assert "Forgets its records of 1 remote file" in await preview("job-remove", name="in")
 

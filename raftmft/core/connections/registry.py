@@ -11,7 +11,7 @@ from typing import Any
 from raftmft.core.command import TWELFTH, Handlers
 from raftmft.core.connections import rule_references
 from raftmft.core.connections.commands import ConnectionSet, ConnectionUsed
-from raftmft.core.connections.store import Connection, ConnectionStore, Reference, missing
+from raftmft.core.connections.store import Connection, ConnectionStore, Reference, leads_elsewhere, missing
 from raftmft.core.identity.access.fields import MAX_TEXT
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.outcome import Code
@@ -37,6 +37,8 @@ class Connections(ConnectionStore):
         self._audit = context.audit
         self._finders: list[Callable[[], Iterable[Reference]]] = [
             partial(rule_references.of_rules, self), partial(rule_references.of_waiting_events, self)]
+        self.on_redirect: Callable[[str], None] = lambda name: None
+        """Called with the name of a connection that gets another server, user or directory."""
         self.handlers: Handlers = {ConnectionSet: self._set, ConnectionUsed: self._used}
 
     def add_references(self, find: Callable[[], Iterable[Reference]]) -> None:
@@ -108,6 +110,8 @@ class Connections(ConnectionStore):
             self._audit.admin(_audit_text(command, before), actor=command.actor)
             self._state.db.execute("INSERT OR REPLACE INTO connections VALUES (?,?,?,?,?)",
                                    (name, self._state.index, self._state.stamp_ms, command.spec, command.sealed))
+            if before is not None and leads_elsewhere(before.spec, _parsed(command.spec)):
+                self.on_redirect(name)
         self._state.db.execute("DELETE FROM connection_uses WHERE name = ?", (name,))
         return {}
 

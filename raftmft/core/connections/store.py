@@ -78,6 +78,11 @@ class ConnectionStore:
         return Use(*rows[0]) if rows else None
 
 
+def leads_elsewhere(old: dict[str, Any], new: dict[str, Any]) -> bool:
+    """Returns whether a remote path may name another file with the new spec of a connection than with the old one."""
+    return any(old.get(field) != new.get(field) for field in ("url", "s3_endpoint"))
+
+
 def missing(name: str) -> str:
     """Returns the error message for a connection that does not exist."""
     return f"there is no connection {clipped(name, 64)}; see raftmft connection list"

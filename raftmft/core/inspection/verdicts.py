@@ -57,6 +57,8 @@ class Inspection:
         self.scope, self.pending = Scope(state, namespace, registry), PendingFiles(state, settings, namespace)
         self.on_release: Callable[[int], None] = lambda pending: None
         """Called with the ID of a pending file before it is published."""
+        self.on_refusal: Callable[[int, str], None] = lambda pending, reason: None
+        """Called with the ID of a pending file and the reason before it is refused or dropped."""
         self.handlers: Handlers = {Publish: self._plain, ScreenedPublish: self._inspected,
                                    HeldVerdict: self._judged, HeldDecide: self._decided}
 
@@ -148,6 +150,7 @@ class Inspection:
             try:
                 with self._attempt(keep=True):
                     if verdict.rule:
+                        self.on_refusal(row.id, _refusal_text(verdict))
                         self.pending.drop(row)
                         self._quarantine(row.principal, case, verdict)
                         self._record_failure(row.principal, case, verdict)
@@ -182,6 +185,7 @@ class Inspection:
     def drop(self, row: PendingFile, why: str) -> None:
         """Deletes a pending file, and records the reason in the audit log."""
         self.record(row.principal, self.case_of_pending(row), why)
+        self.on_refusal(row.id, f"the file was {why}")
         self.pending.drop(row)
 
     def _release(self, row: PendingFile) -> None:

@@ -13,7 +13,8 @@ class PullJobSet(Command):
     """Adds a job if `base` is 0, and otherwise replaces the settings of the job whose version is `base`.
 
     `settings` is the JSON form of JobSettings. A job whose user was removed passes to a new user of the same name only
-    with `binds_user`. A run in progress starts again with the new settings. Value: {}.
+    with `binds_user`. `location` confirms where the target leads. Without it, the job keeps its location, or gets the
+    current one if the target is new. A run in progress starts again with the new settings. Value: {}.
     """
 
     name: str
@@ -21,6 +22,7 @@ class PullJobSet(Command):
     settings: str
     binds_user: bool = False
     actor: str = ""
+    location: str = ""
 
 
 @command(361, TWELFTH)

@@ -139,7 +139,8 @@ class Job:
     when the cluster was last restored from a backup, or 0.
 
     `error` is that of the last run that was not cancelled. `failed_runs` counts the failures since the last success,
-    and `failures` all of them. `records` is the number of the job's file records.
+    and `failures` all of them. `records` is the number of the job's file records. `location` is where the target
+    led when an administrator last chose it (locations.py).
     """
 
     id: int
@@ -160,6 +161,7 @@ class Job:
     taken_bytes: int
     taken_ms: int
     records: int
+    location: str
 
     @classmethod
     def of(cls, row: Sequence[Any]) -> Job:

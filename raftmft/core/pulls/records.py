@@ -60,6 +60,11 @@ class FileRecords:
             self._store.rows(f"UPDATE pull_files SET state = '{TAKEN}' WHERE {is_it}", pending)
             self.count_taken(job, size)
 
+    def refused(self, pending: int, reason: str) -> None:
+        """Records why a pending file is being deleted. A trigger then changes the state of its record (tables.py)."""
+        self._store.rows(f"UPDATE pull_files SET detail = ? WHERE number = ? AND state = '{HELD}'",
+                         clipped(reason, MAX_LINE_CHARS), pending)
+
     def count_taken(self, job: int, size: int) -> None:
         """Adds a published file to the totals of a job."""
         self._store.rows("UPDATE pull_jobs SET taken_files = taken_files + 1, taken_bytes = taken_bytes + ?, "

@@ -12,6 +12,7 @@ from typing import Any
 from raftmft.core.command import Handlers
 from raftmft.core.connections.registry import Connections
 from raftmft.core.connections.store import Reference
+from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.sessions import Sessions
 from raftmft.core.members.registry import Members
 from raftmft.core.names import text_of
@@ -28,6 +29,7 @@ from raftmft.core.pulls.commands import (
 )
 from raftmft.core.pulls.files import HELD
 from raftmft.core.pulls.jobs import MOVE, NAME, NAME_RULE, InvalidSetting, Job, JobSettings
+from raftmft.core.pulls.locations import has_other_target, location_of, location_problem
 from raftmft.core.pulls.records import FileRecords
 from raftmft.core.pulls.runs import CANCELLED, DONE, FAILED, MAX_LINE_CHARS, RUNNING, Report, Run
 from raftmft.core.pulls.store import AT_PATH, PullStore
@@ -52,11 +54,12 @@ class PullJobs:
     """The handlers."""
 
     def __init__(self, context: Context, store: PullStore, records: FileRecords, members: Members, sessions: Sessions,
-                 connections: Connections) -> None:
+                 connections: Connections, profiles: Profiles) -> None:
         self._state, self._settings, self._audit = context.state, context.settings, context.audit
         self._store, self._records, self._members, self._sessions = store, records, members, sessions
-        self._connections = connections
+        self._connections, self._profiles = connections, profiles
         connections.add_references(self._references)
+        connections.on_redirect = self._redirected
         self.handlers: Handlers = {
             PullJobSet: self._set, PullJobRemove: self._remove, PullForget: self._forget, PullBegin: self._begin,
             PullAssign: self._assign, PullEnd: self._end, PullCancel: self._cancel, PullLogin: self._login}
@@ -65,18 +68,27 @@ class PullJobs:
     def _references(self) -> Iterator[Reference]:
         return (Reference(job.settings.connection, "job", job.name) for job in self._store.jobs())
 
+    def _redirected(self, connection: str) -> None:
+        """What was read from one server must neither be continued from another, nor justify a removal there."""
+        why = "the job's connection was changed"
+        for job in self._store.using(connection):
+            self._restart(job, why)
+            self._records.abandon(job, self._store.partials(job), why)
+
     def _set(self, command: PullJobSet) -> Value:
         settings = self._checked(command.settings)
+        details = settings.describe() + (command.location and f", location={command.location}")
         self._audit.admin(f"job {'set' if command.base else 'add'} {command.name}: "
-                          f"{clipped(settings.describe(), MAX_SETTINGS_CHARS)}", actor=command.actor)
+                          f"{clipped(details, MAX_SETTINGS_CHARS)}", actor=command.actor)
         if command.base:
             return self._change(self._store.require(command.name), settings, command)
         self._check_new(command.name)
         number = self._settings.get(LAST_JOB, 0) + 1
         self._settings.put(LAST_JOB, number)
-        self._store.rows("INSERT INTO pull_jobs (id, name, version, settings, uid, added_ms, due_ms) "
-                         "VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?6)", number, command.name, self._state.index,
-                         settings.encode(), self._uid_of(settings.user), self._state.now_ms)
+        self._store.rows("INSERT INTO pull_jobs (id, name, version, settings, uid, added_ms, due_ms, location) "
+                         "VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?6, ?7)", number, command.name, self._state.index,
+                         settings.encode(), self._uid_of(settings.user), self._state.now_ms,
+                         command.location or self._location_of(settings))
         return {}
 
     def _checked(self, text: str) -> JobSettings:
@@ -103,20 +115,26 @@ class PullJobs:
             raise Refuse(Code.NO_USER, f"there is no user {clipped(user)}; see raftmft user list")
         return int(rows[0][0])
 
+    def _location_of(self, settings: JobSettings) -> str:
+        return location_of(settings, self._profiles.of(settings.user).view)
+
     def _change(self, job: Job, settings: JobSettings, command: PullJobSet) -> Value:
         old = job.settings
         if job.version != command.base:
             raise Refuse(Code.CONFLICT, f"the job {job.name} was changed meanwhile; try again")
         uid = self._uid_of(settings.user) if command.binds_user or settings.user != old.user else job.uid
+        location = command.location or job.location
+        if not command.location and has_other_target(old, settings):
+            location = self._location_of(settings)
         if old.enabled and not settings.enabled:
             self._cancel_run(job, "the job was disabled", command.actor)
         else:
             self._restart(job, "the job was changed")
-        if (uid, _placement(settings)) != (job.uid, _placement(old)):
+        if (uid, location, _placement(settings)) != (job.uid, job.location, _placement(old)):
             self._records.abandon(job, self._store.partials(job), "the job was changed")
         if (settings.schedule, settings.enabled) != (old.schedule, old.enabled):
             self._update(job, due_ms=self._state.now_ms, retry_ms=0, retries=0)
-        self._update(job, version=self._state.index, settings=settings.encode(), uid=uid)
+        self._update(job, version=self._state.index, settings=settings.encode(), uid=uid, location=location)
         return {}
 
     def _remove(self, command: PullJobRemove) -> Value:
@@ -135,7 +153,8 @@ class PullJobs:
         if not count and self._store.files_at(job.id, command.path):
             raise Refuse(Code.CONFLICT, f"{path} awaits its inspection; see raftmft inspection list")
         if not count:
-            raise Refuse(Code.NOT_FOUND, f"the job {job.name} has no record of {path}")
+            raise Refuse(Code.NOT_FOUND, f"the job {job.name} has no record of {path}; see raftmft job files "
+                                         f"{job.name}")
         self._audit.admin(f"job forget {job.name}: {path}", actor=command.actor)
         self._restart(job, "a file was forgotten")  # the run may be about to delete the file on the server
         return {"files": count}
@@ -174,7 +193,7 @@ class PullJobs:
         job, run = self._store.current(command.run, command.attempt)
         if not run.epoch or self._members.epoch(run.member) != run.epoch:
             raise Refuse(Code.CONFLICT, f"the member of the run {run.id} was declared dead or has restarted")
-        if problem := self._store.user_problem(job, self._state.now_ms):
+        if problem := self._store.user_problem(job, self._state.now_ms) or location_problem(job, self._profiles):
             raise Refuse(Code.PERMISSION, problem)
         self._sessions.end_by_source(job.session_source, "the run has reconnected")
         self._sessions.begin_pull(job.uid, job.settings.user, run.member, run.epoch, command.address,

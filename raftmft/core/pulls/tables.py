@@ -13,7 +13,7 @@ _LEVEL_12 = (
         succeeded_ms INTEGER NOT NULL DEFAULT 0, failed_runs INTEGER NOT NULL DEFAULT 0,
         failures INTEGER NOT NULL DEFAULT 0, taken_files INTEGER NOT NULL DEFAULT 0,
         taken_bytes INTEGER NOT NULL DEFAULT 0, taken_ms INTEGER NOT NULL DEFAULT 0,
-        records INTEGER NOT NULL DEFAULT 0)""",
+        records INTEGER NOT NULL DEFAULT 0, location TEXT NOT NULL)""",
     """CREATE TABLE pull_runs (
         id INTEGER PRIMARY KEY, job INTEGER NOT NULL, actor TEXT NOT NULL, is_manual INTEGER NOT NULL,
         member TEXT NOT NULL, epoch INTEGER NOT NULL, attempt INTEGER NOT NULL, state TEXT NOT NULL,
@@ -43,7 +43,7 @@ _LEVEL_12 = (
         WHERE id = (SELECT max(id) FROM pull_runs WHERE id < old.id AND job = (
             SELECT job FROM pull_files WHERE number = old.id AND state = 'held'));
         UPDATE pull_files SET state = 'refused', target = '',
-            detail = 'the file was refused or dropped while it awaited inspection'
+            detail = iif(detail = '', 'the file was dropped while it awaited inspection', detail)
         WHERE number = old.id AND state = 'held'; END""",
 )
 

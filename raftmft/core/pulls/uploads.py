@@ -24,6 +24,7 @@ from raftmft.core.names import numbered, path_text, text_of
 from raftmft.core.outcome import Code
 from raftmft.core.pulls.files import HELD, REFUSED, STORED, TAKEN, RemoteFile, name_problem
 from raftmft.core.pulls.jobs import RENAME, REPLACE, SOURCE_KIND, Job, below
+from raftmft.core.pulls.locations import location_problem
 from raftmft.core.pulls.records import FileRecords, decoded
 from raftmft.core.pulls.store import PullStore
 from raftmft.core.state import Refuse
@@ -56,8 +57,8 @@ class PullUploads:
 
     # --- the handlers ----------------------------------------------------------------------------
     def _mkdir(self, command: Mkdir) -> Value:
-        if self._job_of(command.session) is not None:
-            self._resolve(session_of(self._state, command.session), command.path)
+        if (job := self._job_of(command.session)) is not None:
+            self._resolve(job, session_of(self._state, command.session), command.path)
         return self._inner[Mkdir](command)
 
     def _create(self, command: ResumableCreate) -> Value:
@@ -87,6 +88,7 @@ class PullUploads:
         if (row := self._resumables.by_id(-upload.base)) is None:
             raise Refuse(Code.CONFLICT, "the directory was removed while the file was being written")
         file, name = decoded(row.metadata), upload.name
+        self._check_location(job)
         self._check_new(job, file)
         if job.settings.if_exists == RENAME and not self._is_free(upload.parent, name):
             name = self._free_name(upload.parent, file.name)
@@ -106,11 +108,12 @@ class PullUploads:
             raise Refuse(Code.BAD_NAME, f"{text_of(file.path)} cannot be stored in the job's directory")
         self._check_new(job, file)
         self._records.check_space(job)
-        resolved = self._resolve(who, (*settings.target_path, *names))
+        resolved = self._resolve(job, who, (*settings.target_path, *names))
         if settings.if_exists == RENAME:
             self._namespace.profiles.of(who.user).check_name(file.name)  # a number must not make it acceptable
             if resolved.kind is not None or not self._is_free(resolved.parent, resolved.name):
-                resolved = self._resolve(who, (*resolved.path[:-1], self._free_name(resolved.parent, file.name)))
+                free_name = self._free_name(resolved.parent, file.name)
+                resolved = self._resolve(job, who, (*resolved.path[:-1], free_name))
         elif settings.if_exists == REPLACE and resolved.kind == LINK:
             raise _through_link(resolved.path)
         return ResumableSpec(file.key(settings.connection), resolved.path, file.size, settings.if_exists == REPLACE,
@@ -121,8 +124,17 @@ class PullUploads:
         if record is not None and record.state in STORED:
             raise Refuse(Code.CONFLICT, ALREADY_TAKEN)
 
-    def _resolve(self, who: Principal, path: Path) -> Resolved:
-        """Resolves a path that has no symbolic link before its last name. Raises Refuse for any other."""
+    def _check_location(self, job: Job) -> None:
+        if problem := location_problem(job, self._namespace.profiles):
+            raise Refuse(Code.PERMISSION, problem)
+
+    def _resolve(self, job: Job, who: Principal, path: Path) -> Resolved:
+        """Resolves a path. Raises Refuse if it leaves the target through a symbolic link or a mounted folder."""
+        self._check_location(job)
+        view = self._namespace.view(who.user)
+        if len((mount := view.rule(path[:-1]).mount).at) > len(job.settings.target_path):
+            raise Refuse(Code.PERMISSION, f"{path_text(path)} is in the folder {mount.folder}, outside the job's "
+                                          "target; rename the directory on the server, or add a job for it")
         resolved = self._namespace.find(who.user, path, follow=False)
         if resolved.path != path:
             raise _through_link(path)

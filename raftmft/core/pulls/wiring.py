@@ -23,6 +23,7 @@ class PullsDomain:
                  members: Members, sessions: Sessions, connections: Connections, inner: Handlers) -> None:
         self.store = store = PullStore(context.state, context.settings)
         self.records = records = FileRecords(context.state, store, resumable)
-        self.jobs = PullJobs(context, store, records, members, sessions, connections)
+        self.jobs = PullJobs(context, store, records, members, sessions, connections, fs.namespace.profiles)
         inspection.on_release = records.released
+        inspection.on_refusal = records.refused
         self.handlers = combine(self.jobs, records, PullUploads(context, fs, inspection.pending, store, records, inner))

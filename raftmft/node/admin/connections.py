@@ -25,6 +25,7 @@ from raftmft.node.connections.tester import REPORT, Busy, ConnectionTester
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest, Rejected
 from raftmft.node.host.settings import Settings
+from raftmft.node.impact.pull_jobs import of_connection_change
 from raftmft.node.keys.vault import Vault
 from raftmft.node.resources import connections as resources
 from raftmft.outbound.remote.endpoint import Endpoint
@@ -39,7 +40,7 @@ _USE = {"time": str, "purpose": str, "member": str, "error": str}
 _CONNECTION = {"name": str, "kind": str, "host": str, "port": int, "protocol": str, "trusts": [str],
                **{name: type(value) for name, value in _DEFAULTS.items()}, "secrets": [str],
                "used_by": [{"kind": str, "name": str}], "last_use": (_USE, None), "problems": [str], "version": int}
-_SET = {**_CONNECTION, "test": (REPORT, None)}
+_SET = {**_CONNECTION, "test": (REPORT, None), "warnings": [str]}
 
 
 class ConnectionsApi:
@@ -85,13 +86,14 @@ class ConnectionsApi:
                 draft = specs.from_request(before, stored, call.body)
         except ValueError as error:
             raise BadRequest(str(error)) from None
+        warnings = {"warnings": of_connection_change(self._machine.pulls, before, draft.spec)}
         if is_dry_run:
-            return await self._try(name, draft, call.actor)
+            return await self._try(name, draft, call.actor) | warnings
         sealed = specs.kept_seal(before, stored, draft)
         if sealed is None:
             sealed = await self._vault.seal(specs.SEALED_AS, json.dumps(draft.secrets).encode())
         await self._epoch.value(draft.command(name, before, sealed, call.actor))
-        return self._shown(self._known(name), self._machine.connections.references()) | {"test": None}
+        return self._shown(self._known(name), self._machine.connections.references()) | {"test": None} | warnings
 
     async def _try(self, name: str, draft: specs.Draft, actor: str) -> Any:
         if draft.secrets is None:

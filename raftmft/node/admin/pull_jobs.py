@@ -96,9 +96,11 @@ class PullJobsApi:
 
         account = machine.users.get(settings.user)
         binds_user = "user" in call.body and before is not None and account is not None and account.uid != before.uid
-        if before is None or settings != before.settings or binds_user:
+        target = current_target(machine, settings)
+        location = target.location if target and "to" in call.body else ""  # naming the target confirms it
+        if before is None or settings != before.settings or binds_user or location not in ("", before.location):
             await self._epoch.value(PullJobSet(name, before.version if before else 0, settings.encode(), binds_user,
-                                               call.actor))
+                                               call.actor, location))
         job = await known_job(machine, self._epoch, name)
         shown = self._shown(job, {})
         doubts = warnings_of(machine, name, job.settings, current_target(machine, job.settings))

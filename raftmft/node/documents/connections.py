@@ -15,6 +15,7 @@ from raftmft.core.features import TWELFTH, not_yet
 from raftmft.core.identity.access.fields import Fields, told
 from raftmft.node.connections import specs
 from raftmft.node.documents.plan import Phase, Plan, about, differences
+from raftmft.node.impact.pull_jobs import of_connection_change
 from raftmft.node.resources import connections as resources
 from raftmft.node.resources.common.spelling import new_name
 
@@ -78,6 +79,8 @@ def _plan_one(plan: Plan, name: str, given: Fields) -> None:
         if before is not None and sealed != before.sealed:
             words.append("new secrets")
         plan.describe("change" if before else "add", KIND, name, words)
+        for line in of_connection_change(plan.stored.view.pulls, before, draft.spec):
+            plan.warn(f"{KIND} {name}: {line}")
     if before is not None:
         plan.lose(f"change {KIND} {name}", [f"its {secret} is deleted" for secret in before.spec.get("secrets", ())
                                             if secret not in draft.spec["secrets"]])

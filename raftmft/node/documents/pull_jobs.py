@@ -9,6 +9,7 @@ from raftmft.core.identity.access.fields import DEFAULTS, FOLDER, GROUP, USER, C
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.pulls.commands import PullJobRemove, PullJobSet
 from raftmft.core.pulls.jobs import NAME, NAME_RULE, Job, JobSettings
+from raftmft.core.pulls.locations import has_other_target, moved_text
 from raftmft.node.documents.plan import Phase, Plan, about, differences
 from raftmft.node.impact import pull_jobs as impact
 from raftmft.node.pulls.targets import Lookup, is_retargeted, target_of
@@ -72,9 +73,14 @@ def _plan_one(plan: Plan, name: str, present: Job | None, given: Fields, afterwa
                   "users, or choose another")
     elif target.problem:
         plan.warn(f"{KIND} {name} cannot run: {target.problem}")
+    keeps_target = present is not None and not has_other_target(present.settings, settings)
+    if present and target and keeps_target and (problem := moved_text(present, target.location)):
+        plan.warn(f"{KIND} {name} cannot run: {problem}")
     if words:
+        # Later steps may still remove a folder or a group, so the state cannot derive the location at this step.
+        location = target.location if target and not keeps_target else ""
         plan.add(Phase.JOBS, PullJobSet(name, present.version if present else 0, settings.encode(), binds_user,
-                                        plan.actor))
+                                        plan.actor, location))
         plan.describe("change" if present else "add", KIND, name, words)
         for line in impact.of_change(present, settings):
             plan.warn(f"{KIND} {name}: {line}")

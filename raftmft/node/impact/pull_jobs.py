@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 
+from raftmft.core.connections.store import Connection, leads_elsewhere
 from raftmft.core.identity.access.fields import FOLDER, USER, Fields
 from raftmft.core.pulls.jobs import KEEP, Job, JobSettings
 from raftmft.core.pulls.store import PullStore
@@ -41,8 +42,21 @@ def of_change(before: Job | None, settings: JobSettings) -> list[str]:
     return []
 
 
+def of_connection_change(pulls: PullStore, before: Connection | None, spec: Fields) -> list[str]:
+    """Returns what a new spec of a connection does to the jobs that use it."""
+    if before is None or not leads_elsewhere(before.spec, spec) or not (jobs := pulls.using(before.name)):
+        return []
+    lines = [f"this also changes where {counted(len(jobs), 'job')} ({some_of(job.name for job in jobs)}) will fetch "
+             "files; check with raftmft job run --dry-run"]
+    if any(job.records for job in jobs):
+        lines.append("jobs keep their records: a file with the path, size and time of a taken one counts as taken, and "
+                     "any other is fetched, even if only its path or time has changed; for a server with unrelated "
+                     "files, add a new connection instead")
+    return lines
+
+
 def target_changes(jobs: Iterable[Job], now: Lookup, afterwards: Lookup) -> Iterator[str]:
-    """Yields a sentence for each enabled job that a change of users, groups or grants stops or redirects."""
+    """Yields a sentence for each enabled job that a change of users, groups or grants stops."""
     for job in jobs:
         user = job.settings.user
         if not job.settings.enabled or (old := target_of(job.settings, now)) is None:
@@ -51,8 +65,9 @@ def target_changes(jobs: Iterable[Job], now: Lookup, afterwards: Lookup) -> Iter
             yield f"Job {job.name} stops, because it stores its files as {user}."
         elif new.problem and not old.problem:
             yield f"Job {job.name} stops, because {user} can no longer write to {old.location}."
-        elif new.location != old.location:
-            yield f"Job {job.name} then stores its files in {new.location} instead of {old.location}."
+        elif new.location not in (old.location, job.location):
+            yield (f"Job {job.name} stops, because its target {job.settings.target} would lead to {new.location} "
+                   f"instead of {job.location}.")
 
 
 def without(lookup: Lookup, kind: str, name: str) -> Lookup:

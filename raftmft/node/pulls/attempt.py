@@ -18,6 +18,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import text_of
 from raftmft.core.pulls.files import FAILED, HELD, REFUSED, SKIPPED, STORED, TAKEN, RemoteFile
 from raftmft.core.pulls.jobs import KEEP, REPLACE, SKIP, Job
+from raftmft.core.pulls.locations import location_problem
 from raftmft.core.pulls.runs import Report, Run
 from raftmft.errors import NotApplied, RaftmftError
 from raftmft.logs.lines import fields
@@ -51,7 +52,7 @@ _T = TypeVar("_T")
 
 
 class UserProblem(RaftmftError):
-    """The job's user was removed or disabled, or has expired."""
+    """The job's user was removed or disabled, or has expired, or the target leads to another location."""
 
 
 class Attempt:
@@ -61,6 +62,7 @@ class Attempt:
                  progress: Progress) -> None:
         self._store, self._job, self._settings, self._run = machine.pulls, job, job.settings, run
         self._fetcher, self._open_session, self._progress = fetcher, open_session, progress
+        self._profiles = machine.profiles
         self._planner = Planner(machine, job, retries_at_once=bool(run.is_manual))
         self._recorder = Recorder(epoch, machine.pulls, job, run)
         self._removal = Removal(machine.pulls, job, run, self._planner, fetcher, self._recorder, progress)
@@ -94,7 +96,7 @@ class Attempt:
             await self._removal.remove_markers(listing, self.report)
 
     def _check_user(self) -> None:
-        if problem := self._store.user_problem(self._job, now_ms()):
+        if problem := self._store.user_problem(self._job, now_ms()) or location_problem(self._job, self._profiles):
             raise UserProblem(problem)
 
     async def _list(self) -> Listing:

@@ -6,6 +6,7 @@ from functools import cached_property
 
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.pulls.jobs import Job
+from raftmft.core.pulls.locations import moved_text
 from raftmft.core.pulls.runs import DONE, FAILED, Run
 from raftmft.node.pulls.schedule import next_run
 from raftmft.node.pulls.targets import Target, current_target
@@ -41,7 +42,9 @@ class JobHealth:
     @cached_property
     def problems(self) -> list[str]:
         """Why the job cannot store files as it is configured."""
-        problem = self._pulls.user_problem(self.job, self._now_ms) or (self.target.problem if self.target else "")
+        problem = self._pulls.user_problem(self.job, self._now_ms)
+        if not problem and self.target is not None:
+            problem = moved_text(self.job, self.target.location) or self.target.problem
         return [problem] if problem else []
 
     @cached_property

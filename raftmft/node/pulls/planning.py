@@ -69,7 +69,7 @@ class Planner:
         if record.state == HELD:
             return Decision(file, Action.WAIT, AWAITS_INSPECTION)
         if record.state == REFUSED:
-            return Decision(file, Action.PROBLEM, f"{record.detail}; raftmft job forget has it fetched again")
+            return Decision(file, Action.PROBLEM, f"{record.detail}; to fetch it again, run raftmft job forget")
         if record.state == SKIPPED and self._settings.if_exists == SKIP:
             return Decision(file, Action.SKIP, record.detail)
         if record.state == TAKEN and self._settings.after == KEEP:

@@ -108,6 +108,6 @@ class Removal:
             return BEFORE_RESTORE
         for job, other in self._planner.records_of_others(file, record.key):
             if other is None or other.digest != record.digest:
-                return (f"the job {job.name} has taken other content with this name, size and time; have it fetch the "
-                        "file again with raftmft job forget")
+                return (f"the job {job.name} has taken other content with this name, size and time; to fetch it again, "
+                        f"run raftmft job forget {job.name}")
         return ""

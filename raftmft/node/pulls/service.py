@@ -12,10 +12,12 @@ from typing import Any, Protocol
 import trio
 
 from raftmft.cluster.links import PeerLinks
+from raftmft.core.connections.commands import ConnectionSet
 from raftmft.core.identity.commands import PlanStep
 from raftmft.core.pulls import commands
 from raftmft.core.pulls.commands import PullBegin, PullEnd, PullLogin
 from raftmft.core.pulls.jobs import Job
+from raftmft.core.pulls.locations import location_problem
 from raftmft.core.pulls.runs import Run
 from raftmft.errors import NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.logs.lines import fields
@@ -56,7 +58,7 @@ AGAIN_S = 1.0
 _LASTING = (Step.VERIFY, Step.LOGIN)
 """Failures at these steps need an administrator, and repeating a wrong password could lock the account."""
 _COMMANDS = (commands.PullBegin, commands.PullAssign, commands.PullEnd, commands.PullCancel, commands.PullJobSet,
-             commands.PullJobRemove, commands.PullForget, PlanStep)
+             commands.PullJobRemove, commands.PullForget, ConnectionSet, PlanStep)
 
 
 class NodeParts(Protocol):
@@ -119,7 +121,8 @@ class PullService:
 
     async def dry_run(self, job: Job, limit: int = 1000) -> DryRun:
         """Lists the job's remote files from this member, with what a run would do. Raises RaftmftError."""
-        if problem := refusal(self._machine, self._node.settings) or self._machine.pulls.user_problem(job, now_ms()):
+        if problem := (refusal(self._machine, self._node.settings) or self._machine.pulls.user_problem(job, now_ms())
+                       or location_problem(job, self._machine.profiles)):
             raise RaftmftError(problem)
         fetcher = self._fetcher(job, self._dry_run_slots, Progress())
         try:

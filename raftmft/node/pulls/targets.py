@@ -12,8 +12,8 @@ from raftmft.core.identity.access import rights
 from raftmft.core.identity.access.fields import GROUP, SUBDIRECTORY, USER, USER_PLACEHOLDER, Fields, path_of
 from raftmft.core.identity.access.views import Mount, Rule, View
 from raftmft.core.machine.state_machine import Machine
-from raftmft.core.names import path_text
 from raftmft.core.pulls.jobs import REPLACE, Job, JobSettings
+from raftmft.core.pulls.locations import location_of
 
 Lookup = Callable[[str, str], Fields | None]
 """Returns the fields of a user or group, as `Catalog.show` does."""
@@ -45,7 +45,7 @@ def current_target(machine: Machine, settings: JobSettings) -> Target | None:
 def _target(settings: JobSettings, view: View, is_read_only: bool) -> Target:
     user, path = settings.user, settings.target_path
     rule, needed = view.rule(path), rights.WRITE | (rights.OVERWRITE if settings.if_exists == REPLACE else 0)
-    location = (view.label(path) or f"/{user}{path_text(path)}").rstrip("/")
+    location = location_of(settings, view)
     problem = ""
     if is_read_only:
         problem = f"the user {user} is read-only; choose another user, or change that with raftmft user set"

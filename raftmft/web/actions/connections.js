@@ -2,6 +2,7 @@
 
 import { TestReport } from "../connection-test.js";
 import { html } from "../preact.js";
+import { T } from "../texts.js";
 import { admin, field, file, flag, folded, linesOf, needed, secret } from "./fields.js";
 
 const clearable = (name, option, more) => field(name, option, { emptied: "none", ...more });
@@ -31,7 +32,8 @@ const note = folded(field("note", "--note {}"));
 const removals = folded(
   field("without_password", "--password-file none", { ...flag, sentAs: "password", read: () => "" }),
   field("without_key", "--key-file none", { ...flag, sentAs: "key", read: () => "" }));
-const tested = { trial: { dry_run: true }, show: ({ test }) => html`<${TestReport} report=${test} isInForm />` };
+const tested = { trial: { dry_run: true }, show: ({ test, warnings }) => html`
+  <${TestReport} report=${test} isInForm />${warnings.map((line) => html`<p>${T.connections.warning(line)}</p>`)}` };
 
 export const CONNECTION_ACTIONS = {
   ...Object.fromEntries(Object.entries(FIELDS).flatMap(([kind, fields]) => [

@@ -64,6 +64,7 @@ export const CONNECTIONS = {
     compare: "Trust this fingerprint only if the server's operator confirms it:",
     compareAndEdit: "If the server's operator confirms this fingerprint, edit the connection and enter it:",
     trust: "Trust this fingerprint",
+    warning: (line) => `Warning: ${line}.`,
     problem: (name, line) => `Connection ${name} cannot be used: ${line}.`,
     lastError: ({ purpose, member, error }) => `The last use (${purpose}, on ${member}) failed: ${error}`,
   },
