@@ -195,7 +195,8 @@ def test_a_marker_is_removed_after_the_last_of_its_files_even_if_the_owner_dies_
     assert (server.names(), w.stored_names()) == (["b.csv", "early.ok"], ["a.csv", "a.pdf"])
 
 
-def test_a_marker_of_an_earlier_file_does_not_release_the_next_one(w, server):
+def test_a_marker_of_an_earlier_file_does_not_release_the_next_one(w, server, monkeypatch):
+    monkeypatch.setattr(planning, "now_ms", lambda: 1_002_000)
     w.edit(marker="{{name}}.done", stable_for_s=30)
     server.put("a")
     server.put("a.done")
@@ -209,6 +210,26 @@ def test_a_marker_of_an_earlier_file_does_not_release_the_next_one(w, server):
     server.put("a.done", mtime=1001)
     w.poll()
     assert w.stored_names() == ["a", "a (2)"]
+
+
+def test_a_file_whose_marker_was_written_first_is_reported_after_a_day(w, server):
+    w.edit(marker="{{name}}.done")
+    server.put("a.done", mtime=w.now_ms // 1000 - 1)
+    server.put("a", mtime=w.now_ms // 1000)
+    assert w.poll().waiting == 1
+    w.now_ms += 1000 * planning.MAX_OLD_MARKER_S
+    assert (w.poll().problems, w.stored_names()) == ([("out/a", planning.OLD_MARKER)], [])
+
+
+@pytest.mark.parametrize("error", [NotFound("it does not exist"), Changed("it has changed")])
+def test_a_file_that_is_listed_but_never_readable_is_reported_and_one_that_vanishes_is_not(w, server, error):
+    server.put("gone")
+    server.before = lambda operation, path: operation == "fetch" and server.files.clear()
+    report = w.poll()
+    assert (report.failed, report.waiting) == (0, 0)
+    server.put("a")
+    server.fail(error, "fetch")
+    assert w.poll().problems == [("out/a", f"the server keeps listing the file, but {error}")]
 
 
 @pytest.mark.parametrize(("dies_at", "next_content", "stored"), [

@@ -170,13 +170,17 @@ async def test_a_job_passes_to_a_new_account_of_the_same_name_only_on_request(cl
     assert (await cluster.do("GET", "/jobs/in"))["state"] == "new"
 
 
-async def test_a_job_whose_target_leads_elsewhere_is_broken_until_the_target_is_named_again(cluster):
+async def test_a_job_whose_target_leads_elsewhere_is_broken_until_the_target_is_named_again(cluster, tmp_path):
     await cluster.apply_file(ACCOUNTS + JOB)
     await cluster.apply_file(ACCOUNTS.replace("groups: [staff]", "groups: []"))
     again = await cluster.apply_file(await cluster.export(), prune=True)
     assert again["changes"] == [] and "raftmft job set in --to /inbox" in again["warnings"][0]
     assert (await cluster.do("PATCH", "/jobs/in", names="*.xml", user="ann"))["state"] == "broken"
     assert (await cluster.do("PATCH", "/jobs/in", to="/inbox"))["state"] == "new"
+
+    other = await with_connection(tmp_path / "other")
+    rebuilt = await other.apply_file(await cluster.export())
+    assert "not to the shared folder inbox" in " ".join(rebuilt["warnings"])
 
 
 async def test_another_url_of_a_connection_says_what_happens_to_its_jobs(cluster):

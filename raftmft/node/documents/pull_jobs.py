@@ -13,6 +13,7 @@ from raftmft.core.pulls.locations import has_other_target, moved_text
 from raftmft.node.documents.plan import Phase, Plan, about, differences
 from raftmft.node.impact import pull_jobs as impact
 from raftmft.node.pulls.targets import Lookup, is_retargeted, target_of
+from raftmft.node.pulls.warnings import of_home
 from raftmft.node.resources.pull_jobs import PullJob, changed, fields_in
 from raftmft.text.display import clipped
 
@@ -76,6 +77,9 @@ def _plan_one(plan: Plan, name: str, present: Job | None, given: Fields, afterwa
     keeps_target = present is not None and not has_other_target(present.settings, settings)
     if present and target and keeps_target and (problem := moved_text(present, target.location)):
         plan.warn(f"{KIND} {name} cannot run: {problem}")
+    if target and not keeps_target:
+        for line in of_home(settings, target, functools.partial(plan.exists, FOLDER)):
+            plan.warn(f"{KIND} {name}: {line}")
     if words:
         # Later steps may still remove a folder or a group, so the state cannot derive the location at this step.
         location = target.location if target and not keeps_target else ""

@@ -69,6 +69,8 @@ class Attempt:
         self._first_seen_s: dict[bytes, float] = {}
         self._held: list[RemoteFile] = []
         """The files that this attempt has stored, and must remove from the server once they have passed inspection."""
+        self._elusive: set[bytes] = set()
+        """The keys of the listed files that were gone or different when this attempt tried to read them."""
         self._has_worked = False
         self._broken_files = 0
         self.report, self.has_unsettled = Report(), False
@@ -192,9 +194,10 @@ class Attempt:
         self._progress.begin("fetching", text_of(file.path), file.size)
         try:
             result, offset = await self._fetcher.fetch(file, offer, self._open_session)
-        except NotFound:
-            return None
-        except Changed:
+        except (NotFound, Changed) as error:
+            if key in self._elusive:  # a later listing has shown it unchanged, so waiting would hide it forever
+                return await self._fail(file, f"the server keeps listing the file, but {error}", SHORT_PAUSE_MS)
+            self._elusive.add(key)
             return self._leave_unsettled()
         except FileError as error:
             return await self._fail(file, str(error), SHORT_PAUSE_MS)

@@ -19,6 +19,10 @@ EXISTS = "a file with its name exists in the target directory"
 AWAITS_INSPECTION = "it awaits its inspection"
 BEFORE_RESTORE = ("it was taken before the cluster was restored, so it is left on the server; check the stored copy "
                   "and remove it there, or fetch it again with raftmft job forget")
+MAX_OLD_MARKER_S = 86_400
+"""A file of this age whose marker is still older is reported. The server's clock may be wrong by hours."""
+OLD_MARKER = ("its marker is older than the file, so the file is not taken; ask the partner to write the marker last, "
+              "or use --stable-for instead of --marker")
 
 
 class Action(StrEnum):
@@ -137,6 +141,8 @@ class Planner:
         if (marker := listing.markers.get(self.selection.marker_of(file.path))) is None:
             return Decision(file, Action.WAIT, "its marker does not exist")
         if marker.mtime is not None and file.mtime is not None and marker.mtime < file.mtime:
+            if now_ms() // 1000 - file.mtime > MAX_OLD_MARKER_S:
+                return Decision(file, Action.PROBLEM, OLD_MARKER)
             return Decision(file, Action.WAIT, "its marker is older than the file")
         file = file._replace(marker=marker.key(self._settings.connection))
         if marker.mtime is None or self._store.is_marker_used(self._job.id, file.marker, file.path):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 
 from raftmft.core.identity.access import rights
@@ -26,6 +26,14 @@ def warnings_of(machine: Machine, name: str, settings: JobSettings, target: Targ
             *list(_overlaps(machine, name, settings))[:MAX_OVERLAPS]]
 
 
+def of_home(settings: JobSettings, target: Target, is_folder: Callable[[str], bool]) -> Iterator[str]:
+    """Yields a line if the target has the name of a shared folder, but leads into the user's home."""
+    path = settings.target_path
+    if path and not target.location.startswith("/:") and is_folder(folder := text_of(path[0])):
+        yield (f"the files go to {target.location} in the home of {settings.user}, not to the shared folder {folder}; "
+               "to change that, use raftmft folder grant, and then give --to again")
+
+
 def _of_settings(machine: Machine, settings: JobSettings) -> Iterator[str]:
     for pattern in _wanted(settings):
         if "\\" not in pattern and machine.namespace.fresh.is_temporary(bytes_of(pattern)):
@@ -39,10 +47,8 @@ def _of_settings(machine: Machine, settings: JobSettings) -> Iterator[str]:
 
 
 def _of_target(machine: Machine, settings: JobSettings, target: Target) -> Iterator[str]:
-    path, user = settings.target_path, settings.user
-    if path and not target.location.startswith("/:") and machine.catalog.has(FOLDER, folder := text_of(path[0])):
-        yield (f"the files go to {target.location} in the home of {user}, not to the shared folder {folder}; to change "
-               "that, use raftmft folder grant")
+    user = settings.user
+    yield from of_home(settings, target, partial(machine.catalog.has, FOLDER))
     if not target.rights & rights.MKDIR:
         if not _exists(machine, settings):
             yield (f"{settings.target} does not exist, and {user} has no mkdir right there; create the directory, or "
