@@ -5,7 +5,6 @@ import os
 import signal
 import socket
 import sqlite3
-import time
 from collections import Counter
 from contextlib import closing, suppress
 from dataclasses import replace
@@ -131,25 +130,22 @@ def test_each_file_arrives_once_although_the_owner_is_killed(cluster, request, k
     jobs, partner = Jobs(cluster), request.getfixturevalue(f"{kind}_partner")
     count, kills = scaled((60, 1), (1000, 5))
     files = {f"{number:04}.dat": os.urandom(100_000 if number % 20 == 7 else number) for number in range(count)}
-    for path, content in files.items():
-        partner.put(path, content, mtime=1000)
     jobs.run("rule", "add", "copy", "--on", "upload", "--user", "demo", "--do", "copy to=/demo/copies/")
-    jobs.add("in", partner, after="delete", schedule="every 1s")
+    jobs.add("in", partner, after="delete", schedule="every 1s", enabled=False)
 
-    began_s = time.monotonic()
-    for kill in range(kills):
-        job = jobs.wait("in", "further files", lambda job, kill=kill: job["files"] > kill * count // kills)
-        owner = (job["running"] or job["last_run"])["member"]
-        cluster.kill(owner)
-        print(f"killed {owner} after {job['files']} files")
-        jobs.wait("in", "another owner", lambda job, owner=owner: not job["running"] or (
-            job["running"]["member"] != owner))
-        if kill < kills - 1:
-            cluster.restart(owner)
-            wait_for("the restarted node", lambda owner=owner: cluster.status(owner).get("verdict") in (
-                "healthy", "degraded"))
-    wait_for("an empty server", lambda: not partner.names(), 300)
-    print(f"{count} files in {time.monotonic() - began_s:.1f} s")
+    batch = count // kills
+    for first in range(0, count, batch):  # in batches, so that each kill meets a run with work left
+        if first:
+            jobs.call("PATCH", "jobs/in", {"enabled": False})
+            cluster.restart(*set(cluster.names) - set(cluster.running()))
+            cluster.wait_ready()
+        for path in list(files)[first : first + batch]:
+            partner.put(path, files[path], mtime=1000)
+        jobs.call("PATCH", "jobs/in", {"enabled": True})
+        job = jobs.wait("in", "further files", lambda job, first=first: job["files"] > first + batch // 4)
+        cluster.kill((job["running"] or job["last_run"])["member"])
+        print(f"killed the owner with {len(partner.names())} files left on the server")
+        wait_for("an empty server", lambda: not partner.names(), 300)
 
     def events():
         return json.loads(jobs.run("rule", "show", "copy", "-o", "json"))
