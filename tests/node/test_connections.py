@@ -217,6 +217,17 @@ async def test_nothing_of_connections_is_available_below_level_12(tmp_path: Path
     old.machine.close()
 
 
+@pytest.mark.parametrize(("command", "advice"), [
+    (c.MemberSet("id-n1", mode="witness"), "run this on another member"),
+    (c.ClusterPause("a backup", "snapshot", 1, 1), "run raftmft resume")])
+async def test_a_witness_and_a_paused_cluster_contact_no_partner(cluster: Cluster, unheard: str, command: Any,
+                                                                 advice: str) -> None:
+    await add(cluster, FTPS | {"url": f"ftps://acme@{unheard}"})
+    cluster.ok(command)
+    report = await cluster.do("POST", "/connections/bank/test")
+    assert advice in report["error"] and {step["result"] for step in report["steps"]} == {"skipped"}
+
+
 async def test_a_push_names_an_existing_connection_or_a_server_but_not_both(cluster: Cluster) -> None:
     async def refused(action: str) -> str:
         return await refusal(cluster, "POST", "/rules", name="r", on=["upload"], actions=[action])
