@@ -9,6 +9,7 @@ import click
 
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.https import print_certificate
+from raftmft.cli.impact import Preview, previewed
 from raftmft.cli.output import print_json, print_table
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.core.options import MAX_CERTIFICATES_CHARS
@@ -90,11 +91,13 @@ def add(client: Client, output: str, file: BinaryIO) -> None:
 @client_ca.command(epilog="Example: raftmft ftp client-ca remove SHA256:9f86d081...")
 @click.argument("fingerprint")
 @node_options
-def remove(client: Client, output: str, fingerprint: str) -> None:
+@previewed
+def remove(client: Client, output: str, preview: Preview, fingerprint: str) -> None:
     """Stop trusting a CA.
 
     FINGERPRINT is from 'raftmft ftp client-ca list'. Sessions that have already begun continue.
     """
+    preview.confirm("ftp client-ca remove", "Stop trusting this CA?", name=fingerprint)
     _print_cas(client.call("DELETE", f"{CLIENT_CAS}/{quote(fingerprint, safe='')}"), output)
 
 

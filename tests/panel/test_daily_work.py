@@ -193,6 +193,8 @@ def test_the_less_usual_actions(page, cluster):
     page.get_by_role("link", name="0 certificates").click()
     do(page, "Add CA", {"CA certificate": trustme.CA().cert_pem.bytes().decode()})
     (authority,) = told(cluster, "ftp", "client-ca", "list")
+    preview = told(cluster, "ftp", "client-ca", "remove", authority["fingerprint"], "--dry-run")
+    assert "the last CA" in preview["lines"][-1]
     name = cluster.status()["cluster"]
     do(page, f"Remove: {authority['subject']}", {f"Type {name} to confirm": name})
     assert told(cluster, "ftp", "client-ca", "list") == []

@@ -73,6 +73,8 @@ class ImpactApi:
             route("link revoke", OPERATOR, self._link_revoke, LINK_ID, managers=True),
             route("user-ca remove", OPERATOR, partial(self._by_name, access.authority_removal),
                   name_of("certificate authority")),
+            route("ftp client-ca remove", ADMIN, partial(self._by_name, access.client_ca_removal),
+                  Field("name", "text", "the CA's SHA-256 fingerprint", required=True)),
             route("group remove", OPERATOR, self._group_remove, name_of(GROUP)),
             route("group member remove", OPERATOR, self._member_leave, name_of(GROUP),
                   Field(USER, "text", "the user's name", required=True)),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from typing import NamedTuple
 
 from raftmft.core.audit.formats import iso
@@ -15,7 +16,7 @@ from raftmft.core.identity.credentials.bans import Network, covers, danger_of, p
 from raftmft.core.links.records import ShareLink
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import path_text
-from raftmft.core.options import OPTIONS, PROTOCOLS_KEY
+from raftmft.core.options import FTP_CAS_KEY, OPTIONS, PROTOCOLS_KEY
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import PROTOCOLS, is_allowed, parse_protocols
 from raftmft.core.state import Refuse
@@ -25,6 +26,7 @@ from raftmft.node.impact.report import Amount, Impact, some_of
 from raftmft.node.impact.view import StateView
 from raftmft.node.pulls.targets import Lookup
 from raftmft.node.rules.references import rules_naming
+from raftmft.text import certificate_lists
 from raftmft.text.display import counted
 
 _GROUP_LIMITS = ("max_sessions", "max_upload_bytes", "upload_rate", "download_rate", "names", "networks", "hours")
@@ -204,6 +206,21 @@ def link_revocation(view: StateView, link: ShareLink) -> Impact:
     use = f"was last used at {iso(link.used_ms)}" if link.used_ms else "has never been used"
     impact = Impact(lines=[f"The {link.kind} link of {link.user} to {path_text(link.path)} {use}."])
     add_ended_sessions(view, impact, "source = ?", link.source)
+    return impact
+
+
+def client_ca_removal(view: StateView, fingerprint: str) -> Impact:
+    """Previews the removal of a CA of FTPS client certificates. Raises Refuse if it is not trusted."""
+    stored = view.rows("SELECT value FROM settings WHERE key = ?", f"config.{FTP_CAS_KEY}")
+    trusted = [certificate_lists.fingerprint_of(one) for (text,) in stored for one in certificate_lists.parse(text)]
+    with suppress(ValueError):
+        fingerprint = certificate_lists.fingerprints_of(fingerprint)
+    if fingerprint not in trusted:
+        raise Refuse(Code.NOT_FOUND, "no trusted CA has this fingerprint; see raftmft ftp client-ca list")
+    impact = Impact(lines=["Certificates of this CA are no longer accepted. Existing sessions continue."])
+    impact.count("authorities", Amount(1))
+    if len(trusted) == 1:
+        impact.lines.append("It is the last CA, so users who need a client certificate cannot log in by FTPS.")
     return impact
 
 

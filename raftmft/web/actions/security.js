@@ -34,7 +34,7 @@ export const SECURITY = {
   clientCaAdd: admin("POST /ftp/client-cas", "ftp client-ca add FILE", {
     fields: [needed("client_ca", "", { ...file, sentAs: "certificate" })] }),
   clientCaRemove: admin("DELETE /ftp/client-cas/{fingerprint}", "ftp client-ca remove {fingerprint}", {
-    confirm: "cluster" }),
+    confirm: "cluster", impact: "ftp-client-ca-remove?name={fingerprint}" }),
 
   tokenAdd: admin("POST /admin-tokens", "admin-token create {name}", {
     fields: [needed("name"), role("--role {}")], result: ["token"] }),

@@ -25,7 +25,7 @@ export const ClientCas = () => html`
   <${List} path="/ftp/client-cas" of="client_cas" label=${T.pages["client-cas"]} words="ftp client-ca list"
     empty=${emptyState(...T.empty.clientCas, buttons(["clientCaAdd"]))} columns=${{
     ca_subject: (_, { subject }) => text(subject),
-    fingerprint: code,
+    fingerprint: (fingerprint) => html`<span title=${fingerprint}>${code(`${fingerprint.slice(0, 23)}…`)}</span>`,
     expires: (expires) => when(expires),
     actions: (_, one) => buttons(["clientCaRemove"], one, one.subject),
   }} />`;
