@@ -102,6 +102,7 @@ def test_sighup_opens_the_log_file_again_in_node_and_worker(lone: Cluster) -> No
     assert Path(f"/proc/{other}/fd/2").resolve() == log, "a worker that starts later has the new file"
     wait_for("the node to tell", lambda: "starting another" in log.read_text())
     assert old.stat().st_size == size and cluster.pid(name) == pid
+    cluster.wait_ready()  # until the new worker has started, the node refuses connections
     cluster.sftp(name, "mkdir after\n")
 
 
