@@ -17,8 +17,8 @@ def promises_marked_in(path: Path) -> set[str]:
     return {number for mark in marks for number in re.findall(r"\d+", mark)}
 
 
-def test_there_are_eleven() -> None:
-    assert [number for number, _ in PROMISES] == [str(number) for number in range(1, 12)]
+def test_there_are_twelve() -> None:
+    assert [number for number, _ in PROMISES] == [str(number) for number in range(1, 13)]
 
 
 @pytest.mark.parametrize(("number", "tests"), PROMISES, ids=[number for number, _ in PROMISES])

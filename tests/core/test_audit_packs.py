@@ -115,10 +115,10 @@ def test_a_changed_record_is_neither_packed_nor_signed(world):
 def test_a_copy_leaves_out_the_room_of_what_was_packed(world, tmp_path, monkeypatch):
     monkeypatch.setattr(database, "MAX_FREE_PAGES", 0)
     session, copy = world.login(), str(tmp_path / "copy.db")
-    for number in range(2048):
+    for number in range(4096):  # the records must outweigh the empty tables
         world.ok(c.Mkdir(session, path("d" * 255)) if number % 2 == 0 else c.Rmdir(session, path("d" * 255)))
     world.machine.copy_to(copy)
     before = os.path.getsize(copy)
-    pack(world, 2048)
+    pack(world, 2048, 2048)
     assert world.machine.copy_to(copy) == world.index and os.path.getsize(copy) < before / 2
     assert open_machine(copy).digest() == world.machine.digest()

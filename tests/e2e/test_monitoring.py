@@ -173,6 +173,8 @@ def test_prometheus_checks_the_certificate_and_has_an_answer_for_every_chart(nod
     (tmp_path / "far").mkdir()
     node.run("backup", "target", "add", "far", str(tmp_path / "far"), "--passphrase-file", str(tmp_path / "pass"))
     node.run("backup", "run", "far")
+    node.run("connection", "add", "bank", "ftps://anna@127.0.0.1:1", "--password-file", str(tmp_path / "pass"))
+    node.run("job", "add", "statements", "--connection", "bank", "--user", "demo")
     text, (port,) = scrape(node), free_ports(1)
     subprocess.run([program("promtool"), "check", "metrics"], input=text, text=True, check=True)
     assert set(re.findall(r"raftmft_\w+", str(ALERTS))) <= set(re.findall(r"(?m)^\w+", text))

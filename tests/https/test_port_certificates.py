@@ -119,7 +119,8 @@ def test_unusable_files_leave_the_current_certificate_and_are_reported(tmp_path:
         (tmp_path / "site.crt").write_bytes(certificate)
         (tmp_path / "site.key").write_bytes(key)
         source.refresh(HOSTS, CLUSTER.key)
-        ports = SimpleNamespace(certificate=source.current, certificates=source, public_url=public_url)
+        ports = SimpleNamespace(certificate=source.current, certificates=source, public_url=public_url,
+                                certificate_protocol="HTTPS")
         return {one.check: one.verdict for one in examine(ports)}
 
     assert findings(b"", b"") == {"HTTPS port": "warning", "HTTPS certificate": "ok"}
