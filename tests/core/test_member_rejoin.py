@@ -60,6 +60,15 @@ def test_asked_twice_it_is_done_once(world: World) -> None:
     assert world.refused(again) == Code.CONFLICT, "it runs already"
 
 
+def test_a_late_request_of_a_killed_process_leaves_the_certificate_of_its_successor_listed(world: World) -> None:
+    world.rise()
+    for digit in "45678":  # the host uses the certificate of the last request but one
+        world.now_ms += 1
+        world.ok(replace(BACK, spec=replace(NEW, fingerprint=digit * 64), supports=world.machine.settings.level))
+    assert {f[0] for f, m in world.machine.certificates.listed().items() if m == NEW.id} == set("678")
+    world.ok(c.CertAdd(NEW.id, "9" * 64, 5))
+
+
 def test_who_is_not_taken_back(world: World) -> None:
     assert world.refused(replace(BACK, certificate="7" * 64)) == Code.PERMISSION
     assert world.refused(replace(BACK, certificate=MEMBERS[0].fingerprint)) == Code.PERMISSION, "another member's"
