@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.harness import Cluster
-from tests.e2e.test_dedup import added, stored
-from tests.e2e.timeouts import STEADY_GOSSIP
+from tests.e2e.stored_copies import assert_added, stored
+from tests.e2e.timeouts import STEADY_COPIES
 
 
 @pytest.fixture(scope="module")
@@ -69,15 +69,15 @@ def test_hard_links(shared_cluster: Cluster, source: Path, tmp_path: Path) -> No
     assert (record["path"], record["target"]) == ("/ha/a", "/ha/b")
 
 
-@pytest.mark.timings(STEADY_GOSSIP)
+@pytest.mark.timings(STEADY_COPIES)
 def test_cp_moves_no_bytes(cluster: Cluster, source: Path, tmp_path: Path) -> None:
     one, two, three = cluster.names
     start = stored(cluster)
     cluster.sftp(one, f"put {source} cp-from\n")
-    assert added(cluster, start) == [4, 4, 4]
+    assert_added(cluster, start, 4)
     before = stored(cluster)
     cluster.sftp(two, "cp cp-from cp-to\n")
-    assert added(cluster, before) == [0, 0, 0], "nothing was stored anew"
+    assert_added(cluster, before, 0)
     assert content(cluster, three, "cp-to", tmp_path) == source.read_bytes()
     (copy,) = cluster.audit("--kind", "copy", "--path", "cp-from", node=three)
     put, copied = cluster.audit("--kind", "publish", "--path", "cp-from"), cluster.audit(
