@@ -51,6 +51,16 @@ def test_a_host_whose_answer_was_lost_is_admitted_once(world: World) -> None:
     assert world.refused(c.MemberAdmit(TOKEN, "host key", again, 6)) == Code.PERMISSION, "it runs already"
 
 
+def test_a_late_request_of_a_killed_join_leaves_the_certificate_of_its_successor_listed(world: World) -> None:
+    world.rise()
+    world.ok(c.TokenCreate(TOKEN, "active", HOUR_MS))
+    for digit in "45678":  # the host uses the certificate of the last request but one
+        world.now_ms += 1
+        world.ok(c.MemberAdmit(TOKEN, "host key", replace(NEW, fingerprint=digit * 64), 5,
+                               supports=world.machine.settings.level))
+    assert {f[0] for f, member in world.machine.certificates.listed().items() if member == NEW.id} == set("678")
+
+
 def test_a_host_takes_a_dead_members_place_in_one_entry(world: World) -> None:
     world.ok(c.MemberSet("id-n2", weight=250))
     epoch = world.boot("id-n2")

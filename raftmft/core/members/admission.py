@@ -66,8 +66,7 @@ class Admission:
             admitted = self._members.get(member)
             if key != command.key or admitted is None or admitted.epoch:
                 raise Refuse(Code.PERMISSION, "the token was used already; make another with raftmft token create")
-            # The first response was lost, so the newly issued certificate replaces the one that it contained.
-            state.db.execute("DELETE FROM certificates WHERE member = ?", (member,))
+            self._certificates.drop_earlier(member)
             self._members.refresh(member, spec, command.version, command.supports)
             self._certificates.add(member, admitted.name, spec.fingerprint, command.not_after_ms)
             return {"member": member, "mode": admitted.mode}

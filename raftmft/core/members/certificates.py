@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import Handlers
+from raftmft.core.command import TWELFTH, Handlers
 from raftmft.core.members.commands import CertAdd, CertRetire, CertRevoke, KeyRotate
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
@@ -23,6 +23,8 @@ from raftmft.text.display import clipped
 LISTED, RETIRED, REVOKED = "listed", "retired", "revoked"
 FINGERPRINT_CHARS = 64
 MAX_LISTED = 4
+MAX_EARLIER = MAX_LISTED - 2
+"""The certificates that a repeated join keeps. This leaves space for its own, and for a renewal."""
 MAX_KEPT = 1000
 """How many retired and revoked certificates are remembered. Retired ones are dropped first, oldest first."""
 MAX_TIME_MS = 1 << 53
@@ -134,6 +136,17 @@ class Certificates:
         return {}
 
     # --- for other handlers --------------------------------------------------------------------------------------
+    def drop_earlier(self, member: str) -> None:
+        """Makes space for the certificate of a repeated request to join or rejoin.
+
+        The request of a process that was killed can be committed after that of its successor, so the host may be using
+        an earlier certificate. They are all for the same key, and the member retires the unused ones once it runs.
+        """
+        kept = MAX_EARLIER if self._settings.level >= TWELFTH else 0
+        self._state.db.execute(
+            "DELETE FROM certificates WHERE member = ?1 AND fingerprint NOT IN (SELECT fingerprint FROM certificates "
+            "WHERE member = ?1 ORDER BY added_ms DESC, fingerprint LIMIT ?2)", (member, kept))
+
     def add(self, member: str, name: str, fingerprint: str, not_after_ms: int) -> None:
         """Lists a certificate. Raises Refuse if it was retired or revoked, or if the member has too many."""
         if len(fingerprint) > FINGERPRINT_CHARS or not 0 <= not_after_ms < MAX_TIME_MS:

@@ -10,8 +10,8 @@ from dataclasses import fields, replace
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import TWELFTH, Handlers, MemberSpec
-from raftmft.core.members.certificates import MAX_LISTED, Certificates
+from raftmft.core.command import Handlers, MemberSpec
+from raftmft.core.members.certificates import Certificates
 from raftmft.core.members.commands import MemberRemove, MemberReturn, MemberSet
 from raftmft.core.members.registry import Members
 from raftmft.core.outcome import Code
@@ -20,8 +20,6 @@ from raftmft.core.state import Refuse, State
 
 NOT_LISTED = "this member was removed from its cluster, or its certificate revoked"
 """The rejection for a member that may not rejoin. Its host recognizes this text (node/offline/rejoin.py)."""
-MAX_EARLIER_CERTIFICATES = MAX_LISTED - 2
-"""Leaves space for the certificate of the current request, and for a renewal."""
 
 
 class MemberRejoin:
@@ -40,7 +38,7 @@ class MemberRejoin:
         if again is not None:
             if again.epoch:
                 raise Refuse(Code.CONFLICT, "the member that is asked for runs already")
-            self._drop_earlier_certificates(again.id)
+            self._certificates.drop_earlier(again.id)
             self._members.refresh(again.id, replace(spec, name=again.name), command.version, command.supports)
             self._certificates.add(again.id, again.name, spec.fingerprint, command.not_after_ms)
             return {"member": again.id, "mode": again.mode}
@@ -63,14 +61,3 @@ class MemberRejoin:
         self._members.set(MemberSet(spec.id, mode=old.mode))
         self._audit.admin(f"member return {old.name}, damaged, in place of {old.id}", member=spec.id)
         return {"member": spec.id, "mode": old.mode}
-
-    def _drop_earlier_certificates(self, member: str) -> None:
-        """Makes space for the certificate of a repeated request.
-
-        The request of a process that was killed can be committed after that of its successor, so the host may be using
-        an earlier certificate. They are all for the same key, and the member retires the unused ones once it runs.
-        """
-        kept = MAX_EARLIER_CERTIFICATES if self._settings.level >= TWELFTH else 0
-        self._state.db.execute(
-            "DELETE FROM certificates WHERE member = ?1 AND fingerprint NOT IN (SELECT fingerprint FROM certificates "
-            "WHERE member = ?1 ORDER BY added_ms DESC, fingerprint LIMIT ?2)", (member, kept))
