@@ -131,6 +131,7 @@ from raftmft.node.services.files import Files
 from raftmft.node.services.inline_uploads import InlineUploads
 from raftmft.node.services.local_opens import LocalOpens
 from raftmft.node.services.logins import Logins
+from raftmft.node.services.logouts import Logouts
 from raftmft.node.services.reads import Reads
 from raftmft.node.services.resumable import ResumableUploads
 from raftmft.node.services.whole_files import WholeFiles
@@ -344,8 +345,10 @@ class Components:
         self.https_services.handlers.append(WholeFiles(self.state, self.epoch, self.chunks, self.reads))
         self.sign_ins = add_web_accounts(self.https_services, self.state, self.epoch, self.logins, self.keys.present)
         self.ftp_logins = FtpLogins(self.state, self.epoch, self.logins, self.bandwidth)
-        self.dispatch = Dispatch(self.epoch, self.logins, self.files, self.chunks, self.bandwidth, self._greet,
-                                 lambda: self.worker_settings.settled(), self.local_opens, inline_uploads,
+        self.logouts = Logouts(self.state.machine, self.epoch, self.me, self.files, self.failures,
+                               lambda: self.workers.live.values())
+        self.dispatch = Dispatch(self.epoch, self.logins, self.logouts, self.files, self.chunks, self.bandwidth,
+                                 self._greet, lambda: self.worker_settings.settled(), self.local_opens, inline_uploads,
                                  self.failures, [*self.https_services.handlers, self.ftp_logins])
         self.board = self.replica.lease.host = Board(self.state, self._wants_lease)
         self.workers = Workers(self.settings.worker_count, self.dispatch.handle, self._worker_gone,

@@ -185,5 +185,5 @@ class Connections:
         try:
             await self.link.request(EndSession(number, reason))
         except RaftmftError as error:
-            log.info("could not commit the end of session %d (%s); it will expire with this node's epoch", number,
-                     error, extra=fields(reason=reason, **about))
+            log.info("could not report the end of session %d to the node: %s", number, error,
+                     extra=fields(reason=reason, **about))

@@ -105,12 +105,15 @@ def test_without_a_majority_nothing_is_promised(cluster: Cluster, tmp_path: Path
         status = cluster.run("status", "-o", "json", node=left, check=False)
         assert status.returncode == 4 and b'"no-quorum"' in status.stdout
         assert cluster.run("user", "add", "nobody", node=left, check=False).returncode == 4
+        log = cluster.folder / f"{left}.log"
+        wait_for("the logout to fail", lambda: "could not commit the end of session" in log.read_text())
     finally:
         for pid in pids:
             os.kill(pid, signal.SIGCONT)
         client.kill()
         client.wait()
     cluster.settle()
+    wait_for("the session to end", lambda: cluster.run("sessions", "list", "-o", "json").stdout.strip() == b"[]")
     listing = cluster.sftp(left, "ls -1\n").stdout
     assert b"before" in listing
 

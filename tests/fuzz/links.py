@@ -27,6 +27,7 @@ from raftmft.node.services.bandwidth import Bandwidth
 from raftmft.node.services.dispatch import Dispatch
 from raftmft.node.services.failures import Failures
 from raftmft.node.services.files import Files
+from raftmft.node.services.logouts import Logouts
 from raftmft.node.services.reads import End
 from raftmft.node.workers.link import Link
 from raftmft.node.workers.responder import Responder
@@ -131,8 +132,10 @@ class Node:
         self.files = Files(state, me, me, me)
         alone: Any = SimpleNamespace(on_message=lambda *_: None, status=lambda: SimpleNamespace(leader=None))
         limits = Bandwidth("m", alone, alone, lambda user: (), list)
-        self.dispatch = Dispatch(me, me, self.files, me, limits, lambda _: GREETING, trio.lowlevel.checkpoint,
-                                 failures=Failures(self.world.machine, me, "id-n1"))
+        failures = Failures(self.world.machine, me, "id-n1")
+        logouts = Logouts(self.world.machine, me, "id-n1", self.files, failures, list)
+        self.dispatch = Dispatch(me, me, logouts, self.files, me, limits, lambda _: GREETING, trio.lowlevel.checkpoint,
+                                 failures=failures)
 
     def worker(self) -> Any:
         """A worker with one session."""

@@ -139,6 +139,10 @@ class Sessions:
         where, values = ("", ()) if member is None else (" WHERE s.member = ?", (member,))
         return [SessionRow(*row) for row in self._state.db.execute(f"{self._select}{where} ORDER BY s.id", values)]
 
+    def ids_on(self, member: str) -> set[int]:
+        """Returns the ids of the live sessions on a member."""
+        return {session for (session,) in self._state.db.execute("SELECT id FROM sessions WHERE member = ?", (member,))}
+
     def count(self, member: str | None = None) -> int:
         """Returns the number of live sessions, optionally only those on one member."""
         where, values = ("", ()) if member is None else (" WHERE member = ?", (member,))

@@ -11,7 +11,6 @@ from typing import Any
 import trio
 
 from raftmft import traces
-from raftmft.core.commands import Logout
 from raftmft.core.identity.sessions import WORKER_DIED
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
@@ -26,6 +25,7 @@ from raftmft.node.services.files import Files
 from raftmft.node.services.inline_uploads import InlineUploads
 from raftmft.node.services.local_opens import LocalOpens
 from raftmft.node.services.logins import Logins
+from raftmft.node.services.logouts import Logouts
 from raftmft.node.workers.responder import Responder
 from raftmft.node.workers.workers import Worker
 from raftmft.wire.worker.control import AwaitSettings, Greeting, Hello, Load
@@ -62,15 +62,16 @@ class Dispatch:
     `others` are further objects with `@handles` methods.
     """
 
-    def __init__(self, epoch: Epoch, logins: Logins, files: Files, chunks: Chunks, bandwidth: Bandwidth,
-                 greeting: Callable[[Worker], Greeting], settled: Callable[[], Awaitable[None]],
-                 local_opens: LocalOpens | None = None, inline_uploads: InlineUploads | None = None,
-                 failures: Failures | None = None, others: Sequence[object] = ()) -> None:
+    def __init__(self, epoch: Epoch, logins: Logins, logouts: Logouts, files: Files, chunks: Chunks,
+                 bandwidth: Bandwidth, greeting: Callable[[Worker], Greeting],
+                 settled: Callable[[], Awaitable[None]], local_opens: LocalOpens | None = None,
+                 inline_uploads: InlineUploads | None = None, failures: Failures | None = None,
+                 others: Sequence[object] = ()) -> None:
         self._epoch, self._logins, self._files, self._chunks = epoch, logins, files, chunks
         self._greeting, self._settled, self._bandwidth = greeting, settled, bandwidth
         self.operations = 0
         """The number of client requests, as reported by the workers."""
-        self._local_opens, self._failures = local_opens, failures
+        self._local_opens, self._logouts = local_opens, logouts
         self._routes = Routes(self, files, chunks, bandwidth, local_opens, inline_uploads, failures, *others)
 
     def handle(self, worker: Worker, reply: Responder[Any]) -> None:
@@ -88,15 +89,13 @@ class Dispatch:
     async def worker_gone(self, worker: Worker) -> None:
         """Ends the sessions of a worker that has crashed. Their checkpoints are kept."""
         self._chunks.forget(worker)
-        if self._local_opens is not None and self._local_opens.worker_gone(worker):
+        has_reports = self._local_opens is not None and self._local_opens.worker_gone(worker)
+        sessions = {session: self._forget(worker, session, WORKER_DIED) for session in list(worker.sessions)}
+        if has_reports:
             await self._files.finish()  # its opens are recorded before the ends of their sessions
-        for session in list(worker.sessions):
-            about = worker.about(session)
-            try:
-                await self._end(worker, session, WORKER_DIED)
-            except RaftmftError as error:
-                log.warning("could not commit the end of session %d (%s); it will expire with this node's epoch",
-                            session, error, extra=fields(worker=worker.number, **about))
+        for session, about in sessions.items():
+            if not await self._commit_end(session, about):
+                break  # the worker's replacement must not wait for one timeout per session
 
     @handles
     async def _hello(self, worker: Worker, _: Hello) -> Greeting:
@@ -164,15 +163,24 @@ class Dispatch:
         if request.session not in worker.sessions:
             raise Rejected(Code.NO_SESSION, "the session has ended")
         await self._files.finish()
-        await self._end(worker, request.session, (request.reason or "closed")[:64])
+        about = self._forget(worker, request.session, (request.reason or "closed")[:64])
+        await self._commit_end(request.session, about)
 
-    async def _end(self, worker: Worker, session: int, reason: str) -> None:
+    def _forget(self, worker: Worker, session: int, reason: str) -> dict[str, Any]:
+        """Stops serving a session, and returns its fields for log lines."""
         about = worker.about(session)
         self._chunks.in_use.over(session)
         worker.sessions.pop(session, None)
         worker.addresses.pop(session, None)
-        if self._failures is not None:
-            await self._failures.end_session(session)
-        outcome = await self._epoch.execute(Logout(session, reason))
-        if outcome.rejection is not None and outcome.rejection.code not in (Code.NO_SESSION, Code.STALE_EPOCH):
-            log.warning("session %d: %s", session, outcome.rejection.text, extra=fields(index=outcome.index, **about))
+        self._logouts.note(session, reason)
+        return about
+
+    async def _commit_end(self, session: int, about: dict[str, Any]) -> bool:
+        """Returns whether the end of the session was committed. If not, Logouts commits it later."""
+        try:
+            await self._logouts.commit(session)
+        except RaftmftError as error:
+            log.info("could not commit the end of session %d (%s); this node will try again", session, error,
+                     extra=fields(**about))
+            return False
+        return True
