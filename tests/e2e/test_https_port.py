@@ -64,8 +64,10 @@ def test_clients_get_a_certificate_for_the_name_that_they_dialed_wherever_they_a
     assert b"site.pem cannot be read" in cluster.run("https", "show", node="n3").stdout
     site = issue(None, "site", "n3.example")
     (cluster.folder / "n3/site.pem").write_bytes(site.certificate + site.key)
-    wait_for("the new certificates", lambda: all(groups(cluster, name) == [1, 1, 2] for name in cluster.names)
-             and "files.example" in about(cluster, "n1")["certificate"]["names"])
+    # The groups alone would not show this: they are the same while gossip about the public URL is on its way.
+    wait_for("the new certificates", lambda: about(cluster, "n3")["certificate"]["source"] == "site" and all(
+        "files.example" in about(cluster, name)["certificate"]["names"] for name in ("n1", "n2")))
+    wait_for("all to know them", lambda: all(groups(cluster, name) == [1, 1, 2] for name in cluster.names))
     cluster.pin("n3", to="n1")
     cluster.pin("n2", to="n3")
     cluster.pin("n1", to="n2")
