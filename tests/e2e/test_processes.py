@@ -49,20 +49,7 @@ def command_line(pid: int) -> bytes:
 
 
 @pytest.mark.timed
-def test_workers_end_within_a_second_of_their_node(dev: Dev) -> None:
-    cluster = dev(1)
-    name = cluster.names[0]
-    workers = workers_of(cluster.pid(name))
-    assert workers
-    pid = cluster.pid(name)
-    os.kill(pid, signal.SIGKILL)
-    killed = time.monotonic()
-    wait_for("the workers' end", lambda: not any(process_is_alive(w) for w in workers))
-    tiers.assert_within(time.monotonic() - killed, 1.0, "the workers' end")
-    wait_for("the node's own end", lambda: not process_is_alive(pid))
-
-
-def test_a_crashed_worker_is_restarted_and_ends_only_its_own_sessions(dev: Dev, tmp_path: Path) -> None:
+def test_workers_are_restarted_after_a_crash_and_end_with_their_node(dev: Dev, tmp_path: Path) -> None:
     cluster = dev(2)
     one, two = cluster.names
     source = tmp_path / "s"
@@ -77,14 +64,18 @@ def test_a_crashed_worker_is_restarted_and_ends_only_its_own_sessions(dev: Dev, 
     os.kill(worker, signal.SIGTERM)
     os.kill(worker, signal.SIGINT)
     cluster.sftp(two, "ls\n")
-    assert workers_of(cluster.pid(two)) == before[two]
+    pid = cluster.pid(two)
+    assert workers_of(pid) == before[two]
+    os.kill(pid, signal.SIGKILL)
+    killed = time.monotonic()
+    wait_for("the workers' end", lambda: not any(map(process_is_alive, before[two])))
+    tiers.assert_within(time.monotonic() - killed, 1.0, "the workers' end")
 
 
-@pytest.mark.timed
-def test_sigterm_stops_a_node_cleanly_and_it_comes_back(dev: Dev, tmp_path: Path) -> None:
-    cluster = dev(3)
+def stop_and_restart_one_node(cluster: Cluster, tmp_path: Path) -> None:
+    """SIGTERM stops a node cleanly. `dev` goes on without it, and it comes back with all files."""
     one, two, _ = cluster.names
-    source = tmp_path / "s"
+    source = tmp_path / "kept"
     source.write_bytes(b"kept")
     cluster.sftp(one, f"put {source} kept\n")
     pid = cluster.pid(one)
@@ -105,7 +96,7 @@ def test_sigterm_stops_a_node_cleanly_and_it_comes_back(dev: Dev, tmp_path: Path
 
 
 @pytest.mark.timed
-def test_dev_stops_all_nodes_and_resumes(tmp_path: Path) -> None:
+def test_dev_outlasts_the_stop_of_a_node_and_itself_stops_and_resumes(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path / "c")
     source = tmp_path / "s"
     source.write_bytes(b"over the restart")
@@ -116,9 +107,7 @@ def test_dev_stops_all_nodes_and_resumes(tmp_path: Path) -> None:
         about = json.loads(where.read_text())
         assert about["pid"] == cluster.dev.pid and [n["name"] for n in about["nodes"]] == ["n1", "n2", "n3"]
         cluster.sftp("n1", f"put {source} s\n")
-        cluster.kill("n2")
-        cluster.restart("n2")
-        cluster.wait_ready("n2")
+        stop_and_restart_one_node(cluster, tmp_path)
         pids = [cluster.pid(n) for n in cluster.names]
         begun = time.monotonic()
         cluster.stop()
