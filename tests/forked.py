@@ -47,7 +47,7 @@ READ_AT_START = ("PYTHON", "LD_", "LC_", "LANG", "TZ", "MALLOC_")
 """Variables that a running interpreter does not read again. A process that needs other values is not forked,
 except within `server_with`.
 """
-NODE_SERVERS = 3
+NODE_SERVERS = 2
 """Each server has its own hash seed. Nodes use them in turn, so state that depends on the order of a set diverges."""
 MAX_REQUEST_BYTES = 1 << 17
 MAX_DESCRIPTORS = 16
