@@ -217,7 +217,8 @@ def test_a_client_that_does_not_log_in_is_cut_at_the_limit_relayed_or_not(cluste
 
 
 # --- many --------------------------------------------------------------------------------------------------------
-def test_fifty_at_once_and_two_hundred_in_a_row_from_one_address_are_all_let_in(cluster: ForkedCluster) -> None:
+def test_fifty_at_once_and_more_in_a_row_from_one_address_are_all_let_in(cluster: ForkedCluster) -> None:
+    in_a_row = tiers.scaled(70, 200)  # more than a burst at the default rate, which is 60
     cluster.unpin()
     before = cluster.status()["commit_index"]
     one = cluster.names[0]  # its door counts them all, wherever they are served
@@ -235,7 +236,7 @@ def test_fifty_at_once_and_two_hundred_in_a_row_from_one_address_are_all_let_in(
     host, port = cluster.node(one)["sftp"].rsplit(":", 1)
 
     async def log_in_and_out() -> None:
-        for _ in range(200):
+        for _ in range(in_a_row):
             async with asyncssh.connect(
                     host, int(port), username="demo", client_keys=[cluster.about["users"][0]["key"]], config=None,
                     known_hosts=cluster.about["known_hosts"], agent_path=None) as connection:
@@ -244,5 +245,5 @@ def test_fifty_at_once_and_two_hundred_in_a_row_from_one_address_are_all_let_in(
 
     asyncio.run(log_in_and_out())
     since = ("--after", str(before), "--limit", "1000")
-    assert len(cluster.audit("--kind", "login", *since)) == 250
+    assert len(cluster.audit("--kind", "login", *since)) == 50 + in_a_row
     assert not cluster.audit("--kind", "login_refused", *since)

@@ -12,9 +12,11 @@ import pytest
 from tests.e2e.kill_rounds import KINDS, run_round
 from tests.e2e.templates import ForkedCluster
 
+MARKS = {"all": pytest.mark.promise(1), "leader": pytest.mark.soak}
+"""The demo and the drill in test_stopping.py also kill the leader during uploads, and check the files."""
 
-@pytest.mark.parametrize("kind", [
-    pytest.param(kind, marks=[pytest.mark.promise(1)] if kind == "all" else []) for kind in KINDS])
+
+@pytest.mark.parametrize("kind", [pytest.param(kind, marks=MARKS.get(kind, [])) for kind in KINDS])
 def test_acknowledged_files_survive_sigkill(cluster: ForkedCluster, tmp_path: Path, kind: str) -> None:
     if kind == "follower":  # one client loses the node that relays its session, another the node that serves it
         for name, to in (("n1", "n2"), ("n2", "n3"), ("n3", "n1")):

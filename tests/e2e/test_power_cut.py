@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from tests import tiers
 from tests.e2e.fixtures import Clusters
 from tests.e2e.injection import FAST_REPAIR
 from tests.e2e.power import SMALL_SNAPSHOTS, SWEEPING, ForkedPoweredCluster, forgetting, why_not
@@ -54,7 +55,7 @@ def test_nor_while_snapshots_are_made_or_installed_and_the_log_is_dropped(begin:
 
 def test_nor_while_copies_are_deleted_and_their_space_is_reclaimed(begin: Begin) -> None:
     rounds = begin(SWEEPING)
-    for seed, is_cut in enumerate((True, False)):  # a power cut, and a kill
+    for seed, is_cut in enumerate(tiers.scaled([True], [True, False])):  # test_space.py also kills a node
         found = rounds.run(seed, while_space_is_reclaimed, is_cut=is_cut)
         assert found.acknowledged and not found.lost
 

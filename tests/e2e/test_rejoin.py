@@ -88,9 +88,9 @@ def test_each_kind_of_file_heals_and_no_content_is_sent_again(hosts: Hosts) -> N
         assert backup.returncode == 0, backup.stderr.decode()
         put(a, f"between-{number}", b"x")
     hosts.settle(a, b, c)
+    from_spare = tiers.scaled(["keys/node.key"], ["seed.json", "keys/node.crt", "keys/ca.crt", "keys/node.key"])
     for kind in ("raft/snapshot.*", ONLY_SNAPSHOT, "raft/journal.*", "state/state.db", "state/clean", "repair.mark",
-                 "seed.json", "keys/node.crt", "keys/ca.crt", "keys/node.key", "keys/cluster.key", "keys/spare",
-                 "chunks/*.hint", "raft/journal.*"):
+                 *from_spare, "keys/cluster.key", "keys/spare", "chunks/*.hint", "raft/journal.*"):
         before = member_id(b)
         wait_for("the spare copy", (b.data_dir / "keys" / "spare").exists)
         hosts.end(b, signal.SIGKILL if kind.startswith("raft/snapshot") else signal.SIGTERM)

@@ -49,6 +49,7 @@ def test_an_interrupted_overwrite_leaves_the_old_file(rounds: Rounds) -> None:
     assert found.sights.get("get old") and found.sights.get("pinned old"), "nobody saw the old file"
 
 
+@pytest.mark.soak  # the suite checks this limit in simulated time (tests/sftp/test_checkpoint_lag.py)
 @pytest.mark.timed
 def test_what_a_slow_client_was_told_is_kept_but_for_two_seconds(rounds: Rounds) -> None:
     found = rounds.run(1, "slow")

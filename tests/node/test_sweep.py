@@ -147,7 +147,7 @@ MUTANTS: dict[str, tuple[int, type, str, Callable[..., Any]]] = {
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("mutant", MUTANTS)
+@pytest.mark.parametrize("mutant", scaled(list(MUTANTS)[-2:], MUTANTS))
 def test_each_part_of_the_rule_is_needed(tmp_path, monkeypatch, mutant):
     likely, *change = MUTANTS[mutant]
     sound = getattr(*change[:2])

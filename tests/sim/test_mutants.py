@@ -38,7 +38,7 @@ def test_every_rule_has_its_mutant() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["ack_before_fsync", "log_dropped_before_stored",
+@pytest.mark.parametrize("name", ["ack_before_fsync", pytest.param("log_dropped_before_stored", marks=pytest.mark.soak),
                                   pytest.param("noprevote", marks=pytest.mark.soak)])
 def test_a_mutant_is_caught(name: str) -> None:
     verdict = mutate.hunt(name, 40)
