@@ -34,6 +34,7 @@ from raftmft.core.command import SEVENTH as SEVENTH
 from raftmft.core.command import SIXTH as SIXTH
 from raftmft.core.command import TENTH as TENTH
 from raftmft.core.command import THIRD as THIRD
+from raftmft.core.command import THIRTEENTH as THIRTEENTH
 from raftmft.core.command import TWELFTH as TWELFTH
 from raftmft.core.command import Command
 from raftmft.core.connections import tables as connections
@@ -118,6 +119,7 @@ LEVELS: tuple[Level, ...] = (
     _collect(TENTH, "audit records of failures and deliveries, expected files, last logins"),
     _collect(ELEVENTH, "HTTPS for users: protocols, API keys, resumable uploads, share links"),
     _collect(TWELFTH, "FTPS for users, connections to partners' servers, pull jobs"),
+    _collect(THIRTEENTH, "confined symbolic links, restorable deletions after downloads"),
 )
 CURRENT = Features(LEVELS)
 """The levels that this program supports."""
