@@ -16,6 +16,8 @@ RELEASED = "f2deae8"
 """Version 0.1.0."""
 RELEASED_0_2 = "c2b6931"
 """Version 0.2.0, which reports itself as 0.1.0."""
+RELEASED_0_3 = "7fcee2e3"
+"""Version 0.3.0."""
 LIBRARIES = Path(sys.prefix) / "released"
 """The release of asyncssh that those versions need. scripts/setup installs it."""
 _GIT = ("git", "-C", Path(__file__).parents[2])

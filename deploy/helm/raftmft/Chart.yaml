@@ -3,5 +3,5 @@ name: raftmft
 description: An active-active SFTP cluster
 type: application
 # Both versions must equal raftmft.__version__, which tests/test_deploy.py checks.
-version: 0.3.0
-appVersion: "0.3.0"
+version: 0.4.0
+appVersion: "0.4.0"
