@@ -20,7 +20,7 @@ from tests.tiers import SOAK_VARIABLE
 Rounds = Iterator[list[str]]
 SEVERAL_PROCESSES = ["-n", "3", "--dist", "loadgroup", "--no-loadscope-reorder"]
 MODES = {"timing": "timing", "kills": "timing", "resume": "timing", "powercut": "timing", "reclaim": "timing",
-         "pods": "timing", "hiccups": ""}
+         "pods": "timing", "hiccups": "", "newest": ""}
 """RAFTMFT_SOAK of the kinds for which it is not "full" (tiers.py). With "timing" they need an idle machine."""
 
 
@@ -45,6 +45,8 @@ KINDS: dict[str, tuple[str, Callable[[], Rounds]]] = {
              seeds("tests.e2e.pods", 20, "--rounds")),
     "package": ("the .deb is installed, used and upgraded in a clean Debian with systemd (as root)",
                 lambda: repeat(["tests.e2e.package"])),
+    "newest": ("the demo and all tests, in a clone with the newest dependencies that setup.cfg allows",
+               lambda: iter([["tests.newest"]])),
     "table": ("what each session sees of a name, by random operations", seeds("tests.table", 50)),
     "fuzz": ("hostile bytes for every decoder, a minute each", lambda: repeat(["tests.fuzz", "--seconds", "60"])),
     "api": ("right and wrong requests to each route of the admin API and of the HTTPS port", lambda: (

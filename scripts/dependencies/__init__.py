@@ -1,0 +1,1 @@
+"""Tools for third-party software: the lock file, the notices and the bill of materials."""
