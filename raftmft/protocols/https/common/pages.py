@@ -55,8 +55,7 @@ def _index() -> Response:
 @cache
 def static_files() -> dict[bytes, Response]:
     """Returns the response for each path below /static."""
-    paths = {path.relative_to(CLIENT).as_posix(): path for path in CLIENT.rglob("*")
-             if path.suffix in MEDIA_TYPES and path.stem != "README"}
+    paths = {path.relative_to(CLIENT).as_posix(): path for path in CLIENT.rglob("*") if path.suffix in MEDIA_TYPES}
     paths |= {name: PANEL / source for name, source in SHARED.items()}
     return {f"/{name}".encode(): _response(path) for name, path in paths.items()}
 
