@@ -40,7 +40,7 @@ def start(endpoint: str, service: str, member: str) -> None:
         from opentelemetry.sdk.trace.export import BatchSpanProcessor
         from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
     except ImportError:
-        raise ConfigError('traces_endpoint needs OpenTelemetry; run pip install ".[traces]" in the checkout, or remove '
+        raise ConfigError("traces_endpoint needs OpenTelemetry; install raftmft with ./scripts/install, or remove "
                           "the setting from raftmft.toml") from None
     if not urlsplit(endpoint).path.strip("/"):
         endpoint = f"{endpoint.rstrip('/')}/v1/traces"

@@ -57,12 +57,12 @@ def test_image_and_package_have_the_optional_features():
     """Both include every extra that the product uses at run time, and the programs that actions run."""
     setup = ConfigParser()
     setup.read(CHECKOUT / "setup.cfg")
-    development = {"test", "test-all", "check", "package", "fuzz", "docs"}
+    development = {"test", "test-all", "check", "package", "fuzz", "docs", "lock"}
     extras = set(setup["options.extras_require"]) - development
     image, script, control = ((CHECKOUT / path).read_text() for path in (
         "deploy/container/Containerfile", "scripts/package", "deploy/debian/control"))
-    for text in (image, script):
-        assert set(re.search(r"(?:/source|\$wheel)\[(.*?)\]", text)[1].split(",")) == extras
+    assert "/scripts/install " in image and "/scripts/install " in script
+    assert set(re.search(r"extras=(\S+)", (CHECKOUT / "scripts/install").read_text())[1].split(",")) == extras
     programs = {"gpg", "gpg-agent", "openssh-client", "ca-certificates"}
     assert programs <= set(re.search("apt-get install (.*)", image)[1].split())
     assert programs <= set(re.search("Recommends: (.*)", control)[1].split(", "))

@@ -77,7 +77,7 @@ ABSENT = {
     "./scripts/demo": ".ci/run runs it",
     "./scripts/test": "it would run this test again",
     "./scripts/setup": "the tests run in the environment that it created",
-    "/opt/raftmft/bin/pip install -q .": "tests/e2e/test_three_hosts.py runs it",
+    "./scripts/install /opt/raftmft": "tests/e2e/test_three_hosts.py runs it",
     "/opt/raftmft/bin/raftmft systemd install": "it changes the host; tests/e2e/test_three_hosts.py runs it",
     "install -d -m 700 -o raftmft -g raftmft $RAFTMFT_DATA_DIR": "there is no such user",
 }

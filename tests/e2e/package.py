@@ -63,6 +63,7 @@ raftmft init --cluster-name other --advertise 127.0.0.1 --sftp-port 22 --data-di
 systemctl start raftmft
 raftmft status --wait ready --data-dir '/srv/100% data'
 
+grep -q "^  ldap3 .*LGPL" /usr/share/doc/raftmft/copyright
 apt-get purge -y -qq raftmft
 test ! -e /usr/lib/raftmft -a ! -e /etc/raftmft -a -e /var/lib/raftmft/seed.json
 test "$(systemctl is-active raftmft)" = inactive
