@@ -14,11 +14,12 @@ import pytest
 
 from tests import ports, slow_results, tiers
 
-pytest_plugins = ["tests.durations", "tests.e2e.fixtures", "tests.repository.fixtures", "tests.partners.fixtures"]
+pytest_plugins = ["tests.durations", "tests.e2e.fixtures", "tests.repository.fixtures", "tests.partners.fixtures",
+                  "tests.asyncio_servers"]
 
 IN_CI = bool(os.environ.get("RAFTMFT_CI"))
 MARKERS = (
-    "slow: takes more than a few seconds, or needs more than Python and OpenSSH; not in the quick tier",
+    "slow: takes more than a few seconds, or needs more than Python and the OpenSSH client; not in the quick tier",
     "promise(*numbers): shows these promises of docs/contract.md with real processes; in the quick tier",
     "soak: a further round, seed or combination of something that the suite tests; only in soaks",
     "timed: calls tiers.assert_within; the timing soak runs it",
@@ -29,6 +30,7 @@ MARKERS = (
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--quick", action="store_true", help="only the quick tier (tests/tiers.py)")
+    parser.addoption("--remaining", action="store_true", help="only the tests that are not in the quick tier")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -41,6 +43,8 @@ def pytest_configure(config: pytest.Config) -> None:
                                          suppress_health_check=[hypothesis.HealthCheck.too_slow])
     hypothesis.settings.load_profile("raftmft")
     ports.claim()
+    if IN_CI and config.getoption("--quick"):
+        tiers.forbid_servers()
     if not tiers.IN_SOAK:
         results = TemporaryDirectory(prefix="raftmft-results-", ignore_cleanup_errors=True)
         config.add_cleanup(results.cleanup)
@@ -49,6 +53,10 @@ def pytest_configure(config: pytest.Config) -> None:
 
 def _has_real_clusters(path: Path) -> bool:
     return path.parent.name in tiers.REAL_CLUSTER_FOLDERS
+
+
+def _mentions_promise(path: Path) -> bool:
+    return "mark.promise(" in path.read_text()
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
@@ -61,20 +69,23 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
         files = [collection_path]
     else:
         return None
-    return None if any("mark.promise(" in file.read_text() for file in files) else True
+    return None if any(map(_mentions_promise, files)) else True
 
 
-def _is_selected(item: pytest.Item, quick: bool) -> bool:
+def _is_selected(item: pytest.Item, config: pytest.Config) -> bool:
     marks = {mark.name for mark in item.iter_markers()}
     if tiers.IN_SOAK:
         return "timed" in marks or not tiers.IS_TIMED
     if "soak" in marks:
         return False
-    return not quick or "promise" in marks or not ("slow" in marks or _has_real_clusters(item.path))
+    is_quick = "slow" not in marks and ("promise" in marks or not _has_real_clusters(item.path))
+    if is_quick and _has_real_clusters(item.path):
+        assert _mentions_promise(item.path), f"the quick tier cannot find {item.nodeid}: mark it in its own file"
+    return not config.getoption("--remaining" if is_quick else "--quick")
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    selected = {item: _is_selected(item, config.getoption("--quick")) for item in items}
+    selected = {item: _is_selected(item, config) for item in items}
     config.hook.pytest_deselected(items=[item for item in items if not selected[item]])
     items[:] = [item for item in items if selected[item]]
 
@@ -124,4 +135,4 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     reasons = Counter(_skip_reason(report).partition(": ")[0] for report in terminalreporter.stats.get("skipped", []))
     if reasons:
         terminalreporter.write_line(f"skipped {reasons.total()}: {'; '.join(sorted(reasons))} "
-                                    "(as root, ./scripts/setup test-all installs the tools)", yellow=True)
+                                    "(as root, ./scripts/test --all installs the tools)", yellow=True)

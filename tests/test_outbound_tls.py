@@ -40,6 +40,9 @@ class Case(NamedTuple):
     server: ssl.SSLContext
 
 
+pytestmark = pytest.mark.slow  # needs openssl
+
+
 def issued(ca: trustme.CA, by: trustme.CA, name: str = HOST, **validity: datetime) -> Case:
     server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     by.issue_cert(name, **validity).configure_cert(server)

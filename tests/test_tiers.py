@@ -12,6 +12,7 @@ import pytest
 pytestmark = pytest.mark.slow
 
 UNIT = """
+import subprocess
 import pytest
 from tests import tiers
 
@@ -20,6 +21,7 @@ def test_fast(): pass
 def test_slow(): pass
 @pytest.mark.soak
 def test_soak(): pass
+def test_server(): subprocess.run(["echo", "/usr/sbin/sshd"])
 def test_tool(): pytest.skip("lftp is missing: apt-get install lftp")
 @pytest.mark.timed
 def test_late(): tiers.assert_within(4.0, 3.0, "writes resume")
@@ -27,6 +29,9 @@ def test_late(): tiers.assert_within(4.0, 3.0, "writes resume")
 END_TO_END = """
 import pytest
 
+@pytest.mark.promise(1)
+@pytest.mark.slow
+def test_client(): pass
 def test_feature(): pass
 @pytest.mark.promise(1)
 def test_promise(): pass
@@ -34,11 +39,14 @@ def test_promise(): pass
 
 
 @pytest.mark.parametrize(("options", "variables", "passed", "failed", "line"), [
-    (["--quick"], {}, "fast late promise", "", "skipped 1: lftp is missing ("),
-    ([], {"RAFTMFT_CI": "1"}, "fast slow late promise feature", "tool", "CI allows no skipped test: lftp is missing"),
-    ([], {"RAFTMFT_SOAK": "full"}, "fast slow soak late promise feature", "", "skipped 1: "),
+    (["--quick"], {}, "fast late promise server", "", "skipped 1: lftp is missing ("),
+    (["--quick"], {"RAFTMFT_CI": "1"}, "fast late promise", "tool server", "because it needs /usr/sbin/sshd"),
+    (["--remaining"], {"RAFTMFT_CI": "1"}, "slow feature client", "", "3 passed"),
+    ([], {"RAFTMFT_CI": "1"}, "fast slow late promise feature client server", "tool",
+     "CI allows no skipped test: lftp is missing"),
+    ([], {"RAFTMFT_SOAK": "full"}, "fast slow soak late promise feature client server", "", "skipped 1: "),
     ([], {"RAFTMFT_SOAK": "timing"}, "", "late", "writes resume: 4.000 s, but the limit is 3.0 s"),
-], ids=["quick", "ci", "full", "timing"])
+], ids=["quick", "quick-ci", "remaining", "ci", "full", "timing"])
 def test_a_tier(tmp_path, options, variables, passed, failed, line) -> None:
     (tmp_path / "e2e").mkdir()
     (tmp_path / "test_unit.py").write_text(UNIT)

@@ -14,6 +14,7 @@ from raftmft.drill.verdict import judge
 WELL = Record(acknowledged=[1, 2, 3], began=0, ended=4)
 
 
+@pytest.mark.slow
 def test_lost_torn_and_stale_files_are_found(tmp_path):
     closed = ["sh", "-c", "echo 'ssh: connect to host a port 22: Connection refused' >&2"]
     traffic = Traffic([["/usr/lib/openssh/sftp-server", "-d", str(tmp_path)], closed], "d")

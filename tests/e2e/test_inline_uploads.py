@@ -104,8 +104,8 @@ def by_sftp(options):
 @pytest.mark.parametrize("name, put, keeps_time", [
     ("plain", by_sftp(""), False), ("preserved", by_sftp("-p"), True), ("synced", by_sftp("-pf"), True),
     ("setstat", by_setstat, True), ("paramiko", by_paramiko, False), ("legacy-scp", by_scp, True),
-    pytest.param("lftp", by_lftp, False, marks=needs_lftp),
-    pytest.param("rclone", by_rclone, True, marks=needs_rclone)],
+    pytest.param("lftp", by_lftp, False, marks=[needs_lftp, pytest.mark.slow]),
+    pytest.param("rclone", by_rclone, True, marks=[needs_rclone, pytest.mark.slow])],
     ids=lambda value: value if isinstance(value, str) else "")
 def test_a_small_upload_is_one_entry(shared_cluster, source, name, put, keeps_time):
     put(shared_cluster, source, name)

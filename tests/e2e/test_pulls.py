@@ -125,7 +125,8 @@ def test_large_files_resume_after_their_owners_die_or_drain(cluster, sftp_partne
 
 
 @pytest.mark.promise(12)
-@pytest.mark.parametrize("kind", ["sftp", *(pytest.param(kind, marks=pytest.mark.soak) for kind in ("ftps", "s3"))])
+@pytest.mark.parametrize("kind", [
+    "asyncssh", *(pytest.param(kind, marks=pytest.mark.soak) for kind in ("sftp", "ftps", "s3"))])
 def test_each_file_arrives_once_although_the_owner_is_killed(cluster, request, kind):
     jobs, partner = Jobs(cluster), request.getfixturevalue(f"{kind}_partner")
     count, kills = scaled((60, 1), (1000, 5))

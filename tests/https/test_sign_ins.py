@@ -27,10 +27,10 @@ from raftmft.node.web_accounts import sign_ins
 from raftmft.node.web_accounts.single_sign_on import SingleSignOn
 from raftmft.wire.worker import accounts as m
 from raftmft.wire.worker.routing import Routes
+from tests.authenticator import code
 from tests.directory.slapd import SECRET as BIND_PASSWORD
 from tests.directory.slapd import Slapd
 from tests.node.api_world import MEMBERS, Client, World
-from tests.panel.people import code
 from tests.panel.provider import CLIENT, SECRET, Provider
 
 ADDRESS, HASH = "192.0.2.7:1", hash_password("right")

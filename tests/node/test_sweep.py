@@ -97,6 +97,7 @@ def play_references(folder: Path, seed: int, replicas: int) -> ReferenceStorm:
 
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(1, 30))])
+@pytest.mark.slow
 def test_content_of_every_kind_survives_while_members_are_replaced(tmp_path, seed):
     references = play_references(tmp_path, seed, 1 + seed % 3)
     assert references.surplus_and_missing() == ([], [])

@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-import base64
-import hmac
 import http.client
 import itertools
 import json
 import shutil
-import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from http.cookies import SimpleCookie
@@ -16,6 +13,7 @@ from typing import Any, NamedTuple
 
 from playwright.sync_api import Browser, Page, sync_playwright
 
+from tests.authenticator import code
 from tests.e2e.harness import Cluster
 
 PASSWORD = "correct horse báttery"
@@ -35,12 +33,6 @@ ENABLED_FEATURES = (
     # Likewise, these repeat what Playwright enables.
     "CDPScreenshotNewSurface", "SkipListAccountsWithoutGaiaCookies")
 _numbers = itertools.count(2)
-
-
-def code(seed: str, ahead: int = 0) -> str:
-    """As an authenticator app computes it (RFC 6238), so many half minutes from now."""
-    digest = hmac.digest(base64.b32decode(seed.replace(" ", "")), (int(time.time()) // 30 + ahead).to_bytes(8), "sha1")
-    return f"{(int.from_bytes(digest[digest[-1] & 15:][:4]) & 0x7FFFFFFF) % 10**6:06d}"
 
 
 def invite(cluster: Cluster, name: str, role: str = "admin", *options: str) -> str:

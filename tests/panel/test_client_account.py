@@ -2,10 +2,10 @@
 
 from playwright.sync_api import expect
 
+from tests.authenticator import code
 from tests.core.machine_world import key_line
 from tests.e2e.https import Session
 from tests.panel.client_steps import button, check_accessibility, client_tab, confirm
-from tests.panel.people import code
 from tests.panel.provider import CLIENT, SECRET, Provider
 
 NEEDS_CONFIRMATION = {"status": 403, "json": {"error": "confirm your password", "code": "confirmation_required"}}

@@ -9,9 +9,10 @@ import paramiko
 import pytest
 from playwright.sync_api import expect
 
+from tests.authenticator import code
 from tests.core.machine_world import key_line
 from tests.e2e.harness import wait_for
-from tests.panel.people import PASSWORD, Person, code, invite
+from tests.panel.people import PASSWORD, Person, invite
 from tests.panel.provider import Provider
 from tests.panel.steps import FAST_STATUS, visit
 

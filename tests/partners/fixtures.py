@@ -5,7 +5,7 @@ Each test gets an empty directory or bucket of its own (partners.py).
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING
 
 import pytest
@@ -40,6 +40,13 @@ def sftp_partner(backup_sshd: Sshd) -> DirectoryPartner:
     from tests.partners.partners import on_sshd
 
     return on_sshd(backup_sshd)
+
+
+@pytest.fixture
+def asyncssh_partner(listen: Callable[..., str], tmp_path_factory: pytest.TempPathFactory) -> DirectoryPartner:
+    from tests.partners.partners import on_asyncssh
+
+    return on_asyncssh(listen, tmp_path_factory.mktemp("asyncssh"))
 
 
 @pytest.fixture

@@ -135,7 +135,7 @@ class Sshd:
 
     def __init__(self, folder: Path, sftp_options: str = "") -> None:
         if SSHD is None:
-            pytest.skip("sshd is missing: ./scripts/setup test")
+            pytest.skip("sshd is missing: ./scripts/setup sshd")
         folder.mkdir(parents=True, exist_ok=True)
         self.folder, (self.port,) = folder, free_ports(1)
         self.user = pwd.getpwuid(os.getuid()).pw_name

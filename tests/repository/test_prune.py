@@ -111,6 +111,7 @@ def test_tiny_packs_are_merged(tmp_path: Path) -> None:
     assert_all_restorable(storage, tmp_path, done.kept)
 
 
+@pytest.mark.slow
 def test_a_failure_at_any_call_damages_no_snapshot(tmp_path: Path) -> None:
     def fail() -> None:
         raise StorageError("down")
@@ -139,6 +140,7 @@ def test_a_failure_at_any_call_damages_no_snapshot(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("is_fenced", "later_prunes"), [(True, 0), (False, 0), (False, 2)])
+@pytest.mark.slow
 def test_a_prune_that_stalls_at_any_call_damages_no_later_snapshot(tmp_path: Path, is_fenced: bool,
                                                                    later_prunes: int) -> None:
     """The later run needs everything that the stalled prune takes for garbage."""

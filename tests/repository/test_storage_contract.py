@@ -20,10 +20,11 @@ from raftmft.repository.storage.locations import open_storage
 from tests.repository.servers import HOST, Target, directory_target
 
 S3 = pytest.param("s3", marks=pytest.mark.slow)
+SFTP = pytest.param("sftp", marks=pytest.mark.slow)
 LARGE = random.Random(1).randbytes((4 << 20) + 12_345)
 
 
-@pytest.fixture(params=["directory", S3, "sftp"])
+@pytest.fixture(params=["directory", S3, SFTP])
 def target(request: pytest.FixtureRequest, tmp_path: Path) -> Target:
     if request.param == "directory":
         return directory_target(tmp_path / "backups")
@@ -115,7 +116,7 @@ def test_an_interrupted_upload_is_never_visible(target: Target, storage: Storage
     assert not target.directory or not [path for path in target.directory.rglob("*") if path.is_file()]
 
 
-@pytest.mark.parametrize("target", [S3, "sftp"], indirect=True)
+@pytest.mark.parametrize("target", [S3, SFTP], indirect=True)
 def test_only_resolved_addresses_are_dialed(target: Target) -> None:
     location = replace(target.location, url=target.location.url.replace(HOST, "backup.invalid"))
     asked: list[tuple[str, int]] = []

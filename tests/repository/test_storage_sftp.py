@@ -23,6 +23,8 @@ from tests.repository.servers import Sshd
 
 DATA = random.Random(1).randbytes(4 << 20)
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(autouse=True)
 def no_delays(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -130,7 +132,6 @@ def test_a_server_without_extensions(tmp_path: Path) -> None:
     assert files_in(target.directory) == {"pack"}
 
 
-@pytest.mark.slow
 def test_a_raftmft_node_with_a_password_and_a_quota(lone: Cluster) -> None:
     lone.run("user", "add", "vault", "--password-stdin", "--quota", "6MiB", input=b"a long password 1\n")
     location = Location(f"sftp://vault@{lone.node(lone.names[0])['sftp']}/", {"host_key": lone.about["host_key"]},

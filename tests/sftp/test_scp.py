@@ -5,6 +5,7 @@ the worker give the same answers and leave the same files; and what is ours to p
 from __future__ import annotations
 
 import asyncio
+import filecmp
 import os
 import re
 import subprocess
@@ -199,7 +200,7 @@ def test_a_large_file_passes_through(measured_node: FakeNode, tmp_path: Path) ->
     before = measured_node.rss_kib()
     assert scp(measured_node, tmp_path / "large", ":large").returncode == 0
     assert scp(measured_node, ":large", tmp_path / "back").returncode == 0
-    assert subprocess.run(["cmp", tmp_path / "large", tmp_path / "back"], check=False).returncode == 0
+    assert filecmp.cmp(tmp_path / "large", tmp_path / "back", shallow=False)
     assert measured_node.rss_kib() - before < 40 << 10
 
 

@@ -1,3 +1,5 @@
+"""Servers that run in the test's own process."""
+
 from __future__ import annotations
 
 import asyncio
