@@ -14,7 +14,20 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.features import EIGHTH, ELEVENTH, FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, TENTH, THIRD, TWELFTH
+from raftmft.core.features import (
+    EIGHTH,
+    ELEVENTH,
+    FIFTH,
+    FIRST,
+    FOURTH,
+    SECOND,
+    SEVENTH,
+    SIXTH,
+    TENTH,
+    THIRD,
+    THIRTEENTH,
+    TWELFTH,
+)
 from raftmft.core.identity.credentials.host_keys import (
     ALGORITHMS_KEY,
     MODERN,
@@ -162,6 +175,7 @@ BAN_AFTER_KEY, WINDOW_KEY, BAN_KEY, ALWAYS_KEY = "guess.ban_after", "guess.windo
 ENCRYPTION_KEY, ON, OFF = "content.encryption", "on", "off"
 OPENS_KEY, RELAXED, OPENS_SINCE = "audit.opens", "relaxed", "opens_since"
 INLINE_KEY = "upload.inline"
+SYMLINKS_KEY = "symlinks.create"
 PROTOCOLS_KEY = "login.protocols"
 READS_KEY, LEASED = "reads.mode", "leased"
 PUBLIC_ADDRESS_KEY = "sftp.public_address"
@@ -309,6 +323,9 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
     Option(FTP_CERTIFICATES_KEY, "word", OFF, "on or off",
            "whether every FTPS login requires a client certificate in addition to the password",
            _one_of(ON, OFF), level=TWELFTH),
+    Option(SYMLINKS_KEY, "word", ON, "on or off",
+           "whether users can create symbolic links; existing links are not affected", _one_of(ON, OFF),
+           level=THIRTEENTH),
 )}
 
 

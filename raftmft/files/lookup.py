@@ -99,12 +99,14 @@ class Lookup:
         return attrs_of(answer.entry)
 
     async def read_link(self, path: Path) -> bytes:
-        """Returns the target of a symbolic link, exactly as it was given."""
+        """Returns the target of a symbolic link, exactly as it was given. The node withholds that of a blocked link."""
         entry = (await self.look(path, follow=False)).entry
         if entry is None:
             raise FileError(Reason.NOT_FOUND)
         if entry.kind != "link":
             raise FileError(Reason.INVALID)
+        if not entry.target:
+            raise FileError(Reason.PERMISSION_DENIED, "this symbolic link is blocked; remove or replace it")
         return entry.target
 
     async def real_path(self, raw: bytes) -> Path:

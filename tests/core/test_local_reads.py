@@ -163,6 +163,16 @@ def test_a_change_of_rights_applies_to_the_next_request(it: Setup) -> None:
     assert it.stat("f/shared") == Code.NOT_FOUND
 
 
+def test_a_symbolic_link_is_confined_to_its_creators_rights(it: Setup) -> None:
+    it.world.put(it.ann, "f/shared")
+    it.world.ok(c.Symlink(it.world.bob, path("f/link"), b"shared"))
+    assert it.open("f/link").content.size == 10
+    it.world.limit("drop-box", "bob")
+    assert (it.stat("f/link"), it.open("f/link")) == (Code.PERMISSION, NODE)
+    it.world.do("remove user bob")
+    assert it.stat("f/link").entry.size == 10
+
+
 def test_an_unapplied_upload_sends_only_what_it_may_change_to_the_node(it: Setup) -> None:
     it.world.put(it.ann, "b")
     it.world.ok(c.Symlink(it.ann, path("link"), b"a"))

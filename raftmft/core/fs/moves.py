@@ -99,8 +99,10 @@ class Moves:
         files = [inode for inode, _, kind, _, names in rows if kind == FILE and names]
         gate.leaving(source.tree, lambda: self._paths(source, files))
         gate.history.crossing([row[0] for row in rows], source.tree, target.tree)
-        self._state.for_ids("UPDATE inodes SET uid = ?, gid = ? WHERE id IN ({ids})", [row[0] for row in rows],
-                            target.tree, principal.uid)
+        # A symbolic link keeps its creator. Otherwise it would gain the rights of whoever moves it.
+        self._state.for_ids(f"UPDATE inodes SET uid = ?, gid = CASE WHEN kind = {LINK} AND ? THEN gid ELSE ? END "
+                            "WHERE id IN ({ids})", [row[0] for row in rows],
+                            target.tree, self._namespace.symlinks.are_confined, principal.uid)
         gate.arrived_all(files, source.tree, target.tree)
         charge(self._state, source.tree, files=-len(sizes), file_bytes=-sum(sizes))
         charge(self._state, target.tree, files=len(sizes), file_bytes=sum(sizes))

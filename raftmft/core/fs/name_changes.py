@@ -69,6 +69,7 @@ class NameChanges:
         principal = writer(self._state, command.session)
         if not command.path:
             raise Refuse(Code.EXISTS, "the home exists")
+        self._namespace.symlinks.check_creation()
         target = command.target
         if not target:
             raise Refuse(Code.NOT_FOUND, "a link must point to something")
@@ -79,6 +80,7 @@ class NameChanges:
         resolved = self._resolve_free(principal, command.path, WRITE | READ)
         inode = self._namespace.add_inode(LINK, LINK_MODE, resolved.tree, principal.uid, target)
         self._put_name(resolved.parent, resolved.name, inode, LINK)
+        self._namespace.symlinks.add(inode)
         self._record("symlink", principal, resolved.path, target=text_of(target))
         return {}
 
@@ -96,12 +98,15 @@ class NameChanges:
             raise Refuse(Code.PERMISSION, "all names of a file are under one rule of one mount; copy it")
         if source.kind == DIRECTORY:
             raise Refuse(Code.PERMISSION, "a directory has one name only")
+        if source.kind == LINK:
+            self._namespace.symlinks.check_creation()
         self._namespace.gate.check(source.inode)
         db = self._state.db
         if self._namespace.count_names(source.inode) >= MAX_NAMES_PER_FILE:
             raise Refuse(Code.LIMIT, f"a file has at most {MAX_NAMES_PER_FILE} names")
         self._put_name(resolved.parent, resolved.name, source.inode, source.kind)
         db.execute("UPDATE inodes SET nlink = nlink + 1, ctime = ? WHERE id = ?", (self._state.now_s, source.inode))
+        self._check_placed_link(principal, source, resolved)
         self._record_both("link", principal, source, resolved)
         return {}
 
@@ -180,6 +185,7 @@ class NameChanges:
                 namespace.changed(source.parent)
             self._state.db.execute("UPDATE inodes SET ctime=? WHERE id=?", (self._state.now_s, source.inode))
             namespace.fresh.renamed(principal, source.inode, source.name, target.name)
+            self._check_placed_link(principal, source, target)
         self._record_both("rename", principal, source, target)
         return {}
 
@@ -216,6 +222,23 @@ class NameChanges:
         return {}
 
     # --- helpers -------------------------------------------------------------------------------------------------
+    def _check_placed_link(self, principal: Principal, source: Resolved, target: Resolved) -> None:
+        """Raises Refuse if the new name of another user's symbolic link leads to where this user may not read.
+
+        Others would follow it with its creator's rights. In a granted subdirectory, such a link is blocked instead.
+        """
+        namespace, mount = self._namespace, target.rule.mount
+        if source.kind != LINK or not namespace.symlinks.are_confined or namespace.maker(source.inode) == principal.uid:
+            return
+        if all(rule.rights & READ for rule in namespace.view(principal.user).rules.values() if rule.mount == mount):
+            return
+        try:
+            need(namespace.find(principal.user, target.path).rights, READ)
+        except Refuse as refusal:
+            if refusal.rejection.code == Code.PERMISSION:
+                raise Refuse(Code.PERMISSION, f"{text_of(source.name)} is another user's symbolic link, and would lead "
+                                              "to where you may not read; create a link of your own") from None
+
     def _is_part_of_upload(self, principal: Principal, inode: int, rights: int, command: SetStat) -> bool:
         """Returns whether the write right is sufficient for this SetStat, in which case the mode is ignored.
 

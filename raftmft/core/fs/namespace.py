@@ -11,7 +11,7 @@ does not have to exist. If it does not, it is VIRTUAL, and nothing can be create
 The target of a symbolic link is relative to the root of the view if it begins with a slash, and otherwise to the
 directory that contains the link. ".." stops at the root, so no target can lead out of the view. A link in a shared
 folder may have been created by another user, so it must resolve within the same mount. The rights that apply are those
-of the resolved path.
+of the resolved path. symlinks.py decides whether a link may lead there at all.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from typing import Any, NamedTuple, TypeVar
 from raftmft.core.command import Path
 from raftmft.core.fs.directory_limits import DirectoryLimits
 from raftmft.core.fs.fresh_uploads import FreshUploads
+from raftmft.core.fs.symlinks import TOO_LONG, Blocked, Followed, Symlinks, leaves_folder
 from raftmft.core.fs.visitor_policy import VisitorPolicy
 from raftmft.core.identity.access.fields import FOLDER
 from raftmft.core.identity.access.permissions import Principal, Quota, charge, session_of, visitor_refused
@@ -45,6 +46,8 @@ MAX_TEXT_LEVELS = 2100
 MAX_LINKS_FOLLOWED = 40
 MAX_STEPS = 4096
 """The maximum number of names in one lookup, including those in link targets. This bounds the cost of a lookup."""
+STEPS_PER_CHECK = 100
+"""What the check of a ".." after a name in a link's target counts toward MAX_STEPS."""
 _ENTRY = "i.id, i.kind, i.mode, i.uid, i.gid, i.atime, i.mtime, i.size, i.nlink, i.version, i.target"
 _KINDS = {DIRECTORY: ("dir", S_IFDIR), FILE: ("file", S_IFREG), LINK: ("link", S_IFLNK)}
 ROW = ("name", "size", "uid", "gid", "mode", "atime", "mtime", "nlink")
@@ -120,9 +123,9 @@ class Namespace:
     """Path resolution and inode changes for the handlers, and read-only queries for the node."""
 
     def __init__(self, state: State, profiles: Profiles, gate: RetentionGate, fresh: FreshUploads,
-                 directories: DirectoryLimits) -> None:
+                 directories: DirectoryLimits, symlinks: Symlinks) -> None:
         self._state, self.profiles, self.gate, self.fresh = state, profiles, gate, fresh
-        self.directories = directories
+        self.directories, self.symlinks = directories, symlinks
         self.visitors = VisitorPolicy()
         self.releases = 0
         """Increases when a file's content is overwritten, an upload ends unpublished, or an inode or a partial upload
@@ -140,10 +143,13 @@ class Namespace:
 
     def look(self, user: Viewer, path: Path, *, follow: bool = True) -> Look | Rejection:
         """Like `stat`, but returns {"path": the resolved names, "entry": the entry}. The entry is None if the directory
-        exists but the last name does not.
+        exists but the last name does not. A blocked link has no "target", because clients such as sshfs would follow
+        it themselves.
         """
         def ask() -> Look:
             resolved, entry = self._stat(user, path, follow)
+            if entry is not None and resolved.kind == LINK and self._is_blocked(user, path):
+                del entry["target"]
             return {"path": list(resolved.path), "entry": entry}
         return self._answer(ask)
 
@@ -197,6 +203,13 @@ class Namespace:
             return question()
         except Refuse as refusal:
             return refusal.rejection
+
+    def _is_blocked(self, user: Viewer, link: Path) -> bool:
+        try:
+            self.find(user, link)
+        except Refuse as refusal:
+            return isinstance(refusal, Blocked)
+        return False
 
     def _stat(self, user: Viewer, path: Path, follow: bool) -> tuple[Resolved, Entry | None]:
         view = self.view(user)
@@ -306,12 +319,22 @@ class Namespace:
         names: list[bytes] = []
         links = steps = 0
         todo = list(reversed(path))
+        followed: list[Followed] = []  # the links whose destinations are still to be checked, innermost last
+        has_descended = False
         while todo:
+            while followed and followed[-1].rest == len(todo):
+                self.symlinks.check(followed.pop(), view, tuple(names), is_directory=True)
             name = todo.pop()
             steps += 1
             if steps > MAX_STEPS:
+                if followed:
+                    raise Blocked(followed[0], TOO_LONG)
                 raise Refuse(Code.LOOP, "the path leads through too many names")
             if name == b"..":  # occurs only in link targets
+                if followed and has_descended:  # a detour would reveal whether a directory exists
+                    self.symlinks.check(followed[-1], view, tuple(names), is_directory=False)
+                    steps += STEPS_PER_CHECK
+                has_descended = False
                 if names:
                     names.pop()
                     chain.pop()
@@ -326,12 +349,16 @@ class Namespace:
             if todo or (kind == LINK and follow):
                 _check_open(view, (*names[: view.depth], name))
             if kind == LINK and (todo or follow):
-                bounds.add(view.rule(names).mount)
+                bounds.add(mount := view.rule(names).mount)
                 links += 1
                 if links > MAX_LINKS_FOLLOWED:
                     raise Refuse(Code.LOOP, f"too many symbolic links: {text_of(name)} leads in a circle")
                 target = self.target(inode)
-                if target.startswith(b"/"):
+                is_absolute, has_descended = target.startswith(b"/"), False
+                if self.symlinks.are_confined and (creator := self.maker(inode)) != mount.tree:  # not in its own home
+                    location = mount.in_tree((*names, name))
+                    followed.append(Followed(inode, creator, mount, location, is_absolute, len(todo)))
+                if is_absolute:
                     names.clear()
                     del chain[1:]
                 todo += [step for step in reversed(target.split(b"/")) if step not in (b"", b".")]
@@ -341,17 +368,20 @@ class Namespace:
                     check_path((name,))  # a link target can contain an invalid name
                 names.append(name)
                 break
-            if kind is None:
-                raise not_found(path)
             if kind != DIRECTORY:
-                raise not_a_directory(name)
+                for link in reversed(followed):
+                    self.symlinks.check(link, view, (*names, name), is_directory=False)
+                raise not_found(path) if kind is None else not_a_directory(name)
+            has_descended = True
             names.append(name)
             chain.append(inode)
         else:  # the root, or a link target that ends with "..", is always a directory
             inode, kind = chain.pop() if names else chain[0], DIRECTORY
+        while followed:
+            self.symlinks.check(followed.pop(), view, tuple(names), is_directory=kind == DIRECTORY)
         rule = view.rule(names)
         if bounds and any(mount.folder and mount != rule.mount for mount in bounds):
-            raise Refuse(Code.PERMISSION, "a link in a shared folder does not lead out of it")
+            raise leaves_folder()
         return Resolved(tuple(names), chain, chain[-1], names[-1] if names else b"", inode, kind, rule)
 
     def mount_chain(self, mount: Mount) -> Chain:

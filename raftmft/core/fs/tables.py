@@ -7,7 +7,7 @@ be valid text. A partial upload never has the same name as a published entry.
 
 from __future__ import annotations
 
-from raftmft.core.command import EIGHTH, ELEVENTH, FIRST, SECOND, SEVENTH, SIXTH, TWELFTH
+from raftmft.core.command import EIGHTH, ELEVENTH, FIRST, SECOND, SEVENTH, SIXTH, THIRTEENTH, TWELFTH
 from raftmft.core.layout import Layout, Table
 
 
@@ -145,6 +145,17 @@ _OVERWRITES = (
     "CREATE TRIGGER overwrite_user_removed AFTER DELETE ON users BEGIN DELETE FROM overwrites WHERE uid = old.uid; END",
 )
 
+_SYMLINKS = (
+    # See symlinks.py. A scope is a path in the link's tree, so it ends when the link moves to another tree.
+    "CREATE TABLE symlinks (inode INTEGER PRIMARY KEY, scope BLOB)",
+    "CREATE TABLE symlink_scan (inode INTEGER NOT NULL)",
+    "INSERT INTO symlink_scan VALUES (0)",
+    "CREATE TRIGGER symlink_removed AFTER DELETE ON inodes WHEN old.kind = 2 "
+    "BEGIN DELETE FROM symlinks WHERE inode = old.id; END",
+    "CREATE TRIGGER symlink_tree_changed AFTER UPDATE OF uid ON inodes WHEN old.kind = 2 AND new.uid != old.uid "
+    "BEGIN INSERT OR REPLACE INTO symlinks VALUES (old.id, NULL); END",
+)
+
 LAYOUTS = {
     FIRST: Layout(_LEVEL_1, [
         Table("opens", "session, id", 16), Table("inodes", "id", 17), Table("dentries", "parent, name", 18),
@@ -156,4 +167,5 @@ LAYOUTS = {
     EIGHTH: Layout(_LEVEL_8),
     ELEVENTH: Layout(_RESUMABLE, [Table("resumable", "id")]),
     TWELFTH: Layout(_OVERWRITES, [Table("overwrites", "file, uid")]),
+    THIRTEENTH: Layout(_SYMLINKS, [Table("symlinks", "inode"), Table("symlink_scan", "inode")]),
 }

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from raftmft.core.fs.blocked_symlinks import BlockedSymlinks
 from raftmft.core.fs.browser import FileBrowser
 from raftmft.core.fs.copy_data import DataCopies
 from raftmft.core.fs.directory_limits import DirectoryLimits
@@ -12,6 +13,7 @@ from raftmft.core.fs.namespace import Namespace
 from raftmft.core.fs.opens import Opens
 from raftmft.core.fs.partials import Partials
 from raftmft.core.fs.publish import Publisher
+from raftmft.core.fs.symlinks import Symlinks
 from raftmft.core.fs.tree_removal import TreeRemoval
 from raftmft.core.fs.uploads import Uploads
 from raftmft.core.identity.access.profiles import Profiles
@@ -27,8 +29,10 @@ class FsDomain:
         state, settings, options, audit = context
         gate = RetentionGate(state, Policies(state, settings), audit)
         self.namespace = namespace = Namespace(state, profiles, gate, FreshUploads(state, settings, options),
-                                               DirectoryLimits(state, settings, options, profiles.catalog))
+                                               DirectoryLimits(state, settings, options, profiles.catalog),
+                                               Symlinks(state, profiles, options, gate))
         self.browser = FileBrowser(state, namespace)
+        self.blocked_symlinks = BlockedSymlinks(state, namespace)
         self.partials = Partials(state, namespace, audit)
         self.uploads = Uploads(state, settings, namespace, self.partials, audit)
         self.failures = FailureRecords(state, settings, namespace, self.uploads, audit)

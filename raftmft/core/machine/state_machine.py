@@ -127,6 +127,7 @@ class Machine:
         context = Context(state, self.settings, self.options, audit)
 
         fs = FsDomain(context, self.profiles)
+        self.blocked_symlinks = fs.blocked_symlinks
         self.retention = Retention(state, fs.namespace, fs.browser, fs.partials, fs.uploads, audit)
         self.audit_archive = AuditArchive(state, self.settings, fs.uploads.check_content, audit)
         identity = IdentityDomain(context, fs, handlers)
@@ -443,6 +444,7 @@ class Machine:
                 more.append(self.share_links.registry.sweep())
             if self.settings.level >= features.TWELFTH:
                 more.append(self._pulls.records.sweep())
+            more.append(self.namespace.symlinks.scan())
             if self.triggers.observer:
                 more.append(self.expectations.sweep())
             return any(more)

@@ -8,7 +8,7 @@ from raftmft.core import features
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers
 from raftmft.core.features import Features
-from raftmft.core.fs.directory_limits import DirectoryLimits
+from raftmft.core.fs.namespace import Namespace
 from raftmft.core.members.commands import FeatureRaise
 from raftmft.core.members.registry import Members
 from raftmft.core.options import Options
@@ -22,9 +22,9 @@ class FeatureUpgrade:
     """Applies FeatureRaise."""
 
     def __init__(self, state: State, settings: Settings, members: Members, known: Features, options: Options,
-                 directories: DirectoryLimits, audit: AuditWriter) -> None:
+                 namespace: Namespace, audit: AuditWriter) -> None:
         self._state, self._settings, self._members = state, settings, members
-        self._known, self._options, self._directories, self._audit = known, options, directories, audit
+        self._known, self._options, self._namespace, self._audit = known, options, namespace, audit
         self.handlers: Handlers = {FeatureRaise: self.raise_level}
 
     def raise_level(self, command: FeatureRaise) -> dict[str, Any]:
@@ -49,6 +49,7 @@ class FeatureUpgrade:
                 self._state.db.execute(statement)
         self._settings.raise_level(wanted)
         self._options.forget()  # a new level may change the defaults
-        self._directories.scan()  # in a large cluster, the periodic cleanup continues the scan
+        self._namespace.directories.scan()  # in a large cluster, the periodic cleanup continues these scans
+        self._namespace.symlinks.scan()
         self._audit.admin(f"feature level {wanted}")
         return {"level": wanted}

@@ -67,7 +67,7 @@ class UserTrash:
         resolved = self._namespace.find(view, path)
         need(resolved.rights, LIST | READ)
         mount = resolved.rule.mount
-        inside = path_text(mount.below + resolved.path[len(mount.at):])
+        inside = path_text(mount.in_tree(resolved.path))
         rows = self._rows(
             "SELECT at, version, tree, path FROM (SELECT * FROM kept WHERE tree = ?1 AND path = ?2 AND +file = 0 "
             "ORDER BY at DESC LIMIT ?4) UNION SELECT at, version, tree, path FROM kept WHERE file = ?3 AND file > 0 "

@@ -9,7 +9,8 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from raftmft.core.identity.access import rights
-from raftmft.core.identity.access.fields import GROUP, SUBDIRECTORY, USER, USER_PLACEHOLDER, Fields, path_of
+from raftmft.core.identity.access.divisions import USER_PLACEHOLDER
+from raftmft.core.identity.access.fields import GROUP, SUBDIRECTORY, USER, Fields, path_of
 from raftmft.core.identity.access.views import Mount, Rule, View
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.pulls.jobs import REPLACE, Job, JobSettings

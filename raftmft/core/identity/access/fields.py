@@ -13,6 +13,7 @@ from datetime import datetime
 from typing import Any, NamedTuple
 
 from raftmft.core.command import ELEVENTH, FOURTH, TWELFTH, Path
+from raftmft.core.identity.access.divisions import USER_PLACEHOLDER
 from raftmft.core.identity.access.hours import parse_hours
 from raftmft.core.identity.access.rights import rights_of
 from raftmft.core.identity.credentials.key_restrictions import parse_sources
@@ -28,7 +29,7 @@ SECTIONS = {FOLDER: "folders", GROUP: "groups", DIRECTORY: "directories", USER: 
 MAX_WHOLE, MAX_TEXT, MAX_GRANT_DEPTH = 1 << 62, 4096, 32
 MAX_ITEMS = {"keys": 64, "groups": 256, "grants": 2000, "managers": 256}
 GRANT = ("folder", "at", "path", "rights")
-SUBDIRECTORY, USER_PLACEHOLDER = "subdirectory", "{user}"
+SUBDIRECTORY = "subdirectory"
 """An optional part of a grant: the directory within the folder that is mounted. It may contain the placeholder."""
 SHARE, REQUEST = "share", "request"
 """The kinds of share links."""

@@ -10,9 +10,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, NamedTuple
 
-from raftmft.core.command import SEVENTH, Path
+from raftmft.core.command import SEVENTH
 from raftmft.core.identity.access.catalog import Catalog
-from raftmft.core.identity.access.fields import GROUP, USER, USER_PLACEHOLDER, Fields, moment_ms, path_of
+from raftmft.core.identity.access.divisions import GRANTS_QUERY, Division, subdirectory_of
+from raftmft.core.identity.access.fields import GROUP, USER, Fields, moment_ms, path_of
 from raftmft.core.identity.access.patterns import name_fits
 from raftmft.core.identity.access.rights import rights_of
 from raftmft.core.identity.access.views import Mount, Rule, View
@@ -76,6 +77,7 @@ class Profiles:
         self._rules = 0
         self._replaced: dict[str, Profile] = {}
         self._has_subdirectories: bool | None = None
+        self._divisions: dict[str, Division] = {}
 
     def get(self, user: str) -> Profile | None:
         """Returns the user's profile, or None if the user does not exist."""
@@ -106,6 +108,12 @@ class Profiles:
             self._has_subdirectories = self.catalog.level >= SEVENTH and bool(
                 self.catalog.rows("SELECT 1 FROM grants WHERE subdirectory != '' LIMIT 1"))
         return self._has_subdirectories
+
+    def division(self, folder: str) -> Division:
+        """Returns how grants divide a folder, or a home if `folder` is "". Requires feature level 7."""
+        if folder not in self._divisions:
+            self._divisions[folder] = Division(self.catalog.rows(GRANTS_QUERY, folder))
+        return self._divisions[folder]
 
     @contextmanager
     def replaced(self, user: str, profile: Profile) -> Iterator[None]:
@@ -139,6 +147,7 @@ class Profiles:
     def forget(self) -> None:
         """Clears the cache. Must be called after every change to a user or group, even one that is rolled back."""
         self._kept.clear()
+        self._divisions.clear()
         self._rules, self._has_subdirectories = 0, None
 
     def _read(self, user: str) -> Profile | None:
@@ -146,15 +155,10 @@ class Profiles:
         if row is None:
             return None
         groups = {name: self.catalog.terms(GROUP, name) for name in self.catalog.groups_of(user)}
-        rules = [Rule(Mount(path_of(at), tree, tree, folder, _for_user(subdirectory, user)),
+        rules = [Rule(Mount(path_of(at), tree, tree, folder, subdirectory_of(subdirectory, user)),
                       path_of(at) + path_of(path), rights_of(rights), (name,) if kind == GROUP else ())
                  for kind, name in [(USER, user), *((GROUP, group) for group in groups)]
                  for tree, folder, at, path, rights, subdirectory in self.catalog.rows(
                      f"SELECT id, folder, at, path, rights, {self.catalog.subdirectory_column} FROM grants g "
                      "JOIN folders f ON f.name = folder WHERE kind = ? AND g.name = ? ORDER BY at, path", kind, name)]
         return Profile(View(row[0], row[1], rules), self.catalog.terms(USER, user), groups)
-
-
-def _for_user(subdirectory: str, user: str) -> Path:
-    """Returns the subdirectory's path for a user. A user name has no slash or leading dot, so it cannot escape."""
-    return tuple(subdirectory.replace(USER_PLACEHOLDER, user).encode().split(b"/")[1:])

@@ -29,6 +29,10 @@ class Mount(NamedTuple):
     folder: str = ""
     below: Path = ()
 
+    def in_tree(self, path: Path) -> Path:
+        """Converts a path of the view, at or below `at`, to a path in the tree."""
+        return self.below + path[len(self.at):]
+
 
 class Rule(NamedTuple):
     """The rights at and below a path of the view. `groups` names the groups that granted them, if any."""
@@ -80,7 +84,7 @@ class View:
     def label(self, path: Path) -> str | None:
         """Returns a name like "/:inbox/a.csv" that is the same for all users of a folder, or None in the home."""
         mount = self.rule(path).mount
-        return f"/:{mount.folder}{path_text(mount.below + path[len(mount.at):])}" if mount.folder else None
+        return f"/:{mount.folder}{path_text(mount.in_tree(path))}" if mount.folder else None
 
     def _add(self, rule: Rule) -> None:
         at = rule.path

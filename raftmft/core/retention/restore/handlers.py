@@ -187,6 +187,8 @@ class RestoreHandlers:
                              (content.size, content.depth, content.ids, command.digest, inode))
             charge(state, tree, files=1, file_bytes=content.size)
         self._trash_store.put_name(parent, slot.names[-1], inode, command.kind)
+        if command.kind == LINK:
+            namespace.symlinks.add(inode)
         # Only the net growth counts, so a tree that exceeds its quota can still get smaller files back.
         after = quota_of(namespace, tree_name, tree)
         before.check(after.used_bytes - before.used_bytes, max(0, after.files - before.files))
