@@ -158,6 +158,7 @@ class _Extraction:
         if selection.entry is None or not self._make_parents((label, *selection.path)):
             return
         skipped: Names | None = None
+        division = self._state.division(selection.tree)
         for entry in self._state.walk(selection.entry, plain_files=False):
             if skipped is not None and entry.path[:len(skipped)] == skipped:
                 continue
@@ -165,8 +166,10 @@ class _Extraction:
             if entry.kind == FILE:
                 self._plan_hard_link(path, entry, writer)
             elif entry.kind != DIRECTORY:
+                root = division.subdirectory_around(entry.path[:-1])
+                target = confined_target(entry.path[len(root):-1], entry.target)
                 self._queue.execute("INSERT INTO symbolic_links VALUES (?, ?, ?, ?)",
-                                    (path, confined_target(entry.path[:-1], entry.target), entry.atime, entry.mtime))
+                                    (path, target, entry.atime, entry.mtime))
             elif not self._plan_directory(path, entry, writer):
                 skipped = entry.path
 

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from raftmft.core.identity.access.divisions import GRANTS_QUERY, Division
 from raftmft.core.manifest import Manifest
 from raftmft.repository.errors import ObjectDamaged
 
@@ -105,6 +106,11 @@ class StateTrees:
     def tree(self, label: str) -> Tree | None:
         """Returns the home USER or the shared folder :FOLDER, or None if there is none."""
         return next((tree for tree in self.trees() if tree.label == label), None)
+
+    def division(self, tree: Tree) -> Division:
+        """Returns the granted subdirectories of a tree."""
+        has_column = self._rows("SELECT 1 FROM pragma_table_info('grants') WHERE name = 'subdirectory'")
+        return Division(self._rows(GRANTS_QUERY, tree.name) if tree.is_folder and has_column else ())
 
     def lookup(self, tree: Tree, path: Sequence[bytes] = ()) -> Entry | None:
         """Returns the entry at a path in a tree, or None. Symbolic links are not followed."""

@@ -16,7 +16,7 @@ from click.testing import CliRunner, Result
 
 from raftmft.cli.backup_extract import extract
 from raftmft.cluster.certificates import seal
-from raftmft.core import manifest
+from raftmft.core import features, manifest
 from raftmft.core.fs import namespace
 from raftmft.core.machine import database
 from raftmft.core.manifest import CHUNK_SIZE, MAX_STORED
@@ -214,3 +214,18 @@ def test_a_full_destination_stops_with_one_line_and_no_partial_file(backup: Back
     backup.save()
     monkeypatch.setattr(os, "pwrite", full)
     assert "No space left on device; free space there" in str(backup.extract().exception) and backup.files() == {}
+
+
+def test_a_link_stays_inside_the_subdirectory_that_a_group_grants_to_a_user(backup: Backup) -> None:
+    for level in features.CURRENT.between(features.FIRST, features.SEVENTH):
+        for statement in level.changes:
+            backup.db.execute(statement)
+    backup.db.execute("INSERT INTO folders (id, name, files, file_bytes, partial_bytes) VALUES (1, 'f', 0, 0, 0)")
+    backup.db.execute("INSERT INTO grants VALUES ('group', 'partners', 'f', '/data', '/', 'all', '/{user}')")
+    backup.db.execute("INSERT INTO memberships VALUES ('alice', 'partners')")
+    for name in (b"alice", b"staff"):
+        backup.add(name, DIRECTORY, mode=0o755)
+        backup.add(name + b"/link", LINK, target=b"../bob")
+    backup.save()
+    assert backup.extract().exit_code == 0
+    assert [os.readlink(backup.out / ":f" / name / "link") for name in ("alice", "staff")] == ["bob", "../bob"]
