@@ -56,19 +56,27 @@ def show(client: Client, output: str, path: str, first: int, limit: int) -> None
               help="List all content that is known to lack copies. The exit code is 1 if there is any.")
 @click.option("--uploading", is_flag=True, help="List the uploads that are in progress, for all users.")
 @click.option("--partials", is_flag=True, help="List only the partial uploads in and below FOLDER.")
+@click.option("--blocked-symlinks", is_flag=True,
+              help="List the symbolic links that are not followed, in all homes and folders.")
 @node_options
-def list_files(client: Client, output: str, folder: str | None, damaged: bool, uploading: bool, partials: bool) -> int:
+def list_files(client: Client, output: str, folder: str | None, damaged: bool, uploading: bool, partials: bool,
+               blocked_symlinks: bool) -> int:
     """List files, uploads in progress or damaged content.
 
-    Give one of FOLDER, --uploading and --damaged. FOLDER is a directory, written as /USER/path or /:FOLDER/path.
+    Give one of FOLDER, --uploading, --damaged and --blocked-symlinks. FOLDER is a directory, written as /USER/path or
+    /:FOLDER/path.
 
     A second table lists the partial uploads in and below FOLDER. They count toward its quota but are not files yet, so
     JSON output includes them only with --partials.
     """
     if partials and not folder:
         raise click.UsageError("--partials needs a folder, like /acme or /:inbox.")
-    if bool(folder) + damaged + uploading != 1:
-        raise click.UsageError("give exactly one of a folder (such as /acme), --damaged and --uploading.")
+    if bool(folder) + damaged + uploading + blocked_symlinks != 1:
+        raise click.UsageError("give exactly one of a folder (such as /acme), --damaged, --uploading and "
+                               "--blocked-symlinks.")
+    if blocked_symlinks:
+        _list_blocked_symlinks(client, output)
+        return 0
     if folder and partials:
         rows = _all(client, "partials", "id", path=as_text(folder))
         print_json(rows) if output == "json" else _print_partials(rows)
@@ -206,6 +214,26 @@ def _keeps_versions(client: Client, path: str) -> bool:
     tree = "/" + path.removeprefix("/").partition("/")[0]
     return any(one["path"] == tree and one["versions"] and one["kept_files"]
                for one in client.get("/api/v1/retention")["policies"])
+
+
+def _list_blocked_symlinks(client: Client, output: str) -> None:
+    rows: list[dict[str, Any]] = []
+    after, is_scanning = 0, False
+    while after is not None:
+        page = client.get("/api/v1/blocked-symlinks", after=after)
+        rows += page["symlinks"]
+        is_scanning |= page["scanning"]
+        after = page["next"]
+    if is_scanning:
+        click.echo("Note: the cluster is still looking for links from before the upgrade; run this again in a few "
+                   "minutes.", err=True)
+    if output == "json":
+        print_json(rows)
+    elif rows:
+        print_table(("reason", "creator", "path", "target"),
+                    [(row["reason"], row["creator"] or "(removed)", row["path"], row["target"]) for row in rows])
+    else:
+        click.echo("no symbolic link is blocked")
 
 
 def _print_partials(rows: list[dict[str, Any]]) -> None:

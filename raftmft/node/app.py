@@ -100,6 +100,7 @@ class Node(Components):
             nursery.start_soon(self.link_visitors.run)
             nursery.start_soon(self.outages.run)
             nursery.start_soon(self.directory_monitor.run)
+            nursery.start_soon(self.symlink_monitor.run)
             nursery.start_soon(self.restoring.run)
             nursery.start_soon(end_revoked_sessions, self.logins.directories, self.workers)
             nursery.start_soon(record_key_exports, self.me, self.data_dir, self.state.machine.settings, self.epoch)

@@ -53,6 +53,7 @@ from raftmft.logs.lines import fields
 from raftmft.node.admin.tls import AdminTls
 from raftmft.node.attention.directories import DirectoryMonitor
 from raftmft.node.attention.outages import Outages
+from raftmft.node.attention.symlinks import SymlinkMonitor
 from raftmft.node.audit.reading import AuditReader
 from raftmft.node.audit.service import AuditService
 from raftmft.node.backup.access import TargetAccess
@@ -329,6 +330,7 @@ class Components:
         self.directory_monitor = DirectoryMonitor(self.logins.directories, self.outages,
                                                   lambda: self.state.machine.settings.is_paused)
         self.state.subscribe(self.directory_monitor.configuration_changed, (Arrange, PlanStep))
+        self.symlink_monitor = SymlinkMonitor(self.state, self.epoch)
         self.files = Files(self.state, self.epoch, self.chunks, self.reads, self.inspection_runner)
         self.bandwidth = Bandwidth(self.me, self.links, self.driver,
                                    lambda user: self.state.machine.profiles.rates(user),

@@ -26,6 +26,7 @@ const KINDS = {
   "overdue-events": ["warn", events("waiting")],
   "broken-rules": ["warn", oneOrAll("rule", "rules"), "operator"],
   "broken-expectations": ["warn", oneOrAll("expectation", "expectations")],
+  "blocked-symlinks": ["warn", page("files", { view: "symlinks" })],
   syslog: ["warn", page("audit")],
   backups: ["warn", page("backups")],
   paused: ["warn", page("backups")],

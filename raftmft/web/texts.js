@@ -178,6 +178,15 @@ const COMMON = {
   partials: "Partial uploads", stillUploading: "Still uploading",
   aboutPartials: "These unfinished uploads in this directory and its subdirectories count toward the quota until "
     + "they finish or expire.",
+  symlinks: {
+    title: "Blocked symbolic links", removed: "Removed user", none: "No blocked links on this page",
+    about: "These links are kept but not followed. A user with the delete right can remove them with any client.",
+    scanning: "The cluster is still looking for links from before the upgrade, so this list may be incomplete.",
+    reasons: {
+      "leaves-subdirectory": "Leads out of a granted subdirectory", "leaves-mount": "Leads out of its home or mount",
+      "beyond-creator": "Leads beyond its creator's rights", "too-long": "Leads through too many names",
+    },
+  },
   withPartial: (used, partial) => `${used} (${partial} partial)`,
   exactly: (rounded, bytes) => `${rounded} (${counted(bytes, "byte")})`,
   firstOf: (shown, all) => `Showing the first ${number(shown)} of ${number(all)}.`,
@@ -260,6 +269,7 @@ const COMMON = {
     holders: "Stored on", kept_until: "Kept until", last: "Last completed", missing: "Missing",
     missing_on: "Missing on", mtime: "Modified", number: "Chunk", owners: "Assigned to", repaired: "Repaired",
     replicas: "Target copies", saved_bytes: "Saved so far", silent: "Members not responding", uploader: "Uploaded by",
+    creator: "Created by", points_to: "Points to",
     // retention
     archive: "Archive folder", counts: "Can approve", expire_s: "Expire after", holds: "Legal holds",
     keepers: "Keepers", kept_bytes: "Retained", max_kept_bytes: "Maximum retained size", overdue: "Overdue",

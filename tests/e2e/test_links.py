@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import subprocess
@@ -9,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.harness import Cluster
+from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.stored_copies import assert_added, stored
 from tests.e2e.timeouts import STEADY_COPIES
 
@@ -134,3 +135,22 @@ def test_put_a_continues_and_reget_resumes(shared_cluster: Cluster, source: Path
     shared_cluster.sftp(one, f"put {half} appended\n")
     shared_cluster.sftp(two, f"put -a {source} appended\n")
     assert content(shared_cluster, three, "appended", tmp_path) == source.read_bytes()
+
+
+def test_a_partners_link_to_another_directory_is_blocked_and_reported(shared_cluster: Cluster) -> None:
+    cluster, (one, two, _) = shared_cluster, shared_cluster.names
+    cluster.run("user", "add", "acme", "--key", cluster.about["users"][0]["key"] + ".pub")
+    cluster.run("folder", "add", "exchange")
+    grant = ("folder", "grant", "exchange", "--rights", "all", "--user")
+    cluster.run(*grant, "demo", "--at", "/exchange")
+    cluster.run(*grant, "acme", "--at", "/data", "--subdirectory", "/{user}")
+    cluster.settle()
+    cluster.sftp(one, "ln -s ../globex /data/out\n", user="acme")
+    refused = cluster.sftp(two, "mkdir exchange/globex\nmkdir exchange/acme/out/new\n", check=False)
+    assert b"Permission denied" in refused.stderr
+    wait_for("every node to report the link", lambda: cluster.attention() == [["blocked-symlinks"]] * 3)
+    (row,) = json.loads(cluster.run("file", "list", "--blocked-symlinks", "-o", "json").stdout)
+    assert row == {"id": row["id"], "path": "/:exchange/acme/out", "target": "../globex", "creator": "acme",
+                   "reason": "leaves-subdirectory"}
+    cluster.sftp(two, "rm exchange/acme/out\n")
+    wait_for("the report to end", lambda: cluster.attention() == [[]] * 3)

@@ -11,6 +11,7 @@ from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.cluster.repairer import Repairer
 from raftmft.node.admin.tls import AdminTls
 from raftmft.node.attention.outages import Outages
+from raftmft.node.attention.symlinks import SymlinkMonitor
 from raftmft.node.audit.service import AuditService
 from raftmft.node.backup.service import BackupService
 from raftmft.node.chunks.contents import Contents
@@ -107,6 +108,7 @@ class NodeContext(Protocol):
     faults: Faults
     doctor: Doctor
     outages: Outages
+    symlink_monitor: SymlinkMonitor
     had_crashed: bool
 
     def placing(self) -> Placing:

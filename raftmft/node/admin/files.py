@@ -6,10 +6,13 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+import trio
+
+from raftmft.core.features import THIRTEENTH, not_yet
 from raftmft.core.fs.browser import ORDERS, FileRow
 from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE, IDS_PER_INDEX, Manifest, split_ids
 from raftmft.core.names import text_of
-from raftmft.core.outcome import Rejection
+from raftmft.core.outcome import Code, Rejection
 from raftmft.errors import RaftmftError
 from raftmft.node.admin.api import V1, Call, Operation
 from raftmft.node.admin.audit import iso
@@ -21,6 +24,8 @@ from raftmft.node.state import ReplicatedState
 
 MAX_CHUNKS = MAX_NAMES = 1000
 DEFAULT_CHUNKS = 100
+MAX_SYMLINKS_EXAMINED = 2000
+SYMLINK = {"id": int, "path": str, "target": str, "creator": (str, None), "reason": str}
 CHUNK = {"number": (int, None), "kind": str, "id": str, "size": (int, None), "owners": [str], "holders": [str]}
 NAME = {"name": str, "kind": str, "size": int, "mtime": str, "target": (str, None)}
 UPLOAD = {"id": int, "user": str, "path": str, "session": int, "saved_bytes": (int, None)}
@@ -64,6 +69,10 @@ class FilesApi:
                              *sort_fields(ORDERS))),
             Operation("GET", f"{V1}/partials", "List all users' partial uploads in and below a directory",
                       self._partials, {"partials": [PARTIAL]}, query=(path, after, limit)),
+            Operation("GET", f"{V1}/blocked-symlinks", "List the symbolic links that are not followed",
+                      self._blocked_symlinks, {"symlinks": [SYMLINK], "next": (int, None), "scanning": bool},
+                      query=(Field("after", "whole", "the `next` of the previous page, which may have been empty"),
+                             limit)),
             Operation("GET", f"{V1}/uploads", "List the uploads in progress", self._uploads, {"uploads": [UPLOAD]},
                       query=(after, limit))]
 
@@ -88,6 +97,24 @@ class FilesApi:
             {"id": row.id, "user": row.uploader, "path": row.path, "partial_bytes": row.size,
              "mtime": iso(row.touched_ms), "uploading": row.expires_ms is None,
              "expires": None if row.expires_ms is None else iso(row.expires_ms)} for row in found]}
+
+    async def _blocked_symlinks(self, call: Call) -> Any:
+        """A page ends only between two links, so the names of one link can exceed the limit."""
+        await self._epoch.barrier()
+        machine = self._state.machine
+        if machine.settings.level < THIRTEENTH:
+            raise Rejected(Code.CONFLICT, not_yet(THIRTEENTH, machine.settings.level))
+        found: list[dict[str, Any]] = []
+        page = {"symlinks": found, "next": None, "scanning": machine.namespace.symlinks.is_scanning}
+        last, limit = call.query.get("after", 0), call.query.get("limit", MAX_NAMES)
+        for examined, (link, finding) in enumerate(machine.blocked_symlinks.examine(last)):
+            if link != last and (len(found) >= limit or examined >= MAX_SYMLINKS_EXAMINED):
+                return page | {"next": last}
+            last = link
+            if finding is not None:
+                found.append(finding._asdict())
+            await trio.lowlevel.checkpoint()
+        return page
 
     async def _uploads(self, call: Call) -> Any:
         await self._epoch.barrier()

@@ -21,8 +21,9 @@ def status_of(node: NodeContext) -> dict[str, Any]:
     """
     machine = node.state.machine
     facts = replace(node.view.facts(), broken_rules=RuleChecker(machine, node.settings).broken_rules())
+    problems = attention(machine, node.outages, facts.broken_rules, now_ms(), node.symlink_monitor.blocked)
     status: dict[str, Any] = describe(facts) | {
-        "attention": [entry._asdict() for entry in attention(machine, node.outages, facts.broken_rules, now_ms())],
+        "attention": [entry._asdict() for entry in problems],
         "outdated_workers": node.worker_settings.outdated(),
         "paused": describe_pause(machine),
         "partial_bytes": machine.catalog.total_partial_bytes(),

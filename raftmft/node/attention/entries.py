@@ -40,14 +40,16 @@ class Entry(NamedTuple):
     name: str = ""
 
 
-def attention(machine: Machine, outages: Outages, broken_rules: Sequence[BrokenRule], now_ms: int) -> list[Entry]:
+def attention(machine: Machine, outages: Outages, broken_rules: Sequence[BrokenRule], now_ms: int,
+              blocked_symlinks: int = 0) -> list[Entry]:
     """Returns at most one entry of each kind. Those that make clients fail come first."""
     backlog = machine.backlog
     return [*_failing_inspectors(machine, outages), *_directories(machine, outages), *_missed_files(machine),
             *_pull_jobs(health_of_all(machine, now_ms)),
             *_stuck_inspections(machine, now_ms), *_failed_events(backlog), *_lost_events(backlog, now_ms),
             *(() if machine.settings.is_paused else _delayed_events(backlog, now_ms)),
-            *_broken_rules(broken_rules), *_broken_expectations(machine), *_syslog(machine)]
+            *_broken_rules(broken_rules), *_broken_expectations(machine), *_syslog(machine),
+            *_blocked_symlinks(blocked_symlinks)]
 
 
 def _failing_inspectors(machine: Machine, outages: Outages) -> Iterator[Entry]:
@@ -170,6 +172,13 @@ def _syslog(machine: Machine) -> Iterator[Entry]:
     if receiver is not None and receiver.error:
         yield Entry("syslog", 1, f"Audit records cannot be sent to the syslog receiver {receiver.address}: "
                     f"{_error(receiver.error)}", "raftmft audit syslog show")
+
+
+def _blocked_symlinks(count: int) -> Iterator[Entry]:
+    if count:
+        yield Entry("blocked-symlinks", count, f"{counted(count, 'symbolic link is', 'symbolic links are')} blocked "
+                    "for leading out of a granted directory or beyond the creator's rights.",
+                    "raftmft file list --blocked-symlinks")
 
 
 def _named(noun: str, names: Collection[str]) -> str:

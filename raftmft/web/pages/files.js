@@ -61,6 +61,7 @@ function Trees({ query: { text: contains = "", after } }) {
 
 export function Files({ query }) {
   const { path, after, view, text: contains } = query;
+  if (view === "symlinks") return html`<${BlockedSymlinks} after=${after} />`;
   if (!path) return html`<${Trees} query=${query} />`;
   return html`
     ${pageActions(buttons(["restoreAsOf", "holdAdd"], { path, all: true }))}
@@ -109,6 +110,24 @@ function Partials({ path, after }) {
     <h2>${T.partials}</h2>
     <p>${T.aboutPartials}</p>
     <${Loaded} state=${state} show=${show} words="file list --partials ${quoted(path)}" />`;
+}
+
+function BlockedSymlinks({ after }) {
+  const words = T.symlinks;
+  const show = ({ symlinks, next, scanning }) => html`
+    ${scanning && html`<p class="notice">${words.scanning}</p>`}
+    <${Table} label=${words.title} rows=${symlinks} sort=${!after && !next} empty=${emptyState(words.none)} columns=${{
+      path: (path) => link(path, "files", { path: path.replace(/\/[^/]*$/, "") }),
+      points_to: (_, { target }) => text(target),
+      creator: (name) => (name ? link(name, "user", { name }) : words.removed),
+      reason: (reason) => words.reasons[reason] ?? reason,
+    }} />
+    ${pager("after", next)}`;
+  return html`
+    <h2>${words.title}</h2>
+    <p>${words.about}</p>
+    <${Loaded} state=${useAnswer("/blocked-symlinks", { after, limit: PAGE_ROWS })} show=${show}
+      words="file list --blocked-symlinks" />`;
 }
 
 export function File({ query }) {
