@@ -103,7 +103,7 @@ def dev_cluster(folder: Path, nodes: int, *, release: str = "", settings: Sequen
         (program := folder.with_name(f"{folder.name}-program")).mkdir()
         released.unpack(release, program)
         compileall.compile_dir(program, quiet=1)
-        search_path = [*search_path, released.LIBRARIES]
+        search_path = [*search_path, *released.libraries_of(release)]
     try:
         with chdir(program), patch.dict(os.environ, PYTHONPATH=os.pathsep.join(map(str, [program, *search_path]))):
             cluster.start()

@@ -19,12 +19,13 @@ RELEASED_0_2 = "c2b6931"
 RELEASED_0_3 = "7fcee2e3"
 """Version 0.3.0."""
 LIBRARIES = Path(sys.prefix) / "released"
-"""The release of asyncssh that those versions need. scripts/setup installs it."""
-_GIT = ("git", "-C", Path(__file__).parents[2])
+"""The release of asyncssh that 0.1.0 and 0.2.0 need. `scripts/setup test-all` installs it."""
+_GIT = ("git", "-C", Path(__file__).parents[2], "--git-dir=.git")
+"""Without --git-dir, git would use any repository that a source archive was unpacked in."""
 
 
 def is_in_history(commit: str = RELEASED) -> bool:
-    """Not in a shallow clone, or without git."""
+    """False in a shallow clone that lacks the commit, in a source archive, and without git."""
     try:
         return subprocess.run([*_GIT, "cat-file", "-e", commit], capture_output=True).returncode == 0
     except FileNotFoundError:
@@ -37,10 +38,16 @@ def unpack(commit: str, program: Path) -> None:
     subprocess.run(["tar", "-xC", program], input=archive, check=True)
 
 
+def libraries_of(commit: str) -> list[Path]:
+    """The directories that the program of a commit needs on its PYTHONPATH."""
+    return [] if commit == RELEASED_0_3 else [LIBRARIES]
+
+
 def start_released(cluster: Cluster, commit: str = RELEASED) -> None:
     """The program is unpacked beside the cluster's folder."""
     (program := cluster.folder.with_name("released")).mkdir()
     unpack(commit, program)
     compileall.compile_dir(program, quiet=1)
-    with chdir(program), patch.dict(os.environ, PYTHONPATH=f"{program}{os.pathsep}{LIBRARIES}"):
+    search_path = os.pathsep.join(map(str, [program, *libraries_of(commit)]))
+    with chdir(program), patch.dict(os.environ, PYTHONPATH=search_path):
         cluster.start()
