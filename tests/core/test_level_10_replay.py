@@ -22,7 +22,8 @@ from tests.tiers import scaled
 LEVEL_10 = "3e87925"
 pytestmark = pytest.mark.skipif(not is_in_history(LEVEL_10), reason="the git history of level 10 is missing")
 REPLAY = """
-import sys, msgpack
+import os, sys, msgpack, raftmft
+assert os.path.samefile(raftmft.__path__[0], "raftmft"), "this is not the older program"
 from raftmft.core.machine.state_machine import Entry, Machine
 from raftmft.wire.commands import decode_envelope, decode_outcome, encode_outcome
 results = []
@@ -35,9 +36,9 @@ msgpack.pack(results, sys.stdout.buffer)
 
 
 class AtLevel(Keeps):
-    def __init__(self, level):
+    def __init__(self, level, file=":memory:"):
         self.outcomes, self.highest = [], level
-        super().__init__(":memory:")
+        super().__init__(file)
 
     def rise(self):
         super().rise(self.highest)
@@ -89,6 +90,11 @@ def assert_same_as_released(commit, level, use_newer_names, folder):
                 getattr(play, name)()
         change_accounts(w)
         worlds.append(w)
+    assert_same_replay(commit, worlds, folder)
+
+
+def assert_same_replay(commit, worlds, folder):
+    """The program of `commit` must get the same outcomes and the same final state from the log of each world."""
     logs = [[(entry.index, entry.stamp_ms, encode_envelope(entry.envelope)) for entry in w.entries] for w in worlds]
     unpack(commit, folder)
     replayed = subprocess.run([sys.executable, "-c", REPLAY], input=msgpack.packb(logs), cwd=folder,
@@ -100,5 +106,6 @@ def assert_same_as_released(commit, level, use_newer_names, folder):
 
 
 @pytest.mark.slow
+@pytest.mark.soak
 def test_a_random_log_gives_the_older_programs_state_and_outcomes(tmp_path):
     assert_same_as_released(LEVEL_10, TENTH, use_names_of_level_11, tmp_path)

@@ -34,5 +34,6 @@ def use_names_of_level_12(w):
 
 
 @pytest.mark.slow
+@pytest.mark.soak
 def test_a_random_log_gives_the_older_programs_state_and_outcomes(tmp_path):
     assert_same_as_released(LEVEL_11, ELEVENTH, use_names_of_level_12, tmp_path)
