@@ -9,10 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 
-import trio
-
-from raftmft.cluster.time_slices import LOOK_SLICE, TimeSlices
-from raftmft.core.manifest import Manifest, distinct_ids
+from raftmft.cluster.walks import SLICE, Walk
+from raftmft.core.manifest import Manifest
 from raftmft.errors import RaftmftError
 
 PAGE = 64
@@ -40,31 +38,31 @@ class LastCopyRepair:
         self._manifests_since, self._is_missing, self._read = manifests_since, is_missing, read
         self._copies, self._fetch = copies, fetch
         self._missing: dict[bytes, None] = {}
-        self._slices = TimeSlices()
 
-    async def run(self, through: int) -> None:
-        """Checks the content published up to the Raft index `through`. If cancelled, the fetched chunks are kept."""
+    async def run(self, walk: Walk, through: int) -> None:
+        """Checks the content published up to the Raft index `through`, as part of `walk`.
+
+        Raises WalkObsolete. The fetched chunks are kept in that case, and after cancellation.
+        """
         self._missing.clear()
         after = 0
         while after < through and (page := self._manifests_since(after, PAGE)):
             after = page[-1][0]
-            for _, manifest in page:
+            async for _, manifest in walk.manifests(page):
                 for index_id in dict.fromkeys(manifest.index_ids()):
                     try:
                         ids = bytes(await self._read(index_id))
                     except (RaftmftError, OSError):
                         continue  # the repairer reports this error
-                    for some in distinct_ids(ids, LOOK_SLICE):
+                    async for some in walk.chunk_ids(ids):
                         await self._look_at(some)
                 await self._look_at(manifest.data_ids())
         await self._decide()
 
     async def _look_at(self, ids: Sequence[bytes]) -> None:
         self._missing.update(dict.fromkeys(filter(self._is_missing, ids)))
-        if len(self._missing) > MAX_ASKED - LOOK_SLICE:
+        if len(self._missing) > MAX_ASKED - SLICE:
             await self._decide()
-        if self._slices.is_over_after(len(ids)):
-            await trio.lowlevel.checkpoint()
 
     async def _decide(self) -> None:
         ids = list(self._missing)

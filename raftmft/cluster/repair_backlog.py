@@ -15,8 +15,8 @@ from dataclasses import dataclass
 import trio
 
 from raftmft.cluster.last_copies import ManifestsSince
-from raftmft.cluster.time_slices import LOOK_SLICE, TimeSlices
-from raftmft.core.manifest import Manifest, distinct_ids
+from raftmft.cluster.walks import Walk
+from raftmft.core.manifest import Manifest
 from raftmft.errors import RaftmftError
 
 PAGE = 64
@@ -47,7 +47,7 @@ class RepairBacklog:
                  is_held: Callable[[bytes], bool], read: Callable[[bytes], Awaitable[bytes | bytearray]]) -> None:
         self._manifests_since, self._owned, self._stores = manifests_since, owned, stores
         self._is_stored, self._read = is_held, read
-        self._slices, self._worked_s = TimeSlices(), 0.0
+        self._walk, self._worked_s = Walk(pause=self._rest), 0.0
         self._groups: deque[_Group] = deque()
         self._at = self._through = 0
         self._begun = trio.Event()
@@ -85,9 +85,9 @@ class RepairBacklog:
 
     # --- counting --------------------------------------------------------------------------------------------------
     async def _count_all(self) -> None:
-        after = self._at - 1
-        while page := self._manifests_since(after, PAGE):
-            for index, manifest in page:
+        after = 0
+        while page := self._manifests_since(max(after, self._at - 1), PAGE):  # the repairer may overtake the count
+            async for index, manifest in self._walk.manifests(page):
                 after = index
                 if index > self._through or not self._stores():
                     return
@@ -101,11 +101,11 @@ class RepairBacklog:
                 ids = bytes(await self._read(index_id))
             except (RaftmftError, OSError):
                 continue  # the repairer reports this error
-            for some in distinct_ids(ids, LOOK_SLICE):
-                await self._look_at(index, some, chunk_bytes)
-        await self._look_at(index, list(dict.fromkeys(manifest.data_ids())), chunk_bytes)
+            async for some in self._walk.chunk_ids(ids):
+                self._look_at(index, some, chunk_bytes)
+        self._look_at(index, list(dict.fromkeys(manifest.data_ids())), chunk_bytes)
 
-    async def _look_at(self, index: int, ids: Sequence[bytes], chunk_bytes: int) -> None:
+    def _look_at(self, index: int, ids: Sequence[bytes], chunk_bytes: int) -> None:
         began = trio.current_time()
         missing = sum(self._owned(chunk_id) and not self._is_stored(chunk_id) for chunk_id in ids)
         if missing and index >= self._at:
@@ -114,9 +114,10 @@ class RepairBacklog:
             self._groups[-1].last = index
             self._add(self._groups[-1], missing, missing * chunk_bytes)
         self._worked_s += trio.current_time() - began
-        if self._slices.is_over_after(len(ids)):
-            worked_s, self._worked_s = self._worked_s, 0.0
-            await trio.sleep(worked_s * (1 / WORK_SHARE - 1))
+
+    async def _rest(self) -> None:
+        worked_s, self._worked_s = self._worked_s, 0.0
+        await trio.sleep(worked_s * (1 / WORK_SHARE - 1))
 
     def _add(self, group: _Group, chunks: int, size: int) -> None:
         group.chunks += chunks

@@ -12,6 +12,9 @@ their way from the node that received the upload. But old content can move beyon
 reached it, as when a rule copies the file of an event. A walk that catches up therefore continues to the last
 reference, and only then advances the marker, for which the removal of a member waits.
 
+A pass is abandoned when the placement changes. It keeps what it has fetched, but does not advance the marker or count
+as a completed check. A loss of copies does not end a pass, since everything that it fetches is still needed.
+
 A chunk that is currently unavailable does not block the walk. Its manifest is kept in `_owed` and retried. The walk
 waits only when MAX_OWED manifests are owed. The marker stays below the first owed manifest.
 
@@ -46,8 +49,8 @@ from raftmft.cluster.fetcher import Fetcher
 from raftmft.cluster.last_copies import Copies, LastCopyRepair, ManifestsSince
 from raftmft.cluster.local_chunks import LocalChunks, Place
 from raftmft.cluster.repair_backlog import RepairBacklog
-from raftmft.cluster.time_slices import LOOK_SLICE, TimeSlices
-from raftmft.core.manifest import Manifest, distinct_ids
+from raftmft.cluster.walks import QUERY_COST, SLICE, Walk, WalkObsolete
+from raftmft.core.manifest import Manifest
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.text.display import counted
@@ -185,7 +188,7 @@ class Repairer:
         self._limit = trio.CapacityLimiter(MAX_FETCHES)
         self._wake = trio.Event()
         self._stayed = self._coming = 0
-        self._slices = TimeSlices()
+        self._walk = Walk()
         self.repaired = 0
         self.shortfall = RepairBacklog(manifests_since, owned, stores,
                                        lambda chunk_id: local_chunks.find(chunk_id) is not None, fetcher.read)
@@ -254,10 +257,9 @@ class Repairer:
         return sorted(self._owed)
 
     async def check_all(self) -> None:
-        """Requests a full walk that ignores the marker, and waits until that pass has finished."""
+        """Requests a full walk that ignores the marker, and waits until such a walk has been completed."""
         over = trio.Event()
         self._asked.append(over)
-        self._is_from_start = True
         self.kick()
         await over.wait()
 
@@ -273,14 +275,21 @@ class Repairer:
                 await self._wake.wait()
             self._wake = trio.Event()
 
-    async def look(self, horizon: int) -> None:
+    async def look(self, horizon: int, is_obsolete: Callable[[], bool] | None = None) -> None:
         """Runs one pass: retries the owed manifests, and walks through new content up to the Raft index `horizon`.
 
-        If cancelled, the marker does not advance.
+        The pass is abandoned when the placement changes. `is_obsolete` can restrict that to some of those changes. If
+        the pass is abandoned or cancelled, the marker does not advance.
         """
+        placement = self._placement()
+        self._walk = Walk(is_obsolete or (lambda: self._placement() != placement))
         self._is_looking = True
         try:
-            await self._look(horizon)
+            try:
+                await self._look(horizon)
+            except WalkObsolete:
+                await self._sync()
+                self.kick()
         except RaftmftError as error:
             log.error("chunks were not made durable: %s", error)
             self._position, self._must_reach_end = self._marker.index, True
@@ -289,7 +298,7 @@ class Repairer:
 
     async def _look(self, horizon: int) -> None:
         placement, losses, before = self._placement(), self._marker.losses, self.missing
-        asked, self._asked = self._asked, []
+        asked = list(self._asked)
         if placement != self._walked or losses != self._losses:
             self._position, self._walked, self._losses = 0, placement, losses
             self._owed.clear()
@@ -298,21 +307,21 @@ class Repairer:
             self._dropped = self._local_chunks.dropped
             self._whole.clear()
         nowhere = await self._replace_damaged()
-        if nowhere or self._is_from_start:
+        if nowhere or asked or self._is_from_start:
             self._is_from_start = False
             self._position = 0
             self._whole.clear()
-        for index in sorted(self._owed):
+        async for index in self._walk.over(sorted(self._owed), QUERY_COST):
             # If the file has been removed or replaced in the meantime, nothing is owed at that index.
-            await self._settle(index, [manifest for at, manifest in self._manifests_since(index - 1, 1) if at == index])
+            await self._settle(index, [found for found in self._page(index - 1, 1) if found[0] == index])
         self._must_reach_end |= not self._position
         if not self._position or not self.caught_up:
             self.shortfall.begin(self._position, horizon)
         if not self._position and self._last_copies is not None and self._stores():
-            await self._last_copies.run(horizon)
+            await self._last_copies.run(self._walk, horizon)
         gap = self._skip_logged(horizon)
         while self._position < horizon and len(self._owed) < MAX_OWED:
-            page = [found for found in self._manifests_since(self._position, PAGE) if found[0] <= horizon]
+            page = [found for found in self._page(self._position, PAGE) if found[0] <= horizon]
             await self._settle_page(page)
             if not page:
                 self._position = horizon
@@ -329,6 +338,7 @@ class Repairer:
         await self._sync()
         if self._logged is not None:
             await self._logged.sync()
+        self._walk.check()
         through = min(self._owed) - 1 if self._owed else self._position
         # If the placement changed during the pass, its earlier part is invalid and the marker must not advance.
         is_valid = self._placement() == placement and (bool(self._owed) or not self._must_reach_end)
@@ -340,7 +350,12 @@ class Repairer:
         self._stayed = min(before, self.missing)
         self.caught_up = self.caught_up or self._position >= horizon
         for over in asked:
+            self._asked.remove(over)
             over.set()
+
+    def _page(self, after: int, limit: int) -> Sequence[tuple[int, Manifest]]:
+        """Returns the next references to check. There are none for a witness, which stores no index chunks either."""
+        return self._manifests_since(after, limit) if self._stores() else ()
 
     def _skip_logged(self, horizon: int) -> int:
         """Moves to the horizon if all content since the last complete walk came in the log. Returns `last_gap`."""
@@ -358,8 +373,8 @@ class Repairer:
         for _ in range(MAX_TAIL_PAGES):
             if len(self._owed) >= MAX_OWED:
                 return
-            page = self._manifests_since(self._position, PAGE)
-            is_last = not page or not self._manifests_since(page[-1][0], 1)
+            page = self._page(self._position, PAGE)
+            is_last = not page or not self._page(page[-1][0], 1)
             await self._settle_page(page)
             if is_last:
                 self._must_reach_end = False
@@ -369,15 +384,15 @@ class Repairer:
     async def _settle_page(self, page: Sequence[tuple[int, Manifest]]) -> None:
         for position, found in groupby(page, itemgetter(0)):
             self.shortfall.reach(position)
-            await self._settle(position, [manifest for _, manifest in found])
+            await self._settle(position, list(found))
             self._position = position
 
     async def _replace_damaged(self) -> list[bytes]:
         """Fetches damaged chunks again, and returns those that no member can currently supply."""
         nowhere: list[bytes] = []
         damaged = list(self._damaged)
-        for at in range(0, len(damaged), LOOK_SLICE):
-            some = damaged[at : at + LOOK_SLICE]
+        async for at in self._walk.over(range(0, len(damaged), SLICE), SLICE):
+            some = damaged[at : at + SLICE]
             await self._hold(some)
             for chunk_id in some:
                 if self._local_chunks.find(chunk_id) is None:
@@ -391,10 +406,10 @@ class Repairer:
                       counted(len(new), "chunk is", "chunks are"), extra=fields(count=len(new)))
         return nowhere
 
-    async def _settle(self, index: int, manifests: list[Manifest]) -> None:
+    async def _settle(self, index: int, found: list[tuple[int, Manifest]]) -> None:
         """Fetches this member's share of all manifests at one position. If a chunk is missing, the position is owed."""
         lacking = 0
-        for manifest in manifests:
+        async for _, manifest in self._walk.manifests(found):
             lacking += await self._hold_all(manifest)
         if lacking:
             self._owed[index] = lacking
@@ -403,8 +418,6 @@ class Repairer:
 
     async def _hold_all(self, manifest: Manifest) -> int:
         """Fetches this member's share of a manifest, and returns the number of chunks that are still missing."""
-        if not self._stores():
-            return 0  # a witness does not store index chunks either
         lacking = await self._hold([i for i in manifest.data_ids() if self._owned(i)], may_leave=True)
         if not manifest.depth:
             return lacking
@@ -419,7 +432,7 @@ class Repairer:
                 lacking += 1
                 continue
             lacking_before = lacking
-            for some in distinct_ids(ids, LOOK_SLICE):
+            async for some in self._walk.chunk_ids(ids):
                 lacking += await self._hold([i for i in some if self._owned(i)], may_leave=True)
             if lacking == lacking_before:
                 self._whole[index_id] = None
@@ -444,8 +457,6 @@ class Repairer:
         self._unsynced += places
         if len(self._unsynced) >= MAX_UNSYNCED:
             await self._sync()
-        if self._slices.is_over_after(len(ids)):
-            await trio.lowlevel.checkpoint()
         return lacking
 
     async def _fetch(self, wanted: list[bytes], places: list[Place]) -> int:
@@ -455,6 +466,9 @@ class Repairer:
         async def one(chunk_id: bytes) -> None:
             nonlocal lacking
             async with self._limit:
+                if self._walk.is_obsolete():
+                    lacking += 1
+                    return
                 began = trio.current_time()
                 try:
                     places.append(await self._fetcher.fetch(chunk_id))

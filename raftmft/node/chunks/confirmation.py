@@ -19,7 +19,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 import trio
 
-from raftmft.cluster.time_slices import TimeSlices
+from raftmft.cluster.walks import Walk
 from raftmft.core.members import placement
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
@@ -49,7 +49,6 @@ class Confirmation:
                  ensure: Callable[[list[bytes]], Awaitable[None]]) -> None:
         self._me, self._logged, self._applied, self._placed = me, logged, applied, placed
         self._markers, self._takers, self._ensure = markers, takers, ensure
-        self._slices = TimeSlices()
         self._last_error = ""
 
     async def run(self) -> None:
@@ -81,15 +80,13 @@ class Confirmation:
             await trio.lowlevel.checkpoint()
         due = {chunk_id: index for chunk_id, index in logged.unconfirmed.items() if index <= max(horizon, everywhere)}
         doubtful: list[bytes] = []
-        for chunk_id, index in due.items():
+        async for chunk_id, index in Walk().over(due.items(), 1 + len(storing)):
             if index > everywhere:
                 owners = placement.owners(chunk_id, storing, replicas)
                 stored_by = [owner for owner in owners if markers.get(owner, 0) >= index]
                 is_kept = self._me not in stored_by and len(stored_by) < len(owners) and self._take(chunk_id, replicas)
                 if not is_kept and len(stored_by) < placement.write_quorum(replicas):
                     doubtful.append(chunk_id)
-                if self._slices.is_over_after(len(storing)):
-                    await trio.lowlevel.checkpoint()
         await logged.sync()
         self._forget(due, but=set(doubtful))
         if doubtful:

@@ -5,6 +5,10 @@ New content goes to stand-ins as soon as a member is dead (cluster/replicator.py
 were removed. Each member decides independently which members are dead and fetches its own part. If two members
 disagree, the result is an extra copy. When the dead member is back and has its copies, the extra ones are deleted
 (surplus.py).
+
+A walk is abandoned once every member for which it began has returned, or when the placement changes. While one of those
+members stays dead, the walk continues to its end, and another one follows for any member that died or returned in the
+meantime. If each such change restarted the walk, a flapping member could keep it from ever reaching the last files.
 """
 
 from __future__ import annotations
@@ -37,9 +41,11 @@ class StandIns:
                  copies: Copies | None = None, is_busy: Callable[[], bool] = lambda: False,
                  epoch: Callable[[], int] = lambda: 0) -> None:
         self._me, self._storing, self._replicas, self._dead, self._after_s = me, storing, replicas, dead, after_s
-        self._applied = applied
+        self._applied, self._epoch = applied, epoch
         self._since: dict[str, float] = {}
         self._gone: frozenset[str] = frozenset()
+        self._walking_for: frozenset[str] = frozenset()
+        """The members that have been dead ever since the current walk began."""
         self._changes = 0
         self._repairer = Repairer(manifests_since, self._stands_in, applied, local_chunks, fetcher, _Unwritten(),
                                   placement=lambda: self._changes + epoch(), stores=lambda: bool(self._gone),
@@ -56,8 +62,12 @@ class StandIns:
             nursery.start_soon(self._watch)
             while True:
                 if self._gone:
-                    await self._repairer.look(self._applied())
+                    await self._look()
                 await beat(LOOK_EVERY_S)
+
+    async def _look(self) -> None:
+        self._walking_for, epoch = self._gone, self._epoch()
+        await self._repairer.look(self._applied(), lambda: not self._walking_for or self._epoch() != epoch)
 
     async def _watch(self) -> None:
         while True:
@@ -66,6 +76,7 @@ class StandIns:
             gone = frozenset(member for member, since in self._since.items() if after_s and now - since >= after_s)
             if gone != self._gone:
                 self._gone, self._changes = gone, self._changes + 1
+                self._walking_for &= gone
             await beat(LOOK_EVERY_S)
 
     def _stands_in(self, chunk_id: bytes) -> bool:

@@ -26,8 +26,8 @@ import trio
 from raftmft.cluster.fetcher import Fetcher
 from raftmft.cluster.last_copies import MAX_ASKED, Copies
 from raftmft.cluster.repairer import BUSY_REST, MAX_FETCHES, Marker
-from raftmft.cluster.time_slices import LOOK_SLICE, TimeSlices
-from raftmft.core.manifest import CHUNK_SIZE, Manifest, distinct_ids
+from raftmft.cluster.walks import Walk, WalkObsolete
+from raftmft.core.manifest import CHUNK_SIZE, Manifest
 from raftmft.errors import RaftmftError
 from raftmft.node.members.view import ClusterView
 from raftmft.node.restore.source import Advance, BackupSource
@@ -66,7 +66,7 @@ class Share:
 
 
 @dataclass(slots=True)
-class _Walk:
+class _Pass:
     """`wanted` is the current window. `passed_bytes` of progress precede it, and `window_bytes` are in it."""
 
     wanted: dict[bytes, None] = field(default_factory=dict)
@@ -77,10 +77,6 @@ class _Walk:
     missing_ids: dict[bytes, None] = field(default_factory=dict)
     error: str = ""
     """Why some chunks were left out that a later walk may get."""
-
-
-class _Outdated(Exception):
-    """The placement has changed, or copies were lost, so the walk must start again."""
 
 
 class Copier:
@@ -100,7 +96,7 @@ class Copier:
         self.next_done = trio.Event()
         """Is set, and replaced, when the share has become complete."""
         self._share, self._begun_with = Share(), (0, 0)
-        self._slices = TimeSlices()
+        self._loops = Walk(lambda: self._begun_with != self._conditions())
 
     @property
     def share(self) -> Share:
@@ -118,7 +114,7 @@ class Copier:
             self._share = Share(self._begun_with[0])
             try:
                 await self._copy_share()
-            except _Outdated:
+            except WalkObsolete:  # the placement has changed, or copies were lost
                 continue
             self._share.is_done = True
             self.next_done.set()
@@ -127,20 +123,16 @@ class Copier:
     def _conditions(self) -> tuple[int, int]:
         return self._state.machine.settings.placement, self._marker.losses
 
-    def _check_conditions(self) -> None:
-        if self._begun_with != self._conditions():
-            raise _Outdated
-
     async def _copy_share(self) -> None:
         restore, members = self._source.restore, sorted(member.id for member in self._view.storing())
         if restore is None or self._me not in members:
             return
-        start, walk = restore.through * members.index(self._me) // len(members), _Walk()
+        start, walk = restore.through * members.index(self._me) // len(members), _Pass()
         if start:
             await self._walk(walk, start, restore.through, counts_through=restore.through)
         later_bytes, missing_before, pause_s = walk.passed_bytes, 0, FIRST_RETRY_S
         while True:
-            walk = _Walk(passed_bytes=later_bytes)
+            walk = _Pass(passed_bytes=later_bytes)
             await self._walk(walk, 0, inf, counts_through=start or restore.through)
             if not walk.error and walk.missing <= missing_before:
                 break
@@ -154,21 +146,21 @@ class Copier:
         self._share.missing, self._share.missing_ids = walk.missing, list(walk.missing_ids)
 
     # --- walking ---------------------------------------------------------------------------------------------------
-    async def _walk(self, walk: _Walk, after: int, until: float, *, counts_through: int) -> None:
+    async def _walk(self, walk: _Pass, after: int, until: float, *, counts_through: int) -> None:
         """Copies the content above the position `after`. Positions up to `counts_through` count as progress."""
         while after < until and (page := self._state.manifests_since(after, PAGE)):
-            self._check_conditions()
+            self._loops.check()
             after = page[-1][0]
             is_last = not self._state.manifests_since(after, 1)
             index_ids = {index_id: None for _, manifest in page if manifest.depth for index_id in manifest.index_ids()}
             await self._obtain(walk, list(index_ids))
-            for position, manifest in page:
+            async for position, manifest in self._loops.manifests(page):
                 await self._add(walk, manifest, counts=position <= counts_through)
             if is_last:
                 break
         await self._flush(walk)
 
-    async def _add(self, walk: _Walk, manifest: Manifest, *, counts: bool) -> None:
+    async def _add(self, walk: _Pass, manifest: Manifest, *, counts: bool) -> None:
         left_bytes = manifest.size if counts else 0
         for index_id in dict.fromkeys(manifest.index_ids()) if manifest.depth else ():
             if not self._is_here(index_id):
@@ -178,13 +170,13 @@ class Copier:
             except (RaftmftError, OSError) as error:
                 walk.error = str(error)
                 continue
-            for ids in distinct_ids(index, LOOK_SLICE):
+            async for ids in self._loops.chunk_ids(index):
                 covered_bytes = min(left_bytes, len(ids) * CHUNK_SIZE)
                 left_bytes -= covered_bytes
                 await self._want(walk, ids, CHUNK_SIZE, covered_bytes)
         await self._want(walk, manifest.data_ids(), min(manifest.size, CHUNK_SIZE), left_bytes)
 
-    async def _want(self, walk: _Walk, ids: Sequence[bytes], chunk_bytes: int, covered_bytes: int) -> None:
+    async def _want(self, walk: _Pass, ids: Sequence[bytes], chunk_bytes: int, covered_bytes: int) -> None:
         for chunk_id in ids:
             if not self._is_here(chunk_id) and self._view.owns(chunk_id):
                 walk.wanted[chunk_id] = None
@@ -192,10 +184,8 @@ class Copier:
         walk.window_bytes += covered_bytes
         if not walk.wanted or len(walk.wanted) >= WINDOW_CHUNKS or walk.wanted_bytes >= WINDOW_BYTES:
             await self._flush(walk)
-        if self._slices.is_over_after(len(ids)):
-            await trio.lowlevel.checkpoint()
 
-    async def _flush(self, walk: _Walk) -> None:
+    async def _flush(self, walk: _Pass) -> None:
         if walk.wanted:
             await self._obtain(walk, list(walk.wanted), walk.window_bytes)
             walk.wanted.clear()
@@ -204,7 +194,7 @@ class Copier:
         self._share.copied_bytes = max(self._share.copied_bytes, walk.passed_bytes)
 
     # --- copying ---------------------------------------------------------------------------------------------------
-    async def _obtain(self, walk: _Walk, ids: list[bytes], progress_bytes: int = 0) -> None:
+    async def _obtain(self, walk: _Pass, ids: list[bytes], progress_bytes: int = 0) -> None:
         """Stores the chunks, or records in `walk` why not. Waits while the backup is unreachable or the disk is full.
         """
         total, done, rested_at, pause_s = len(ids), 0, 0.0, FIRST_RETRY_S
@@ -220,7 +210,7 @@ class Copier:
             rested_at = trio.current_time()
 
         while ids := await self._lacking(ids):
-            self._check_conditions()
+            self._loops.check()
             done, rested_at = total - len(ids), trio.current_time()
             try:
                 if not self._has_space():
@@ -233,7 +223,7 @@ class Copier:
             except StoreBroken:
                 raise
             except (RaftmftError, OSError) as error:
-                self._check_conditions()
+                self._loops.check()
                 self._report(str(error))
             await trio.sleep(pause_s)
             pause_s = min(2 * pause_s, LAST_RETRY_S)
@@ -263,7 +253,7 @@ class Copier:
             asked, stored = ids[start : start + MAX_ASKED], list[bytes]()
             for chunk_id, copies in zip(asked, await self._copies(asked), strict=True):
                 (stored if copies else rest).append(chunk_id)
-            for first in range(0, len(stored), FETCHES_PER_STEP):
+            async for first in self._loops.over(range(0, len(stored), FETCHES_PER_STEP)):
                 queue = stored[first : first + FETCHES_PER_STEP]
                 count = len(queue)
                 async with trio.open_nursery() as nursery:
@@ -272,7 +262,7 @@ class Copier:
                 await advance(count)
         return rest
 
-    def _note_missing(self, walk: _Walk, ids: list[bytes]) -> None:
+    def _note_missing(self, walk: _Pass, ids: list[bytes]) -> None:
         for chunk_id in ids:
             if chunk_id not in walk.missing_ids:
                 walk.missing += 1
