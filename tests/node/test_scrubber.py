@@ -18,6 +18,7 @@ from raftmft.store.disk import SegmentStore
 from raftmft.store.format import Location
 from raftmft.store.walk import Step
 from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
+from tests.task_steps import StepMeter
 
 MIB = 1 << 20
 BEGIN_MS = 1_700_000_000_000
@@ -260,3 +261,12 @@ async def test_a_bad_copy_that_no_file_needs_is_not_left_as_unrepaired(
     world.scrubber.begin()
     await until(lambda: world.last()["ended_ms"])
     assert (world.last()["bad"], world.last()["repaired"], world.store.find(refuse)) == (1, 1, None)
+
+
+async def test_segments_are_not_listed_on_the_event_loop(world: World, nursery: trio.Nursery, monkeypatch) -> None:
+    meter, index = StepMeter(), world.store.index
+    monkeypatch.setattr(index, "segment_names", meter.counting(index.segment_names, len))
+    await nursery.start(world.scrubber.run)
+    world.scrubber.begin()
+    await until(lambda: world.last()["ended_ms"])
+    assert meter.total and not meter.most

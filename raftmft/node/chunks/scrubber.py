@@ -206,7 +206,7 @@ class Scrubber:
         while not self._mark.is_asked:
             if self._storage.damaged != self._saved_damage:
                 await self._save()  # a reader found damaged copies
-            self._measure()
+            await self._measure()
             days, wait_s = self._days(), MAX_SLEEP_S
             if days:
                 self._mark.now = replace(self._mark.now, began_ms=min(
@@ -220,18 +220,25 @@ class Scrubber:
                 await self._wake.wait()
             self._wake = trio.Event()
 
-    def _measure(self) -> list[str]:
-        """Updates the progress, and returns the remaining segments in order."""
-        sizes = walk.segments(self._storage.index)
-        done, offset = self._mark.segment, self._mark.offset
-        self._all_bytes = sum(sizes.values())
-        self._done_bytes = sum(size for name, size in sizes.items() if name < done) + min(offset, sizes.get(done, 0))
-        return [name for name in sizes if name > done or (name == done and offset < MAX_SEGMENT)]
+    async def _measure(self) -> list[str]:
+        """Updates the progress, and returns the remaining segments in order. A thread visits all segments."""
+        mark = self._mark
+        done, offset = mark.segment, mark.offset
+
+        def add_up() -> tuple[int, int, list[str]]:
+            sizes = walk.segments(self._storage.index)
+            done_bytes = sum(size for name, size in sizes.items() if name < done) + min(offset, sizes.get(done, 0))
+            remaining = [name for name in sizes if name > done or (name == done and offset < MAX_SEGMENT)]
+            return sum(sizes.values()), done_bytes, remaining
+
+        self._all_bytes, done_bytes, remaining = await trio.to_thread.run_sync(add_up)
+        self._done_bytes = done_bytes if self._mark is mark else 0  # another round may have begun
+        return remaining
 
     async def _burst(self) -> bool:
         """Reads up to BURST_BYTES, and returns whether the round has read everything."""
         asked, read = self._mark, 0
-        for segment in self._measure():
+        for segment in await self._measure():
             start = self._mark.offset if segment == self._mark.segment else 0
             walker = await trio.to_thread.run_sync(
                 SegmentWalk, self._storage.index, self._storage.directory, segment, start)
