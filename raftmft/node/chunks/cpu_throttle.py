@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import time
+from contextlib import suppress
+
+import trio
 
 WORK_SHARE = 0.2
 """The fraction of time that the work may use."""
@@ -16,7 +19,12 @@ class CpuThrottle:
         self._worked_s, self._began_s = time.thread_time(), time.monotonic()
 
     def rest(self) -> None:
-        """Sleeps if the thread has used more than its share so far."""
+        """Sleeps if the thread has used more than its share so far.
+
+        Raises trio.Cancelled once the task that started the thread is cancelled, since nobody needs the result then.
+        """
+        with suppress(RuntimeError):  # no task started this thread
+            trio.from_thread.check_cancelled()
         worked = time.thread_time() - self._worked_s
         ahead = worked / WORK_SHARE - (time.monotonic() - self._began_s)
         if ahead > LEAST_SLEEP_S:

@@ -33,7 +33,8 @@ async def files_of(ids: Sequence[bytes], state: ReplicatedState, read_index: Rea
                 continue
             found |= {chunk_id: where for chunk_id in ids if chunk_id not in found and chunk_id in content}
     browser = state.machine.browser
-    return {chunk_id: str(browser.label(reference)) for chunk_id, where in found.items()
+    # After a timeout, the thread may add to `found` until the end of its page.
+    return {chunk_id: str(browser.label(reference)) for chunk_id, where in found.copy().items()
             for reference in browser.contents.references(*where, limit=1)}
 
 
@@ -75,6 +76,7 @@ def _search(path: str, ids: Sequence[bytes], found: dict[bytes, Positioned]) -> 
         return {}  # a snapshot is replacing the state
     try:
         for page in all_positions(reader):
+            trio.from_thread.check_cancelled()
             for position, content in page:
                 for chunk_id in ids:
                     if chunk_id in content.ids:

@@ -118,6 +118,11 @@ class Names:
         self.is_whole = True
         """False once a snapshot has been installed, because the entries that it covers were not seen."""
 
+    def require_whole(self) -> None:
+        """Raises RaftmftError if entries were missed, which makes the pass obsolete."""
+        if not self.is_whole:
+            raise RaftmftError("this member installed a snapshot during the sweep")
+
     def applied(self, entries: Sequence[Entry]) -> None:
         """Records the chunks that these entries reference, regardless of their outcomes."""
         for content in contents_of(entries):
@@ -137,6 +142,7 @@ class Sweeper:
         self._local_chunks, self._storage, self._in_use, self._read_index = local_chunks, storage, in_use, read_index
         self._surplus = surplus
         self._names: Names | None = None
+        self._marking = trio.CancelScope()
         self._changed = trio.Event()
         self._changed.set()
         self._releases = self._turn = 0
@@ -204,8 +210,10 @@ class Sweeper:
         names = self._names = Names()
         self._turn += 1
         try:
-            marks = await self._mark()
-            condemned = await self._condemn(await trio.to_thread.run_sync(self._unmarked, marks))
+            with trio.CancelScope() as self._marking:
+                unmarked = await trio.to_thread.run_sync(self._unmarked, await self._mark())
+            names.require_whole()
+            condemned = await self._condemn(unmarked)
             self._has_spared = bool(condemned)
             if not condemned:
                 return 0
@@ -309,8 +317,7 @@ class Sweeper:
                 while names.index_ids:
                     names.keys.update(keys_of(bytes(await self._read_index(names.index_ids[-1]))))
                     names.index_ids.pop()
-                if not names.is_whole:
-                    raise RaftmftError("this member installed a snapshot during the sweep")
+                names.require_whole()
                 # Nothing may be awaited between checking the references and dropping the copies.
                 for chunk_id in ids[start : start + SLICE]:
                     if chunk_id in self._local_chunks.condemned and key_of(chunk_id) not in names.keys:
@@ -352,4 +359,5 @@ class Sweeper:
     def _installed(self) -> None:
         if self._names is not None:
             self._names.is_whole = False
+            self._marking.cancel()
         self._changed.set()
