@@ -10,6 +10,7 @@ from blake3 import blake3
 from raftmft.core.manifest import CHUNK_SIZE, INLINE_IDS, Manifest
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks.inuse import MAX_KEYS, InUse, key_of, keys_of, pack_keys, unpack_keys
+from tests.task_steps import StepMeter
 
 
 def ids_of(*numbers: int) -> list[bytes]:
@@ -107,3 +108,21 @@ def test_keys_survive_the_way_to_another_member():
     for nonsense in (None, "x", b"1234567", bytes(8 * (MAX_KEYS + 1))):
         with pytest.raises(ValueError, match="keys must be"):
             unpack_keys(nonsense)
+
+
+async def test_a_query_yields_within_a_huge_upload_and_sees_content_that_moves_meanwhile(world):
+    meter, (stored, moved) = StepMeter(), map(key_of, ids_of(1, 2))
+
+    class Keys(set):
+        def intersection(self, others):
+            meter.add(len(others))
+            world.in_use.inherits(1, content(2))
+            world.in_use.closed(7, 1)
+            return super().intersection(others)
+
+    world.in_use.begun(1)
+    world.in_use.opened(7, 1, 1, 1, content(2))
+    for chunk_id in ids_of(0) * 100_000 + ids_of(1):
+        world.in_use.stores(1, chunk_id)
+    assert await world.in_use.among(Keys({stored, moved})) == {stored, moved}
+    assert meter.total > 100_000 and meter.most < 40_000

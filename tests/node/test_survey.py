@@ -18,6 +18,7 @@ from raftmft.node.chunks import survey as module
 from raftmft.node.chunks.health import Placing
 from raftmft.node.chunks.survey import LACKING, OWED, Survey
 from tests.sim.steady import steady_clock  # noqa: F401
+from tests.task_steps import StepMeter
 
 ALL = [member.id for member in MEMBERS]
 
@@ -201,3 +202,21 @@ async def test_a_page_may_end_between_manifests_at_one_position(
         cluster.lose(number, *ALL)
     pages = await cluster.check()
     assert [[row["kind"] for row in page["lacking"]] for page in pages] == [["file", "source"], ["source"], ["source"]]
+
+
+async def test_the_survey_yields_between_owed_files_that_were_deleted(cluster: Cluster, monkeypatch) -> None:
+    meter, state = StepMeter(), cluster.world.state
+    monkeypatch.setattr(state, "manifests_since", meter.counting(state.manifests_since))
+    cluster.repairer.owes = list(range(1, 201))
+    await cluster.survey.look(module.Position(0, 0, 200), owed=True)
+    assert meter.total == 200 and meter.most <= 20
+
+
+async def test_the_survey_yields_while_it_names_damaged_files(cluster: Cluster, monkeypatch) -> None:
+    meter, browser = StepMeter(), cluster.world.machine.browser
+    monkeypatch.setattr(browser, "label", meter.counting(browser.label))
+    for number in range(40):
+        cluster.put(f"f{number}", number)
+    cluster.silent = {"id-n3"}
+    await cluster.check()
+    assert meter.total == 40 and meter.most <= 20

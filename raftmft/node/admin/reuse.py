@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
+from raftmft.cluster.walks import Walk
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Rejection
 from raftmft.core.retention.commands import FileRestore
@@ -29,7 +30,7 @@ class ReuseChecks:
 
     async def restore(self, command: FileRestore) -> FileRestore:
         """Returns the command with the version that was checked, so that no other one is restored."""
-        version = self._version_to_restore(command)
+        version = await self._version_to_restore(command)
         if version is None:
             return command
         await self._presence.require(self._machine.browser.kept_content(version),
@@ -53,13 +54,14 @@ class ReuseChecks:
                 ids.append(event.id)
         return tuple(ids), errors
 
-    def _version_to_restore(self, command: FileRestore) -> int | None:
+    async def _version_to_restore(self, command: FileRestore) -> int | None:
         """The requested version, or else the one that was removed or replaced last; None if it is not kept."""
         candidates, after = [], -1 << 63
         while page := self._machine.retention.trash_store.kept(command.path, trash=False, after=after,
                                                                limit=MAX_CANDIDATES):
             if isinstance(page, Rejection):
                 return None
-            candidates += [(row["at"], row["version"]) for row in page if command.version in (0, row["version"])]
+            candidates += [(row["at"], row["version"]) async for row in Walk().over(page)
+                           if command.version in (0, row["version"])]
             after = page[-1]["version"]
         return max(candidates)[1] if candidates else None

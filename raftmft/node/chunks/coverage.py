@@ -18,6 +18,7 @@ from raftmft.cluster.fetcher import Fetcher
 from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.cluster.replicator import Replicator
+from raftmft.cluster.walks import Walk
 from raftmft.core.manifest import ID_SIZE, Manifest, distinct_ids
 from raftmft.core.members import placement
 from raftmft.errors import RaftmftError
@@ -26,8 +27,6 @@ from raftmft.store.errors import StoreFull
 OPERATION = "chunks.durable"
 MAX_IDS = 1024
 """The maximum number of ids in one request."""
-LOOK_SLICE = 256
-"""The number of chunks whose owners are computed before yielding to other tasks."""
 ASK_LIMIT_S = 2.0
 MAX_COPIES = 4
 """The number of chunks that are copied concurrently."""
@@ -90,13 +89,12 @@ class Coverage:
                           replicas: int) -> None:
         owners: dict[bytes, tuple[str, ...]] = {}
         asked: dict[str, list[bytes]] = {}
-        for number, chunk_id in enumerate(ids, 1):
+        holders: dict[bytes, set[str]] = {}
+        async for chunk_id in Walk().over(ids):
+            holders[chunk_id] = set()
             owners[chunk_id] = members = placement.owners(chunk_id, storing, copies)
             for member in members:
                 asked.setdefault(member, []).append(chunk_id)
-            if number % LOOK_SLICE == 0:
-                await trio.lowlevel.checkpoint()
-        holders: dict[bytes, set[str]] = {chunk_id: set() for chunk_id in owners}
         async with trio.open_nursery() as nursery:
             for member, wanted in asked.items():
                 nursery.start_soon(self._ask, member, wanted, holders)
@@ -104,7 +102,7 @@ class Coverage:
         limit = trio.CapacityLimiter(MAX_COPIES)
         failures: list[RaftmftError] = []
         async with trio.open_nursery() as nursery:
-            for chunk_id, stored_by in holders.items():
+            async for chunk_id, stored_by in Walk().over(holders.items()):
                 if len(stored_by) < quorum:
                     await limit.acquire_on_behalf_of(chunk_id)
                     if failures:

@@ -13,8 +13,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 
-import trio
-
+from raftmft.cluster.walks import Walk
 from raftmft.core.commands import MemberSpec
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.manifest import CHUNK_SIZE, Manifest, distinct_ids
@@ -29,8 +28,6 @@ InBackup = Callable[[list[bytes]], Awaitable[set[bytes]]]
 OK, RESTORING, DEGRADED, UNKNOWN, LOST = "ok", "restoring", "degraded", "unknown", "lost"
 VERDICTS = (OK, RESTORING, DEGRADED, UNKNOWN, LOST)
 """Ordered from best to worst."""
-LOOK_SLICE = 256
-"""The number of chunks whose owners are computed before yielding to other tasks."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,12 +106,10 @@ class HealthQuery:
         answers = {member: answer for member, answer in held.items() if answer is not None}
         self.chunks += len(asked)
         restoring = await self.being_restored([chunk_id for _, chunk_id, _ in asked])
-        for at, (health, chunk_id, is_index) in enumerate(asked):
+        async for at, (health, chunk_id, is_index) in Walk().over(enumerate(asked)):
             health.silent |= self.silent
             holders = {member for member, answer in answers.items() if answer[at]}
             self._judge(health, chunk_id, is_index, holders, is_restoring=chunk_id in restoring)
-            if at % LOOK_SLICE == LOOK_SLICE - 1:
-                await trio.lowlevel.checkpoint()
 
     async def being_restored(self, ids: list[bytes]) -> set[bytes]:
         """Returns those of the chunks that a restore in progress can be expected to supply."""

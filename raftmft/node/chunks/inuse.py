@@ -25,6 +25,7 @@ from typing import Any
 
 import trio
 
+from raftmft.cluster.walks import Walk
 from raftmft.core.manifest import EMPTY, ID_SIZE, Manifest
 from raftmft.errors import RaftmftError
 
@@ -34,6 +35,8 @@ MAX_KEYS = 8192
 KEY_SIZE = 8
 DOUBT_S = 3600.0
 """How long the node's own content stays in use after a commit with an unknown outcome."""
+KEYS_PER_STEP = 128
+"""Comparing this many keys is one unit of work in a walk."""
 _WORDS = ID_SIZE // KEY_SIZE
 Consult = Callable[[set[int]], Awaitable[set[int]]]
 """Returns those of the keys that are in use, or may be. Raises RaftmftError."""
@@ -199,23 +202,24 @@ class InUse:
             found |= await consult(keys)
         contents: dict[Manifest, None] = {}
         self._made = {used: until for used, until in self._made.items() if until > trio.current_time()}
+        # Everything is copied before the first yield, because content moves between reads, uploads and their chunks.
+        stored = array("Q")
         for used in [*self._uploads.values(), *self._made]:
-            found |= keys.intersection(used.stored)
+            stored += used.stored
             contents.update(dict.fromkeys(used.contents))
-            if len(used.stored) > MAX_KEYS:
-                await trio.lowlevel.checkpoint()
         for opened in list(self._reads.values()):
             contents.update({content: None for file, version, content in opened.values()
                              if not self._is_current(file, version)})
-        for number, content in enumerate(contents):
+        walk = Walk()
+        async for start in walk.over(range(0, len(stored), KEYS_PER_STEP)):
+            found |= keys.intersection(stored[start : start + KEYS_PER_STEP])
+        async for content in walk.over(contents):
             found |= keys.intersection(keys_of(content.ids))
             for index_id in dict.fromkeys(content.index_ids()):
                 try:
                     found |= keys.intersection(keys_of(bytes(await self._read_index(index_id))))
                 except (RaftmftError, OSError):
                     return keys
-            if number % 1000 == 999:
-                await trio.lowlevel.checkpoint()
         return found
 
 

@@ -21,7 +21,8 @@ import trio
 
 from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.repairer import Repairer
-from raftmft.core.manifest import ID_SIZE, split_ids
+from raftmft.cluster.walks import Walk
+from raftmft.core.manifest import ID_SIZE
 from raftmft.core.members import placement
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks.cpu_throttle import CpuThrottle
@@ -83,7 +84,8 @@ class Ranges:
                     "first": first, "end": end, "placement": epoch, "digests": digests}, timeout_s=ASK_LIMIT_S)
                 if not isinstance(ids, bytes) or len(ids) % ID_SIZE:
                     raise RaftmftError(f"{other} answered with an invalid list of chunk ids")
-                missed.update(chunk_id for chunk_id in split_ids(ids) if self._index.get(chunk_id) is None)
+                async for some in Walk().chunk_ids(ids):
+                    missed.update(chunk_id for chunk_id in some if self._index.get(chunk_id) is None)
                 if len(missed) > MAX_DIFFERENT:
                     raise RaftmftError("too many chunks differ")
         return missed

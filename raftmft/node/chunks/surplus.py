@@ -19,6 +19,7 @@ import trio
 
 from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.local_chunks import ChunkDamaged, LocalChunks
+from raftmft.cluster.walks import Walk
 from raftmft.core.fs.content_registry import all_contents
 from raftmft.core.machine.database import open_reader
 from raftmft.core.manifest import ID_SIZE, Manifest
@@ -71,7 +72,7 @@ class Surplus:
             return 0
         homes = {} if self._shares() else await self._homes_of({key_of(chunk_id) for chunk_id in repeated})
         dropped = 0
-        for chunk_id in repeated:
+        async for chunk_id in Walk().over(repeated):
             places = self._storage.index.all(chunk_id)
             wanted = max(1, len(homes.get(key_of(chunk_id), ())))
             if len(places) <= wanted:

@@ -20,6 +20,7 @@ import trio
 
 from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.repairer import Repairer
+from raftmft.cluster.walks import QUERY_COST, Walk
 from raftmft.core.fs.browser import Label
 from raftmft.core.fs.content_registry import Reference
 from raftmft.core.manifest import ID_SIZE, Manifest
@@ -104,7 +105,10 @@ class Survey:
         versions, until = await self._all_owed(placing) if owed else None, trio.current_time() + PAGE_S
         inquiry, healths, looked = HealthQuery(placing, self._who_holds), dict[_Part, Health](), 0
         following: Position | None = None
-        for part in self._parts(position, versions):
+        walk = Walk()
+        async for part in walk.over(self._parts(position, versions), 1 if versions is None else QUERY_COST):
+            if part is None:
+                continue
             if healths and (trio.current_time() >= until or looked >= MAX_FILES):
                 following = Position(part.version - 1, part.number, position.through)
                 break
@@ -115,12 +119,14 @@ class Survey:
         chunks, silent = inquiry.chunks, inquiry.silent
         healths = await self._after_repair(placing, _bad(healths), inquiry)
         browser = self._state.machine.browser
-        found = [Found(reference, browser.label(reference), health) for part, health in healths.items()
-                 for reference in browser.contents.references(part.version, part.manifest, MAX_REFERENCES)]
+        found: list[Found] = []
+        async for bad, health in walk.over(healths.items(), MAX_REFERENCES):
+            found += [Found(reference, browser.label(reference), health)
+                      for reference in browser.contents.references(bad.version, bad.manifest, MAX_REFERENCES)]
         return Page(looked, chunks, silent, found, following)
 
-    def _parts(self, position: Position, versions: list[int] | None) -> Iterator[_Part]:
-        """Yields the parts to be checked, in order."""
+    def _parts(self, position: Position, versions: list[int] | None) -> Iterator[_Part | None]:
+        """Yields the parts to be checked, in order, and None for each of `versions` that is no longer referenced."""
         after = position.after
         while True:
             if versions is None:
@@ -131,6 +137,8 @@ class Survey:
                     return
                 after = versions[at]
                 page = [found for found in self._state.manifests_since(after - 1, 1) if found[0] == after]
+                if not page:
+                    yield None
             for version, found in groupby(page, itemgetter(0)):
                 if version > position.through:
                     return
@@ -152,7 +160,7 @@ class Survey:
             await trio.sleep(pause_s)
             pause_s *= 2
             inquiry, bad = HealthQuery(placing, self._who_holds), {part: Health() for part in bad}
-            for part, health in bad.items():
+            async for part, health in Walk().over(bad.items()):
                 await add_part(part.manifest, part.part, health, inquiry, self._read_index)
             await inquiry.flush()
             bad = _bad(bad)

@@ -7,6 +7,7 @@ directory, so that neither the HTTP client nor the extracting program takes the 
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import stat
 import time
@@ -35,6 +36,8 @@ FORM_TYPE = "application/x-www-form-urlencoded"
 MAX_FORM_BYTES = 1 << 20
 MAX_ARCHIVES, MAX_ARCHIVES_OF_USER = 16, 4
 """Limit the archives that a worker sends at the same time, because each keeps a list of its entries in memory."""
+DIRECTORIES_PER_STEP = 256
+"""The number of directory entries that are written before other tasks may run."""
 JOINED_BYTES = 16 << 10
 """Headers and small files are joined into pieces of about this size. Larger content is sent without a copy."""
 _FIRST_DOS_TIME_S, _LAST_DOS_TIME_S = 315_532_800, 4_354_819_198
@@ -121,9 +124,11 @@ class _Archive:
                             extra=fields(**self._files.user.about))
 
     async def _add_directories(self) -> None:
-        for entry in self._plan.entries:
-            if entry.name.endswith("/"):
-                self._zip.writestr(_info(entry.name, entry.mtime, stat.S_IFDIR | 0o755), b"")
+        directories = [entry for entry in self._plan.entries if entry.name.endswith("/")]
+        for number, entry in enumerate(directories, 1):
+            self._zip.writestr(_info(entry.name, entry.mtime, stat.S_IFDIR | 0o755), b"")
+            if number % DIRECTORIES_PER_STEP == 0:
+                await asyncio.sleep(0)
         await self._output.send()
 
     async def _add_files(self, entries: list[Planned]) -> None:
