@@ -179,3 +179,14 @@ async def test_a_flapping_member_does_not_starve_the_repair_for_a_dead_one(world
         world.dead ^= {"n4"}
         for _ in range(3):
             await trio.lowlevel.checkpoint()
+
+
+async def test_the_walk_for_a_member_that_returned_does_not_delay_the_repair_for_another(world, references, stand_ins):
+    publish_for_stand_in(world)
+    world.published[0] = (1, world.published.pop()[1])
+    world.dead = {placement.owners(world.published[0][1].ids, MEMBERS, 5)[-1]}  # it does not own the chunk
+    await reach(references, SLICE)
+    world.dead = {"n3"}
+    while not world.asked:
+        assert references.total < MANY
+        await trio.lowlevel.checkpoint()
