@@ -15,6 +15,7 @@ from raftmft.core import features
 from raftmft.core.commands import FeatureRaise
 from raftmft.core.machine.state_machine import Entry, Machine
 from raftmft.core.outcome import Outcome
+from tests.database_images import image_of
 
 NEW_UNTIL_INDEX = 4
 """The bootstrap, and the boots of three members."""
@@ -32,7 +33,7 @@ def remembered(machine: Machine) -> Iterator[None]:
         if len(entries) != 1 or not isinstance(entries[0].envelope.command, FeatureRaise):
             return really_apply(entries)
         layout = tuple(statement for level in features.CURRENT._levels for statement in level.changes)
-        key = (sha256(machine._db.serialize()).digest(), repr(entries[0]), layout)
+        key = (sha256(image_of(machine._db)).digest(), repr(entries[0]), layout)
         if key in _results:
             state, outcomes = _results[key]
             state.backup(machine._db)

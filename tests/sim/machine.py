@@ -16,6 +16,7 @@ from raftmft.core.commands import CommandId, NoOp
 from raftmft.core.machine.state_machine import Entry, Machine
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.wire.commands import decode_outcome, encode_outcome
+from tests.database_images import image_of, load_image
 
 KEYS = 6
 MODE = KEYS
@@ -181,7 +182,7 @@ class SqliteState:
 
     def save(self) -> bytes:
         """The database."""
-        return self.machine._db.serialize()
+        return image_of(self.machine._db)
 
     def take(self, data: bytes) -> None:
         """Becomes what `save` gave."""
@@ -189,7 +190,7 @@ class SqliteState:
         # Temporary triggers would point into the schema that `deserialize` frees. A node opens a new connection.
         for name, in db.execute("SELECT name FROM sqlite_temp_master WHERE type = 'trigger'").fetchall():
             db.execute(f"DROP TRIGGER temp.{name}")
-        db.deserialize(data)
+        load_image(db, data)
         self.machine._reload()
 
     def read(self, key: int) -> int:
