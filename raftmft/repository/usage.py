@@ -148,7 +148,8 @@ class _Tracer:
     def __init__(self, db: sqlite3.Connection, bits: dict[int, int]) -> None:
         self._db = db
         db.execute("DELETE FROM masks")
-        db.executemany("INSERT INTO masks VALUES (?, 0, ?) ON CONFLICT DO UPDATE SET mask = mask | excluded.mask", (
+        add = "INSERT INTO masks VALUES (?, 0, ?) ON CONFLICT (id, depth) DO UPDATE SET mask = mask | excluded.mask"
+        db.executemany(add, (
             (blob_id, bits.get(pack, OTHER_PACKS))
             for blob_id, pack in db.execute("SELECT id, pack FROM lost LEFT JOIN blobs USING (id)")))
         for depth in range(1, MAX_DEPTH + 1):
