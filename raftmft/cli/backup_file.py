@@ -15,6 +15,7 @@ import click
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.output import print_json, progress, size_text
 from raftmft.core.audit.formats import iso
+from raftmft.core.sqlite_version import require_sqlite
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.raft.snapshots import MAX_BACKUP_BLOCKS, SnapshotFolder, SnapshotWriter, digest, read_header
 from raftmft.text.display import counted
@@ -103,6 +104,7 @@ def verify_file(file: str, output: str) -> None:
     """Verifies a backup file, and prints what it contains."""
     from raftmft.node.offline.backups import examine  # It loads the whole node, which `create` does not need.
 
+    require_sqlite()
     with open(file, "rb") as source, progress("checking the backup"), \
             tempfile.TemporaryDirectory(prefix="raftmft-") as folder:
         found = examine(source, Path(folder) / "state.db")

@@ -14,6 +14,7 @@ import click
 
 from raftmft.cli.backup_credentials import s3_credentials, secret_line, secret_text
 from raftmft.cli.inputs import passphrase, read_text
+from raftmft.core.sqlite_version import require_sqlite
 from raftmft.errors import ConfigError
 from raftmft.outbound.sftp.pins import pins_in
 from raftmft.repository.storage import urls
@@ -74,6 +75,7 @@ def opened(location: Location, passphrase_file: str | Path, cache: Path | None =
     from raftmft.repository.keys import unlock
     from raftmft.repository.repository import Repository
 
+    require_sqlite()
     secret = passphrase(str(passphrase_file), least=1)
     with (closing(open_storage(location)) as storage,
           closing(Repository(storage, unlock(storage, secret), cache)) as repository):

@@ -22,6 +22,7 @@ from raftmft.cli.client import Client, NotFound
 from raftmft.cluster.certificates import write_file
 from raftmft.core.command import TWELFTH
 from raftmft.core.identity.credentials.host_keys import CURRENT, ED25519, PREVIOUS
+from raftmft.core.sqlite_version import require_sqlite
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.interpreter import python_command
 from raftmft.node.host import jsonfile
@@ -73,6 +74,7 @@ def dev(nodes: int, folder: str, workers: int, replicas: int) -> int:
 
     A node that exits is not restarted automatically. Ctrl-C stops all nodes.
     """
+    require_sqlite()
     cluster = DevCluster(Path(folder).absolute())
     stop = _Stop()
     cluster.prepare(nodes, workers, replicas)

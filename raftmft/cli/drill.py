@@ -25,6 +25,7 @@ from raftmft.cli.inputs import Percent
 from raftmft.cli.output import print_json, print_table, progress, say, size_text
 from raftmft.cli.systemd import schedule_drill
 from raftmft.cli.target import Target, found_or_started
+from raftmft.core.sqlite_version import require_sqlite
 from raftmft.drill import report as reports
 from raftmft.drill.restored_files import SAMPLE_BYTES, SAMPLE_FILES
 from raftmft.drill.traffic import USUAL_RATE
@@ -105,6 +106,8 @@ def drill(client: Client | None, output: str, kinds: tuple[str, ...], yes: bool,
         return 0
     if needs_cluster and client is not None and not dev_nodes:
         _allowed(client, kinds, member, yes)  # before anything is created
+    if RESTORE in kinds:
+        require_sqlite()
     folder = report_dir or Path()
     folder.mkdir(parents=True, exist_ok=True)
     tempfile.TemporaryFile(dir=folder).close()

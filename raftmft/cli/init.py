@@ -9,6 +9,7 @@ import click
 from raftmft.cli.host_options import host_options
 from raftmft.cli.output import how_to_run, output_option, print_json
 from raftmft.core.names import NAME_RULE, user_name_problem
+from raftmft.core.sqlite_version import require_sqlite
 from raftmft.errors import ConfigError
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.preflight import check_host
@@ -27,6 +28,7 @@ def init(data_dir: Path, settings: Settings, cluster_name: str, output: str) -> 
     This prepares the data directory; start the node afterward with 'raftmft node' or systemd. To add more hosts, use
     'raftmft token create' and 'raftmft join'.
     """
+    require_sqlite()
     if user_name_problem(cluster_name):
         raise ConfigError(f"--cluster-name {clipped(cluster_name, 64)!r} is not valid: give {NAME_RULE}")
     check_host(settings, DataDir(data_dir))

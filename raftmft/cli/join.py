@@ -12,6 +12,7 @@ from raftmft.cli.key_rotation import warn_of_rotation
 from raftmft.cli.output import how_to_run, output_option, print_json
 from raftmft.cluster.listener import open_port
 from raftmft.core.pause import NOTICE
+from raftmft.core.sqlite_version import require_sqlite
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.former_member import cluster_id_of, kept_members
 from raftmft.node.host.preflight import check_host
@@ -45,6 +46,7 @@ def join(data_dir: Path, settings: Settings, member: str | None, text: str | Non
     without it. The node has lost its Raft state, so it rejoins under the same name with a new identity. Replacing a
     member rotates the cluster key, so run 'raftmft key export' again afterward.
     """
+    require_sqlite()
     token = _token(text, token_file)
     if member is not None:
         address_of(member)

@@ -8,6 +8,8 @@ import signal
 
 import click
 
+from raftmft.core.sqlite_version import require_sqlite
+
 
 @click.command(epilog="Example: raftmft node --data-dir /var/lib/raftmft")
 @click.option("--data-dir", envvar="RAFTMFT_DATA_DIR", required=True, type=click.Path(readable=False),
@@ -30,6 +32,7 @@ def node(data_dir: str, drain_timeout: int | None, auto: bool) -> int:
     SIGTERM or SIGINT stops the node gracefully, and a second signal stops it immediately. SIGHUP reopens the log file.
     The exit code is 6 if the member has been removed from its cluster.
     """
+    require_sqlite()
     # Until the node runs there is nothing to drain. The first process of a container would ignore the signal.
     signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
     gc.disable()  # imports create almost no garbage, and searching for it would take a seventh of their time

@@ -11,6 +11,7 @@ import click
 from raftmft.cli.inputs import passphrase
 from raftmft.cli.output import how_to_run, output_option, print_json, size_text
 from raftmft.cluster.keyring import RingKey
+from raftmft.core.sqlite_version import require_sqlite
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.offline.recovery import Stopped, stopped
 from raftmft.text.display import counted
@@ -42,6 +43,7 @@ def recover(data_dir: str, dry_run: bool, accepted: str | None, although_others_
     If several members survive, compare them with --dry-run. Recover the one whose last log entry has the highest term,
     and among those the highest index.
     """
+    require_sqlite()
     # Read the export first: it may be readable only by root, and the rest runs as the directory's owner.
     exported = () if dry_run else _exported(key_export, passphrase_file)
     with stopped(Path(data_dir).absolute()) as member:

@@ -15,6 +15,7 @@ from raftmft.cli.inputs import LAST_SECOND, Moment, passphrase
 from raftmft.cli.output import how_to_run, output_option, print_json, progress, size_text
 from raftmft.cli.restore_target import restore_from
 from raftmft.cluster.keyexport import read_export
+from raftmft.core.sqlite_version import require_sqlite
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.preflight import check_host
 from raftmft.node.host.settings import Settings
@@ -69,6 +70,7 @@ def restore(file: str | None, source: str | None, locate: Callable[[str], Locati
     Users, file names, options, bans, admin tokens and the audit log are restored. Members, sessions and uploads in
     progress are not. Other hosts can join as usual. The new cluster is paused until you run 'raftmft resume'.
     """
+    require_sqlite()
     made = DataDir(data_dir)
     if file is not None and source is None:
         _refuse("applies only with --from",

@@ -17,6 +17,7 @@ import click
 from raftmft.cli.output import output_option, say
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.cluster.certificates import write_file
+from raftmft.core.sqlite_version import require_sqlite
 from raftmft.errors import ConfigError
 from raftmft.interpreter import python_command
 from raftmft.node.host.datadir import DataDir
@@ -58,6 +59,7 @@ def install(data_dir: Path, only_print: bool, output: str) -> None:
     if only_print:
         say(output, {"unit": unit}, unit.rstrip())
         return
+    require_sqlite()
     _check_root()
     for path in (data_dir, Path(sys.executable), Path(sys.executable).resolve(), Path(__file__)):
         if any(map(path.is_relative_to, HIDDEN)):

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import os
 import resource
+import sqlite3
 import statistics
 import tempfile
 import time
 from datetime import UTC, datetime
 
 from raftmft.cluster.certificates import expires_at
+from raftmft.core.sqlite_version import UPGRADE_ADVICE, sqlite_problem
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks.space import FILLING_SHARE, LEAST_ROOM_BYTES, look_at
 from raftmft.node.doctor.finding import PROBLEM, Finding, judged
@@ -25,12 +27,13 @@ SOON_DAYS = 21
 
 
 def examine(settings: Settings, data_dir: DataDir) -> list[Finding]:
-    """Checks the disk, the resource limits and the certificates. A check that raises an error reports a problem."""
+    """Checks the disk, the resource limits, SQLite and the certificates. A check that raises reports a problem."""
     files, findings = data_dir.certificates, []
     for check, run in (
         ("disk sync", lambda: _sync(data_dir)),
         ("free space", lambda: _space(settings, data_dir)),
         ("open files", _limit),
+        ("SQLite", _sqlite),
         ("certificate", lambda: expiry("certificate", expires_at(files.certificate.read_bytes()),
                                        "check the clock, then run raftmft cert renew")),
         ("authority", lambda: expiry("authority", expires_at(files.authority.read_bytes()),
@@ -70,6 +73,11 @@ def _space(settings: Settings, data_dir: DataDir) -> Finding:
     return judged("free space", f"{disk.percent} % full, {disk.room / (1 << 30):.1f} GiB available for content",
                   "free up space, add a member, or lower this member's weight (raftmft member set-weight)",
                   warning=disk.room < disk.size // FILLING_SHARE, problem=disk.room < LEAST_ROOM_BYTES)
+
+
+def _sqlite() -> Finding:
+    problem = sqlite_problem()
+    return judged("SQLite", problem or sqlite3.sqlite_version, UPGRADE_ADVICE, problem=bool(problem))
 
 
 def _limit() -> Finding:
