@@ -18,12 +18,13 @@ import json
 import sqlite3
 import zlib
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 from blake3 import blake3
 
 from raftmft.core.manifest import ID_SIZE
+from raftmft.core.sqlite_errors import InvalidContent
 from raftmft.repository.packs import ENTRY, MAX_BLOB_BYTES, MAX_PACK_BYTES, PACK_HEADER, Pack, Place
 
 APPLICATION_ID, VERSION = int.from_bytes(b"RMFC"), 1
@@ -61,8 +62,12 @@ EACH_ID = f"""WITH RECURSIVE positions(at) AS (SELECT 1 UNION ALL SELECT at + {I
 """Defines the table `wanted` from concatenated ids in the first parameter, so that one statement handles them all."""
 
 
-class CacheDamaged(sqlite3.DatabaseError):
-    """The file is a valid database, but its content cannot be right."""
+def _has_expected_columns(db: sqlite3.Connection) -> bool:
+    """Checks the schema, because a missing table or column would later look like an error in a statement."""
+    query = "SELECT m.name, c.name FROM sqlite_master m, pragma_table_info(m.name) c"
+    with closing(sqlite3.connect(":memory:")) as expected:
+        expected.executescript(_SHARED)
+        return set(expected.execute(query)) <= set(db.execute(query))
 
 
 def number_of(name: str) -> int:
@@ -80,8 +85,8 @@ class Cache:
             found = self.db.execute("SELECT * FROM pragma_application_id, pragma_user_version").fetchone()
             if found == (0, 0):
                 self.db.executescript("PRAGMA journal_mode = WAL;" + _SHARED)
-            elif found != (APPLICATION_ID, VERSION):
-                raise CacheDamaged("the file has another format")
+            elif found != (APPLICATION_ID, VERSION) or not _has_expected_columns(self.db):
+                raise InvalidContent("the file has another format")
             self.db.executescript(_PRIVATE)
         except BaseException:
             self.db.close()
@@ -152,7 +157,7 @@ class Cache:
         row = self.db.execute("SELECT name, size, trailer, checksum FROM packs JOIN trailers USING (number) "
                               "WHERE number = ?", (number,)).fetchone()
         if row is None or not isinstance(row[2], bytes) or _checksum(pack := Pack(*row[:3])) != row[3]:
-            raise CacheDamaged("a trailer is damaged")
+            raise InvalidContent("a trailer is damaged")
         return pack
 
     def lacking(self, ids: Sequence[bytes]) -> list[bytes]:

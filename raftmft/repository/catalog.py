@@ -10,6 +10,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar
 
+from raftmft.core.sqlite_errors import Cause, cause_of, describe
 from raftmft.repository import packs
 from raftmft.repository.cache import Cache
 from raftmft.repository.errors import RepositoryError
@@ -21,7 +22,7 @@ from raftmft.repository.storage.base import ObjectMissing, Storage
 
 T = TypeVar("T")
 TRAILERS_PER_STEP = 32
-_NOT_DAMAGE = {sqlite3.SQLITE_BUSY, sqlite3.SQLITE_FULL, sqlite3.SQLITE_NOMEM}
+_NOT_FIXED_BY_REBUILDING = (Cause.STATEMENT, Cause.FULL, Cause.LOCK, Cause.MEMORY)
 
 
 class Catalog:
@@ -48,13 +49,15 @@ class Catalog:
                 try:
                     return action(self._ready(needs_listing))
                 except (sqlite3.DatabaseError, UnicodeDecodeError) as error:
-                    if self._is_temporary or getattr(error, "sqlite_errorcode", 0) & 0xFF in _NOT_DAMAGE:
+                    if self._is_temporary or cause_of(error) in _NOT_FIXED_BY_REBUILDING:
                         raise
                     self._discard()
                     return action(self._ready(needs_listing))
             except (sqlite3.Error, OSError) as error:
-                raise RepositoryError(f"the backup cache in {self._directory or tempfile.gettempdir()} cannot be used "
-                                      f"({error}); check the free space and permissions there") from None
+                subject = f"the backup cache in {self._directory or tempfile.gettempdir()}"
+                advice = "check the free space and permissions there"
+                raise RepositoryError(describe(error, subject, if_disk=advice) if isinstance(error, sqlite3.Error) else
+                                      f"{subject} cannot be used ({error}); {advice}") from None
 
     def refresh(self) -> None:
         """Lists the target and loads the trailers of the packs that are not cached."""

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from raftmft.core.names import MAX_NAME_BYTES, bytes_of, path_text
+from raftmft.core.sqlite_errors import describe
 from raftmft.errors import ConfigError
 from raftmft.repository.destination import Destination, confined_target
 from raftmft.repository.errors import ObjectDamaged, RepositoryError
@@ -136,9 +137,9 @@ def _local_errors(to: Path, scratch: Path) -> Iterator[None]:
         advice = "free space there and run the command again, which keeps the finished files" \
             if error.errno in (errno.ENOSPC, errno.EDQUOT) else "choose another directory with --to"
         raise RepositoryError(f"cannot write to {to}: {error.strerror}; {advice}") from None
-    except sqlite3.OperationalError as error:
-        raise RepositoryError(f"cannot write to {scratch}: {error}; set TMPDIR to a directory with more "
-                              "space") from None
+    except sqlite3.Error as error:
+        raise RepositoryError(describe(error, f"the temporary database in {scratch}",
+                                       if_disk="set TMPDIR to a directory with more space")) from None
 
 
 class _Extraction:

@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 
 from raftmft.core.identity.access.divisions import GRANTS_QUERY, Division
 from raftmft.core.manifest import Manifest
+from raftmft.core.sqlite_errors import failure
 from raftmft.repository.errors import ObjectDamaged
 
 DIRECTORY, FILE, LINK = 0, 1, 2
@@ -176,8 +177,7 @@ class StateTrees:
         try:
             return self.db.execute(sql, parameters).fetchall()
         except sqlite3.Error as error:
-            raise ObjectDamaged(f"the state in this snapshot cannot be read ({error}); choose another "
-                                "snapshot") from None
+            raise failure(error, "the state in this snapshot", ObjectDamaged, "choose another snapshot") from None
 
 
 def is_name(name: object) -> bool:

@@ -237,8 +237,8 @@ def test_trouble_of_this_host_stops_the_machine_and_commits_nothing(world: World
 
     applied, before = world.machine.applied, world.state()
     world.machine._handlers[c.UserSet] = failing
-    told = RaftmftError if isinstance(error, sqlite3.OperationalError) else type(error)  # a full disk is no bug
-    with pytest.raises(told, match="disk" if told is RaftmftError else None):
+    told = RaftmftError if isinstance(error, sqlite3.Error) else type(error)
+    with pytest.raises(told, match=str(error) if told is RaftmftError else None):
         world.machine.apply_batch([Entry(applied + 1, 1, c.Envelope(c.UserAdd("ann"))),
                                    Entry(applied + 2, 1, c.Envelope(c.UserSet("ann")))])
     assert world.machine.applied == applied and world.state() == before

@@ -17,7 +17,8 @@ from contextlib import closing
 
 from raftmft.core import features
 from raftmft.core.features import FIRST, LEVEL, Features
-from raftmft.errors import CorruptFile, ProgramTooOld
+from raftmft.core.sqlite_errors import Cause, cause_of, describe
+from raftmft.errors import CorruptFile, ProgramTooOld, RaftmftError
 
 APPLICATION_ID = 0x724D4654  # "rMFT" in the SQLite header
 FORMAT_VERSION = 7
@@ -29,7 +30,8 @@ def open_state(path: str, known: Features | None = None) -> sqlite3.Connection:
     """Opens the only writing connection to the state, and creates the tables if the file is new.
 
     Raises CorruptFile if the file is not a database, belongs to another program or has an unknown format. Raises
-    ProgramTooOld if its feature level is above those in `known`, which defaults to this program's levels.
+    ProgramTooOld if its feature level is above those in `known`, which defaults to this program's levels. Raises
+    RaftmftError if SQLite fails for another reason.
     """
     db = sqlite3.connect(path, isolation_level=None, check_same_thread=False, cached_statements=512)
     try:
@@ -45,9 +47,7 @@ def open_state(path: str, known: Features | None = None) -> sqlite3.Connection:
         db.execute("PRAGMA cache_size=-32768")
     except sqlite3.DatabaseError as error:
         db.close()
-        if isinstance(error, sqlite3.OperationalError):
-            raise
-        raise _not_a_database(path, error) from None
+        raise _open_failure(path, error) from None
     except BaseException:
         db.close()
         raise
@@ -75,7 +75,7 @@ def copy(path: str, target: str) -> int:
     """Writes a consistent copy of the state at `path` to a new file, `target`, and returns the copy's Raft index.
 
     Call this in a thread. It uses a read transaction, so the writing connection can continue. `target` is not synced.
-    Raises the errors of `open_reader`, and OSError if `target` cannot be written.
+    Raises the errors of `open_reader`, OSError if `target` cannot be written, and RaftmftError for other failures.
     """
     reader = open_reader(path)
     try:
@@ -91,7 +91,7 @@ def copy(path: str, target: str) -> int:
             made.execute("PRAGMA synchronous=OFF")
             reader.backup(made)
         except sqlite3.OperationalError as error:
-            raise OSError(f"cannot copy the state database to {target}: {error}") from error
+            raise _copy_failure(target, error) from error
         finally:
             made.close()
     finally:
@@ -107,11 +107,11 @@ def _copy_used(reader: sqlite3.Connection, target: str) -> int:
         with closing(open_reader(target)) as made:
             return int(made.execute("SELECT applied FROM clock").fetchone()[0])
     except sqlite3.OperationalError as error:
-        raise OSError(f"cannot copy the state database to {target}: {error}") from error
+        raise _copy_failure(target, error) from error
 
 
 def check_format(path: str, known: Features | None = None) -> None:
-    """Raises CorruptFile or ProgramTooOld like `open_state`, without changing the file or creating side files."""
+    """Raises the errors of `open_state`, without changing the file or creating side files."""
     still = "" if os.path.exists(path + "-wal") else "&immutable=1"  # a leftover WAL must be read too
     db = sqlite3.connect(f"file:{_uri_path(path)}?mode=ro{still}", uri=True)
     try:
@@ -120,7 +120,7 @@ def check_format(path: str, known: Features | None = None) -> None:
             _check(path, application, version)
             _check_level(path, db, known or features.CURRENT)
     except sqlite3.DatabaseError as error:
-        raise _not_a_database(path, error) from None
+        raise _open_failure(path, error) from None
     finally:
         db.close()
 
@@ -170,8 +170,16 @@ def _identify(db: sqlite3.Connection) -> tuple[int, int, int]:
     return application, version, tables
 
 
-def _not_a_database(path: str, error: sqlite3.DatabaseError) -> CorruptFile:
+def _open_failure(path: str, error: sqlite3.DatabaseError) -> RaftmftError:
+    if cause_of(error) is not Cause.DAMAGE:  # callers discard a snapshot for CorruptFile
+        return RaftmftError(describe(error, path))
     return CorruptFile(f"{path} is not a valid state database ({error}); delete it to rebuild it from the journal")
+
+
+def _copy_failure(target: str, error: sqlite3.OperationalError) -> Exception:
+    if cause_of(error) in (Cause.ACCESS, Cause.FULL):
+        return OSError(f"cannot copy the state database to {target}: {error}")
+    return RaftmftError(describe(error, "the state database"))
 
 
 def _check(path: str, application: int, version: int) -> None:

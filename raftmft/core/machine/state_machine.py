@@ -69,6 +69,7 @@ from raftmft.core.retention.user_trash import UserTrash
 from raftmft.core.rules.actions.wiring import ActionsDomain
 from raftmft.core.rules.wiring import RulesDomain
 from raftmft.core.settings import Settings
+from raftmft.core.sqlite_errors import describe, is_same_on_all_members, log_sql_error
 from raftmft.core.state import Mark, Refuse, State
 from raftmft.core.web_accounts.wiring import WebAccountsDomain
 from raftmft.core.wiring import Context, combine
@@ -338,9 +339,11 @@ class Machine:
             self._failed = True
             self._roll_back()
             state.cache.deactivate()
-            if isinstance(error, sqlite3.OperationalError):
-                raise RaftmftError(f"{self.path} cannot be written ({error}); check the disk and its free space, "
-                                   "then restart the node") from error
+            if isinstance(error, sqlite3.Error):
+                log_sql_error(error, self.path)
+                raise RaftmftError(describe(
+                    error, self.path, if_disk="check the disk and its free space, then restart the node",
+                    if_damaged="restart the node, which rebuilds it from the journal")) from error
             raise
         state.applied = state.index
         return outcomes
@@ -502,15 +505,9 @@ def _nothing(_: NoOp) -> dict[str, Any]:
 
 
 def _is_local_failure(error: Exception) -> bool:
-    """Returns True for a local failure, which must stop this node instead of becoming part of the state.
-
-    sqlite3 raises OperationalError for I/O errors, full disks and locks, a plain DatabaseError for damaged files, and
-    InternalError for its own faults. IntegrityError, DataError, ProgrammingError and NotSupportedError are caused by
-    the statement, and therefore occur on every member.
-    """
+    """Returns True for a local failure, which must stop this node instead of becoming part of the state."""
     if isinstance(error, sqlite3.DatabaseError):
-        return not isinstance(error, (sqlite3.IntegrityError, sqlite3.DataError, sqlite3.ProgrammingError,
-                                      sqlite3.NotSupportedError))
+        return not is_same_on_all_members(error)
     return isinstance(error, (OSError, MemoryError, ProgramTooOld))
 
 

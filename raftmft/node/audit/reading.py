@@ -11,6 +11,7 @@ import trio
 
 from raftmft.core.audit.log import AuditLog
 from raftmft.core.machine.database import open_reader
+from raftmft.core.sqlite_errors import read_failure
 from raftmft.errors import RaftmftError
 
 T = TypeVar("T")
@@ -45,5 +46,5 @@ class AuditReader:
             with closing(open_reader(self._path)) as db:
                 db.execute("BEGIN")
                 return work(AuditLog(db, lambda chunk_id: trio.from_thread.run(self.chunk, chunk_id)))
-        except sqlite3.Error as error:  # a snapshot may be replacing the database
-            raise RaftmftError(f"the audit log cannot be read now ({error}); try again") from None
+        except sqlite3.Error as error:
+            raise read_failure(error, "the audit log") from None

@@ -10,6 +10,7 @@ import trio
 
 from raftmft.core.fs.content_registry import Positioned, all_contents, all_positions
 from raftmft.core.machine.database import open_reader
+from raftmft.core.sqlite_errors import log_sql_error, read_failure
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks.cpu_throttle import CpuThrottle
 from raftmft.node.chunks.health import ReadIndex
@@ -60,7 +61,7 @@ def _is_in_manifests(path: str, keys: set[int], index_ids: set[bytes]) -> bool:
                 index_ids.update(index_id for _, content in page for index_id in content.index_ids())
                 throttle.rest()
     except sqlite3.Error as error:
-        raise RaftmftError(f"the state cannot be read now: {error}") from None
+        raise read_failure(error, "the state") from None
     return False
 
 
@@ -72,7 +73,8 @@ def _search(path: str, ids: Sequence[bytes], found: dict[bytes, Positioned]) -> 
     index_ids: dict[bytes, Positioned] = {}
     try:
         reader = open_reader(path)
-    except (RaftmftError, sqlite3.Error):
+    except (RaftmftError, sqlite3.Error) as error:
+        log_sql_error(error, path)
         return {}  # a snapshot is replacing the state
     try:
         for page in all_positions(reader):
@@ -83,8 +85,8 @@ def _search(path: str, ids: Sequence[bytes], found: dict[bytes, Positioned]) -> 
                         found.setdefault(chunk_id, (position, content))
                 if content.depth:
                     index_ids.update(dict.fromkeys(content.index_ids(), (position, content)))
-    except sqlite3.Error:
-        pass
+    except sqlite3.Error as error:
+        log_sql_error(error, path)
     finally:
         reader.close()
     return index_ids

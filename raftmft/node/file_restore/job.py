@@ -21,6 +21,7 @@ from raftmft.core.retention.commands import RestoreRecord
 from raftmft.core.retention.restore.entries import RestoreRequest
 from raftmft.core.retention.restore.plan import CHANGES, Places, Plan, Step
 from raftmft.core.retention.restore.planner import DELETING, Planner
+from raftmft.core.sqlite_errors import describe, log_sql_error
 from raftmft.core.state import Refuse
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks.presence import ContentLost, ContentUnreachable, Presence
@@ -127,7 +128,10 @@ class RestoreJob:
             error = error.exceptions[0]
         if isinstance(error, Refuse | RaftmftError):
             return str(error)
-        if isinstance(error, OSError | sqlite3.OperationalError):
+        if isinstance(error, sqlite3.Error):
+            log_sql_error(error, "the plan of a restore")
+            return describe(error, f"the plan in {self._services.directory}", if_disk="check the disk's free space")
+        if isinstance(error, OSError):
             return f"the plan cannot be stored in {self._services.directory} ({error}); check the disk's free space"
         log.error("the restore of %s failed with an internal error", self.request.path, exc_info=error)
         return "internal error; see the node's log"

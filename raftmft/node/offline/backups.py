@@ -36,6 +36,7 @@ from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY, SERVED
 from raftmft.core.machine.state_machine import discard, open_reader
 from raftmft.core.options import ENCRYPTION_KEY, ON, Options
 from raftmft.core.settings import Settings as StateSettings
+from raftmft.core.sqlite_errors import failure
 from raftmft.core.state import State
 from raftmft.errors import ConfigError, CorruptFile, ProgramTooOld
 from raftmft.node.host.datadir import DataDir, Seed
@@ -144,7 +145,7 @@ def verify_state(path: str, state: Path, origin: Origin, packs_present: Containe
         with closing(open_reader(str(state))) as reader:
             return _facts(path, origin, reader, packs_present, read_pack)
     except sqlite3.DatabaseError as error:
-        raise CorruptFile(f"the database in {path} is damaged ({error}); use another backup") from None
+        raise failure(error, f"the database in {path}", CorruptFile, "use another backup") from None
 
 
 def _header(source: BinaryIO) -> Snapshot:

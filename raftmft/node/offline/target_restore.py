@@ -19,6 +19,7 @@ from raftmft.core.audit.log import AuditLog
 from raftmft.core.commands import ClusterPause, Refound, RestoreBegin
 from raftmft.core.fs.content_registry import total_bytes
 from raftmft.core.machine.state_machine import discard, open_reader
+from raftmft.core.sqlite_errors import failure
 from raftmft.errors import ConfigError, CorruptFile, ProgramTooOld, RaftmftError
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
@@ -86,7 +87,7 @@ def _verified(repository: Repository, snapshot: Snapshot, name: str, state: Path
         with closing(open_reader(str(state))) as reader:
             pack_ids, content_bytes = [pack.chunk_id for pack in AuditLog(reader).packs()], total_bytes(reader)
     except sqlite3.DatabaseError as error:
-        raise CorruptFile(f"the database in {name} is damaged ({error}); use another backup") from None
+        raise failure(error, f"the database in {name}", CorruptFile, "use another backup") from None
 
     def skip_lost(_: bytes, error: RaftmftError) -> None:
         if not isinstance(error, BlobUnavailable):

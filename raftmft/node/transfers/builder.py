@@ -12,7 +12,7 @@ from typing import Any
 from raftmft.core.audit.log import AuditLog
 from raftmft.core.audit.packs import MAX_RECORDS, Pack, PackUnreadable, ReadChunk
 from raftmft.core.machine.database import open_reader
-from raftmft.errors import RaftmftError
+from raftmft.core.sqlite_errors import read_failure
 from raftmft.node.transfers import blocks, terms
 from raftmft.node.transfers.database import Position, Unusable, boot_id, position_of
 from raftmft.node.transfers.indexing.indexer import Indexer
@@ -76,10 +76,10 @@ class Builder:
                 total = audit.count
                 packs = audit.packs("start + records > ?", position.records, limit=1)
                 rows = [] if packs else _unpacked(audit, position)
-        except sqlite3.Error as error:  # a snapshot may be replacing the state
+        except sqlite3.Error as error:
             if isinstance(error, Unusable):
                 raise
-            raise RaftmftError(f"the audit log cannot be read now ({error})") from None
+            raise read_failure(error, "the audit log") from None
         if packs:
             pack = packs[0]
             try:

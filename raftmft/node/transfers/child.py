@@ -22,7 +22,7 @@ from typing import Any
 
 from raftmft.errors import RaftmftError
 from raftmft.node.transfers.builder import Builder
-from raftmft.node.transfers.database import FAILURES, is_damage, open_writer
+from raftmft.node.transfers.database import FAILURES, is_damage, open_writer, problem_of
 
 NICENESS = 10
 """On a busy host, this leaves the process a tenth of a core, which is enough to keep up with the node."""
@@ -60,7 +60,7 @@ def main(index: str, state: str) -> None:
                         _say(done=position.records, is_at_end=False)
             _say(done=position.records, is_at_end=True)
         except FAILURES as error:
-            _say(error=str(error), is_damage=is_damage(error))
+            _say(error=problem_of(error), is_damage=is_damage(error))
 
 
 if __name__ == "__main__":

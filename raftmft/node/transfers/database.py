@@ -18,6 +18,7 @@ from typing import NamedTuple
 from urllib.parse import quote
 
 from raftmft.core.audit.log import GENESIS
+from raftmft.core.sqlite_errors import Cause, InvalidContent, cause_of, describe
 from raftmft.errors import RaftmftError
 from raftmft.node.transfers.indexing.indexer import NONSENSE
 
@@ -28,7 +29,6 @@ BUSY_LIMIT_S = 10.0
 FAILURES = (sqlite3.Error, RaftmftError, OSError, *NONSENSE)
 """What indexing can raise."""
 _SUFFIXES = ("", "-wal", "-shm")
-_DAMAGE_TEXTS = ("Could not decode", "unsupported file format")
 _TABLES = (
     # `count` records are indexed. The last has the Raft index `idx` and the hash `head`. `state` is the indexer's.
     "CREATE TABLE position (count INTEGER, idx INTEGER, head BLOB, state TEXT, boot TEXT)",
@@ -81,7 +81,7 @@ _TABLES = (
 )
 
 
-class Unusable(sqlite3.DatabaseError):
+class Unusable(InvalidContent):
     """The file has another format, or was derived from another audit log. It must be rebuilt."""
 
 
@@ -94,11 +94,15 @@ class Position(NamedTuple):
 
 
 def is_damage(error: BaseException) -> bool:
-    """Returns whether an error shows that the file must be rebuilt, unlike a full disk or a lock."""
-    code = getattr(error, "sqlite_errorcode", 0) & 0xFF
-    return (isinstance(error, (Unusable, *NONSENSE))
-            or code in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_CONSTRAINT)
-            or (isinstance(error, sqlite3.OperationalError) and str(error).startswith(_DAMAGE_TEXTS)))
+    """Returns whether an error shows that the file must be rebuilt, unlike a full disk, a lock or bad SQL."""
+    return isinstance(error, NONSENSE) or cause_of(error) in (Cause.DAMAGE, Cause.CONSTRAINT)
+
+
+def problem_of(error: BaseException) -> str:
+    """Returns the text of one of FAILURES."""
+    if isinstance(error, sqlite3.Error) and cause_of(error) is Cause.STATEMENT:
+        return describe(error, "the transfer index")
+    return str(error)
 
 
 def open_writer(path: Path) -> sqlite3.Connection:

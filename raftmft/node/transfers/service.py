@@ -32,6 +32,7 @@ from raftmft.core.audit.log import AuditLog
 from raftmft.core.audit.packs import PackUnreadable
 from raftmft.core.audit.query import AuditQuery
 from raftmft.core.identity.commands import Logout
+from raftmft.core.sqlite_errors import log_sql_error
 from raftmft.errors import RaftmftError
 from raftmft.interpreter import python_command
 from raftmft.logs.lines import fields
@@ -143,8 +144,10 @@ class Transfers:
         with ExitStack() as stack:
             known = None
             if self._done:
-                with suppress(*FAILURES):
+                try:
                     known = PackFilter(stack.enter_context(closing(database.open_reader(self._path))))
+                except FAILURES as error:
+                    log_sql_error(error, "the transfer index")
             yield known
 
     async def _query(self, work: Callable[[sqlite3.Connection], T], wait_s: float) -> tuple[T, Completeness]:
@@ -166,7 +169,9 @@ class Transfers:
                     async with self._writing:
                         await self._failed(error)
                 if is_last:
-                    raise RaftmftError(f"the transfer index of this node cannot be read: {self._problem or error}; "
+                    log_sql_error(error, "the transfer index")
+                    problem = self._problem or database.problem_of(error)
+                    raise RaftmftError(f"the transfer index of this node cannot be read: {problem}; "
                                        "see the node's log, or ask another node") from None
         if warnings and trio.current_time() - self._gaps_tried_s >= GAPS_AGAIN_S:
             self._gaps_due, self._gaps_tried_s = True, trio.current_time()
@@ -227,7 +232,7 @@ class Transfers:
     async def _failed(self, error: BaseException) -> bool:
         """Deletes the file if it is unusable, and returns whether it did. The caller holds `_writing`."""
         if not is_damage(error):
-            self._report(self._done, str(error))
+            self._report(self._done, database.problem_of(error))
             return False
         log.warning("the transfer index will be rebuilt from the audit log: %s", error, extra=fields(file=self._path))
         self._generation += 1
@@ -357,7 +362,9 @@ class Transfers:
         if not self._gaps_due:
             return
         self._gaps_due = False
-        with suppress(*FAILURES):
+        try:
             if await self._audit.read(is_any_readable):
                 async with self._writing:
                     await self._failed(Unusable("audit records that it lacks can be read again"))
+        except FAILURES as error:
+            log_sql_error(error, "the transfer index")

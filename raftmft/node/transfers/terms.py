@@ -14,6 +14,7 @@ from zlib import crc32
 
 from raftmft.core.audit.packs import MAX_RECORDS, Pack
 from raftmft.core.audit.query import AuditQuery
+from raftmft.core.sqlite_errors import log_sql_error
 from raftmft.node.transfers.database import FAILURES, Unusable, position_of
 from raftmft.node.transfers.indexing.writer import Record
 
@@ -51,7 +52,8 @@ class PackFilter:
             return True
         try:
             terms = _stored(self._db, segment)
-        except FAILURES:
+        except FAILURES as error:
+            log_sql_error(error, "the transfer index")
             return True
         return terms is None or all(text.encode("utf-8", "replace") in terms for text in required)
 

@@ -21,6 +21,7 @@ import traceback
 from contextlib import suppress
 from typing import Any, NoReturn
 
+from raftmft.core.sqlite_errors import describe, log_sql_error
 from raftmft.errors import RaftmftError
 from raftmft.node.backup.tasks import messages
 from raftmft.node.backup.tasks.task import Task, Workspace
@@ -81,7 +82,12 @@ class Server:
             self._send(messages.RESULT, call, work(Task(self._workspace, call), **arguments))
         except RaftmftError as error:
             self._send(messages.ERROR, call, str(error))
-        except (OSError, sqlite3.OperationalError) as error:
+        except sqlite3.Error as error:
+            log_sql_error(error, "the backup process")
+            self._send(messages.ERROR, call, describe(
+                error, "a database of the backup process",
+                if_disk="check the disk and the free space of the data directory"))
+        except OSError as error:
             self._send(messages.ERROR, call, f"the backup process cannot use its files ({error}); check the disk and "
                                              "the free space of the data directory")
         except Exception as error:
