@@ -22,7 +22,7 @@ _RELEASED_AND_DUE = """
                          UNION SELECT inode FROM released JOIN dentries ON parent = released.id),
         covered(id) AS (SELECT inode FROM holds WHERE id <> ?1 AND tree = ?2
                         UNION SELECT inode FROM covered JOIN dentries ON parent = covered.id)
-    SELECT count(*), coalesce(sum(size), 0) FROM released JOIN inodes USING (id) LEFT JOIN ages ON file = id
+    SELECT count(*), coalesce(sum(size), 0) FROM released CROSS JOIN inodes USING (id) LEFT JOIN ages ON file = id
     WHERE version > 0 AND nlink > 0 AND id NOT IN covered AND coalesce(since_ms, 1000 * (ctime + 1) + ?3) <= ?4"""
 
 
