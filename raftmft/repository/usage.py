@@ -59,8 +59,15 @@ class Usage:
         """Runs one statement on the cache and returns all of its rows."""
         return self._repository.catalog.use(lambda cache: cache.db.execute(sql, parameters).fetchall())
 
-    def add(self, snapshots: Iterable[Snapshot]) -> None:
-        """Marks everything that these snapshots need. A piece that cannot be read is recorded without its content."""
+    def add(self, snapshots: Iterable[Snapshot], on_unreadable: Callable[[str], None] = lambda _: None) -> None:
+        """Marks everything that these snapshots need.
+
+        A piece that cannot be read is recorded without its content, and `on_unreadable` is called with the reason.
+        """
+        def failed(_: bytes, error: RaftmftError) -> None:
+            raise_if_request_failed(error)
+            on_unreadable(str(error))
+
         for snapshot in snapshots:
             roots = (snapshot.state_list, snapshot.content_list, snapshot.missing_list)
             self.rows("INSERT OR IGNORE INTO roots VALUES (?, ?, ?, ?, ?, ?, ?)", snapshot.id,
@@ -69,7 +76,7 @@ class Usage:
                 self._mark(root)
         while rows := self.rows(f"SELECT rowid, id FROM pieces WHERE is_read = 0 LIMIT {STEP_ROWS}"):
             ids = [piece_id for _, piece_id in rows]
-            for piece_id, content in self._repository.read_many(ids, lambda _, error: raise_if_request_failed(error)):
+            for piece_id, content in self._repository.read_many(ids, failed):
                 if len(content) % ID_SIZE == 0:
                     for (depth,) in self.rows("SELECT depth FROM pieces WHERE id = ?", piece_id):
                         self._mark(IdList(depth - 1, content))

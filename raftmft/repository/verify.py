@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 import random
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import closing
 from dataclasses import dataclass, field
 
@@ -29,6 +29,9 @@ MAX_PROBLEMS = 100
 MAX_NAMED_SNAPSHOTS = 3
 PACKS_READ_AHEAD = 2
 _FORGET = "remove it with raftmft backup prune --forget"
+
+OnDamage = Callable[[str, list[str]], None]
+"""Is called with the first damage that was found, and the sorted ids of the snapshots that may be affected."""
 
 
 @dataclass(slots=True)
@@ -52,17 +55,21 @@ class VerifyReport:
 
 
 def verify(repository: Repository, *, read_share: float = 0.0, may_retire: bool = False,
-           progress: Progress = no_progress, expected: Collection[str] = ()) -> VerifyReport:
+           progress: Progress = no_progress, expected: Collection[str] = (),
+           on_damage: OnDamage = lambda problem, snapshots: None) -> VerifyReport:
     """Checks the structure of the repository, and reads a random share (0 to 1) of its packs completely.
 
     `expected` are ids of snapshots that should exist, since nothing in the repository shows that one was deleted. With
     `may_retire`, damaged packs are retired, and indexes and the config's second copy are written again if necessary.
     Otherwise nothing is written. Raises StorageError or NoRepository if the location itself is not available.
+
+    `on_damage` lets the findings survive a later failure. It gets all snapshots as soon as any damage is found, and
+    only the affected ones once these are known.
     """
     assert 0 <= read_share <= 1
     repository.check_identity()
     with closing(repository.uncached()) as uncached:
-        report = _Verification(uncached, may_retire, progress).run(read_share, expected)
+        report = _Verification(uncached, may_retire, progress, expected, on_damage).run(read_share)
     # An unmounted directory must not be reported as lost data.
     repository.check_identity()
     if report.retired:
@@ -73,8 +80,11 @@ def verify(repository: Repository, *, read_share: float = 0.0, may_retire: bool 
 class _Verification:
     """The steps of one verification."""
 
-    def __init__(self, repository: Repository, may_write: bool, progress: Progress) -> None:
+    def __init__(self, repository: Repository, may_write: bool, progress: Progress, expected: Collection[str],
+                 on_damage: OnDamage) -> None:
         self._repository, self._may_write, self._progress = repository, may_write, progress
+        self._expected, self._on_damage = expected, on_damage
+        self._first_damage = ""
         self._report = VerifyReport()
         self._problems: list[str] = []
         self._damaged_packs: dict[str, str] = {}
@@ -84,16 +94,21 @@ class _Verification:
         self._indexes = repository.catalog.use(self._load_indexes)
         repository.refresh()
 
-    def run(self, read_share: float, expected: Collection[str]) -> VerifyReport:
+    def run(self, read_share: float) -> VerifyReport:
         report = self._report
         self._check_configs()
         self._check_owner()
         self._check_retired()
-        self._usage.add(self._snapshots(expected))
+        self._usage.add(self._snapshots(), self._suspect_all)
         self._check_listing()
         self._read_packs(read_share)
         self._usage.find_lost(self._damaged_packs)
+        if self._usage.rows("SELECT 1 FROM lost LIMIT 1"):
+            self._suspect_all(f"data is missing from {self._repository}")
         self._report_packs()
+        if self._first_damage:
+            self._repository.check_identity()
+            self._on_damage(self._first_damage, sorted(report.affected))
         needs_index = self._check_indexes()
         if self._may_write and (self._damaged_packs or needs_index):
             self._repository.check_identity()
@@ -114,6 +129,18 @@ class _Verification:
         indexes = Indexes(self._repository.records, cache)
         indexes.load()
         return indexes
+
+    def _suspect_all(self, problem: str, *, may_be_unmounted: bool = True) -> None:
+        if not self._first_damage:
+            if may_be_unmounted:
+                self._repository.check_identity()
+            self._first_damage = problem.partition(";")[0]
+            self._on_damage(self._first_damage, sorted({*self._ids, *self._expected}))
+
+    def _add_damaged_pack(self, name: str, damage: str) -> None:
+        self._damaged_packs[name] = damage
+        self._suspect_all(f"{packs.path_of(name)} in {self._repository} {damage}",
+                          may_be_unmounted=damage == "is missing")
 
     def _harmless(self, problem: str, is_repaired: bool) -> None:
         self._problems.append(f"{problem}; no snapshot is affected" + ", and it has been written again" * is_repaired)
@@ -153,12 +180,13 @@ class _Verification:
                     self._repository.retire([name], "unknown")
                 self._harmless(problem, may_repair)
 
-    def _snapshots(self, expected: Collection[str]) -> Iterator[Snapshot]:
+    def _snapshots(self) -> Iterator[Snapshot]:
         report = self._report
-        for name in sorted(set(expected).difference(self._ids)):
+        for name in sorted(set(self._expected).difference(self._ids)):
             report.affected.append(name)
             self._problems.append(f"snapshots/{name} in {self._repository} is missing; run a backup, and find out what "
                                   "deleted it")
+            self._suspect_all(self._problems[-1])
         for name, found in read_snapshots(self._repository, self._ids):
             report.snapshots += 1
             self._progress("reading snapshots", report.snapshots, len(self._ids))
@@ -169,16 +197,17 @@ class _Verification:
             else:
                 report.affected.append(name)
                 self._problems.append(f"{found}; this snapshot cannot be restored, so {_FORGET}")
+                self._suspect_all(str(found))
 
     def _check_listing(self) -> None:
         """Compares the listing with the trailers, which reveals missing and truncated packs without reading them."""
         for name, size, expected in self._usage.rows(
                 """SELECT p.name, l.size, p.size FROM packs p LEFT JOIN listed l USING (number)
                    WHERE l.size IS NOT p.size AND p.name NOT IN retired"""):
-            self._damaged_packs[name] = "is missing" if size is None else f"has {size} bytes instead of {expected}"
+            self._add_damaged_pack(name, "is missing" if size is None else f"has {size} bytes instead of {expected}")
         for (name,) in self._usage.rows(
                 "SELECT name FROM listed WHERE number NOT IN (SELECT number FROM packs) AND name NOT IN retired"):
-            self._damaged_packs[name] = "is truncated or damaged at its end"
+            self._add_damaged_pack(name, "is truncated or damaged at its end")
         self._damaged_packs.update(dict.fromkeys(self._usage.packs_of_unreadable_pieces(), "is damaged"))
 
     def _read_packs(self, share: float) -> None:
@@ -188,7 +217,7 @@ class _Verification:
             self._report.packs_read += 1
             self._report.read_bytes += pack.size
             if damage:
-                self._damaged_packs[pack.name] = damage
+                self._add_damaged_pack(pack.name, damage)
             self._progress("reading packs", self._report.packs_read, len(sample))
 
     def _read_pack(self, name: str) -> tuple[packs.Pack, str]:
@@ -241,9 +270,10 @@ class _Verification:
         if self._indexes.damaged:
             return True
         # The packs of an interrupted run or prune have no index either, but no snapshot depends on them.
+        # The plus sign keeps SQLite from looking up every needed blob in every usable pack.
         ((unindexed,),) = self._usage.rows(
             """SELECT count(DISTINCT b.pack) FROM blobs b CROSS JOIN packs p ON b.pack = p.number
-               WHERE NOT p.is_indexed AND p.number IN usable AND b.id IN needed AND NOT EXISTS (
+               WHERE NOT p.is_indexed AND +p.number IN usable AND b.id IN needed AND NOT EXISTS (
                    SELECT 1 FROM blobs o JOIN packs q ON q.number = o.pack WHERE o.id = b.id AND q.is_indexed)""")
         if unindexed:
             self._harmless(f"the index of {counted(unindexed, 'pack')} in {self._repository} is missing",

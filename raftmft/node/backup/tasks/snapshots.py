@@ -10,7 +10,7 @@ from raftmft.repository import reports
 from raftmft.repository.errors import ObjectDamaged
 from raftmft.repository.generations import Keep
 from raftmft.repository.prune import prune
-from raftmft.repository.snapshots import snapshot_ids, time_of
+from raftmft.repository.snapshots import matching_id, snapshot_ids, time_of
 from raftmft.repository.verify import verify
 
 MAX_DAMAGED = 1000
@@ -22,8 +22,14 @@ def listing(task: Task, newest: int, damaged: list[str]) -> dict[str, Any]:
 
 
 def prune_target(task: Task, keep: dict[str, int], protected: list[str], cluster_id: str, dry_run: bool,
-                 forget: list[str], now_ms: int) -> dict[str, Any]:
-    """Prunes the repository. The callback "fence" raises unless this process still performs the job."""
+                 forget: list[str], spared: list[str], now_ms: int) -> dict[str, Any]:
+    """Prunes the repository. The callback "fence" raises unless this process still performs the job.
+
+    The snapshots in `spared` are protected too, unless `forget` names them.
+    """
+    if spared:
+        ids = snapshot_ids(task.repository)
+        protected = [*protected, *set(spared) - {matching_id(task.repository, ids, given) for given in forget}]
     return reports.of_prune(prune(task.repository, Keep(**keep), protected=protected, dry_run=dry_run, forget=forget,
                                   cluster_id=cluster_id, now_ms=now_ms, fence=lambda: task.ask("fence"),
                                   progress=task.progress))
@@ -32,7 +38,8 @@ def prune_target(task: Task, keep: dict[str, int], protected: list[str], cluster
 def verify_target(task: Task, read_percent: int, good: str, writer: str) -> dict[str, Any]:
     """Verifies the repository, which should have the snapshot `good`. It is repaired if the cluster `writer` owns it.
 
-    The result also has the id and time of the newest good snapshot, and the ids of the newest damaged ones.
+    The result also has the id and time of the newest good snapshot, and the ids of the newest damaged ones. The
+    callback "damage" gets the findings so far (see `OnDamage`).
     """
     repository, may_retire = task.repository, False
     repository.check_identity()
@@ -40,7 +47,9 @@ def verify_target(task: Task, read_percent: int, good: str, writer: str) -> dict
         may_retire = (owner := repository.owner()) is not None and owner.cluster_id == writer
     ids = snapshot_ids(repository)
     report = verify(repository, read_share=read_percent / 100, may_retire=may_retire, progress=task.progress,
-                    expected=[good] if good else [])
+                    expected=[good] if good else [],
+                    on_damage=lambda problem, suspects: task.ask("damage", problem, suspects[-MAX_DAMAGED:],
+                                                                 good in suspects))
     newest = max(set(ids) - {*report.affected, *report.incomplete}, default="")
     return {**reports.of_verification(report), "good": (newest, time_of(newest) if newest else 0),
             "damaged": report.affected[-MAX_DAMAGED:]}
