@@ -177,7 +177,7 @@ def test_of_snapshots_with_the_same_time_the_latest_state_is_selected(tmp_path: 
 @pytest.mark.parametrize("damage", [
     "garbage", "truncated", "DELETE FROM blobs", "UPDATE blobs SET offset = offset + 1", "DROP TABLE packs",
     "UPDATE blobs SET length = 'x'", "UPDATE proofs SET packs = '[]'", "UPDATE trailers SET trailer = zeroblob(37)",
-    "PRAGMA user_version = 9"])
+    "PRAGMA user_version = 9", "ALTER TABLE blobs RENAME COLUMN pack TO pbck"])
 def test_a_damaged_cache_hides_neither_stored_nor_lost_blobs(tmp_path: Path, damage: str) -> None:
     storage, kept, lost = new_storage(), blobs(range(300)), blobs(range(300, 600))
     with closing(repository_in(storage, tmp_path / "cache")) as repository:
