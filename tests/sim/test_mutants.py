@@ -9,6 +9,7 @@ import pytest
 
 from tests.sim import mutate
 
+needs_git = pytest.mark.skipif(shutil.which("git") is None, reason="git is missing: apt-get install git")
 MUST_BE_THERE = {
     "commit_by_minority", "unconfirmed_read",
     "ack_before_fsync", "skip_barrier", "skip_read_barrier", "forget_vote", "ignore_ack_terms", "apply_twice",
@@ -20,6 +21,7 @@ MUST_BE_THERE = {
 
 @pytest.mark.parametrize("name", mutate.names())
 @pytest.mark.slow
+@needs_git
 def test_a_mutant_fits_the_source(name: str, tmp_path: Path) -> None:
     for file in mutate.patched_files(name):
         (tmp_path / file).parent.mkdir(parents=True, exist_ok=True)
@@ -39,6 +41,7 @@ def test_every_rule_has_its_mutant() -> None:
 
 
 @pytest.mark.slow
+@needs_git
 @pytest.mark.parametrize("name", ["ack_before_fsync", pytest.param("log_dropped_before_stored", marks=pytest.mark.soak),
                                   pytest.param("noprevote", marks=pytest.mark.soak)])
 def test_a_mutant_is_caught(name: str) -> None:
