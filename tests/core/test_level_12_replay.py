@@ -24,14 +24,16 @@ from tests.e2e.released import RELEASED_0_3, is_in_history
 pytestmark = [pytest.mark.slow,
               pytest.mark.skipif(not is_in_history(RELEASED_0_3), reason="the git history of the releases is missing")]
 TARGETS = (b"../bob", b"../../bob", b"/t/partners/bob", b"/partners/bob", b"/data", b"..", b"../ann", b".", b"/f")
-DELETIONS = ({"line": "delete"},)
+DELETING_RULES = (*({"actions": [{"line": "delete"}], **fields}
+                    for fields in ({}, {"restorable": "1h"}, {"restorable": "off"}, {"restorable": 1})),
+                  {"actions": [{"line": "delete restorable=1h", "restorable": "1h"}]})
 
 
 class AtLevel12(AtLevel, Pulling):
-    def perform(self, verb, target="", command=EventFileAttempt):
+    def perform(self, verb, target="", command=EventFileAttempt, **fields):
         """Attempts an action for each waiting event, and drops the events that remain."""
         for event in self.machine.events.page(state="waiting"):
-            while self.apply(command(event.id, event.turn, verb, target)).value.get("again"):
+            while self.apply(command(event.id, event.turn, verb, target, **fields)).value.get("again"):
                 pass
             self.apply(EventRetry((event.id,), drop=True))
 
@@ -50,8 +52,8 @@ def use_names_of_level_13(w):
     w.apply(c.ConfigSet("unknown", "on"))
     for holder, field in product(("user ann", "group all", "folder f"), ("symlinks", "unknown")):
         w.apply(change(f"set {holder}", **{field: False}))
-    for number, action in enumerate(DELETIONS):
-        set_rule(w, f"new{number}", on=["download"], actions=[action])
+    for number, spec in enumerate(DELETING_RULES):
+        set_rule(w, f"new{number}", on=["download"], **spec)
 
 
 def follow(w, clerk, link):
@@ -101,8 +103,8 @@ def delete_after_downloads(w):
     """Only the folder f has a trash."""
     w.policy("/:f", trash_s=600)
     w.do("set folder g", quota_bytes=100)
-    for action, (name, tree) in product(DELETIONS, (("f/a", "/:f"), ("g/a", "/:g"), ("a", "/ann"))):
-        set_rule(w, "r", on=["download"], actions=[action])
+    for spec, (name, tree) in product(DELETING_RULES, (("f/a", "/:f"), ("g/a", "/:g"), ("a", "/ann"))):
+        set_rule(w, "r", on=["download"], **spec)
         for command in (EventFile, EventAction, EventFileAttempt):
             w.put(w.ann, name, 60)
             w.download(w.ann, name)
@@ -112,6 +114,14 @@ def delete_after_downloads(w):
         w.put(w.ann, "a")
         w.download(w.ann, "a", ending)
         w.perform("delete")
+    w.rule("chained", on=["rename"])
+    for verb in ("copy", "move"):
+        for name in ("a", "replaced"):
+            w.put(w.ann, name)
+        w.download(w.ann, "a")
+        w.perform(verb, "/ann/replaced", exists="overwrite")
+    w.perform("delete")
+    assert w.names() == [b"f", b"g"]
     w.wait(1200)
 
 
