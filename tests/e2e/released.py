@@ -6,7 +6,8 @@ import compileall
 import os
 import subprocess
 import sys
-from contextlib import chdir
+from collections.abc import Iterator
+from contextlib import chdir, contextmanager
 from pathlib import Path
 from unittest.mock import patch
 
@@ -48,6 +49,14 @@ def start_released(cluster: Cluster, commit: str = RELEASED) -> None:
     (program := cluster.folder.with_name("released")).mkdir()
     unpack(commit, program)
     compileall.compile_dir(program, quiet=1)
+    with released_commands(cluster, commit):
+        cluster.start()
+
+
+@contextmanager
+def released_commands(cluster: Cluster, commit: str) -> Iterator[None]:
+    """Within the block, `raftmft` is the program that `start_released` has unpacked."""
+    program = cluster.folder.with_name("released")
     search_path = os.pathsep.join(map(str, [program, *libraries_of(commit)]))
     with chdir(program), patch.dict(os.environ, PYTHONPATH=search_path):
-        cluster.start()
+        yield

@@ -12,25 +12,36 @@ from tests import tiers
 from tests.e2e.fixtures import timings_of
 from tests.e2e.harness import Cluster, process_is_alive, wait_for
 from tests.e2e.injection import FAST_SWEEP
-from tests.e2e.released import RELEASED, RELEASED_0_2, is_in_history, start_released
+from tests.e2e.released import RELEASED, RELEASED_0_2, is_in_history, libraries_of, start_released
 from tests.e2e.templates import ForkedCluster
 from tests.e2e.test_inline_uploads import entries_of_upload
 from tests.e2e.test_space import MIB, PROMISED_S, on_disk
-from tests.e2e.test_workflows import contents, events, push_to_itself
+from tests.e2e.test_workflows import events, push_to_itself
 
-pytestmark = pytest.mark.skipif(not (is_in_history(RELEASED) and is_in_history(RELEASED_0_2)),
-                                reason="the git history of the releases is missing")
 OLD_VERSION = "0.1.0"
 """What both releases report."""
 ENDS = (signal.SIGTERM, signal.SIGKILL, signal.SIGTERM)
-FILES = {"empty": b"", "small": b"an order\n", "large": os.urandom(3 * MIB + 1)}
+FILES = {"empty": b"", "small": b"an order\n", "large": os.urandom(tiers.scaled(1, 3) * MIB + 1)}
 REFUSE_BYTES = 24 * MIB
+NODES = tiers.scaled(2, 3)
+"""Two are enough for a mixed cluster. The latest release is always tested with three (test_released_0_3.py)."""
 
 
 class ReleasedCluster(ForkedCluster):
     """`raftmft dev` of a release starts it. A node that is started again is a fork of the present version."""
 
     start = Cluster.start
+
+    def start_release(self, commit, nodes):
+        self.options = ["--nodes", str(nodes)]
+        start_released(self, commit)
+
+
+def needs_release(commit):
+    if not is_in_history(commit):
+        return pytest.mark.skip(reason="the git history of the releases is missing")
+    return pytest.mark.skipif(not all(folder.is_dir() for folder in libraries_of(commit)),
+                              reason="the libraries of the releases are missing")
 
 
 @pytest.fixture
@@ -42,9 +53,9 @@ def old(request, tmp_path):
         cluster.destroy()
 
 
-def fetched(cluster, node, tmp_path):
+def fetched(cluster, node, tmp_path, directory="d"):
     (back := tmp_path / os.urandom(4).hex()).mkdir()
-    cluster.sftp(node, f"get d/* {back}\n")
+    cluster.sftp(node, f"get {directory}/* {back}\n")
     return {file.name: file.read_bytes() for file in back.iterdir()}
 
 
@@ -61,12 +72,17 @@ def assert_versions(cluster, upgraded):
             assert shown == wanted, (node, command)
 
 
-def upgrade(cluster, name, end, wanted, tmp_path):
-    """Upgrades the next member and adds a file through it. Every node must then serve all of `wanted`."""
+def restart(cluster, name, end):
+    """Ends a node with a signal, and starts the present version in its place."""
     os.kill(pid := cluster.pid(name), end)
     wait_for("its end", lambda: not process_is_alive(pid))
     cluster.restart(name)
     cluster.settle()
+
+
+def upgrade(cluster, name, end, wanted, tmp_path):
+    """Upgrades the next member and adds a file through it. Every node must then serve all of `wanted`."""
+    restart(cluster, name, end)
     position = cluster.names.index(name)
     assert_versions(cluster, cluster.names[:position + 1])
     cluster.sftp(name, f"put {tmp_path}/large d/{name}\n")
@@ -90,8 +106,9 @@ def assert_inline_uploads_are_opt_in(cluster, tmp_path):
     wait_for("an upload of one entry", lambda: entries() == 1)  # the workers get the option asynchronously
 
 
+@needs_release(RELEASED_0_2)
 def test_a_cluster_of_0_2_0_is_upgraded_with_its_rules_and_shows_each_members_version(old, gpg, tmp_path):
-    start_released(old, RELEASED_0_2)
+    old.start_release(RELEASED_0_2, NODES)
     old.settle()
     for name, data in FILES.items():
         (tmp_path / name).write_bytes(data)
@@ -104,7 +121,7 @@ def test_a_cluster_of_0_2_0_is_upgraded_with_its_rules_and_shows_each_members_ve
     records, wanted = old.run("audit", "export").stdout, dict(FILES)
     assert old.status()["feature_level"] == 5
     assert_versions(old, upgraded=[])
-    for name, end in zip(old.names, ENDS, strict=True):
+    for name, end in zip(old.names, ENDS[:NODES], strict=True):
         upgrade(old, name, end, wanted, tmp_path)
     old.wait_upgraded()
     assert_inline_uploads_are_opt_in(old, tmp_path)
@@ -112,15 +129,16 @@ def test_a_cluster_of_0_2_0_is_upgraded_with_its_rules_and_shows_each_members_ve
     old.run("config", "set", "rules.allowed_hosts", server)
     old.run("event", "retry", "--rule", "send")
     events(old, "send", "done")
-    assert gpg("--decrypt", contents(old, "partner")["encrypted"]) == FILES["small"]
+    assert gpg("--decrypt", fetched(old, "n2", tmp_path, "partner")["encrypted"]) == FILES["small"]
     assert old.run("audit", "export").stdout.startswith(records) and b'"publish"' in records
     old.run("audit", "verify")
 
 
+@needs_release(RELEASED)
 @pytest.mark.timed
 @pytest.mark.timings(FAST_SWEEP, {"node.chunks.sweep.LOOK_EVERY_S": 1.0})
 def test_what_it_stored_opens_whole_beside_old_members_and_after_them(old, tmp_path):
-    start_released(old, RELEASED)
+    old.start_release(RELEASED, NODES)
     for name, data in (FILES | {"refuse": os.urandom(REFUSE_BYTES)}).items():
         (tmp_path / name).write_bytes(data)
     old.sftp("n1", f"lcd {tmp_path}\nput refuse\nmkdir d\ncd d\nput empty\nput small\nput large\n"
@@ -131,7 +149,7 @@ def test_what_it_stored_opens_whole_beside_old_members_and_after_them(old, tmp_p
     wait_for("all copies of the refuse", lambda: min(on_disk(old)) > REFUSE_BYTES)
     old.sftp("n2", "rm refuse\n")
 
-    for name, end in zip(old.names, ENDS, strict=True):
+    for name, end in zip(old.names, ENDS[:NODES], strict=True):
         assert old.status()["feature_level"] == 1
         assert min(on_disk(old)) > REFUSE_BYTES, "nothing is swept beside a member that does not know the rule"
         upgrade(old, name, end, wanted, tmp_path)
@@ -143,7 +161,7 @@ def test_what_it_stored_opens_whole_beside_old_members_and_after_them(old, tmp_p
     old.run("retention", "set", "/demo", "--trash", "1d")
     old.run("rule", "add", "again", "--on", "rename", "--do", "copy to=again")
     old.settle()
-    old.sftp("n3", "rename d/small d/moved\nrename d/empty gone\nrm gone\nrm d/link\n")
+    old.sftp(old.names[-1], "rename d/small d/moved\nrename d/empty gone\nrm gone\nrm d/link\n")
     old.run("file", "restore", "/demo/gone", "--to", "/demo/d/empty")
     wait_for("the rule's copy", lambda: not old.sftp("n1", "ls d/again\n", check=False).returncode)
     wanted |= dict.fromkeys(("moved", "again"), wanted.pop("small"))
