@@ -11,6 +11,7 @@ from test_rules_together import set_rule
 from test_subdirectories import GRANT
 
 from raftmft.core import commands as c
+from raftmft.core.command import Verdict
 from raftmft.core.features import TWELFTH
 from raftmft.core.fs.commands import ReadReport
 from raftmft.core.fs.downloads import CLOSED, ENDINGS
@@ -144,6 +145,11 @@ def pull_files_with_wrong_sizes(w):
     for mark in Mark:
         w.take(file := remote(mark))
         w.apply(c.PullMark(*w.attempt_now, mark.value, (file.key("bank"),)))
+    for hold in (False, True):
+        accepted = w.rule("scan", on=["inspect"], hold=hold)
+        for verdict, actual in product((accepted, Verdict(), Verdict((), "scan", "bad")), (5, 10, 20)):
+            upload = w.ok(w.creating(file := remote(f"inspected{w.index}", 10)))["upload"]
+            w.apply(w.publishing(file._replace(size=actual), upload, verdict))
     w.end()
 
 
