@@ -30,6 +30,8 @@ YIELD_EVERY_BYTES = 1 << 20
 ACKNOWLEDGED_POLL_S, SLOWEST_POLL_S = 0.05, 1.0
 """A long wait polls less often, so that many stalled clients cost little CPU time."""
 _TLS_HANDSHAKE, _TCP_CLOSE = 0x16, 7
+_CLOSING_BYTES = 128
+"""More than `close_notify` and a FIN, for which a client that has all the content need not wait."""
 _RECEIVED = memoryview(bytearray(BULK_BYTES))
 """Shared by all connections, because each copies it into its BIO before the next one reads."""
 
@@ -64,6 +66,8 @@ class TlsStream(asyncio.BufferedProtocol):
         self._is_reading = self._may_write = True
         self._is_discarding = self._has_fin = self._has_close_notify = self._is_shut_down = False
         self._sent_since_yield = 0
+        self.has_closed_early = False
+        """Whether the peer's FIN arrived while content was unacknowledged or still unwritten."""
         self.is_bulk = self.is_lost = False
         self.on_lost: Callable[[], None] = lambda: None
         if context is not None:
@@ -91,6 +95,12 @@ class TlsStream(asyncio.BufferedProtocol):
         return None if self._tls is None else self._tls.getpeercert(binary_form=True)
 
     @property
+    def peer_host(self) -> str:
+        """The IP address at the other end of the socket, which may be that of a proxy, or "" if there is none."""
+        peer = self._transport.get_extra_info("peername")
+        return str(peer[0]) if isinstance(peer, tuple) else ""
+
+    @property
     def has_input(self) -> bool:
         """Whether bytes have arrived that were not read yet."""
         return bool(self._incoming.pending or (self._tls is not None and self._tls.pending()))
@@ -115,6 +125,8 @@ class TlsStream(asyncio.BufferedProtocol):
         self._wake()
 
     def eof_received(self) -> bool:
+        with suppress(ConnectionLost):
+            self.has_closed_early = self.unacknowledged_bytes() > _CLOSING_BYTES
         self._has_fin = True
         self._wake()
         return True  # the client may still be reading
@@ -222,6 +234,7 @@ class TlsStream(asyncio.BufferedProtocol):
         """Encrypts data, which `drain` then sends. The caller may reuse its buffer. Raises ConnectionLost."""
         if self.is_lost:
             raise ConnectionLost("the connection was closed")
+        self.has_closed_early |= self._has_fin and bool(data)
         if self._tls is None:
             self._outgoing.write(data)
             return
@@ -311,14 +324,18 @@ class TlsStream(asyncio.BufferedProtocol):
                 pass
         self.abort()
 
+    def notify_close(self) -> None:
+        """Sends what was written and `close_notify`, but no FIN. Further input wakes `wait_for_input`."""
+        if self._tls is not None and not self.is_lost:
+            with suppress(ssl.SSLError):
+                self._tls.unwrap()
+        self.flush()
+
     def shut_down(self) -> None:
         """Sends what was written, `close_notify` and a FIN. Further input is discarded."""
         if self._is_shut_down or self.is_lost or self._transport.is_closing():
             return
-        if self._tls is not None:
-            with suppress(ssl.SSLError):
-                self._tls.unwrap()
-        self.flush()
+        self.notify_close()
         self._is_discarding = self._is_shut_down = True
         try:
             if not self._transport.is_closing():

@@ -229,6 +229,16 @@ def test_behind_haproxy_every_node_gets_its_own_data_connections(clusters: Clust
             client.login(*demo_login(cluster))
             assert ftplib.parse227(client.sendcmd("PASV"))[0] == public
 
+            def outcomes() -> list[str]:
+                return [one["outcome"] for one in cluster.audit("--kind", "read_end")]
+
+            client.prot_p()
+            with client.transfercmd("RETR file", 270_000) as data:  # HAProxy acknowledges what the client never reads
+                assert data.recv(1) and client.voidresp() and not outcomes()
+            assert wait_for("the cut download", outcomes) == ["connection lost"]
+            client.retrbinary("RETR file", len)
+            assert wait_for("the whole download", lambda: outcomes()[1:]) == ["ok"]
+
         def all_have_served() -> bool:
             assert curl("--disable-epsv", "--no-ftp-skip-pasv-ip") == content
             records = [one for one in cluster.audit("--kind", "login") if one["protocol"] == "ftps"]

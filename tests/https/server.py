@@ -25,6 +25,9 @@ def certificates():
 
 
 class Served:
+    proxied_host = ""
+    """If set, the address that a proxy reports for each client."""
+
     def __init__(self, handle):
         self.reported = []
         self.server = HttpsServer(types.SimpleNamespace(ended_without_login=self.reported.append), handle)
@@ -38,7 +41,7 @@ class Served:
         connection, (host, port) = self.listener.accept()
         connection.setblocking(False)
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        client = Client(f"{host}:{port}", len(self.tasks), 120.0)
+        client = Client(f"{self.proxied_host or host}:{port}", len(self.tasks), 120.0)
         self.tasks.append(self.loop.create_task(self.server.serve(connection, client, certificates()[1])))
 
     def connect_plain(self):

@@ -7,6 +7,7 @@ import os
 import queue
 import socket
 import ssl
+import struct
 from dataclasses import dataclass, field
 
 import pytest
@@ -270,6 +271,30 @@ def test_a_download_that_was_sent_but_not_read_is_not_delivered(site, pipelined,
         assert site.events.get() == "sent"
         socket.socket.recv(connection, 1, socket.MSG_PEEK)
     assert site.events.get() is False
+
+
+@pytest.mark.parametrize("then", ["close", "reset", "wait"])
+def test_behind_a_proxy_an_acknowledged_download_waits_for_the_client(site, then, monkeypatch):
+    monkeypatch.setattr(site, "proxied_host", "127.0.0.8")
+    monkeypatch.setattr(replies, "MOST_QUIET_S", 1000 if then == "wait" else 0)
+    monkeypatch.setattr(replies, "PROXIED_QUIET_S", 0.01 if then == "wait" else 1000)
+    with site.connect() as connection:
+        connection.sendall(request("GET /get?size=3000000"))
+        assert len(answer(connection).body) == 3_000_000 and site.events.get() == "sent"
+        if then == "reset":
+            connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        if then != "wait":
+            connection.close()
+        assert site.events.get() is (then != "reset")
+
+
+def test_what_a_proxy_takes_after_its_client_has_closed_is_not_delivered(site, monkeypatch):
+    monkeypatch.setattr(site, "proxied_host", "127.0.0.8")
+    with site.connect() as connection:
+        connection.sendall(request("GET /get?size=20000000"))
+        socket.socket.shutdown(connection, socket.SHUT_WR)
+        assert len(answer(connection).body) == 20_000_000
+        assert (site.events.get(), site.events.get()) == ("sent", False)
 
 
 def test_a_response_that_fails_midway_cannot_be_taken_for_complete(site):

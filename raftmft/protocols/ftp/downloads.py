@@ -4,6 +4,10 @@ A rule may delete a file once it was downloaded, but FTP has no acknowledgment o
 that everything was sent, because some clients wait for it before they close the data connection. The download counts as
 complete when the client then closes that connection, and its TCP has acknowledged everything without a reset. The
 client's kernel sends a reset if data is left unread.
+
+A proxy acknowledges data that the client may never read. HAProxy passes the client's reset on, but turns it into a
+normal close once it has received the server's FIN. Behind a proxy, only `close_notify` therefore ends the file, and the
+FIN waits for the client's reaction. Without TLS, the FIN is the end of the file, and cannot wait.
 """
 
 from __future__ import annotations
@@ -24,6 +28,11 @@ from raftmft.protocols.ftp.session import Handler, Session
 from raftmft.protocols.ftp.transfer import PATIENCE, Transfer
 from raftmft.protocols.ftp.uploads import NO_ASCII_RESTART
 from raftmft.protocols.tls import ConnectionLost, TlsStream, TooSlow
+
+PROXIED_LIMIT_S = 600.0
+"""How long a client may take to read what a proxy has buffered, during which the server sees no progress."""
+RESET_GRACE_S = 0.1
+"""A client that gives up may send `close_notify` just before its reset."""
 
 
 async def retrieve(session: Session, argument: bytes) -> Reply:
@@ -51,9 +60,13 @@ async def retrieve(session: Session, argument: bytes) -> Reply:
         except (CommandFailed, *FILE_ERRORS):
             await files.abort(file)
             raise
-        stream.shut_down()
+        is_proxied = session.client.is_proxied
+        if is_proxied and stream.is_tls:
+            stream.notify_close()
+        else:
+            stream.shut_down()
         await stream.drain(*PATIENCE)
-        transfer.close_later(partial(_await_delivery, files, file))
+        transfer.close_later(partial(_await_delivery, files, file, is_proxied))
     return Reply(226, f"Sent {transfer.bytes} bytes")
 
 
@@ -86,9 +99,23 @@ async def _send(transfer: Transfer, stream: TlsStream, file: ReadFile, offset: i
             raise ConnectionLost("the transfer was interrupted")
 
 
-async def _await_delivery(files: FileSession, file: ReadFile, stream: TlsStream) -> None:
+async def _await_client(stream: TlsStream) -> None:
+    """Waits for the client behind a proxy to answer `close_notify` or to close, and then sends the FIN."""
+    with suppress(TooSlow):
+        deadline = time.monotonic() + PROXIED_LIMIT_S
+        while not stream.has_input and await stream.wait_for_input(deadline):
+            pass
+        deadline = time.monotonic() + RESET_GRACE_S
+        while await stream.wait_for_input(deadline):
+            pass
+    stream.shut_down()
+
+
+async def _await_delivery(files: FileSession, file: ReadFile, is_proxied: bool, stream: TlsStream) -> None:
     """Records the download as closed if the client shows that it has read everything."""
     with suppress(ConnectionLost):
+        if is_proxied:
+            await _await_client(stream)
         while True:
             unacknowledged = stream.unacknowledged_bytes()
             try:
@@ -100,7 +127,8 @@ async def _await_delivery(files: FileSession, file: ReadFile, stream: TlsStream)
                 if stream.unacknowledged_bytes() >= unacknowledged:
                     raise
         await stream.wait_until_acknowledged(*PATIENCE)
-        files.try_commit(file)
+        if not (is_proxied and stream.has_closed_early):  # a proxy may acknowledge the rest only to discard it
+            files.try_commit(file)
 
 
 COMMANDS: dict[str, Handler] = {"RETR": retrieve}

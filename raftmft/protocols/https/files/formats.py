@@ -55,4 +55,5 @@ def attachment_headers(name: bytes, media_type: str = "application/octet-stream"
     plain = _UNSAFE_IN_QUOTES.sub("_", text)
     extended = "" if plain == text else f"; filename*=UTF-8''{quote(text, safe='')}"
     return {"content-type": media_type, "content-disposition": f'attachment; filename="{plain}"{extended}',
-            "content-security-policy": "sandbox; default-src 'none'; frame-ancestors 'none'"}
+            "content-security-policy": "sandbox; default-src 'none'; frame-ancestors 'none'",
+            "x-accel-buffering": "no"}  # otherwise, nginx takes a whole file at once, which looks like its delivery

@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable
 from functools import cached_property
 
+from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.protocols.host import Client
 from raftmft.protocols.https.http import limits
 from raftmft.protocols.https.http.bodies import Body, BodyCut, Input
@@ -151,8 +152,14 @@ class Request:
             framing.append("transfer-encoding: chunked" if is_chunked else f"content-length: {length}")
         self.reply = Reply(self._input, encode_head(status, headers, framing), length, is_chunked=is_chunked,
                            has_body=has_body(status) and self._head.method != "HEAD",
-                           is_for_browser="sec-fetch-dest" in self.headers)
+                           is_for_browser="sec-fetch-dest" in self.headers, is_last=self.is_last,
+                           is_proxied=self._is_proxied)
         return self.reply
+
+    def _is_proxied(self) -> bool:
+        """Returns whether the socket leads to a load balancer or a relaying member instead of the client."""
+        peer = parse_host(self._input.stream.peer_host)
+        return peer is not None and peer != parse_host(self.client.address)
 
     # --- ending --------------------------------------------------------------------------------------------------
     def abort(self) -> None:

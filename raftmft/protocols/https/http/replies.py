@@ -7,11 +7,17 @@ infers delivery from what the client does after the last byte:
 - It closes the connection, and no reset follows. The client's kernel sends a reset if data is left unread.
 - It keeps the connection open, and its TCP has acknowledged everything. The rest may still be in its receive buffer, so
   the server first waits as long as a slow program needs to read that. A browser reads without delay.
+
+Behind a proxy or a relaying member, the acknowledgment is not the client's, and megabytes may still be on their way.
+The first two signs pass through a TCP proxy, so the server waits much longer for one of them. Silence still counts in
+the end, because a client that has the file may keep its connection open indefinitely. The last response of a connection
+gets no longer wait, because its client may itself be waiting for the server to close.
 """
 
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from contextlib import suppress
 
 from raftmft.protocols.https.http import limits
@@ -19,6 +25,7 @@ from raftmft.protocols.https.http.bodies import Input
 from raftmft.protocols.tls import RECORD_BYTES, ConnectionLost, TooSlow
 
 LEAST_QUIET_S, MOST_QUIET_S, BROWSER_QUIET_S = 0.2, 10.0, 1.0
+PROXIED_QUIET_S = 300.0
 SLOW_READER_BYTES_PER_S = 16 << 10
 _PATIENCE = limits.STALL_LIMIT_S, int(limits.STALL_LIMIT_S * limits.LEAST_BYTES_PER_S)
 
@@ -30,9 +37,10 @@ class Reply:
     """
 
     def __init__(self, source: Input, head: bytes, length: int | None, *, is_chunked: bool, has_body: bool,
-                 is_for_browser: bool) -> None:
+                 is_for_browser: bool, is_last: bool, is_proxied: Callable[[], bool]) -> None:
         self._input, self._stream, self._head, self._length = source, source.stream, head, length
         self._is_chunked, self._has_body, self._is_for_browser = is_chunked, has_body, is_for_browser
+        self._is_last, self._is_proxied = is_last, is_proxied
         self._sent = 0
         self._is_pipelined = False
         self.is_finished = False
@@ -76,7 +84,8 @@ class Reply:
     async def _await_evidence(self) -> bool:
         if not self.is_finished:
             return False
-        quiet_s = min(BROWSER_QUIET_S if self._is_for_browser else MOST_QUIET_S,
+        direct_s = BROWSER_QUIET_S if self._is_for_browser else MOST_QUIET_S
+        quiet_s = min(PROXIED_QUIET_S if not self._is_last and self._is_proxied() else direct_s,
                       LEAST_QUIET_S + self._sent / SLOW_READER_BYTES_PER_S)
         try:
             while True:
@@ -86,8 +95,8 @@ class Reply:
                         return True
                     was_acknowledged = True  # the client has closed its direction
                 await self._stream.wait_until_acknowledged(*_PATIENCE)
-                if was_acknowledged:
-                    return True
+                if was_acknowledged:  # once the client has left, a proxy may acknowledge the rest only to discard it
+                    return not (self._stream.has_closed_early and self._is_proxied())
         except ConnectionLost:
             return False
 
