@@ -51,6 +51,9 @@ _OPTIONS = (
     click.option("--parallel", type=click.IntRange(1, 64), metavar="N",
                  help="Number of events that each member processes concurrently. The events of one session run in "
                       "order.  [default: 8]"),
+    click.option("--restorable", metavar="PERIOD",
+                 help="How long a file that the rule deletes or replaces after a download stays in the trash, even "
+                      "without a retention policy; 'off' leaves that to the policy.  [default: 7d]"),
     click.option("--hold/--wait", default=None,
                  help="For the inspect trigger, whose actions are command, http and icap: --hold acknowledges the "
                       "upload and keeps the file pending until the verdict; --wait makes the client wait for the "

@@ -1,7 +1,7 @@
 """Expires files even if no client is active: the leader advances the retention clock and proposes the steps that are
 due.
 
-The task uses the monotonic clock, and proposes nothing while no home or folder has a retention policy.
+The task uses the monotonic clock, and proposes nothing while no home or folder has a retention policy or trash.
 
 While a restored cluster is paused (core/pause.py), nothing expires, but the clock keeps running. Otherwise, the hour in
 which a sender may still change a new write-once file would last for the whole pause.
@@ -22,6 +22,7 @@ from raftmft.core.retention import eviction
 from raftmft.core.retention.commands import HoldAdd, HoldRelease, RetentionSet, RetentionStep, RetentionTick, TrashEvict
 from raftmft.core.retention.enforcement.policies import TICK_MS
 from raftmft.core.retention.expiry import FILES_AT_ONCE
+from raftmft.core.rules.actions.commands import EventAction, EventFileAttempt
 from raftmft.errors import RaftmftError
 from raftmft.node.epoch import Epoch
 from raftmft.node.state import ReplicatedState
@@ -48,13 +49,17 @@ class RetentionDuty:
         self._path, self._evicted_s = state.machine.path, -EVICT_EVERY_S
         self._settings, self._changed = state.machine.settings, trio.Event()
         state.subscribe(lambda *_: self._wake(), _CHANGES)
+        self._is_idle = False
+        # A rule can create the cluster's first trash.
+        state.subscribe(lambda *_: self._wake() if self._is_idle else None, (EventAction, EventFileAttempt))
         state.on_installed(self._wake)
 
     async def run(self) -> None:
         """Performs the retention work that is due, until cancelled."""
         while True:
             self._changed, pause_s = trio.Event(), LOOK_EVERY_S
-            if not self._retention.is_in_use():
+            self._is_idle = not self._retention.is_in_use()
+            if self._is_idle:
                 pause_s = float("inf")
             elif self._leads():
                 try:

@@ -279,6 +279,7 @@ const COMMON = {
     attempts: "Maximum attempts", done: "Done", error: "Last error", failed: "Failed", folders: "Folders",
     hold: "Keep files pending during inspection", loops: "Loops stopped", max_bytes: "Maximum file size",
     min_bytes: "Minimum file size", missed: "Missed", next_run: "Next run", on: "Triggers",
+    restorable: "Restorable after a download",
     parallel: "Concurrent events per member", quarantine: "Quarantine folder", rule: "Rule", schedule: "Schedule",
     waiting: "Waiting",
     // the audit log

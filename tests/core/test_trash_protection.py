@@ -205,7 +205,7 @@ def test_a_folder_with_restorable_files_is_removed_only_by_force(r):
     r.wait(HOUR)
     r.policy(expire_s=360)
     r.policy(**OFF)
-    assert "1 recently expired file" in r.apply(change("remove folder f")).rejection.text
+    assert "1 restorable file" in r.apply(change("remove folder f")).rejection.text
     r.do("remove folder f", force=True)
     assert not r.machine.retention.is_in_use() and r.code(rc.FileRestore("/:f/a")) == Code.NOT_FOUND
 

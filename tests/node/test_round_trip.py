@@ -109,6 +109,7 @@ def configurations(draw: Any) -> tuple[list[tuple[str, str, dict[str, Any]]], di
     for name in draw(subset(["r", "no", "two words"])):
         body = draw(some({"users": subset(["ghost", *users]), "groups": subset(groups), "folders": subset(folders),
                           "names": LIMITS["names"], "networks": LIMITS["networks"], "min_bytes": NUMBER,
+                          "restorable": st.sampled_from(["off", "7d", "36h"]),
                           "enabled": FLAG, "attempts": st.integers(1, 9), "parallel": st.integers(1, 9), "note": TEXT}))
         inspects, actions = draw(FLAG), []
         for step in range(1, draw(st.integers(2, 3))):

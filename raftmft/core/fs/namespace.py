@@ -492,12 +492,13 @@ class Namespace:
         (nlink,) = self._state.db.execute("SELECT nlink FROM inodes WHERE id = ?", (inode,)).fetchone()
         return int(nlink)
 
-    def unlink(self, parent: int, name: bytes, inode: int, *, finisher: int = 0, restorable: bool = False) -> int:
+    def unlink(self, parent: int, name: bytes, inode: int, *, finisher: int = 0, restorable: bool = False,
+               protect_ms: int = 0) -> int:
         """Removes a name of a file or link, and returns its size. After its last name is removed, a file remains only
         while it is open.
 
         Raises Protected before anything changes. For `finisher`, see `RetentionGate.check`; for `restorable`, see
-        `RetentionGate.removed`.
+        `RetentionGate.removed`; for `protect_ms`, see `RetentionGate.protect`.
         """
         db = self._state.db
         kind, size, nlink, tree = db.execute("SELECT kind, size, nlink, uid FROM inodes WHERE id = ?",
@@ -505,12 +506,14 @@ class Namespace:
         if finisher:
             self.gate.check(inode, finisher=finisher, discards=True)
         self.drop_name(parent, name, finisher)
+        if kind == FILE and nlink <= 1:
+            self.gate.removed(inode, parent, name, restorable=restorable)
+            charge(self._state, tree, files=-1, file_bytes=-size)
+        if kind == FILE and protect_ms:
+            self.gate.protect(inode, parent, name, protect_ms)
         if nlink > 1:
             db.execute("UPDATE inodes SET nlink = nlink - 1, ctime = ? WHERE id = ?", (self._state.now_s, inode))
             return int(size)
-        if kind == FILE:
-            self.gate.removed(inode, parent, name, restorable=restorable)
-            charge(self._state, tree, files=-1, file_bytes=-size)
         # Version 0 removes the inode from the indexes of published files.
         db.execute("UPDATE inodes SET nlink = 0, version = 0, ctime = ? WHERE id = ?", (self._state.now_s, inode))
         self.forget_if_unused(inode)

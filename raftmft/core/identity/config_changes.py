@@ -221,7 +221,8 @@ class ConfigChanges:
             if files := self._catalog.stored(kind, name)[0]:
                 raise Refuse(Code.CONFLICT, not_empty(kind, name, files))
             if files := self._namespace.gate.restorable_count(tree):
-                raise Refuse(Code.CONFLICT, not_empty(kind, name, files, "recently expired file"))
+                what = "restorable file" if self._namespace.gate.policies.is_level_13 else "recently expired file"
+                raise Refuse(Code.CONFLICT, not_empty(kind, name, files, what))
 
     def _remove(self, kind: str, name: str, force: bool, actor: str) -> None:
         db = self._state.db

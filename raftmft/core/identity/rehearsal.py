@@ -8,13 +8,14 @@ _OMITTED = {"audit", "audit_packs", "dentries", "ages", "events", "event_results
             "sources", "opens", "sessions", "outcomes", "staged", "plans", "plan_steps", "tombstones", "fresh",
             "downloads", "held", "guesses", "past_names", "past_inodes", "last_logins", "failed_uploads", "overwrites",
             "resumable", "share_links", "share_link_downloads", "share_link_codes", "share_link_mail", "symlinks",
-            "arrivals", "uncollected", "misses", "api_keys", "ended_sessions", "user_sign_ins", "pull_files"}
+            "arrivals", "uncollected", "misses", "api_keys", "ended_sessions", "user_sign_ins", "pull_files",
+            "protected_trash"}
 """Large tables that never affect whether a configuration change is rejected. New tables are copied by default."""
 _SOME_ROWS = {
     "inodes": "id IN (SELECT home FROM users UNION ALL SELECT id FROM folders)",
-    # Files that a new policy has expired protect their tree from accidental removal, so one is copied for each tree.
-    "kept": "tree IN (SELECT tree FROM expiry_grace) AND version IN (SELECT (SELECT version FROM kept WHERE "
-            "tree = g.tree AND file = 0 ORDER BY gone_ms DESC LIMIT 1) FROM expiry_grace g)",
+    # Files that must stay restorable protect their tree from accidental removal, so one is copied for each tree.
+    "kept": "version IN (SELECT (SELECT version FROM kept WHERE "
+            "tree = g.tree AND file = 0 ORDER BY gone_ms DESC LIMIT 1) FROM policies g)",
 }
 
 

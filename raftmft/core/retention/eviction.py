@@ -4,7 +4,7 @@ The oldest trash of the user with the most kept bytes is chosen first, followed 
 kept bytes are within an equal share of the limit is never chosen. A user who floods the trash therefore purges their
 own trash, and not that of others. Bytes are attributed to the user who uploaded the content, not to the one who removed
 it, so deleting other users' files and then flooding the trash does not purge them either. Files that a new policy has
-expired are neither counted nor chosen while they are restorable.
+expired, or that a rule has deleted after a download, are neither counted nor chosen while they are restorable.
 
 The choice reads all kept rows of the tree, which is too much work for one log entry. The leader therefore computes it
 in a thread, and proposes the result as TrashEvict.

@@ -75,6 +75,8 @@ class Expiry:
             return {}
         if policy.scanned is not None:
             self._scan(policy, now)
+        if self._policies.is_level_13:
+            self._end_protection(policy, now)
         if not policy.holds:
             self._purge(policy, now)
         if policy.life_ms:
@@ -103,7 +105,18 @@ class Expiry:
             times.append(turn + policy.life_ms)
         if gone is not None and not policy.holds:
             times.append(now if _excess(policy) > 0 and not self._policies.is_level_7 else gone + policy.trash_ms)
+        if gone is not None and policy.trash_ms and self._policies.is_level_13:
+            times += [until for until, in self._rows(
+                "SELECT until_ms FROM protected_trash WHERE tree = ? ORDER BY until_ms LIMIT 1", policy.tree)]
         return min(times)
+
+    def _end_protection(self, policy: Policy, now: int) -> None:
+        """Turns files whose period has ended (`RetentionGate.protect`) into ordinary trash."""
+        for version, deleted in self._rows(
+                "SELECT version, deleted_ms FROM protected_trash WHERE tree = ? AND until_ms <= ? "
+                "ORDER BY until_ms, version LIMIT ?", policy.tree, now, FILES_AT_ONCE):
+            self._rows("UPDATE kept SET gone_ms = ? WHERE version = ?", deleted, version)
+            self._rows("DELETE FROM protected_trash WHERE version = ?", version)
 
     def _scan(self, policy: Policy, now: int) -> None:
         """Updates the ages and versions of the next files for a changed policy.

@@ -25,6 +25,8 @@ from raftmft.text.display import clipped
 
 MAX_POLICIES = 5000
 MAX_HOLDS = 1000
+_IS_CONFIGURED = "holds OR expire_s OR versions OR trash_s OR max_kept_bytes OR write_once_s"
+"""From feature level 13, a tree that only has trash does not count toward MAX_POLICIES, because rules create those."""
 
 
 class Retention:
@@ -116,11 +118,13 @@ class Retention:
 
     def _policy(self, path: str, tree: int) -> Policy:
         """Returns the tree's policy, or a new, empty one. Raises Refuse(LIMIT) if there are too many policies."""
-        if (policy := self.policies.get(tree)) is not None:
+        policy, is_level_13 = self.policies.get(tree), self.policies.is_level_13
+        if policy is not None and (not is_level_13 or policy.holds or policy.terms != OFF):
             return policy
-        if self._rows("SELECT count(*) FROM policies")[0][0] >= MAX_POLICIES:
+        counted = _IS_CONFIGURED if is_level_13 else "1"
+        if self._rows(f"SELECT count(*) FROM policies WHERE {counted}")[0][0] >= MAX_POLICIES:
             raise Refuse(Code.LIMIT, f"{MAX_POLICIES} homes and folders have a policy or hold already; remove some")
-        return Policy(tree, path, self.policies.clock_ms() - self._state.stamp_ms)
+        return policy or Policy(tree, path, self.policies.clock_ms() - self._state.stamp_ms)
 
     def _whole(self, where: str) -> tuple[str, int]:
         tree, view, names = self._locate(where)

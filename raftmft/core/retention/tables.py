@@ -6,7 +6,7 @@ times in milliseconds are on the retention clock (enforcement/policies.py).
 
 from __future__ import annotations
 
-from raftmft.core.command import FIFTH, NINTH, SEVENTH
+from raftmft.core.command import FIFTH, NINTH, SEVENTH, THIRTEENTH
 from raftmft.core.layout import Layout, Table
 
 FIRST_SYNTHETIC_VERSION = 1 << 52
@@ -73,6 +73,15 @@ _LEVEL_9 = (
     "CREATE INDEX past_inodes_by_time ON past_inodes (tree, time_ms)",
 )
 
+_LEVEL_13 = (
+    # Trash that a rule keeps restorable. Its `gone_ms` is `until_ms` until then, and `deleted_ms` afterwards.
+    """CREATE TABLE protected_trash (
+        version INTEGER PRIMARY KEY, tree INTEGER NOT NULL, deleted_ms INTEGER NOT NULL, until_ms INTEGER NOT NULL)""",
+    "CREATE INDEX protected_trash_by_end ON protected_trash (tree, until_ms)",
+    "CREATE TRIGGER kept_deleted AFTER DELETE ON kept BEGIN "
+    "DELETE FROM protected_trash WHERE version = old.version; END",
+)
+
 LAYOUTS = {
     FIFTH: Layout(_LEVEL_5, [
         Table("retention", "clock_ms", 1), Table("policies", "tree", 2), Table("ages", "file", 3),
@@ -81,4 +90,5 @@ LAYOUTS = {
     SEVENTH: Layout(_LEVEL_7, [Table("expiry_grace", "tree", 3)]),
     NINTH: Layout(_LEVEL_9, [Table("histories", "tree"), Table("past_names", "tree, parent, name, time_ms"),
                              Table("past_inodes", "tree, inode, time_ms")]),
+    THIRTEENTH: Layout(_LEVEL_13, [Table("protected_trash", "version")]),
 }

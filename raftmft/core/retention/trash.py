@@ -91,6 +91,9 @@ class TrashStore:
         self.put_name(parent, names[-1], file)
         # Restart the trash period, because a repair in progress knows the content only by its old version.
         self._rows("UPDATE kept SET gone_ms = max(gone_ms, ?) WHERE version = ?", self._policies.clock_ms(), version)
+        if self._policies.is_level_13:
+            self._rows("UPDATE protected_trash SET deleted_ms = ? WHERE version = ?",
+                       self._policies.clock_ms(), version)
         self._audit.record("retention", user=clipped(command.actor) or None, path=source, target=target, size=size,
                            digest=digest, outcome=f"restored version {version}")
         return {"path": target, "version": version}

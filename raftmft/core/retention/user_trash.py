@@ -139,4 +139,8 @@ class UserTrash:
             "WHERE version = ?", version)
         policy = self._policies.get(tree)
         expires_ms = None if file or policy is None else gone_at_ms + policy.trash_ms
+        if expires_ms is not None and self._policies.is_level_13:
+            for period_ms, in self._rows("SELECT until_ms - deleted_ms FROM protected_trash WHERE version = ?",
+                                         version):
+                expires_ms = max(gone_at_ms, expires_ms - period_ms)
         return KeptItem(version, path, size, mtime, time_ms, expires_ms, bool(self._inode_at(view, path)))

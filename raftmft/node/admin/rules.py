@@ -231,7 +231,7 @@ class RulesApi:
 
     def _shown(self, rule: Rule, checker: RuleChecker) -> dict[str, Any]:
         due = rule.spec["schedule"] and rule.spec["enabled"] and resources.runs(rule.spec["schedule"], now_ms())
-        return {"name": rule.name, **rule.spec, "protocols": rule.spec.get("protocols", ""),
+        return {"name": rule.name, **rule.spec, **(specs.OPTIONAL | rule.spec),
                 "actions": [action["line"] for action in rule.spec["actions"]],
                 "inputs": _inputs(rule.spec), "warnings": specs.warnings_of(rule.spec, self._vault),
                 "problems": checker.diagnose(rule.spec).problems,

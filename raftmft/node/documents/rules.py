@@ -93,4 +93,4 @@ def _inspects(spec: specs.Spec) -> bool:
 
 
 def _shown(spec: specs.Spec) -> Fields:
-    return {"protocols": ""} | spec | {"actions": [action["line"] for action in spec["actions"]]}
+    return specs.OPTIONAL | spec | {"actions": [action["line"] for action in spec["actions"]]}

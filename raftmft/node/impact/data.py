@@ -43,7 +43,7 @@ def user_removal(view: StateView, name: str) -> Impact:
 
 
 def folder_removal(view: StateView, name: str, force: bool, restorable: int) -> Impact:
-    """Previews the removal of a shared folder, which has `restorable` recently expired files. Raises Refuse if it does
+    """Previews the removal of a shared folder, which has `restorable` files in its trash. Raises Refuse if it does
     not exist.
     """
     view.catalog.require(FOLDER, name)

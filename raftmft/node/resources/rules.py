@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Annotated, ClassVar, NamedTuple
 from zoneinfo import ZoneInfo
@@ -16,6 +17,8 @@ from pydantic import AfterValidator, Field
 
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.protocols import ALL, SESSION_PROTOCOLS
+from raftmft.core.retention.enforcement.policies import period_text
+from raftmft.core.rules.restorable import DEFAULT_PERIOD, NO_PERIOD
 from raftmft.core.rules.triggers import BACKUP_FAILED, FILE_LATE, FILE_MISSED, INSPECT, SCHEDULE, TRIGGERS, WITH_FILE
 from raftmft.node.actions.base import Invalid, Kind, check_template
 from raftmft.node.actions.inspectors import INSPECTORS
@@ -55,6 +58,15 @@ _Names = Annotated[list[Text], Field(max_length=MAX_TEXTS),
                    values.from_texts(lambda texts: sorted(set(map(composed, texts))))]
 
 
+def _restorable(text: str) -> str:
+    if text.lower() == NO_PERIOD:
+        return NO_PERIOD
+    with suppress(ValueError):
+        if 1 <= (seconds := duration_of(text or DEFAULT_PERIOD)) <= duration_of("3650d") and not text.isdigit():
+            return period_text(int(seconds))
+    raise ValueError(f"give a period from 1s to 3650d with its unit, or {NO_PERIOD} to delete files permanently")
+
+
 class Rule(Resource):
     """The actions that run when a trigger occurs, and the conditions under which they run."""
 
@@ -88,6 +100,9 @@ class Rule(Resource):
         100, description="the maximum number of attempts for an action; default: 100")
     parallel: Annotated[int, Field(ge=1, le=64), values.READ_WHOLE, ADVANCED] = Field(
         8, description="the number of this rule's events that each member processes concurrently; default: 8")
+    restorable: Annotated[Text, values.from_text(_restorable), ADVANCED] = Field(
+        DEFAULT_PERIOD, description="how long a file that the rule deletes or replaces after a download stays in the "
+        f"trash, like 30d, or {NO_PERIOD}; default: {DEFAULT_PERIOD}")
     note: Annotated[Text, ADVANCED] = Field("", description="a one-line comment")
     hold: Annotated[Flag, Form(otherwise="--wait"), ADVANCED] = Field(
         False, description="for the trigger inspect: the client does not wait, and the file is pending until inspected")

@@ -15,7 +15,7 @@ from contextlib import suppress
 from typing import Any, NamedTuple, Protocol
 
 from raftmft.cluster.certificates import SealBroken
-from raftmft.core.features import ELEVENTH, NINTH, SIXTH, TENTH, TWELFTH, not_yet
+from raftmft.core.features import ELEVENTH, NINTH, SIXTH, TENTH, THIRTEENTH, TWELFTH, not_yet
 from raftmft.core.protocols import level_of_protocols
 from raftmft.core.rules.triggers import BACKUP_FAILED, FILE_LATE, FILE_MISSED, LINK_USED, SCHEDULE, UPLOAD_FAILED
 from raftmft.errors import RaftmftError
@@ -27,6 +27,8 @@ from raftmft.node.rules import inputs
 
 Spec = dict[str, Any]
 DEFAULTS: Spec = Rule.defaults()
+OPTIONAL: Spec = {name: DEFAULTS[name] for name in ("protocols", "restorable")}
+"""These defaults are not stored, so that a rule is stored as by earlier versions, and is not seen as changed."""
 HIDDEN = "HIDDEN"
 NO_SECRETS = "its secrets were not available when the rule was applied; give them with raftmft apply or rule set"
 _SEALED_AS = "secrets of an action"
@@ -92,9 +94,12 @@ async def assembled(before: Spec, fields: Spec, wanted: Sequence[Wanted] | None,
             raise ValueError(f"the trigger {trigger}: {not_yet(needed, level)}")
     if spec["protocols"] and level < (needed := max(ELEVENTH, level_of_protocols(spec["protocols"]))):
         raise ValueError(f"the condition protocols: {not_yet(needed, level)}")
+    if level < THIRTEENTH and spec["restorable"] != OPTIONAL["restorable"]:
+        raise ValueError(f"the setting restorable: {not_yet(THIRTEENTH, level)}")
     check_rule(spec, actions)
-    if not spec["protocols"]:  # so that a rule without it is stored as by earlier versions, and is not seen as changed
-        del spec["protocols"]
+    for name, default in OPTIONAL.items():
+        if spec[name] == default:
+            del spec[name]
     inputs_of(spec)
     if len(json.dumps(spec)) > MAX_RULE_BYTES:
         raise ValueError(f"a rule can have at most {MAX_RULE_BYTES} bytes; split it into two rules")

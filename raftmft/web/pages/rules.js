@@ -90,7 +90,8 @@ function Details({ rule, schema }) {
           input=${rule.inputs[at]} />`)}
     </ol>
     <h2>${W.settings}</h2>
-    ${facts({ ...(rule.on.includes("inspect") && { hold, quarantine: quarantine || T.none }), attempts, parallel })}`;
+    ${facts({ ...(rule.on.includes("inspect") && { hold, quarantine: quarantine || T.none }), attempts, parallel,
+      ...(rule.on.includes("download") && { restorable: rule.restorable }) })}`;
 }
 
 export function Rule({ query: { name = "?" } }) {

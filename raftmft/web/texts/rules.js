@@ -52,6 +52,7 @@ export const RULES = {
       quarantine: "Receives refused files. If empty, they are deleted.",
       hold: "The upload is acknowledged at once. Otherwise the client waits for the verdict.",
       attempts: "For each action. 100 attempts take about 17 hours.",
+      restorable: "How long files that this rule deletes or replaces after a download stay in the trash: 30d, or off.",
       parallel: "The events of one session always run in order.",
     },
     schedules: () => ["*/15 * * * *", "0 * * * *", `0 6 * * * ${zone()}`, `30 6 * * mon-fri ${zone()}`],

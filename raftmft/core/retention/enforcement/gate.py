@@ -147,6 +147,24 @@ class RetentionGate:
             self._keep(policy, files, gone_ms)
         self._leave(files, gone_ms)
 
+    def protect(self, file: int, parent: int, name: bytes, period_ms: int) -> None:
+        """Puts a file that has just lost a name into the trash, from which nothing purges it for `period_ms`.
+
+        Purging, eviction and `named` all skip trash whose `gone_ms` is in the future. When the period ends, expiry.py
+        resets that to the time of the deletion, so the longer of this period and the policy's applies.
+        """
+        policy, now = self.policies.ensure_over(file), self.policies.clock_ms()
+        path = path_text((*self.path_of(parent), name))
+        just_kept = ("SELECT k.version FROM kept k JOIN inodes i USING (size, ids) "
+                     "WHERE tree = ? AND path = ? AND at = ? AND i.id = ? ORDER BY 1",
+                     policy.tree, path, self._state.index, file)
+        if not self._rows(*just_kept):
+            self._keep(policy, [(file, path)], now)
+        for version, in self._rows(*just_kept):
+            self._rows("UPDATE kept SET file = 0, gone_ms = ? WHERE version = ?", now + period_ms, version)
+            self._rows("INSERT OR REPLACE INTO protected_trash VALUES (?,?,?,?)",
+                       version, policy.tree, now, now + period_ms)
+
     def leaving(self, tree: int, paths: Callable[[], Sequence[tuple[int, str]]]) -> None:
         """Keeps files in this tree's trash before they are moved to another tree, where they could be deleted without a
         trace. `paths` returns each file with its path in this tree, and is called only if necessary.
@@ -191,7 +209,7 @@ class RetentionGate:
                                 target, now, now)
 
     def restorable_count(self, tree: int) -> int:
-        """Returns how many files and versions a new or shortened policy has deleted in the last RESTORABLE_MS."""
+        """Returns how many files and versions must stay restorable after a policy change or a download."""
         return sum(count for count, in self._rows("SELECT count(*) FROM kept WHERE tree = ? AND file = 0 AND gone_ms > "
                                                   "(SELECT clock_ms FROM retention)", tree))
 

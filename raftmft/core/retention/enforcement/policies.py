@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from raftmft.core.command import FIFTH, NINTH, SEVENTH
+from raftmft.core.command import FIFTH, NINTH, SEVENTH, THIRTEENTH
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
 
@@ -86,6 +86,11 @@ class Policies:
         """Whether the cluster is at feature level 9 or above."""
         return self._settings.level >= NINTH
 
+    @property
+    def is_level_13(self) -> bool:
+        """Whether the cluster is at feature level 13 or above."""
+        return self._settings.level >= THIRTEENTH
+
     def rows(self, query: str, *values: Any) -> list[Any]:
         """Runs a statement on the retention tables and returns its rows. Below feature level 5, it returns no rows."""
         return self._state.db.execute(query, values).fetchall() if self._settings.level >= FIFTH else []
@@ -105,6 +110,16 @@ class Policies:
             return None
         rows = self.rows("SELECT p.* FROM inodes i JOIN policies p ON p.tree = i.uid WHERE i.id = ?", inode)
         return Policy(*rows[0]) if rows else None
+
+    def ensure_over(self, inode: int) -> Policy:
+        """Like `over`, but gives the tree a policy without settings if it has none, so that it can have trash."""
+        if (policy := self.over(inode)) is None:
+            ((tree,),) = self.rows("SELECT uid FROM inodes WHERE id = ?", inode)
+            ((path,),) = self.rows("SELECT '/' || name FROM users WHERE uid = ?" if tree > 0 else
+                                   "SELECT '/:' || name FROM folders WHERE id = ?", tree)
+            policy = Policy(tree, path, self.clock_ms() - self._state.stamp_ms, scanned=None)
+            self.put(policy)
+        return policy
 
     def put(self, policy: Policy) -> None:
         """Stores a policy, replacing the previous one of its tree."""

@@ -30,6 +30,7 @@ from raftmft.core.rules.attempts import Attempts
 from raftmft.core.rules.commands import EventStep
 from raftmft.core.rules.events import Event, Events
 from raftmft.core.rules.registry import Facts, RuleRegistry
+from raftmft.core.rules.restorable import AFTER_DOWNLOAD, period_ms
 from raftmft.core.rules.triggers import DOWNLOAD, UPLOAD, Triggers
 from raftmft.core.state import Refuse, State
 
@@ -112,7 +113,7 @@ class FileActions:
         if (source := self._source(event)) is not None:
             facts = self._record(event, "remove", self._targets.text(*source))
             self._detach(event, *source)
-            self._namespace.unlink(*source, event.file)
+            self._namespace.unlink(*source, event.file, protect_ms=self._protect_ms(event))
             self._namespace.changed(source[0])
             self._triggers.fire("delete", facts)
 
@@ -120,7 +121,7 @@ class FileActions:
         """Creates the target file, and returns the event with that file in place of its own."""
         copy = self._written(event, command)
         name = self._choose(copy, parent, name, command.exists)
-        self._targets.clear(parent, name, command.exists)
+        self._targets.clear(parent, name, command.exists, self._protect_ms(event))
         tree = self._targets.charge(parent, copy.content)
         self._inspect(event, command)
         file = self._namespace.add_inode(FILE, FILE_MODE, tree, 0)
@@ -146,7 +147,7 @@ class FileActions:
             return
         name = self._choose(event, parent, name, command.exists)
         facts = self._record(event, "rename", targets.text(*source), targets.text(parent, name))
-        targets.clear(parent, name, command.exists)
+        targets.clear(parent, name, command.exists, self._protect_ms(event))
         self._detach(event, *source)
         namespace.drop_name(*source)  # first, while the retention policy of the source's tree still applies
         if leaves := (tree := namespace.tree_of(event.file)) != namespace.tree_of(parent):
@@ -162,6 +163,14 @@ class FileActions:
         self._place(event, parent, name, event.file)
         self._events.set_file(event._replace(facts=_for_later_actions(facts)), command.result)
         self._triggers.fire(UPLOAD if leaves else "rename", facts, event.file)
+
+    def _follows_download(self, event: Event) -> bool:
+        return self._namespace.gate.policies.is_level_13 and (
+            event.facts["event"] == DOWNLOAD or AFTER_DOWNLOAD in event.facts)
+
+    def _protect_ms(self, event: Event) -> int:
+        """Returns how long a file that this event deletes or replaces must stay restorable."""
+        return period_ms(self._registry.spec_of(event.version)) if self._follows_download(event) else 0
 
     def _source(self, event: Event) -> tuple[int, bytes] | None:
         if not self._namespace.is_current(event.file, event.file_version):
@@ -231,6 +240,7 @@ class FileActions:
         self._audit.record(kind, user=f"rule:{event.rule}", path=file, target=target, member=event.member,
                            size=event.size, digest=event.facts["digest"])
         return {**self._facts_at(event, target or file), "before": file if target else "",
+                **({AFTER_DOWNLOAD: True} if self._follows_download(event) else {}),
                 "chain": [*event.facts.get("chain", ()), event.rule]}
 
 

@@ -68,9 +68,9 @@ class Targets:
             taken, free = (taken, middle) if self._is_free(parent, _numbered(name, middle)) else (middle, free)
         return _numbered(name, free)
 
-    def clear(self, parent: int, name: bytes, exists: str) -> None:
+    def clear(self, parent: int, name: bytes, exists: str, protect_ms: int) -> None:
         """Removes an existing file at the name if `exists` is OVERWRITE. If the name remains taken, it raises
-        Refuse(INVALID) for FAIL, and otherwise Refuse(EXISTS).
+        Refuse(INVALID) for FAIL, and otherwise Refuse(EXISTS). The removed file stays restorable for `protect_ms`.
         """
         if (found := self._namespace.lookup(parent, name)) is None:
             return
@@ -78,7 +78,7 @@ class Targets:
             hint = ("remove it, or set exists=overwrite or exists=number" if self._namespace.fresh.is_on
                     else "overwrite=yes replaces a file")
             raise Refuse(Code.INVALID if exists == FAIL else Code.EXISTS, f"{self.text(parent, name)} exists; {hint}")
-        self._namespace.unlink(parent, name, found[0])
+        self._namespace.unlink(parent, name, found[0], protect_ms=protect_ms)
 
     def add_name(self, parent: int, name: bytes, inode: int, kind: int) -> None:
         """Gives an inode a free name. Raises Refuse if an upload or a pending file has reserved it."""
