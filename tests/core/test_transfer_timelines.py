@@ -368,7 +368,8 @@ def test_the_delivery_of_a_rule_on_downloads_is_the_downloads(w):
     w.fetch("a")
     w.act(1, "delete")
     assert [one.delivery for one in w.transfers()] == ["", "done"]
-    assert w.story(1) == ["uploaded /ann/a", "downloaded /ann/a", "deleted /ann/a", "action /ann/a", []]
+    removed_and_kept = ["deleted /ann/a"] * 2
+    assert w.story(1) == ["uploaded /ann/a", "downloaded /ann/a", *removed_and_kept, "action /ann/a", []]
 
 
 def test_the_delivery_of_a_rule_on_failed_uploads_is_not_that_of_the_file_with_the_same_name(w):

@@ -78,6 +78,7 @@ _LEVEL_13 = (
     """CREATE TABLE protected_trash (
         version INTEGER PRIMARY KEY, tree INTEGER NOT NULL, deleted_ms INTEGER NOT NULL, until_ms INTEGER NOT NULL)""",
     "CREATE INDEX protected_trash_by_end ON protected_trash (tree, until_ms)",
+    "CREATE INDEX protected_trash_by_deletion ON protected_trash (tree, deleted_ms)",
     "CREATE TRIGGER kept_deleted AFTER DELETE ON kept BEGIN "
     "DELETE FROM protected_trash WHERE version = old.version; END",
 )

@@ -26,6 +26,7 @@ from raftmft.core.identity.access.views import View
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import MAX_PATH_BYTES, bytes_of, path_text
 from raftmft.core.outcome import Code
+from raftmft.core.retention.enforcement.policies import RESTORABLE_MS
 from raftmft.core.retention.kept_items import KeptContent, KeptItem, Position
 from raftmft.core.state import Refuse, State
 
@@ -34,6 +35,11 @@ MAX_SCANNED = 1000
 MAX_PAGE_ITEMS = 100
 MAX_LISTED_VERSIONS = 200
 _START: Position = (1 << 62, 0)
+_TRASH = ("SELECT gone_ms, version, tree, path FROM kept WHERE tree = ? AND file = 0 AND (gone_ms, version) < (?, ?) "
+          "{} ORDER BY gone_ms DESC, version DESC LIMIT ?")
+_UNPROTECTED = _TRASH.format("AND NOT EXISTS (SELECT 1 FROM protected_trash p WHERE p.version = kept.version)")
+_PROTECTED = ("SELECT deleted_ms, p.version, p.tree, path FROM protected_trash p JOIN kept USING (version) WHERE "
+              "p.tree = ? AND (deleted_ms, p.version) < (?, ?) ORDER BY deleted_ms DESC, p.version DESC LIMIT ?")
 
 
 class UserTrash:
@@ -106,11 +112,19 @@ class UserTrash:
         return self._namespace.view(reader(self._state, session).user)
 
     def _trash_of(self, tree: int, after: Position) -> Iterator[tuple[int, int, int, str]]:
-        """Yields a tree's trash, newest first. It reads few rows at a time, because a view can have many trees."""
+        """Yields a tree's trash, newest first."""
+        if not self._policies.is_level_13:
+            return self._in_pages(_TRASH.format(""), tree, after)
+        # Protected trash has a `gone_ms` in the future. Beginning at the latest other one avoids reading all of it.
+        ((latest_ms,),) = self._rows("SELECT clock_ms + ? * EXISTS (SELECT 1 FROM expiry_grace WHERE tree = ?) "
+                                     "FROM retention", RESTORABLE_MS, tree)
+        return heapq.merge(self._in_pages(_UNPROTECTED, tree, min(after, (latest_ms + 1, 0))),
+                           self._in_pages(_PROTECTED, tree, after), reverse=True)
+
+    def _in_pages(self, query: str, tree: int, after: Position) -> Iterator[tuple[int, int, int, str]]:
+        """Yields the rows of a query. It reads few rows at a time, because a view can have many trees."""
         count = 8
-        while rows := self._rows(
-                "SELECT gone_ms, version, tree, path FROM kept WHERE tree = ? AND file = 0 AND "
-                "(gone_ms, version) < (?, ?) ORDER BY gone_ms DESC, version DESC LIMIT ?", tree, *after, count):
+        while rows := self._rows(query, tree, *after, count):
             yield from rows
             after, count = rows[-1][:2], 2 * count
 
