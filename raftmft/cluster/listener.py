@@ -85,6 +85,7 @@ class PeerListener:
         self._logged_at, self._unlogged = float("-inf"), 0
         self._unaccepted = LimitedLog(log)
         self.counts: Counter[str] = Counter()
+        self.is_cut_off = False  # in a drill
 
     async def serve(self, listening: socket.socket, *,
                     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -95,7 +96,10 @@ class PeerListener:
                 task_status.started()
                 while True:
                     sock, address = await accept(taking, self._unaccepted, "the peer port")
-                    nursery.start_soon(self._handle, sock, address[0])
+                    if self.is_cut_off:
+                        sock.close()
+                    else:
+                        nursery.start_soon(self._handle, sock, address[0])
         finally:
             listening.close()
 

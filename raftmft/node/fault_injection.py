@@ -65,11 +65,12 @@ async def _fill(node: FaultTarget, seconds: float) -> None:
 
 async def _cut_off(node: FaultTarget, seconds: float) -> None:
     """Cuts this node off from the other members. Clients can still connect."""
-    filters.drop(node.listeners.peer, filters.EVERYTHING)
-    node.gossip.is_cut_off = node.roster.is_cut_off = True
+    is_filtered = filters.drop(node.listeners.peer, filters.EVERYTHING)
+    node.gossip.is_cut_off = node.roster.is_cut_off = node.listener.is_cut_off = True
     for member in node.view.members():
         for part in (node.links, node.pool, node.listener):
             part.cut_off(member.id)
     await trio.sleep(seconds)
-    node.gossip.is_cut_off = node.roster.is_cut_off = False
-    filters.drop_nothing(node.listeners.peer)
+    node.gossip.is_cut_off = node.roster.is_cut_off = node.listener.is_cut_off = False
+    if is_filtered:
+        filters.drop_nothing(node.listeners.peer)

@@ -224,6 +224,16 @@ async def test_who_is_unlisted_is_cut_off_at_once_and_stays_out(tmp_path):
             await hello.dial(n2.me, "n1", n1.address, peer.BULK, lambda: cluster.directory | {n1.fingerprint: "n1"})
 
 
+async def test_a_partition_drill_refuses_members_without_a_socket_filter(tmp_path):
+    async with cluster_of(tmp_path, "n1", "n2") as cluster:
+        n1, n2 = cluster.nodes["n1"], cluster.nodes["n2"]
+        n1.listener.is_cut_off = True
+        with pytest.raises(hello.PeerUnreachable):
+            await hello.dial(n2.me, "n1", n1.address, peer.BULK, lambda: cluster.directory)
+        n1.listener.is_cut_off = False
+        (await hello.dial(n2.me, "n1", n1.address, peer.BULK, lambda: cluster.directory)).close()
+
+
 async def test_cut_off_closes_all_of_one_member_and_nobody_elses(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2", "n3") as cluster:
         n1 = cluster.nodes["n1"]

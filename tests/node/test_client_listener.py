@@ -17,6 +17,7 @@ import trio.testing
 
 from raftmft.core.identity.credentials.bans import Address, Network, covers, parse_network
 from raftmft.core.options import Startups
+from raftmft.node.host import filters
 from raftmft.node.listener import client_listener, early_drop, throttle
 from raftmft.node.listener.client_listener import ClientListener, format_address
 from raftmft.wire.proxy_header import V2_SIGNATURE
@@ -250,6 +251,9 @@ async def test_a_node_without_a_valid_epoch_declines_relayed_connections() -> No
 
 
 async def test_while_the_port_closes_nobody_is_let_connect_and_then_all_are_refused(nursery: trio.Nursery) -> None:
+    with socket.socket() as probe:
+        if not filters.drop(probe, filters.EVERYTHING):
+            pytest.skip("needs root: this kernel restricts socket filters")
     door, listening = make(FakeWorkers()), socket.create_server(("127.0.0.1", 0))
     address = listening.getsockname()
     nursery.start_soon(door.run, trio.socket.from_stdlib_socket(listening))
@@ -258,6 +262,20 @@ async def test_while_the_port_closes_nobody_is_let_connect_and_then_all_are_refu
     await trio.testing.wait_all_tasks_blocked()
     with trio.socket.socket() as late, pytest.raises(ConnectionRefusedError):
         await late.connect(address)
+
+
+async def test_without_a_socket_filter_a_closing_port_serves_late_clients(nursery, monkeypatch, caplog) -> None:
+    monkeypatch.setattr(filters, "_ATTACH", 9999)  # an option that the kernel refuses
+    monkeypatch.setattr(client_listener, "CLOSING_S", GUARD_S)
+    caplog.set_level("INFO")
+    door, listening = make(workers := FakeWorkers()), socket.create_server(("127.0.0.1", 0))
+    nursery.start_soon(door.run, trio.socket.from_stdlib_socket(listening))
+    await trio.testing.wait_all_tasks_blocked()
+    nursery.start_soon(door.close)
+    await trio.testing.wait_all_tasks_blocked()
+    async with await trio.open_tcp_stream(*listening.getsockname()) as late:
+        await everything(late)
+    assert workers.got == b"SSH-2.0-client\r\n" and "refuses a socket filter" in caplog.text
 
 
 # --- PROXY protocol ----------------------------------------------------------------------------------------------

@@ -1,4 +1,7 @@
-"""Makes the kernel drop packets before they reach a socket, with classic BPF, which needs no privilege (socket(7))."""
+"""Makes the kernel drop packets before they reach a socket, with classic BPF (socket(7)).
+
+Recent kernels allow that on TCP sockets only with CAP_NET_ADMIN, so callers must also work without a filter.
+"""
 
 from __future__ import annotations
 
@@ -20,10 +23,14 @@ NEW_CONNECTIONS: Program = (
 EVERYTHING: Program = ((_KEEP_BYTES, 0, 0, 0),)
 
 
-def drop(sock: socket.socket | trio.socket.SocketType, what: Program) -> None:
-    """Attaches a filter to the socket. Raises OSError if a sandbox forbids that."""
+def drop(sock: socket.socket | trio.socket.SocketType, what: Program) -> bool:
+    """Attaches a filter to the socket. Returns False if the kernel or a sandbox forbids that."""
     code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *step) for step in what))
-    sock.setsockopt(socket.SOL_SOCKET, _ATTACH, struct.pack("HP", len(what), ctypes.addressof(code)))
+    try:
+        sock.setsockopt(socket.SOL_SOCKET, _ATTACH, struct.pack("HP", len(what), ctypes.addressof(code)))
+    except OSError:
+        return False
+    return True
 
 
 def drop_nothing(sock: socket.socket) -> None:

@@ -21,7 +21,7 @@ import select
 import socket
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 
 import trio
 
@@ -125,11 +125,11 @@ class ClientListener:
         """Closes the port without resetting any connection. No new session starts on this node afterwards.
 
         Clients that have already connected are served. All others get "connection refused", which makes clients and
-        load balancers try their next address.
+        load balancers try their next address. Without a socket filter, a TCP handshake in progress is reset.
         """
         if self._listener is not None:
-            with suppress(OSError):
-                filters.drop(self._listener, filters.NEW_CONNECTIONS)
+            if not filters.drop(self._listener, filters.NEW_CONNECTIONS):
+                log.info("the kernel refuses a socket filter, so closing the port may reset a connection attempt")
             await trio.sleep(CLOSING_S)
             backlog = select.poll()
             backlog.register(self._listener.fileno(), select.POLLIN)
