@@ -45,7 +45,10 @@ class Kind(IntEnum):
 
 
 class Offer(NamedTuple):
-    """The resumable upload of a remote file. `path` is in the user's view; the state machine may number its name."""
+    """The resumable upload of a remote file. `path` is in the user's view; the state machine may number its name.
+
+    `size` is the listed size. The content may be shorter or longer.
+    """
 
     key: bytes
     path: bytes

@@ -35,6 +35,7 @@ class Server:
         self.w, self.files, self.calls = world, {}, []
         self.before = lambda operation, path: None
         self.verdict = None
+        self.size_of = len
 
     def put(self, name, data=b"content", mtime=1000):
         self.files[f"out/{name}".encode()] = data, mtime
@@ -58,7 +59,8 @@ class Server:
         self._begin("list", directory)
         below = {path[len(directory) + 1:]: file for path, file in self.files.items()
                  if path.startswith(directory + b"/")}
-        return [*(Entry(name, False, len(data), mtime) for name, (data, mtime) in below.items() if b"/" not in name),
+        return [*(Entry(name, False, self.size_of(data), mtime) for name, (data, mtime) in below.items()
+                  if b"/" not in name),
                 *{Entry(name.partition(b"/")[0], True, 0, None) for name in below if b"/" in name}]
 
     async def fetch(self, file, offer, open_session):
@@ -66,7 +68,7 @@ class Server:
         w.connect()
         outcome = w.apply(w.creating(file))
         if outcome.ok:
-            fields = (w.session, outcome.value["upload"], content(file.size), w.placement, blake3(data).hexdigest(),
+            fields = (w.session, outcome.value["upload"], content(len(data)), w.placement, blake3(data).hexdigest(),
                       c.Attrs())
             outcome = w.apply(c.Publish(*fields) if self.verdict is None else
                               c.ScreenedPublish(*fields, 0, False, self.verdict))
@@ -96,7 +98,7 @@ class Server:
         if file.path not in self.files:
             raise NotFound("gone")
         data, mtime = self.files[file.path]
-        if (len(data), mtime) != (file.size, file.mtime):
+        if (self.size_of(data), mtime) != (file.size, file.mtime):
             raise Changed("changed")
         return data
 
@@ -387,3 +389,14 @@ def test_only_the_latest_missed_run_is_due(w, schedule):
     assert next_run(replace(w.job, due_ms=first, retry_ms=first + 5), first) == first + 5
     w.edit(enabled=False)
     assert next_run(w.job, first) == 0
+
+
+def test_a_file_with_a_wrong_size_is_taken_once_and_stays_if_it_then_reads_differently(w):
+    w.edit(after="delete")
+    w.server.size_of = lambda data: 0
+    w.server.put("growing")
+    w.server.put("steady")
+    w.server.before = lambda operation, path: operation == "digest" and w.server.put("growing", b"content and more")
+    for _ in range(2):
+        assert "now sends other content" in w.poll(is_manual=True).encode()
+    assert (w.server.names(), w.server.count("fetch"), w.job.taken_bytes) == (["growing"], 2, 14)

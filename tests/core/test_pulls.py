@@ -356,3 +356,15 @@ def test_the_timeline_and_the_receipt_name_the_job_the_connection_and_the_remote
         assert f"Fetched from {remote_path} on the connection bank by the job in" in [
             step.text for step in w.timeline(transfer).steps]
         assert (transfer.protocol, origin_of(w.machine.audit, transfer)) == ("pull", ("in", "bank", remote_path))
+
+
+@pytest.mark.parametrize("level", [12, 13])
+def test_content_may_differ_from_the_listed_size_from_level_13(request, monkeypatch, level):
+    rise = Pulling.rise
+    monkeypatch.setattr(Pulling, "rise", lambda world, *_: rise(world, level))
+    w, real = request.getfixturevalue("w"), remote("real", 15)
+    w.connect()
+    manifest = w.putting(real).manifest
+    outcomes = [w.apply(replace(w.putting(real), spec=w.spec(A))), w.apply(replace(w.publishing(B), manifest=manifest))]
+    assert [bool(outcome.ok) for outcome in outcomes] == [level == 13] * 2
+    assert [(record := w.record(file)) and record.size for file in (A, B)] == [15 if level == 13 else None] * 2

@@ -90,7 +90,8 @@ class FileRecord(NamedTuple):
     `number` is the Raft index at which the file got its state, and `time_ms` the time of that. Neither changes when a
     held file is decided or a taken one is removed. `target` is where the job's user saw the file when it was stored,
     and `digest` is its BLAKE3. `detail` says why it was not taken, or why a taken file is still on the server; the next
-    try is at `retry_ms`. `missing_ms` is the time since which listings have not shown it, or 0.
+    try is at `retry_ms`. `missing_ms` is the time since which listings have not shown it, or 0. `size` is the length
+    of the content if that was read to its end, and otherwise the listed size.
     """
 
     job: int

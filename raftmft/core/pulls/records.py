@@ -39,11 +39,12 @@ class FileRecords:
         self.handlers: Handlers = {PullNote: self._note, PullMark: self._mark}
 
     def put(self, job: Job, file: RemoteFile, state: str, *, detail: str = "", target: str = "",
-            digest: str = "") -> None:
-        """Creates or replaces the job's record of a file."""
+            digest: str = "", size: int | None = None) -> None:
+        """Creates or replaces the job's record of a file. `size` is the length of its content, if that was read."""
+        size = file.size if size is None else size
         key = file.key(job.settings.connection)
         self._store.rows("DELETE FROM pull_files WHERE job = ? AND key = ?", job.id, key)  # REPLACE fires no trigger
-        record = FileRecord(job.id, key, self._state.index, file.path, file.size, file.mtime, file.marker, state,
+        record = FileRecord(job.id, key, self._state.index, file.path, size, file.mtime, file.marker, state,
                             clipped(detail, MAX_LINE_CHARS), target, digest, self._state.now_ms, 0, 0)
         self._store.rows(f"INSERT INTO pull_files VALUES ({','.join('?' * len(record))})", *record)
 

@@ -3,6 +3,8 @@
 Such a session uses only resumable uploads, whose metadata describes the remote file. The key, the path and whether a
 file may be replaced are derived here from that description and from the job, whatever the command says. The session
 exists only while its attempt is the current one (registry.py).
+
+From level 13, the listed size only admits an upload. Its length stays open until the command that publishes it.
 """
 
 from __future__ import annotations
@@ -11,7 +13,7 @@ from dataclasses import replace
 from typing import Any
 
 from raftmft.core.audit.kinds import PULL, PullOrigin
-from raftmft.core.command import TWELFTH, Handlers, Path
+from raftmft.core.command import THIRTEENTH, TWELFTH, Handlers, Path
 from raftmft.core.fs.commands import Mkdir, Publish, ResumableCreate, ResumablePut, ResumableSpec
 from raftmft.core.fs.namespace import LINK, Resolved
 from raftmft.core.fs.resumable_store import Owner, ResumableStore
@@ -65,20 +67,27 @@ class PullUploads:
         if (job := self._job_of(command.session)) is None:
             return self._inner[ResumableCreate](command)
         spec, resolved = self._admit(job, session_of(self._state, command.session), decoded(command.spec.metadata))
-        row = self._resumables.get(Owner(job.uid, job.session_source), spec.key)
+        owner = Owner(job.uid, job.session_source)
+        row = self._resumables.get(owner, spec.key)
         if row is not None and (row.parent != resolved.parent or not _has_version(decoded(spec.metadata))):
             self._records.abandon(job, [spec.key], "the file cannot be resumed, and is fetched again")
         elif row is not None:
             self._resumables.touch(row, name=resolved.name, metadata=spec.metadata)
-        return self._inner[ResumableCreate](replace(command, spec=spec))
+        value = self._inner[ResumableCreate](replace(command, spec=spec))
+        if self._settings.level >= THIRTEENTH and (row := self._resumables.get(owner, spec.key)) is not None:
+            self._resumables.touch(row, length=None)
+            return value | {"length": None}
+        return value
 
     def _put(self, command: ResumablePut) -> Value:
         if (job := self._job_of(command.session)) is None:
             return self._inner[ResumablePut](command)
         who, file = session_of(self._state, command.session), decoded(command.spec.metadata)
         spec, resolved = self._admit(job, who, file)
+        if self._settings.level >= THIRTEENTH:
+            spec = replace(spec, length=command.manifest.size)
         value = self._inner[ResumablePut](replace(command, spec=spec))
-        self._record(job, who, file, (resolved.parent, resolved.name), command.digest)
+        self._record(job, who, file, (resolved.parent, resolved.name), command)
         return value
 
     def _publish(self, command: Publish | ScreenedPublish) -> Value:
@@ -94,9 +103,11 @@ class PullUploads:
             name = self._free_name(upload.parent, file.name)
             self._uploads.rebind([upload.id], upload.parent, name)
             self._resumables.touch(row, name=name)
+        if self._settings.level >= THIRTEENTH and row.length is None and command.manifest.size >= row.size:
+            self._resumables.touch(row, name=name, length=command.manifest.size)
         value = self._inner[type(command)](command)
         if value.get("refused") != IN_DOUBT:
-            self._record(job, who, file, (upload.parent, name), command.digest, value.get("refused", ""))
+            self._record(job, who, file, (upload.parent, name), command, value.get("refused", ""))
         return value
 
     # --- helpers ---------------------------------------------------------------------------------
@@ -149,24 +160,26 @@ class PullUploads:
                 return candidate
         raise Refuse(Code.CONFLICT, "no name is free for the file now; try again")
 
-    def _record(self, job: Job, who: Principal, file: RemoteFile, where: tuple[int, bytes], digest: str,
-                refusal: str = "") -> None:
+    def _record(self, job: Job, who: Principal, file: RemoteFile, where: tuple[int, bytes],
+                command: ResumablePut | Publish | ScreenedPublish, refusal: str = "") -> None:
         """Records a file that this entry has published, left pending or refused."""
+        size, digest = command.manifest.size, command.digest
         place = self._namespace.place(who.user, *where)
         state = REFUSED if refusal else HELD if self._pending.get(self._state.index) is not None else TAKEN
-        self._records.put(job, file, state, detail=refusal, target="" if refusal else place.text, digest=digest)
+        self._records.put(job, file, state, detail=refusal, target="" if refusal else place.text, digest=digest,
+                          size=size)
         origin = PullOrigin(job.name, job.settings.connection, text_of(file.path))
         self._audit.record(PULL, user=who.user, path=place.text, target=origin.text, member=who.member,
-                           address=who.address, session=who.session, size=file.size, digest=digest,
+                           address=who.address, session=who.session, size=size, digest=digest,
                            outcome="ok" if state == TAKEN else state)
         # The record replaces the completed upload, which would keep a later file with this key from being stored.
         self._store.rows("DELETE FROM resumable WHERE uid = ? AND link = ? AND key = ?",
                          job.uid, job.session_source, file.key(job.settings.connection))
         if state == TAKEN:
-            self._records.count_taken(job.id, file.size)
+            self._records.count_taken(job.id, size)
         if state != REFUSED:
             self._store.rows("UPDATE pull_runs SET taken = taken + 1, taken_bytes = taken_bytes + ? "
-                             "WHERE job = ? AND ended_ms = 0", file.size, job.id)
+                             "WHERE job = ? AND ended_ms = 0", size, job.id)
 
 
 def _has_version(file: RemoteFile) -> bool:

@@ -1,7 +1,8 @@
 """Deletes or moves taken files on the server, and then their markers.
 
 The key of a file does not prove its content: a partner can write another file with the same name, size and mtime. A
-file is therefore read again and compared with the stored digest, unless it has an etag or has just been read in full.
+file is therefore read again and compared with the stored digest, unless it has an etag or has just been read in full
+with its listed size. Where that size is wrong, it cannot show that the file has grown since.
 """
 
 from __future__ import annotations
@@ -23,6 +24,9 @@ TRUST_READ_S = 60.0
 """For this long after a file was read from start to end, the server is assumed to have that content."""
 RECORD_EVERY_S = 1.0
 """Removals are recorded in batches. One that is never recorded leaves a record that ages like that of a kept file."""
+READS_DIFFERENTLY = ("it has been taken, but is left on the server, which lists a wrong size and now sends other "
+                     "content; check the stored copy and remove it there, or fetch it again with "
+                     "raftmft job forget")
 
 
 class Removal:
@@ -44,6 +48,9 @@ class Removal:
         """Removes a taken file, or records why it stays. Returns False if the server has another file in its place."""
         try:
             if not await self._is_stored(file, record):
+                if record.size != file.size:  # a file that is generated for each download would be taken forever
+                    await self.give_up(file, READS_DIFFERENTLY)
+                    return True
                 await self._recorder.mark(Mark.DIFFERENT, [record.key])
                 return False
             if reason := self._reason_to_keep(file, record):
@@ -95,12 +102,13 @@ class Removal:
 
     async def _is_stored(self, file: RemoteFile, record: FileRecord) -> bool:
         """Returns whether the server has the content that was stored. Raises FileError."""
-        if trio.current_time() - self._read_s.pop(record.key, float("-inf")) < TRUST_READ_S:
+        was_just_read = trio.current_time() - self._read_s.pop(record.key, float("-inf")) < TRUST_READ_S
+        if was_just_read and record.size == file.size:
             return True
         await self._recorder.confirm()
-        if file.etag:
+        if file.etag and record.size == file.size:
             return True
-        self._progress.begin("comparing", text_of(file.path), file.size)
+        self._progress.begin("comparing", text_of(file.path), record.size)
         return await self._fetcher.digest(file) == record.digest
 
     def _reason_to_keep(self, file: RemoteFile, record: FileRecord) -> str:

@@ -10,6 +10,7 @@ import asyncio
 import socket
 import time
 from contextlib import suppress
+from dataclasses import replace
 
 from raftmft.core.fs.commands import ResumableSpec
 from raftmft.errors import RaftmftError
@@ -23,6 +24,8 @@ from raftmft.wire import pull
 from raftmft.wire.pull import Kind, Offer, Result
 
 _DISCONNECTED = (EOFError, OSError)
+_FIXED_LENGTH = ("the file does not have the size that the server lists, and storing it requires feature level 13; "
+                 "upgrade all members")
 
 
 class PullConnection:
@@ -113,20 +116,28 @@ class PullConnection:
         content = bytearray()
         while (frame := await self._receive())[0] == Kind.DATA:
             content += frame[1]
-        if frame[0] != Kind.PUBLISH or await self._resumables.put(spec, content, began_s) is not None:
+            if not self._resumables.may_put(len(content)):
+                break
+        if frame[0] in (Kind.SUSPEND, Kind.DISCARD):
+            return
+        spec = replace(spec, length=len(content))
+        if frame[0] == Kind.PUBLISH and await self._resumables.put(spec, content, began_s) is not None:
             return
         writer = await self._create(spec, began_s)
         if writer.offset:  # the node takes the stored content for what was just read, so nothing older may remain
             await writer.discard(RaftmftError("the file is fetched again"))
             writer = await self._create(spec, began_s)
         await self._write(writer, memoryview(content))
-        await self._publish(writer, spec)
+        await (self._publish if frame[0] == Kind.PUBLISH else self._store_rest)(writer, spec)
 
     async def _store_large(self, spec: ResumableSpec, began_s: float) -> None:
         writer = await self._create(spec, began_s)
         self._ready(writer.offset)
+        await writer.expect((spec.length or 0) - writer.offset)
+        await self._store_rest(writer, spec)
+
+    async def _store_rest(self, writer: Writer, spec: ResumableSpec) -> None:
         try:
-            await writer.expect((spec.length or 0) - writer.offset)
             while (frame := await self._receive())[0] == Kind.DATA:
                 await self._write(writer, memoryview(frame[1]))
         except _DISCONNECTED:
@@ -146,14 +157,22 @@ class PullConnection:
 
     async def _write(self, writer: Writer, data: memoryview) -> None:
         """Appends content, and ends the writer if that fails."""
+        if writer.length is not None and writer.offset + len(data) > writer.length:
+            await self._refuse_length(writer)
         try:
             await writer.write(data)
         except FILE_ERRORS as error:
             await (writer.end() if is_temporary(error) and not is_content_missing(error) else writer.discard(error))
             raise
 
+    async def _refuse_length(self, writer: Writer) -> None:
+        await writer.discard(error := RaftmftError(_FIXED_LENGTH))
+        raise error
+
     async def _publish(self, writer: Writer, spec: ResumableSpec) -> None:
-        assert writer.offset == spec.length, "the fetch process counts the bytes"
+        if writer.length not in (None, writer.offset):
+            await self._refuse_length(writer)
+        writer.length = writer.offset
         try:
             await writer.finish()
         except RaftmftError as error:
