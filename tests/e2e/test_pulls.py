@@ -15,6 +15,7 @@ from blake3 import blake3
 from raftmft.cli.client import Client
 from raftmft.errors import RaftmftError
 from tests.e2e.harness import wait_for
+from tests.partners.misreporting import Habits, misreporting
 from tests.partners.partners import on_sshd
 from tests.repository.servers import Sshd
 from tests.tiers import scaled
@@ -183,6 +184,27 @@ def test_a_run_outlasts_refusals_a_changed_file_and_a_lost_connection(lone, tmp_
         assert [failure["path"] for failure in run["failures"]] == ["..\\\\up", "too large"]
         assert (partner.names(), jobs.checkpoints()) == (["..\\up", "too large"], [])
         assert "session_killed" not in {record["kind"] for record in lone.audit()}
+
+
+@pytest.mark.promise(12)
+@pytest.mark.parametrize("limit", ["--max-upload", pytest.param("--quota", marks=pytest.mark.soak)])
+def test_the_real_bytes_are_stored_counted_and_limited_whatever_size_is_listed(lone, tmp_path, limit):
+    jobs = Jobs(lone)
+    sizes = {f"{listed} for {real}": (listed, real) for listed in (0, None, 80_000, 2 * MIB) for real in (9, 300_000)}
+    files = {name: os.urandom(real) for name, (_, real) in sizes.items()}
+    with misreporting(tmp_path, Habits({name: listed for name, (listed, _) in sizes.items()})) as partner:
+        for name, content in (files | {"cut": b"content", "endless": b""}).items():
+            partner.put(name, content, mtime=1 if name in files else 2)
+        jobs.run("user", "set", "demo", limit, "4M")
+        jobs.add("in", partner, after="delete")
+        jobs.start("in")
+        run = jobs.finish("in")
+
+        assert jobs.published("in") == digests(files)
+        assert partner.names() == [failure["path"] for failure in run["failures"]] == ["cut", "endless"]
+        assert sorted(record["size"] for record in jobs.audit("pull", "in")) == sorted(map(len, files.values()))
+        assert run["bytes"] == sum(map(len, files.values()))
+        assert "has not ended" not in str(run["failures"]) and jobs.checkpoints() == []
 
 
 @pytest.mark.timings({"node.pulls.fetcher.MAX_STALL_S": 1.0})

@@ -91,10 +91,9 @@ def test_a_data_connection_must_have_the_pinned_certificate(server: ScriptedServ
             read(remote)
 
 
-@pytest.mark.parametrize("is_cut", [True, False])
-def test_a_short_transfer_is_not_a_file_although_the_server_reports_success(server: ScriptedServer, remote: Remote,
-                                                                            is_cut: bool) -> None:
-    server.script["RETR"] = lambda session, _: session.send(CONTENT[:4], is_cut=is_cut)
+def test_a_cut_transfer_is_not_a_file_although_the_server_reports_success(server: ScriptedServer,
+                                                                          remote: Remote) -> None:
+    server.script["RETR"] = lambda session, _: session.send(CONTENT[:4], is_cut=True)
     with pytest.raises(FileError, match="sent 4 of the 10 bytes"):
         read(remote)
 

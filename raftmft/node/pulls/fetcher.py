@@ -162,6 +162,7 @@ class Fetcher:
                         limit.deadline = trio.current_time() + MAX_STORING_S
                     elif kind == Kind.PROGRESS:
                         self._progress.done = value
+                        self._progress.total = max(self._progress.total, value)
                         if abs(value - reached) >= MIN_PROGRESS_BYTES:
                             reached, limit.deadline = value, trio.current_time() + MAX_STALL_S
                     elif not on_entries(value):

@@ -23,6 +23,7 @@ from blake3 import blake3
 
 from raftmft.core.names import numbered, text_of
 from raftmft.core.pulls.files import RemoteFile
+from raftmft.outbound.remote import whole_files
 from raftmft.outbound.remote.base import CannotResume, Changed, Entry, FileError, NotFound, Remote, RemoteError, Step
 from raftmft.outbound.remote.clients import connect
 from raftmft.outbound.remote.endpoint import Endpoint
@@ -140,6 +141,7 @@ class Calls:
         if kind == Kind.RESULT:
             return Result(*value), 0
         offset, ending = value, Kind.PUBLISH
+        length = offset
         try:
             with closing(self._read(file, offset)) as pieces:
                 for piece in pieces:
@@ -147,8 +149,12 @@ class Calls:
                         ending = Kind.SUSPEND
                         break
                     self._worker.send_data(piece)
+                    length += len(piece)
+            if ending == Kind.PUBLISH and length < file.size:
+                whole_files.confirm_length(file.path, length, lambda: sum(map(len, self._read(file, 0))))
         except RemoteError as error:
-            self._end(Kind.DISCARD if isinstance(error, Changed | NotFound | CannotResume) else Kind.SUSPEND)
+            is_wrong = isinstance(error, Changed | NotFound | CannotResume | whole_files.WrongLength)
+            self._end(Kind.DISCARD if is_wrong else Kind.SUSPEND)
             raise
         return self._end(ending), offset
 
@@ -159,7 +165,7 @@ class Calls:
 
     def _read(self, file: RemoteFile, offset: int) -> Generator[memoryview, None, None]:
         """Yields the content from an offset in pieces that fit into a frame, and reports the progress."""
-        with closing(self._remote.read(file.path, _entry_of(file), offset)) as pieces:
+        with closing(whole_files.read(self._remote, file.path, _entry_of(file), offset)) as pieces:
             for piece in pieces:
                 for start in range(0, len(piece), pull.MAX_DATA_BYTES):
                     yield (part := memoryview(piece)[start : start + pull.MAX_DATA_BYTES])

@@ -142,15 +142,17 @@ class FtpsDelivery:
         """The saved progress applies only to a file that `is_ours`."""
         source = self._source
         trusted_bytes = min(entry.size, self._sent_bytes) if is_ours else 0
-        is_readable = True
         try:
             if not await is_prefix(self._remote.read(path, entry), source, trusted_bytes=trusted_bytes,
                                    limit_s=self._task.timeout_s * push_link.READ_BACK_SHARE):
                 return _Comparison(different=True)
+            # A read that has ended early says nothing about the rest of the file.
+            is_readable = source.position >= entry.size or source.position == trusted_bytes > 0
         except FileError:
             is_readable = False
+        if not is_readable:
             await source.seek(trusted_bytes)
-        is_complete = (is_readable or is_ours) and source.position == entry.size and await source.at_end()
+        is_complete = (is_readable or is_ours) and source.position >= entry.size and await source.at_end()
         return _Comparison(source.position, is_complete, is_readable=is_readable)
 
     async def _accept_if_equal(self, target: Entry, temporary: bytes) -> None:

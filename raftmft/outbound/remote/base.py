@@ -68,7 +68,8 @@ class Entry(NamedTuple):
     """A regular file or a directory. `name` is as the server sent it, and must be checked before it is used.
 
     `mtime` is in seconds since 1970, or None if the server does not report it. `etag` is "" except in S3. An unchanged
-    file has the same size, mtime and etag in every listing and in `stat`, also months later.
+    file has the same size, mtime and etag in every listing and in `stat`, also months later. `size` is what the
+    server reports, or 0 if it reports none, and need not be the length of the content.
     """
 
     name: bytes
@@ -96,9 +97,10 @@ class Remote(Protocol):
     def read(self, path: bytes, expected: Entry, offset: int = 0) -> Generator[bytes, None, None]:
         """Yields the content from `offset`.
 
-        It ends without an error only if it has yielded exactly the bytes up to `expected.size`, and the file still
-        matches `expected` afterwards, or has disappeared: mailbox servers remove a file once it has been read. Closing
-        the generator early leaves the connection usable. After CannotResume, discard what it has yielded.
+        It ends without an error only if the server has reported the end of the file, before or after `expected.size`,
+        and the file still matches `expected` afterwards, or has disappeared: mailbox servers remove a file once it has
+        been read. The caller must limit the length (see whole_files.py). Closing the generator early leaves the
+        connection usable. After CannotResume, discard what it has yielded.
         """
 
     def delete(self, path: bytes, expected: Entry) -> None:

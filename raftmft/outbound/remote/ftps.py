@@ -69,7 +69,7 @@ class FtpsRemote:
         position = offset
         is_too_long = False
         try:
-            data = self._control.open_data("RETR", whole, offset) if not 0 < expected.size <= offset else None
+            data = self._control.open_data("RETR", whole, offset)
         except Refused as refused:
             checks.require(whole, self._look_up(whole), expected)
             error = self._refusal("read", whole, refused.reply)
@@ -78,7 +78,7 @@ class FtpsRemote:
             with self._transferring(data):
                 while piece := data.receive():
                     position += len(piece)
-                    if is_too_long := position > expected.size:
+                    if is_too_long := offset > 0 and position > expected.size:  # REST may have been ignored
                         self._control.close()
                         break
                     yield piece
@@ -88,15 +88,22 @@ class FtpsRemote:
             with suppress(RemoteError):  # the size and the second look at the file show whether it is complete
                 reply = self._control.final_reply()
         found = self.stat(path)
-        if position == expected.size and (reply is None or reply.is_ok):
+        if data is None:
+            is_complete = position == expected.size
+        elif reply is None:
+            is_complete = position == expected.size > 0
+        else:
+            is_complete = reply.is_ok and (position == expected.size or data.has_close_notify
+                                           or self._omits_close_notify)
+        if is_complete:
             return checks.require_unless_gone(whole, found, expected)
         checks.require(whole, found, expected)
-        if is_too_long and offset:
+        if is_too_long:
             raise CannotResume(f"the server does not send {checks.shown(whole)} from an offset")
         answer = f" ({self._control.shown(reply)})" if reply else ""
-        amount = "more than" if is_too_long else f"{position} of"
-        raise FileError(f"the server sent {amount} the {expected.size} bytes of {checks.shown(whole)}{answer}; check "
-                        "the network and the server's log")
+        amount = f"{position} of the {expected.size}" if position < expected.size else str(position)
+        raise FileError(f"the server sent {amount} bytes of {checks.shown(whole)}{answer}, and the transfer did not "
+                        "end properly; check the network and the server's log")
 
     def delete(self, path: bytes, expected: Entry) -> None:
         """See Remote."""

@@ -77,8 +77,7 @@ class S3Remote:
         self._objects.step = Step.TRANSFER
         key = self._objects.key_of(path)
         yield from self._objects.content(key, expected.etag, expected.size, offset)
-        check = checks.require_unless_gone if offset < expected.size else checks.require
-        check(_bytes_of(key), self.stat(path), expected)
+        checks.require_unless_gone(_bytes_of(key), self.stat(path), expected)
 
     def delete(self, path: bytes, expected: Entry) -> None:
         """See Remote."""
@@ -145,6 +144,9 @@ class S3Remote:
 
     def _copy_in_parts(self, old: str, new: str, expected: Entry) -> Response:
         objects = self._objects
+        if next(objects.content(old, expected.etag, expected.size, expected.size), b""):
+            raise FileError(f"{checks.shown(_bytes_of(old))} is larger than the service lists it, so a copy in parts "
+                            "would be incomplete; move it on the server")
         metadata = {name: value for name, value in objects.request("HEAD", old).headers.items()
                     if name.lower().startswith(_COPIED_HEADERS) and value.isascii() and value.isprintable()}
         upload = objects.begin_upload(new, metadata)

@@ -135,7 +135,7 @@ class Objects:
         if response.status != 200:
             raise self.error_of(response, "GET", "")
         try:
-            page = responses.page_of(response.body)
+            page = responses.page_of(response.body, needs_sizes=False)
         except (TransientError, PermanentError) as error:
             raise RemoteError(self.step, str(error)) from None
         if not all(key.startswith(prefix) for key in [*page.prefixes, *(listed.key for listed in page.objects)]):
@@ -143,25 +143,38 @@ class Objects:
         return page
 
     def content(self, key: str, etag: str, size: int, offset: int = 0) -> Generator[bytes, None, None]:
-        """Yields an object range by range. Raises Changed as soon as it has another ETag or size."""
-        for start in range(offset, size, RANGE_BYTES):
-            count = min(RANGE_BYTES, size - start)
-            headers = {"Range": f"bytes={start}-{start + count - 1}", **if_match(etag)}
+        """Yields an object range by range, up to the length that the responses state. `size` is the listed one.
+
+        Raises Changed as soon as the object has another ETag, or another length than in an earlier response.
+        """
+        start = offset
+        length: int | None = None
+        while length is None or start < length:
+            headers = {"Range": f"bytes={start}-{start + RANGE_BYTES - 1}", **if_match(etag)}
             response = self.request("GET", key, headers=headers, limits=Limits(RANGE_BYTES))
+            if response.status == 416 and length is None:  # the object has no byte at `start`
+                return
             if response.status in (412, 416):
                 raise checks.changed(_path_of(key))
             if response.status not in (200, 206):
                 raise self.error_of(response, "GET", key)
-            first, total = responses.range_of(response) or (0, len(response.body))
+            count = len(response.body)
+            # A body that only the end of the connection delimits may have been cut off.
+            is_whole = response.status == 200 and ("Content-Length" in response.headers
+                                                   or "Transfer-Encoding" in response.headers)
+            first, total = responses.range_of(response) or (0, count if is_whole else size)
             sent_etag = responses.etag_of(response.headers.get("ETag", ""))
-            if total not in (None, size) or (etag and sent_etag not in ("", etag)):
+            if length not in (None, total) or (etag and sent_etag not in ("", etag)):
                 raise checks.changed(_path_of(key))
             if first != start and offset:
                 raise CannotResume(f"the service does not send {_shown(key)} from an offset")
-            if first != start or len(response.body) != count:
+            has_right_count = count > 0 if total is None else count == min(RANGE_BYTES, total - start)
+            if first != start or not has_right_count:
                 raise FileError(f"the service sent a different range of {_shown(key)} than was requested; check any "
                                 "proxy in front of it")
             yield from (response.body[at:at + PIECE_BYTES] for at in range(0, count, PIECE_BYTES))
+            start += count
+            length = total
 
     def begin_upload(self, key: str, headers: Mapping[str, str]) -> str:
         """Returns the id of a new multipart upload."""

@@ -5,9 +5,7 @@ from __future__ import annotations
 import os
 import posixpath
 import socket
-from collections import deque
 from collections.abc import AsyncIterator, Generator, Iterator
-from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from functools import partial
 
@@ -19,7 +17,7 @@ from raftmft.outbound.push_link import PushError
 from raftmft.outbound.remote import checks, dialing
 from raftmft.outbound.remote.base import CannotResume, Entry, FileError, OnPassed, RemoteError, Step
 from raftmft.outbound.remote.endpoint import Endpoint
-from raftmft.outbound.sftp import session
+from raftmft.outbound.sftp import reading, session
 from raftmft.outbound.sftp.link import Login
 from raftmft.outbound.sftp.login import OptionNames, UnknownHostKey, UnusableKey, log_in
 from raftmft.text.display import clipped
@@ -85,24 +83,12 @@ class SftpRemote:
         checks.require(whole, self.stat(path), expected)
         with self._errors("read", whole):
             file = self._session.call(lambda: self._sftp.open(whole, "rb"))
-            pending: deque[Future[bytes]] = deque()
-            step = session.piece_bytes(file.read_len)
             try:
-                for start in range(offset, expected.size, step):
-                    count = min(step, expected.size - start)
-                    pending.append(self._session.submit(partial(session.read_exactly, file, start, count)))
-                    if len(pending) >= session.MAX_PENDING_PIECES:
-                        yield self._session.wait(pending.popleft())
-                while pending:
-                    yield self._session.wait(pending.popleft())
-            except session.FileShrank:
-                raise checks.changed(whole) from None
+                yield from reading.read_to_end(self._session, file, offset, expected.size)
             except asyncssh.SFTPOpUnsupported:
                 if offset:
                     raise CannotResume(f"the server does not send {checks.shown(whole)} from an offset") from None
                 raise
-            finally:
-                session.abandon(self._session, file, pending)
         checks.require_unless_gone(whole, self.stat(path), expected)
 
     def delete(self, path: bytes, expected: Entry) -> None:
@@ -202,8 +188,6 @@ class SftpRemote:
                 attributes = await self._sftp.stat(path)
         except _NOT_FOUND:
             return None
-        if attributes.size is None and attributes.type != asyncssh.FILEXFER_TYPE_DIRECTORY:
-            raise FileError(f"the server does not report the size of {checks.shown(path)}; ask its operator")
         return _entry_of(posixpath.basename(path), attributes)
 
     async def _make_directories(self, path: bytes) -> None:

@@ -78,7 +78,7 @@ class Part:
     etag: str
 
 
-def page_of(body: bytes) -> Page:
+def page_of(body: bytes, *, needs_sizes: bool = True) -> Page:
     """Parses the answer to ListObjectsV2. Raises PermanentError or TransientError."""
     root = _document(body)
     if root is None and b"<ListBucketResult" in body:
@@ -91,7 +91,10 @@ def page_of(body: bytes) -> Page:
         text = element.findtext("{*}" + name, "")
         return unquote_plus(text, errors="surrogateescape") if is_encoded else text
 
-    objects = [Listed(key_in(entry, "Key"), _number_in(entry, "Size"), _time_of(entry.findtext("{*}LastModified", "")),
+    def size_in(element: ElementTree.Element) -> int:
+        return _number_in(element, "Size") if needs_sizes or element.findtext("{*}Size") else 0
+
+    objects = [Listed(key_in(entry, "Key"), size_in(entry), _time_of(entry.findtext("{*}LastModified", "")),
                       etag_of(entry.findtext("{*}ETag", ""))) for entry in root.iterfind("{*}Contents")]
     is_truncated = root.findtext("{*}IsTruncated", "").lower()
     if is_truncated not in ("true", "false"):

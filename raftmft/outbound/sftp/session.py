@@ -35,10 +35,6 @@ _THREAD_NAME = "sftp-session"
 logging.getLogger("asyncio").addFilter(lambda record: record.threadName != _THREAD_NAME)
 
 
-class FileShrank(TransientError):
-    """A file ended before the requested range did. The session remains usable."""
-
-
 class Session:
     """Logs in when it is created. Raises TransientError, PermanentError, and whatever `log_in` raises.
 
@@ -154,17 +150,6 @@ class Session:
 def piece_bytes(request_bytes: int) -> int:
     """Returns a multiple of the server's request size, so that no piece ends with a small request."""
     return network.PIECE_BYTES // request_bytes * request_bytes or network.PIECE_BYTES
-
-
-async def read_exactly(file: asyncssh.SFTPClientFile, offset: int, size: int) -> bytes:
-    """Reads again if the server returns fewer bytes than were requested. Raises FileShrank."""
-    data = b""
-    while len(data) < size:
-        piece: bytes = await file.read(size - len(data), offset + len(data))
-        if not piece:
-            raise FileShrank("the file became shorter while it was read")
-        data += piece
-    return data[:size]
 
 
 def abandon(session: Session, file: asyncssh.SFTPClientFile, pending: Iterable[Future[T]]) -> None:

@@ -24,6 +24,7 @@ from dataclasses import dataclass, replace
 import asyncssh
 
 from raftmft.outbound.push_link import READ_BACK_SHARE, Journal, Source, Stage
+from raftmft.outbound.sftp.reading import read_range
 
 MAX_WRITE_BYTES = 256 << 10
 MAX_PENDING_BYTES = 4 << 20
@@ -140,7 +141,7 @@ class Transfer:
                 continue
             if not (ours := await source.read(min(count, size - offset))):
                 return Comparison()
-            theirs: bytes = await file.read(len(ours), offset)
+            theirs = await read_range(file, offset, len(ours))
             if theirs != ours:
                 good_bytes = offset + len(os.path.commonprefix([ours, theirs]))
                 is_hole = all(their in (our, 0) for our, their in zip(ours, theirs, strict=False))
@@ -205,8 +206,7 @@ class Transfer:
         head = await self._source.read(MIN_READ_BYTES)
         with suppress(asyncssh.SFTPError):  # the file may be unreadable, or collected already
             async with self._sftp.open(path, "rb") as file:
-                remote_head: bytes = await file.read(len(head), 0)
-                if remote_head != head:
+                if await read_range(file, 0, len(head)) != head:
                     raise CannotResume
 
     async def _send(self, file: asyncssh.SFTPClientFile, offset: int, size: int) -> None:

@@ -70,6 +70,11 @@ def missing(location: object, name: str) -> ObjectMissing:
     return ObjectMissing(f"{location}: the object {name} does not exist")
 
 
+def bytes_to_read(length: int | None) -> int:
+    """Returns the most that `get` reads. One byte more than MAX_OBJECT_BYTES shows that an object is too large."""
+    return MAX_OBJECT_BYTES + 1 if length is None else min(length, MAX_OBJECT_BYTES + 1)
+
+
 def too_large(location: object, name: str) -> StorageError:
     """Returns the error for a read of more than MAX_OBJECT_BYTES."""
     return StorageError(f"{location}: {name} is larger than any backup object ({MAX_OBJECT_BYTES >> 20} MiB); "

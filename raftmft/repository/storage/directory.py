@@ -152,20 +152,20 @@ class DirectoryStorage:
         info = os.fstat(fd)
         if not stat.S_ISREG(info.st_mode):
             raise StorageError(f"{self}: {name} is not a regular file; find out what else writes to this location")
-        end = info.st_size if length is None else min(info.st_size, offset + length)
-        if end - offset > base.MAX_OBJECT_BYTES:
+        end = offset + base.bytes_to_read(length)
+        expected_bytes = min(info.st_size, end) - offset  # a network file system may report an outdated size
+        if expected_bytes > base.MAX_OBJECT_BYTES:
             raise base.too_large(self, name)
-        if self._pace is network.unpaced and offset < end:  # one read saves the copy that joining pieces needs
-            whole = os.pread(fd, end - offset, offset)
-            if len(whole) == end - offset:
+        if self._pace is network.unpaced and expected_bytes > 0:  # one read saves the copy that joining pieces needs
+            whole = os.pread(fd, expected_bytes, offset)
+            if len(whole) == length or not os.pread(fd, 1, offset + len(whole)):
                 return whole
         data = io.BytesIO()
-        while offset < end:
-            size = min(network.PIECE_BYTES, end - offset)
-            self._pace(size)
-            if not (piece := os.pread(fd, size, offset)):
-                break
+        while offset < end and (piece := os.pread(fd, min(network.PIECE_BYTES, end - offset), offset)):
+            self._pace(len(piece))
             offset += data.write(piece)
+        if data.tell() > base.MAX_OBJECT_BYTES:
+            raise base.too_large(self, name)
         return data.getvalue()
 
     def _walk(self, folder: str) -> Iterator[tuple[str, int]]:

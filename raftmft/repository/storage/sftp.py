@@ -14,7 +14,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
 from typing import TypeVar
@@ -26,7 +26,8 @@ from raftmft.outbound.network import Buffer, Pace, PermanentError, Resolve, Retr
 from raftmft.outbound.push_link import PushError
 from raftmft.outbound.sftp.link import Login
 from raftmft.outbound.sftp.login import OptionNames, log_in
-from raftmft.outbound.sftp.session import FAST_OPTIONS, MAX_PENDING_PIECES, Session, abandon, piece_bytes, read_exactly
+from raftmft.outbound.sftp.reading import read_to_end
+from raftmft.outbound.sftp.session import FAST_OPTIONS, MAX_PENDING_PIECES, Session, abandon, piece_bytes
 from raftmft.repository.storage import base
 from raftmft.repository.storage.base import StorageError
 from raftmft.repository.storage.urls import Server
@@ -212,24 +213,20 @@ class SftpStorage:
         except _NOT_FOUND:
             self._check_root(session)
             raise base.missing(self, name) from None
-        pending: deque[Future[bytes]] = deque()
+        end = offset + base.bytes_to_read(length)
         try:
-            if (size := session.call(file.stat).size) is None:
-                raise PermanentError("the server does not report the sizes of files; use another server")
-            end = size if length is None else min(size, offset + length)
-            if end - offset > base.MAX_OBJECT_BYTES:
+            size = session.call(file.stat).size or 0
+            if min(size, end) - offset > base.MAX_OBJECT_BYTES:
                 raise base.too_large(self, name)
-            content, step = io.BytesIO(), piece_bytes(file.read_len)
-            for start in range(offset, end, step):
-                self._pace(count := min(step, end - start))
-                pending.append(session.submit(partial(read_exactly, file, start, count)))
-                if len(pending) >= MAX_PENDING_PIECES:
-                    content.write(session.wait(pending.popleft()))
-            while pending:
-                content.write(session.wait(pending.popleft()))
-            return content.getvalue()
-        finally:
-            abandon(session, file, pending)
+        except BaseException:
+            abandon(session, file, ())
+            raise
+        content = io.BytesIO()
+        with closing(read_to_end(session, file, offset, size, end=end, pace=self._pace)) as pieces:
+            content.writelines(pieces)
+        if content.tell() > base.MAX_OBJECT_BYTES:
+            raise base.too_large(self, name)
+        return content.getvalue()
 
     def _scan_all(self, folders: tuple[str, ...], session: Session) -> tuple[tuple[Entry, ...], ...]:
         """Lists several directories at once. A missing one is empty, unless the root is missing too."""
