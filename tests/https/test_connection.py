@@ -282,6 +282,9 @@ def test_behind_a_proxy_an_acknowledged_download_waits_for_the_client(site, then
         connection.sendall(request("GET /get?size=3000000"))
         assert len(answer(connection).body) == 3_000_000 and site.events.get() == "sent"
         if then == "reset":
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
+            for _ in range(20):  # the server's event loop gets the turns in which it could decide too early
+                assert ask(site, request("GET /files")).status == 200
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         if then != "wait":
             connection.close()
