@@ -60,7 +60,7 @@ def open_reader(path: str, timeout_s: float = 5.0) -> sqlite3.Connection:
     After BEGIN, its first SELECT pins a consistent view. Raises CorruptFile if the file belongs to another program or
     has an unknown format, and sqlite3.OperationalError if it does not exist. `timeout_s` limits each wait for a lock.
     """
-    db = sqlite3.connect(f"file:{_uri_path(path)}?mode=ro", timeout_s, uri=True, isolation_level=None,
+    db = sqlite3.connect(f"file:{_uri_path(path)}?mode=ro", timeout=timeout_s, uri=True, isolation_level=None,
                          check_same_thread=False)
     try:
         application, version, _ = _identify(db)

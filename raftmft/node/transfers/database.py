@@ -109,7 +109,7 @@ def open_writer(path: Path) -> sqlite3.Connection:
     """Opens the index, and creates it if it is missing. Raises sqlite3.Error or OSError."""
     with suppress(FileExistsError):
         os.close(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600))
-    db = sqlite3.connect(path, BUSY_LIMIT_S, isolation_level=None)
+    db = sqlite3.connect(path, timeout=BUSY_LIMIT_S, isolation_level=None)
     try:
         db.execute("PRAGMA synchronous = OFF")
         if db.execute("SELECT count(*) FROM sqlite_master").fetchone() == (0,):
@@ -123,7 +123,8 @@ def open_writer(path: Path) -> sqlite3.Connection:
 
 def open_reader(path: Path) -> sqlite3.Connection:
     """Opens the index for reading, in one transaction. Raises sqlite3.Error."""
-    db = sqlite3.connect(f"file:{quote(os.fsencode(path))}?mode=ro", BUSY_LIMIT_S, uri=True, isolation_level=None)
+    db = sqlite3.connect(f"file:{quote(os.fsencode(path))}?mode=ro", timeout=BUSY_LIMIT_S, uri=True,
+                         isolation_level=None)
     try:
         db.execute("BEGIN")
         _check(db)
