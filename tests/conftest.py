@@ -14,8 +14,7 @@ import pytest
 
 from tests import ports, slow_results, tiers
 
-pytest_plugins = ["tests.durations", "tests.e2e.fixtures", "tests.repository.fixtures", "tests.partners.fixtures",
-                  "tests.asyncio_servers"]
+pytest_plugins = ["tests.durations", "tests.e2e.fixtures", "tests.repository.fixtures", "tests.partners.fixtures"]
 
 IN_CI = bool(os.environ.get("RAFTMFT_CI"))
 MARKERS = (

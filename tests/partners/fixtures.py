@@ -5,7 +5,7 @@ Each test gets an empty directory or bucket of its own (partners.py).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 import pytest
@@ -43,10 +43,12 @@ def sftp_partner(backup_sshd: Sshd) -> DirectoryPartner:
 
 
 @pytest.fixture
-def asyncssh_partner(listen: Callable[..., str], tmp_path_factory: pytest.TempPathFactory) -> DirectoryPartner:
-    from tests.partners.partners import on_asyncssh
+def asyncssh_partner(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DirectoryPartner]:
+    """A well-behaved SFTP server for the quick tier, which has no sshd."""
+    from tests.partners.misreporting import Habits, misreporting
 
-    return on_asyncssh(listen, tmp_path_factory.mktemp("asyncssh"))
+    with misreporting(tmp_path_factory.mktemp("asyncssh"), Habits()) as partner:
+        yield partner
 
 
 @pytest.fixture

@@ -4,13 +4,10 @@ from __future__ import annotations
 
 import os
 import secrets
-from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import quote, unquote_plus
 from xml.etree import ElementTree
-
-import asyncssh
 
 from raftmft.outbound.remote.endpoint import FTPS, S3, SFTP, Endpoint
 from raftmft.outbound.sftp.pins import pins_in
@@ -113,23 +110,6 @@ def on_sshd(sshd: Sshd) -> DirectoryPartner:
                         user=sshd.user, key=sshd.key.read_text(), host_keys=pins_in(sshd.host_key.read_text()))
     url = f"sftp://{sshd.user}@{HOST}:{sshd.port}{directory}"
     return DirectoryPartner(endpoint, (url, "--host-key", str(sshd.host_key), "--key-file", str(sshd.key)), directory)
-
-
-def on_asyncssh(listen: Callable[..., str], folder: Path) -> DirectoryPartner:
-    """Starts an SFTP server that needs no sshd. `listen` is the fixture."""
-    directory = _new_directory(folder)
-    host, user = (asyncssh.generate_private_key("ssh-ed25519") for _ in range(2))
-    host.write_public_key(host_key := folder / "host.pub")
-    user.write_private_key(key := folder / "key")
-    key.chmod(0o600)
-    address = listen(lambda _: asyncssh.listen(
-        HOST, 0, server_host_keys=[host], gss_host=None,
-        authorized_client_keys=asyncssh.import_authorized_keys(user.export_public_key().decode()),
-        sftp_factory=lambda channel: asyncssh.SFTPServer(channel, chroot=bytes(directory))))
-    endpoint = Endpoint(kind=SFTP, host=HOST, port=int(address.partition(":")[2]), addresses=[HOST], directory="/",
-                        user="partner", key=key.read_text(), host_keys=pins_in(host_key.read_text()))
-    arguments = (f"sftp://partner@{address}/", "--host-key", str(host_key), "--key-file", str(key))
-    return DirectoryPartner(endpoint, arguments, directory)
 
 
 def on_vsftpd(vsftpd: Vsftpd) -> DirectoryPartner:

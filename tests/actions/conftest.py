@@ -1,5 +1,3 @@
-"""Servers that run in the test's own process."""
-
 from __future__ import annotations
 
 import asyncio
