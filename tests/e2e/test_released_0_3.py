@@ -98,7 +98,7 @@ def assert_backups_continue(site, snapshot):
     assert site.file("DELETE", "out/archived").ok
     site.cluster.run("file", "restore", "/demo/out/archived", "--from", "t", "--snapshot", snapshot)
     assert site.file("GET", "out/archived").content == CONTENT
-    assert backups.json("run", "t")["result"]["sent_chunks"] == 1, "only the last pulled file is new"
+    assert backups.json("run", "t")["result"]["sent_chunks"] == 2, "only the last pulled and restored files are new"
     assert backups.states() == ["good"] * 3
     assert backups.extracted().items() >= {"report": CONTENT, **site.pulled}.items()
 
@@ -130,6 +130,8 @@ def test_a_cluster_of_0_3_0_keeps_its_links_keys_jobs_and_backups(old, sftp_part
     assert site.file("GET", "partners/acme/outside").status_code == 403
     wait_for("the report of the blocked link",
              lambda: b"/:partners/acme/outside" in old.run("file", "list", "--blocked-symlinks").stdout)
+    old.run("file", "restore", f"/demo/{site.uses}.once")  # the old rule has got the default period
+    assert site.file("GET", f"{site.uses}.once").content == b"invoice"
     assert site.jobs.published("bank") == digests(site.pulled)
     assert_backups_continue(site, snapshot["id"])
     assert listed(old, "apply", "-f", str(exported), "--prune")["changes"] == []
