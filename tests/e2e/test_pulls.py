@@ -201,7 +201,9 @@ def test_the_real_bytes_are_stored_counted_and_limited_whatever_size_is_listed(l
         run = jobs.finish("in")
 
         assert jobs.published("in") == digests(files)
-        assert partner.names() == [failure["path"] for failure in run["failures"]] == ["cut", "endless"]
+        shorter = [name for name, (listed, real) in sizes.items() if real < (listed or 0)]
+        reported = sorted(failure["path"] for failure in run["failures"])
+        assert partner.names() == reported == sorted([*shorter, "cut", "endless"])
         assert sorted(record["size"] for record in jobs.audit("pull", "in")) == sorted(map(len, files.values()))
         assert run["bytes"] == sum(map(len, files.values()))
         assert "has not ended" not in str(run["failures"]) and jobs.checkpoints() == []

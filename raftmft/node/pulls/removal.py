@@ -114,6 +114,9 @@ class Removal:
     def _reason_to_keep(self, file: RemoteFile, record: FileRecord) -> str:
         if self._planner.is_from_backup(record):
             return BEFORE_RESTORE
+        if record.size < file.size and self._planner.selection.moved_path(file.path) is None:
+            return (f"it has been taken, but is not deleted, because the server sent {record.size} of the {file.size} "
+                    "bytes that it lists; check the stored copy and remove it there, or use --after move")
         for job, other in self._planner.records_of_others(file, record.key):
             if other is None or other.digest != record.digest:
                 return (f"the job {job.name} has taken other content with this name, size and time; to fetch it again, "
