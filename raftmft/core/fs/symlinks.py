@@ -61,8 +61,10 @@ class Blocked(Refuse):
     """The refusal to follow a link. `reason` is a key of REASONS."""
 
     def __init__(self, link: Followed, reason: str) -> None:
+        # An absolute target may work for its creator, who sees the folder at another path.
+        advice = "give it a relative target" if link.is_absolute and reason == LEAVES_MOUNT else "remove or replace it"
         super().__init__(Code.PERMISSION, f"the symbolic link {text_of(link.path[-1])} {REASONS[reason]}, so it is "
-                                          "not followed; remove or replace it")
+                                          f"not followed; {advice}")
         self.inode, self.reason = link.inode, reason
 
 
