@@ -7,7 +7,7 @@ import os
 import socket
 from collections.abc import Iterator
 
-from raftmft.cli.dev import PORTS, PORTS_VARIABLE
+from raftmft.cli.dev import PORTS, PORTS_VARIABLE, is_free
 
 BLOCK = 1000
 RESERVED = 500
@@ -31,7 +31,8 @@ def claim() -> Iterator[int]:
             continue
         _claims.append(lock)
         os.environ[PORTS_VARIABLE] = f"{low + RESERVED}-{low + BLOCK}"
-        return iter(range(low, low + RESERVED))
+        # Other programs, such as raftmft dev, claim no block.
+        return (port for port in range(low, low + RESERVED) if is_free(port, allows_time_wait=True))
     raise RuntimeError("all blocks of test ports are in use; stop other test runs")
 
 

@@ -352,6 +352,18 @@ def _signal(pid: int, number: int) -> None:
         pass
 
 
+def is_free(port: int, *, allows_time_wait: bool = False) -> bool:
+    """Returns whether a loopback port is currently free for TCP and UDP."""
+    with socket.socket() as tcp, socket.socket(type=socket.SOCK_DGRAM) as udp:
+        tcp.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, allows_time_wait)
+        try:
+            tcp.bind((LOOPBACK, port))
+            udp.bind((LOOPBACK, port))
+        except OSError:
+            return False
+    return True
+
+
 def free_ports(count: int) -> list[int]:
     """Returns ports that are currently free for TCP and UDP.
 
@@ -364,15 +376,7 @@ def free_ports(count: int) -> list[int]:
     for port in candidates:
         if len(ports) == count:
             break
-        with (
-            socket.socket(socket.AF_INET, socket.SOCK_STREAM) as tcp,
-            socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as udp,
-        ):
-            try:
-                tcp.bind((LOOPBACK, port))
-                udp.bind((LOOPBACK, port))
-            except OSError:
-                continue
+        if is_free(port):
             ports.append(port)
     if len(ports) < count:
         raise RaftmftError(f"only {len(ports)} of {count} ports between {low} and {high} are free; stop other clusters")
