@@ -2,7 +2,7 @@
 
 Tests that share a module-scoped fixture run in one process, in the order of their file; so do the tests of a short
 file. Any other test is scheduled by itself. `--record-durations` updates durations.json. A file that is not recorded
-starts first.
+starts first. The quick tier has few tests with real clusters, so only two processes pay for fork servers and templates.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ import pytest
 
 FILE = Path(__file__).with_suffix(".json")
 SPLIT_ABOVE_S = 20.0
+QUICK_CLUSTER_GROUPS = 2
 
 _measured_s: Counter[str] = Counter()
 
@@ -43,6 +44,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         file = _file_of(item.nodeid)
         is_alone = recorded_s.get(file, 0) > SPLIT_ABOVE_S and not _shares_a_fixture(item)
         group_of[item] = f"{file}-{number}" if is_alone else file
+        if config.getoption("--quick") and item.get_closest_marker("promise"):
+            group_of[item] = f"clusters-{list(counts).index(file) % QUICK_CLUSTER_GROUPS}"
         group_s[group_of[item]] += recorded_s.get(file, float("inf")) / counts[file]
         item.add_marker(pytest.mark.xdist_group(group_of[item]))
     result = yield  # xdist reads the marks, and other plugins deselect

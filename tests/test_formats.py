@@ -157,6 +157,7 @@ def assert_refused(done: subprocess.CompletedProcess[str], path: Path, known: in
     ("chunks/*.seg", format.VERSION, (8, ">I")),
     ("keys/cluster.key", keyring.VERSION, (8, ">I")),
 ])
+@pytest.mark.slow
 def test_a_node_refuses_a_file_of_another_version_and_changes_nothing(
         member: DataDir, name: str, known: int, place: tuple[int, str] | tuple[bytes, bytes]) -> None:
     (path,) = member.path.glob(name)

@@ -7,6 +7,7 @@ from bench.cluster import gossip_simulation, routing_simulation
 
 @pytest.mark.parametrize("case", [
     "long and short, 5 equal", pytest.param("all at once, 9", marks=pytest.mark.slow)])
+@pytest.mark.slow
 def test_the_busiest_member_is_within_five_percent_of_what_is_possible(case):
     found = routing_simulation.measure(routing_simulation.CASES[case], 2, ("raftmft", "round robin"))
     assert found["raftmft"] <= 1.05 < found["round robin"]

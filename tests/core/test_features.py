@@ -211,6 +211,7 @@ class BusyAuthor(Author):
 @pytest.mark.parametrize("level", scaled([FIRST, FIFTH, *range(NEXT - 3, NEXT + 1)], range(FIRST, NEXT + 1)))
 @settings(max_examples=scaled(8, 25), deadline=None, suppress_health_check=list(HealthCheck))
 @given(steps=STEPS, cuts=st.lists(st.integers(0, 120), max_size=6))
+@pytest.mark.slow
 def test_at_one_level_two_versions_have_the_same_state(
         level: int, steps: list[tuple[str, int, int, bool]], cuts: list[int]) -> None:
     with tempfile.TemporaryDirectory() as name:

@@ -74,6 +74,7 @@ def fill(machine: Machine) -> None:
 
 
 @pytest.mark.parametrize("seed", range(scaled(2, 10)))
+@pytest.mark.slow
 def test_the_cache_matches_the_database_after_every_entry(tmp_path: Path, seed: int) -> None:
     author, chance = Author(World(tmp_path / "author", bootstrap=False)), random.Random(seed)
     with closing(author.world.machine) as machine:

@@ -154,6 +154,7 @@ def check_counts(w):
 
 
 @pytest.mark.parametrize("seed", scaled([0, 3, 5], range(8)))
+@pytest.mark.slow
 def test_names_holds_and_counts_stay_right_and_a_replay_gives_the_same(seed):
     w, dice = Keeps(":memory:"), random.Random(seed)
     with closing(w.machine), closing(open_machine(":memory:")) as other:

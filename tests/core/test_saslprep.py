@@ -13,6 +13,7 @@ from raftmft.core.identity.credentials.saslprep import login_name, password_form
 APART = "Ju\u0308rgen"
 
 
+@pytest.mark.slow
 def test_names_are_changed_as_asyncssh_changes_them() -> None:
     """One by one, and beside others: what is written from right to left must stand at both ends."""
     for code in (*range(0x3400), *range(0xD7F0, 0x10000), *range(0x1D000, 0x1F700), *range(0xE0000, 0xE0100)):

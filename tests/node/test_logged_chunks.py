@@ -184,6 +184,7 @@ async def test_content_is_applied_once_however_often_it_is_proposed_or_replayed(
 
 
 @pytest.mark.parametrize("limit", [1000, 5])
+@pytest.mark.slow
 async def test_the_log_is_kept_until_others_store_its_chunks(witness, limit, monkeypatch):
     monkeypatch.setattr(logged, "MAX_UNCONFIRMED", limit)
     async with witness.running():

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import jsonschema
+import pytest
 import trio
 import yaml
 from document_world import Cluster
@@ -208,6 +209,7 @@ async def round_trip(folder: Path, requests: Any, secrets: dict[str, str]) -> No
 
 @settings(max_examples=tiers.scaled(8, 1500))
 @given(configurations())
+@pytest.mark.slow
 def test_export_and_apply_reproduce_a_configuration(configuration: Any) -> None:
     with tempfile.TemporaryDirectory() as folder:
         trio.run(round_trip, Path(folder), *configuration)

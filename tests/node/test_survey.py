@@ -147,6 +147,7 @@ async def test_what_arrives_once_its_member_is_told_is_not_named(cluster: Cluste
     assert told(await cluster.check()) == [] and not cluster.missing
 
 
+@pytest.mark.slow
 async def test_a_page_may_end_anywhere_even_within_a_file(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "READ_AT_ONCE", 2)
     cluster.put("a", 1)

@@ -126,6 +126,7 @@ def test_a_large_state_is_copied_after_about_as_much_log_as_it_has_bytes(
     assert schedule.is_due()
 
 
+@pytest.mark.slow
 async def test_the_log_and_its_part_in_memory_stay_bounded_however_long_commits_go_on(
         cluster: LiveCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(compaction, "SNAPSHOT_ENTRIES", 1 << 60)

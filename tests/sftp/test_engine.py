@@ -236,6 +236,7 @@ def test_writes_at_any_offset_make_the_file_they_should(node: FakeNode) -> None:
     run(node, test)
 
 
+@pytest.mark.slow
 def test_many_open_uploads_stay_within_the_memory_of_one_session(measured_node: FakeNode) -> None:
     """60 files, each with an unfinished MiB: 16 lie in memory, the others were stored, and all end whole."""
     async def test(sftp: RawSftp) -> None:

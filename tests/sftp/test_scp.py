@@ -192,6 +192,7 @@ def test_damaged_bytes_are_never_sent(own_node: FakeNode, tmp_path: Path) -> Non
     assert (tmp_path / "back").stat().st_size < 3 << 20
 
 
+@pytest.mark.slow
 def test_a_large_file_passes_through(measured_node: FakeNode, tmp_path: Path) -> None:
     """In memory that does not grow by its size."""
     with open(tmp_path / "large", "wb") as file:

@@ -74,6 +74,7 @@ while True:
 
 
 @pytest.mark.parametrize("punches", [True, False])
+@pytest.mark.slow
 def test_killed_while_it_reclaims_a_store_has_all_that_was_kept(tmp_path, punches):
     for number, acknowledgements in enumerate((2, 3, 5, 9)):
         folder = tmp_path / str(number)
