@@ -54,6 +54,7 @@ def apply(name: str, tree: Path) -> None:
     shutil.copytree(ROOT / "raftmft", tree / "raftmft", ignore=skip)
     shutil.copytree(ROOT / "tests" / "sim", tree / "tests" / "sim", ignore=skip)
     (tree / "tests" / "__init__.py").touch()
+    shutil.copy(ROOT / "tests" / "database_images.py", tree / "tests")
     patch(name, tree)
 
 
