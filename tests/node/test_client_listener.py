@@ -250,10 +250,13 @@ async def test_a_node_without_a_valid_epoch_declines_relayed_connections() -> No
         assert near.recv(10) == b"" and not workers.taken
 
 
-async def test_while_the_port_closes_nobody_is_let_connect_and_then_all_are_refused(nursery: trio.Nursery) -> None:
+def has_socket_filters() -> bool:
     with socket.socket() as probe:
-        if not filters.drop(probe, filters.EVERYTHING):
-            pytest.skip("needs root: this kernel restricts socket filters")
+        return filters.drop(probe, filters.EVERYTHING)
+
+
+@pytest.mark.skipif(not has_socket_filters(), reason="socket filters need root on this kernel")
+async def test_while_the_port_closes_nobody_is_let_connect_and_then_all_are_refused(nursery: trio.Nursery) -> None:
     door, listening = make(FakeWorkers()), socket.create_server(("127.0.0.1", 0))
     address = listening.getsockname()
     nursery.start_soon(door.run, trio.socket.from_stdlib_socket(listening))
