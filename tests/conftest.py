@@ -50,8 +50,8 @@ def pytest_configure(config: pytest.Config) -> None:
         slow_results.reuse(Path(results.name))
 
 
-def _has_real_clusters(path: Path) -> bool:
-    return path.parent.name in tiers.REAL_CLUSTER_FOLDERS
+def _has_real_processes(path: Path) -> bool:
+    return path.parent.name in tiers.REAL_PROCESS_FOLDERS
 
 
 def _mentions_promise(path: Path) -> bool:
@@ -62,9 +62,9 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     """The quick tier does not even import the other end-to-end tests: their libraries may not be installed."""
     if not config.getoption("--quick"):
         return None
-    if collection_path.is_dir() and collection_path.name in tiers.REAL_CLUSTER_FOLDERS:
+    if collection_path.is_dir() and collection_path.name in tiers.REAL_PROCESS_FOLDERS:
         files = list(collection_path.glob("test_*.py"))
-    elif collection_path.match("test_*.py") and _has_real_clusters(collection_path):
+    elif collection_path.match("test_*.py") and _has_real_processes(collection_path):
         files = [collection_path]
     else:
         return None
@@ -77,8 +77,8 @@ def _is_selected(item: pytest.Item, config: pytest.Config) -> bool:
         return "timed" in marks or not tiers.IS_TIMED
     if "soak" in marks:
         return False
-    is_quick = "slow" not in marks and ("promise" in marks or not _has_real_clusters(item.path))
-    if is_quick and _has_real_clusters(item.path):
+    is_quick = "slow" not in marks and ("promise" in marks or not _has_real_processes(item.path))
+    if is_quick and _has_real_processes(item.path):
         assert _mentions_promise(item.path), f"the quick tier cannot find {item.nodeid}: mark it in its own file"
     return not config.getoption("--remaining" if is_quick else "--quick")
 

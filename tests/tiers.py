@@ -1,6 +1,6 @@
 """The three tiers of the test suite, and what a test does differently in a soak. See docs/develop.md.
 
-quick   ./scripts/test         tests that are not marked `slow`; of those with real clusters, the ones marked `promise`
+quick   ./scripts/test         tests that are not marked `slow`; of those with real processes, the ones marked `promise`
 all     ./scripts/test --all   all tests but those marked `soak`; --remaining omits the quick ones
 soak    ./scripts/soak full    all tests, at their full size
         ./scripts/soak timing  tests marked `timed`, one at a time, with production timings and limits on elapsed time
@@ -17,7 +17,7 @@ T = TypeVar("T")
 SOAK_VARIABLE = "RAFTMFT_SOAK"
 IN_SOAK = bool(os.environ.get(SOAK_VARIABLE))
 IS_TIMED = os.environ.get(SOAK_VARIABLE) == "timing"
-REAL_CLUSTER_FOLDERS = ("e2e", "panel", "docs")
+REAL_PROCESS_FOLDERS = ("e2e", "panel", "docs", "sftp", "table", "alike")
 SERVER_FOLDERS = ("/usr/sbin/", "/usr/lib/openssh/")
 
 test_is_marked_timed = True

@@ -16,6 +16,8 @@ from raftmft.cluster.hello import PeerUnreachable
 from raftmft.wire import peer
 from tests.sim.steady import GUARD_S, NEVER_S, steady_clock, within  # noqa: F401
 
+pytestmark = pytest.mark.slow
+
 MIB = 1 << 20
 OWNERS = ("n1", "n2", "n3")
 

@@ -15,6 +15,8 @@ from raftmft.raft import patches
 from tests.raft.virtual import Member, Virtual
 from tests.tiers import scaled
 
+pytestmark = pytest.mark.slow
+
 WRITE_PAUSE_S = 3.0
 
 
@@ -133,7 +135,6 @@ def test_a_chain_of_five(world: Virtual) -> None:
     heals(world)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("world", fives(scaled(1, 3)), indirect=True)
 def test_any_one_way_cuts_around_a_whole_majority(world: Virtual) -> None:
     """Every half minute other cuts, of any directions but those among three; the leader is any of five at first."""
@@ -152,7 +153,6 @@ def test_any_one_way_cuts_around_a_whole_majority(world: Virtual) -> None:
 
 
 # --- away and back ---------------------------------------------------------------------------------------------------
-@pytest.mark.slow
 def test_a_member_that_was_cut_off_for_minutes_comes_back_unnoticed(world: Virtual) -> None:
     leader = world.settle()
     lost, *rest = others(world, leader)
@@ -278,7 +278,6 @@ def test_a_follower_whose_disk_hangs_for_minutes_holds_nobody_up(world: Virtual)
 
 
 # --- clocks ----------------------------------------------------------------------------------------------------------
-@pytest.mark.slow
 @pytest.mark.parametrize("jump_s", [3600.0, -3600.0], ids=["forward", "back"])
 def test_jumps_of_any_wall_clock_move_nobody(world: Virtual, jump_s: float) -> None:
     leader = world.settle()

@@ -21,6 +21,8 @@ from tests.raft.test_driver import command
 from tests.sim.steady import steady_clock  # noqa: F401
 from tests.tiers import assert_within
 
+pytestmark = pytest.mark.slow
+
 STALL_S = 1.5
 
 
