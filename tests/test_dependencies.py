@@ -67,6 +67,7 @@ def test_the_notices_and_the_bill_of_materials_list_exactly_what_is_bundled(writ
 
 @pytest.mark.slow
 def test_the_bill_of_materials_matches_the_cyclonedx_schema(written):
+    pytest.importorskip("cyclonedx", reason="cyclonedx-python-lib is missing")
     from cyclonedx.schema import SchemaVersion
     from cyclonedx.validation.json import JsonStrictValidator
 
