@@ -103,6 +103,7 @@ def test_an_absolute_link_that_works_only_at_its_creators_mount_point_is_not_rep
     x.grant("ann", at="/data", subdirectory="/ann")
     x.link("data/l", "/data/x")
     assert x.read("data/l", x.ann) == OWN and x.blocked() == []
+    assert "give it a relative target" in x.apply(c.OpenRead(x.clerk, path("t/ann/l"))).rejection.text
 
 
 def test_a_chain_does_not_borrow_the_rights_of_another_creator(x):
