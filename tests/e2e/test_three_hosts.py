@@ -71,7 +71,8 @@ def follow_the_page(machines: Machines, tmp_path: Path) -> tuple[Machine, Machin
     a = machines.add("a", 1)
     checkout = tmp_path / "checkout"
     shutil.copytree(CHECKOUT, checkout, ignore=shutil.ignore_patterns(".*", "build", "*.egg-info", "__pycache__"))
-    a.run(blocks["every host, install"], network=False, cwd=checkout, timeout_s=600)
+    hardened = "umask 077; export PIP_USER=yes\n"
+    a.run(hardened + blocks["every host, install"], network=False, cwd=checkout, timeout_s=600)
     a.run("grep -q pkg:pypi/ldap3@ /opt/raftmft/share/doc/raftmft/sbom.cdx.json")
     b, c, client = machines.add("b", 2, like=a), machines.add("c", 3, like=a), machines.add("client", 100, like=a)
     a.run(blocks["host A"])
