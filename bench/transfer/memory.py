@@ -21,6 +21,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tests.e2e.harness import Cluster
+from tests.process_tree import workers_of
 
 GROUPS = Path("/sys/fs/cgroup/memory")
 TRANSFER_S = 900
@@ -43,15 +44,7 @@ def limited(mib: int) -> Iterator[Path | None]:
 
 def family(node: int) -> dict[int, str]:
     """Maps the process ids of the node and its workers to "node" or "worker"."""
-    found = {node: "node"}
-    for path in Path("/proc").glob("[0-9]*/stat"):
-        try:
-            parent = int(path.read_text().rpartition(")")[2].split()[1])
-        except OSError:
-            continue
-        if parent == node:
-            found[int(path.parent.name)] = "worker"
-    return found
+    return {node: "node"} | dict.fromkeys(workers_of(node), "worker")
 
 
 def peaks(node: int) -> dict[str, float]:

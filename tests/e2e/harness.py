@@ -19,6 +19,7 @@ from raftmft.errors import RaftmftError
 from tests import forked
 from tests.e2e import settling
 from tests.forked import RAFTMFT
+from tests.process_tree import open_files
 
 T = TypeVar("T")
 SFTP = shutil.which("sftp")
@@ -325,7 +326,7 @@ def kill_node(data_dir: Path) -> None:
     with suppress(OSError, ValueError):
         pid = int((data_dir / "node.pid").read_text())
         # A killed node leaves its pid file behind, and the number may be another process's by now.
-        if any(fd.resolve() == (data_dir / "lock").resolve() for fd in Path(f"/proc/{pid}/fd").iterdir()):
+        if str((data_dir / "lock").resolve()) in open_files(pid):
             os.kill(pid, signal.SIGKILL)
             wait_for(f"the end of {pid}", lambda: not _alive(pid))
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from pathlib import Path
 
-from tests import forked
 from tests.e2e.harness import Cluster
+from tests.process_tree import workers_of
 
 
 def processes(cluster: Cluster) -> dict[int, str]:
@@ -15,7 +15,7 @@ def processes(cluster: Cluster) -> dict[int, str]:
     for name in cluster.names:
         node = cluster.pid(name)
         found[node] = name
-        found |= dict.fromkeys(_children(node), f"{name} worker")
+        found |= dict.fromkeys(workers_of(node), f"{name} worker")
     return found
 
 
@@ -38,11 +38,3 @@ def resident_mib(pid: int) -> float:
 def _status(pid: int, field: str) -> int:
     lines = Path(f"/proc/{pid}/status").read_text().splitlines()
     return int(next(line for line in lines if line.startswith(f"{field}:")).split()[1])
-
-
-def _children(pid: int) -> list[int]:
-    """The workers of a node. A forked one has the command line of its fork server."""
-    signs = (forked.WORKER_MODULE.encode(), forked.__file__.encode())
-    return [int(child) for thread in Path(f"/proc/{pid}/task").iterdir()
-            for child in (thread / "children").read_text().split()
-            if any(sign in Path(f"/proc/{child}/cmdline").read_bytes() for sign in signs)]

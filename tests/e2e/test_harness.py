@@ -10,6 +10,7 @@ import sys
 import pytest
 
 from tests.e2e import injection, settling
+from tests.process_tree import workers_of
 
 
 def test_a_copy_has_nothing_of_the_one_before(templates, tmp_path) -> None:
@@ -41,9 +42,7 @@ def test_settle_waits_for_gossip_and_copies(cluster, tmp_path) -> None:
 
 
 def test_settle_waits_for_a_worker_with_old_settings(lone, monkeypatch) -> None:
-    node = lone.pid("n1")
-    with open(f"/proc/{node}/task/{node}/children") as children:
-        worker = int(children.read())
+    (worker,) = workers_of(lone.pid("n1"))
     os.kill(worker, signal.SIGSTOP)
     lone.run("config", "set", "session.keepalive_s", "30")
     assert lone.status()["outdated_workers"] == 1

@@ -12,7 +12,6 @@ import signal
 import socket
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from pathlib import Path
 from typing import Any, TypeVar
 
 import asyncssh
@@ -25,6 +24,7 @@ from tests.e2e.fixtures import Clusters
 from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.test_small_files import connect, opens_of
 from tests.e2e.test_snapshots import segments
+from tests.process_tree import workers_of
 from tests.sftp.raw_client import PUT, RawSftp, Status
 
 pytestmark = pytest.mark.timings(injection.FAST_SWEEP, {
@@ -200,7 +200,7 @@ def test_a_worker_reads_the_state_that_a_snapshot_has_installed(leased: Cluster)
 
 def test_the_opens_of_a_killed_worker_are_recorded(leased: Cluster) -> None:
     node = leased.pid("n3")
-    worker = int(Path(f"/proc/{node}/task/{node}/children").read_text())
+    (worker,) = workers_of(node)
     opens = []
 
     async def open_and_count() -> None:

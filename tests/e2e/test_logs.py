@@ -17,8 +17,8 @@ import pytest
 from tests.e2e.fixtures import Clusters
 from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.templates import ForkedCluster
-from tests.e2e.test_processes import command_line, workers_of
 from tests.forked import WORKER_MODULE
+from tests.process_tree import command_line, workers_of
 
 
 def replace_setting(data_dir: Path, old: str, new: str) -> None:

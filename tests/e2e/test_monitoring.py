@@ -24,6 +24,7 @@ from raftmft.cli.dev import free_ports
 from raftmft.cluster.certificates import write_file
 from tests import forked, tiers
 from tests.e2e.harness import RAFTMFT, wait_for
+from tests.process_tree import workers_of
 from tests.readiness import readable
 
 ROOT = Path(__file__).parents[2]
@@ -106,8 +107,8 @@ def test_transfers_and_logins_are_counted_by_result_and_outlive_their_worker(nod
                for reason in ("not_found", "quota", "connection_lost")}
     before = wait_for("the counts", lambda: wanted.items() <= (seen := counts(node)).items() and seen)
     assert min(before[name] for name in ("operations_total", "commit_duration_seconds_count")) > 5
-    children = Path(f"/proc/{node.pid('n1')}/task/{node.pid('n1')}/children")
-    os.kill(int(children.read_text()), 9)
+    (worker,) = workers_of(node.pid("n1"))
+    os.kill(worker, 9)
     wait_for("another worker", lambda: node.sftp("n1", "ls\n", check=False).returncode == 0)
     after = wait_for("its report", lambda: (seen := counts(node))["operations_total"] > before["operations_total"]
                      and seen)

@@ -18,6 +18,7 @@ from tests import forked, tiers
 from tests.e2e.harness import RAFTMFT, Cluster, process_is_alive, wait_for
 from tests.e2e.test_secrets import forms
 from tests.e2e.timeouts import STEADY_LEADER, run_with
+from tests.process_tree import workers_of
 
 Dev = Callable[[int], Cluster]
 
@@ -32,20 +33,6 @@ def dev(tmp_path: Path) -> Iterator[Dev]:
             return cluster.start()
 
         yield start
-
-
-def workers_of(pid: int) -> list[int]:
-    """The workers of a node. A forked one has the command line of the fork server."""
-    children = map(int, Path(f"/proc/{pid}/task/{pid}/children").read_text().split())
-    names = forked.WORKER_MODULE.encode(), os.fsencode(forked.__file__)
-    return [child for child in children if any(name in command_line(child) for name in names)]
-
-
-def command_line(pid: int) -> bytes:
-    try:
-        return Path(f"/proc/{pid}/cmdline").read_bytes()
-    except (FileNotFoundError, ProcessLookupError):
-        return b""  # it ended between our two looks
 
 
 @pytest.mark.timed

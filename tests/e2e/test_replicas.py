@@ -18,6 +18,8 @@ from raftmft.store.index import ChunkIndex
 from tests import tiers
 from tests.e2e.harness import Cluster, process_is_alive, wait_for
 from tests.e2e.injection import FAST_REPAIR
+from tests.e2e.memory import forget_peaks, peak_mib
+from tests.process_tree import workers_of
 
 pytestmark = pytest.mark.timings(FAST_REPAIR)
 MIB = 1 << 20
@@ -53,14 +55,11 @@ def holds(cluster: Cluster, name: str, content: bytes) -> bool:
 
 def memory_mib(pid: int) -> float:
     """The peak of a node and its workers since their peaks were forgotten; RSS counts what they share several times."""
-    children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
-    lines = [line for p in (pid, *children) for line in Path(f"/proc/{p}/status").read_text().splitlines()]
-    return sum(int(line.split()[1]) for line in lines if line.startswith("VmHWM:")) / 1024
+    return sum(map(peak_mib, (pid, *workers_of(pid))))
 
 
 def forget_peak(pid: int) -> None:
-    for p in (pid, *Path(f"/proc/{pid}/task/{pid}/children").read_text().split()):
-        Path(f"/proc/{p}/clear_refs").write_text("5")
+    forget_peaks((pid, *workers_of(pid)))
 
 
 @pytest.mark.timed

@@ -24,6 +24,7 @@ import trustme
 
 from raftmft.cli.dev import free_ports
 from tests.e2e.harness import wait_for
+from tests.process_tree import descendants
 
 HOST = "127.0.0.1"
 _UNPACKED = Path(sys.prefix) / "vsftpd"
@@ -96,14 +97,7 @@ class Vsftpd:
 
     def sessions(self) -> list[int]:
         """Returns the ids of the processes that serve connections."""
-        parents: dict[int, int] = {}
-        for name in filter(str.isdigit, os.listdir("/proc")):
-            with suppress(OSError, IndexError):
-                parents[int(name)] = int(Path(f"/proc/{name}/stat").read_text().rpartition(")")[2].split()[1])
-        found = [self.process.pid]
-        for parent in found:
-            found += [child for child, its_parent in parents.items() if its_parent == parent]
-        return found[1:]
+        return descendants(self.process.pid)
 
     def _settings(self) -> dict[str, object]:
         enabled = ["listen", "run_as_launching_user", "anonymous_enable", "secure_email_list_enable", "write_enable",

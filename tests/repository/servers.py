@@ -25,6 +25,7 @@ from raftmft.cli.dev import free_ports
 from raftmft.outbound.s3.service import Credentials
 from raftmft.repository.storage.locations import Location
 from tests.e2e.harness import wait_for
+from tests.process_tree import descendants
 
 MINIO = shutil.which("minio") or shutil.which("minio", path=Path(sys.prefix) / "minio/bin")
 SSHD = shutil.which("sshd", path="/usr/sbin:/usr/bin")
@@ -171,7 +172,7 @@ class Sshd:
         self.process.wait()
 
     def signal_sessions(self, number: int) -> None:
-        for pid in _descendants(self.process.pid):
+        for pid in descendants(self.process.pid):
             with suppress(ProcessLookupError):
                 os.kill(pid, number)
 
@@ -188,14 +189,3 @@ class Sshd:
 def directory_target(directory: Path) -> Target:
     directory.mkdir()
     return Target(Location(str(directory)), (str(directory),), directory=directory)
-
-
-def _descendants(pid: int) -> list[int]:
-    parents: dict[int, int] = {}
-    for name in filter(str.isdigit, os.listdir("/proc")):
-        with suppress(OSError, IndexError):
-            parents[int(name)] = int(Path(f"/proc/{name}/stat").read_text().rpartition(")")[2].split()[1])
-    found = [pid]
-    for parent in found:
-        found += [child for child, its_parent in parents.items() if its_parent == parent]
-    return found[1:]

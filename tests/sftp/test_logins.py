@@ -6,7 +6,6 @@ import asyncio
 import os
 import subprocess
 import time
-from contextlib import suppress
 from pathlib import Path
 
 import asyncssh
@@ -14,6 +13,7 @@ import pytest
 
 from raftmft.protocols.ssh.server import MAX_PASSWORDS, assert_patched_names
 from tests import tiers
+from tests.process_tree import open_files
 from tests.sftp.fake_node import CONNECTION_ENDED, FakeNode, wait_for
 from tests.sftp.raw_client import RawSftp
 
@@ -169,10 +169,7 @@ def test_the_login_has_a_time_limit(tmp_path: Path) -> None:
 
 def _connections(node: FakeNode) -> int:
     """Established TCP connections of the worker, by its open sockets."""
-    own = set()
-    for link in Path(f"/proc/{node.process.pid}/fd").iterdir():
-        with suppress(FileNotFoundError):  # closed just now
-            own.add(os.readlink(link))
+    own = set(open_files(node.process.pid))
     rows = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
     return sum(f"socket:[{row[9]}]" in own for row in rows)
 

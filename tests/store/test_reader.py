@@ -12,13 +12,13 @@ from raftmft.store import files, format
 from raftmft.store.errors import ChunkCorrupt, StoreBroken
 from raftmft.store.reader import MAX_ONE_READ, SegmentReader
 from raftmft.store.writer import SegmentWriter
+from tests.process_tree import open_files
 from tests.store.conftest import make
 from tests.store.test_contract import chunk
 
 
 def open_segments() -> int:
-    return sum(".seg" in os.readlink(f"/proc/self/fd/{fd}") for fd in os.listdir("/proc/self/fd")
-               if os.path.exists(f"/proc/self/fd/{fd}"))
+    return sum(".seg" in path for path in open_files(os.getpid()))
 
 
 def test_a_reader_keeps_a_bounded_number_of_segments_open(tmp_path):
