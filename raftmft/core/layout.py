@@ -12,6 +12,8 @@ from typing import NamedTuple
 class Table(NamedTuple):
     """A table that is part of the state's digest, which reads its rows sorted by the columns `order_by`.
 
+    These columns must be its primary key, unless the table has only one row.
+
     The digest reads the tables of all domains sorted by feature level, then by `position`, then by name. Levels 1 to 7
     use positions because their tables are not in alphabetical order. Tables of a new level do not need one.
     """

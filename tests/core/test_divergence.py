@@ -125,7 +125,7 @@ def test_digests_of_every_row_take_a_fiftieth_of_the_time_and_meet_at_common_poi
         made[took_s] = set()
         for at in range(1, 2000):
             now += 2.0
-            if pace.is_due(at * POINT_EVERY, at * POINT_EVERY + 99, now):
+            if pace.is_due(at * POINT_EVERY, now):
                 pace.ended(now, took_s)
                 made[took_s].add(at)
                 busy += took_s
@@ -135,8 +135,8 @@ def test_digests_of_every_row_take_a_fiftieth_of_the_time_and_meet_at_common_poi
 
 
 def test_who_catches_up_makes_none_before_the_last_point_that_is_committed() -> None:
-    pace, committed = DigestSchedule(), 5 * POINT_EVERY + 7
-    assert [at for at in range(1, 7) if pace.is_due(at * POINT_EVERY, committed, 1.0)] == [5, 6]
+    committed = 5 * POINT_EVERY + 7
+    assert [at for at in range(1, 7) if not divergence.is_catching_up(at * POINT_EVERY, committed)] == [5, 6]
 
 
 # --- the chain -------------------------------------------------------------------------------------------------------

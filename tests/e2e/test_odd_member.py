@@ -51,7 +51,7 @@ def test_the_odd_one_ends_and_the_others_serve_on(cluster: Cluster) -> None:
     mark = Path(cluster.node(odd)["data_dir"]) / "state" / "odd"
     mark.touch()
     made, pid = 250, cluster.pid(odd)
-    while cluster.pid_or(odd):  # no outcome shows it: it takes a digest of every row, and these are rare
+    while cluster.pid_or(odd):  # no outcome shows it: it takes a digest of rows
         mkdirs(cluster, first, made, 100)
         made += 100
         assert made < 10_000, "nobody noticed"

@@ -4,9 +4,9 @@ States are compared at *points*, which are the multiples of POINT_EVERY log entr
 first command at or beyond that index is applied. At each point, all members must have the same *chain*: a rolling
 digest of each command's encoded outcome, the time, the counters and the head of the audit log, which is stored with the
 clock. It costs about a microsecond per command regardless of the state's size, but reveals a difference only once that
-difference affects an outcome or an audit record. Other differences are found by a digest of all rows. That takes about
-one second per million rows, so it is computed in a thread, on a reader that is pinned at the point, and only as often
-as `DigestSchedule` allows.
+difference affects an outcome or an audit record. Other differences are found by a digest of rows, which is computed in
+a thread, on a reader that is pinned at the point. It covers a slice of each table (row_slices.py). Below feature level
+13, it must cover all rows, and is computed only as often as `DigestSchedule` allows.
 
 Members send each other their digests as *claims*. A member stops if its digest differs from the one that more than half
 of the voters share. If no digest has a majority (two against two, or one against one while the third member is down),
@@ -30,7 +30,7 @@ MAX_STRIDE = 1 << 20
 
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """A member's digests at `point`. `rows` is empty if the member did not compute a digest of all rows there."""
+    """A member's digests at `point`. `rows` is empty if the member did not compute a digest of rows there."""
 
     point: int
     chain: bytes
@@ -107,21 +107,25 @@ def _value(claim: Claim, what: str) -> bytes:
     return claim.chain if what == "outcomes" else claim.rows
 
 
+def is_catching_up(point: int, committed: int) -> bool:
+    """Returns True if a later point is already committed. A digest of rows would then only slow the member down."""
+    return committed // POINT_EVERY > point // POINT_EVERY
+
+
 class DigestSchedule:
     """Chooses the points at which to compute a digest of all rows, based on how long the last one took.
 
     Members differ in speed, and only digests of the same point can be compared. The chosen points are therefore the
-    multiples of a stride that doubles and halves, so that a slow member's points are a subset of a fast member's. A
-    member that is catching up computes no digest before the last committed point, because that would halve its speed.
+    multiples of a stride that doubles and halves, so that a slow member's points are a subset of a fast member's.
     """
 
     def __init__(self) -> None:
         self.stride = 1
         self._began_s, self._took_s = float("-inf"), 0.0
 
-    def is_due(self, point: int, committed: int, now_s: float) -> bool:
-        """Returns whether to compute a digest at `point`. `committed` is the highest index known to be committed."""
-        if point // POINT_EVERY % self.stride or committed // POINT_EVERY > point // POINT_EVERY:
+    def is_due(self, point: int, now_s: float) -> bool:
+        """Returns whether to compute a digest at `point`."""
+        if point // POINT_EVERY % self.stride:
             return False
         rested, wanted = now_s - self._began_s, DUTY * self._took_s
         if rested < wanted:

@@ -47,6 +47,7 @@ from raftmft.core.machine.commands import NoOp
 from raftmft.core.machine.database import discard, open_reader
 from raftmft.core.machine.divergence import POINT_EVERY
 from raftmft.core.machine.outcome_cache import OutcomeCache
+from raftmft.core.machine.row_slices import advance_slices
 from raftmft.core.members.commands import (
     Bootstrap,
     ExpireMember,
@@ -231,6 +232,11 @@ class Machine:
         """True once the cluster has been created, and `settings` has its name, keys and number of copies."""
         return self.settings.is_bootstrapped
 
+    @property
+    def tables(self) -> dict[str, str]:
+        """The key columns of each table that members compare at the current feature level."""
+        return self._known.tables(self.settings.level)
+
     def digest(self) -> str:
         """Returns the hex SHA-256 of the whole state. See `database.digest` for its properties and cost."""
         return database.digest(self._db, self._known)
@@ -358,6 +364,11 @@ class Machine:
                 Code.CONFLICT, features.not_yet(level, self.settings.level)))
         if type(entry.envelope.command) is AuditPack:
             state.save_audit()  # on a member that is catching up, the packed records may be from this batch
+        half = POINT_EVERY // 2
+        if ((entry.index + half) // POINT_EVERY > (state.index + half) // POINT_EVERY
+                and self.settings.level >= features.THIRTEENTH):
+            self._outcomes.save()  # the cursors must not depend on how entries are batched
+            advance_slices(self._db, self.tables)
         state.index, state.stamp_ms = entry.index, entry.stamp_ms if entry.stamp_ms < MAX_TIME_MS else MAX_TIME_MS
         if state.stamp_ms > state.now_ms:
             state.now_ms = state.stamp_ms

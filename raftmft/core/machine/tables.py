@@ -1,8 +1,8 @@
-"""The tables of the state machine itself: the replicated clock, the settings and the stored outcomes."""
+"""The tables of the state machine itself: the replicated clock, the settings, stored outcomes, digest cursors."""
 
 from __future__ import annotations
 
-from raftmft.core.command import FIRST
+from raftmft.core.command import FIRST, THIRTEENTH
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_1 = (
@@ -16,7 +16,14 @@ _LEVEL_1 = (
         member TEXT NOT NULL, seq INTEGER NOT NULL, outcome BLOB NOT NULL, PRIMARY KEY (member, seq)) WITHOUT ROWID""",
 )
 
+_LEVEL_13 = (
+    # See row_slices.py. The key columns have no type, because each row contains a key of another table.
+    """CREATE TABLE digest_cursors (
+        name TEXT PRIMARY KEY, row_count INTEGER NOT NULL, key1, key2, key3, key4) WITHOUT ROWID""",
+)
+
 LAYOUTS = {
     FIRST: Layout(_LEVEL_1, [
         Table("clock", "one", 1), Table("settings", "key", 2), Table("outcomes", "member, seq", 9)]),
+    THIRTEENTH: Layout(_LEVEL_13, [Table("digest_cursors", "name")]),
 }

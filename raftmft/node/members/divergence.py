@@ -1,7 +1,7 @@
 """Compares this member's state with the others' at run time, and stops this node if it differs from a majority.
 
 core/machine/divergence.py defines what is compared and how the result is decided. This module sends the digests over
-the control links whenever there is a new one, when a link comes up, and every REPEAT_S. It computes the digests of all
+the control links whenever there is a new one, when a link comes up, and every REPEAT_S. It computes the digests of
 rows in a thread.
 """
 
@@ -15,8 +15,10 @@ from typing import Protocol
 
 import trio
 
+from raftmft.core.features import THIRTEENTH
 from raftmft.core.machine.database import digest, open_reader
-from raftmft.core.machine.divergence import Claim, Difference, DigestComparison, DigestSchedule
+from raftmft.core.machine.divergence import Claim, Difference, DigestComparison, DigestSchedule, is_catching_up
+from raftmft.core.machine.row_slices import Tables, digest_slices
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.state import ReplicatedState
@@ -57,7 +59,7 @@ class Divergence:
     def __init__(self, me: str, state: ReplicatedState, raft: Raft, links: Links) -> None:
         self._me, self._state, self._raft, self._links = me, state, raft, links
         self._comparison, self._pace = DigestComparison(me), DigestSchedule()
-        self._pinned: tuple[Claim, sqlite3.Connection] | None = None
+        self._pinned: tuple[Claim, sqlite3.Connection, Tables | None] | None = None
         self._news, self._work = trio.Event(), trio.Event()
         self._limiter = trio.CapacityLimiter(1)
         state.machine.on_point = self._at_point
@@ -80,17 +82,20 @@ class Divergence:
         claim = Claim(point, chain)
         self._comparison.add(self._me, claim)
         self._news.set()
-        if self._pinned is not None or not self._pace.is_due(
-                point, self._raft.status().commit_index, trio.current_time()):
+        if self._pinned is not None or is_catching_up(point, self._raft.status().commit_index):
+            return
+        machine = self._state.machine
+        sliced = machine.tables if machine.settings.level >= THIRTEENTH else None
+        if sliced is None and not self._pace.is_due(point, trio.current_time()):
             return
         try:
-            reader = open_reader(self._state.machine.path)
+            reader = open_reader(machine.path)
             reader.execute("BEGIN")
             reader.execute("SELECT applied FROM clock").fetchone()
         except (sqlite3.Error, RaftmftError) as error:
             self._no_digest(point, error)
             return
-        self._pinned = (claim, reader)
+        self._pinned = (claim, reader, sliced)
         self._work.set()
 
     # --- background tasks ---------------------------------------------------------------------------------------------
@@ -137,11 +142,11 @@ class Divergence:
             await self._work.wait()
             self._work = trio.Event()
             assert self._pinned is not None
-            claim, reader = self._pinned
+            claim, reader, sliced = self._pinned
             began, took_s = trio.current_time(), 0.0
             try:
                 # Cancellation waits for the thread, because it is using the reader.
-                rows, took_s = await trio.to_thread.run_sync(_timed_digest, reader, limiter=self._limiter)
+                rows, took_s = await trio.to_thread.run_sync(_timed_digest, reader, sliced, limiter=self._limiter)
             except sqlite3.Error as error:
                 self._no_digest(claim.point, error)
                 continue
@@ -149,11 +154,12 @@ class Divergence:
                 self._pinned = None
                 reader.close()
                 self._pace.ended(began, took_s)
-            self._comparison.add(self._me, Claim(claim.point, claim.chain, bytes.fromhex(rows)))
+            self._comparison.add(self._me, Claim(claim.point, claim.chain, rows))
             self._news.set()
 
 
-def _timed_digest(reader: sqlite3.Connection) -> tuple[str, float]:
-    """Returns the digest of all rows and the CPU seconds that it took. Runs in a thread."""
+def _timed_digest(reader: sqlite3.Connection, sliced: Tables | None) -> tuple[bytes, float]:
+    """Returns the digest of the slices of these tables, or of all rows, and its CPU seconds. Runs in a thread."""
     began = time.thread_time()
-    return digest(reader), time.thread_time() - began
+    rows = bytes.fromhex(digest(reader)) if sliced is None else digest_slices(reader, sliced)
+    return rows, time.thread_time() - began

@@ -1,0 +1,66 @@
+"""Chooses and digests the rows that members compare at one point (divergence.py), however large the tables are.
+
+Each table contributes its HEAD_ROWS highest keys. That is all of a small table, and the newest rows of one whose keys
+are Raft indexes. A larger table also contributes a *slice*, which begins at its cursor. The cursor descends, so new
+rows cannot keep it from reaching the end, where it starts again. Slices double in size on the way, so that most of the
+work goes to the largest tables.
+
+The cursors are replicated, so all members choose the same rows. They advance halfway between two points, when the
+digest's thread has read the rows that they skip into the page cache.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import sqlite3
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+HEAD_ROWS = 1000
+MAX_SLICE_ROWS = 16_000
+MAX_KEY_COLUMNS = 4
+"""The number of key columns in `digest_cursors`."""
+_ROWS_PER_UPDATE = 100
+
+Tables = Mapping[str, str]
+"""The key columns of each table, as returned by `Features.tables`."""
+
+
+def digest_slices(db: sqlite3.Connection, tables: Tables) -> bytes:
+    """Returns the SHA-256 of the head and the current slice of each table. Call it in a read transaction."""
+    sha, cursors = hashlib.sha256(), _cursors(db)
+    for table, key in tables.items():
+        sha.update(b"%s\n" % table.encode())
+        for count, start in filter(None, [(HEAD_ROWS, ()), cursors.get(table)]):
+            rows = _descend(db, table, key, start, "*", count)
+            while page := rows.fetchmany(_ROWS_PER_UPDATE):
+                sha.update(ascii(page).encode())  # repr() depends on the Unicode tables of the Python version
+    return sha.digest()
+
+
+def advance_slices(db: sqlite3.Connection, tables: Tables) -> None:
+    """Moves each cursor to the next slice of its table. This is part of `apply`."""
+    cursors = _cursors(db)
+    db.execute("DELETE FROM digest_cursors")
+    for table, key in tables.items():
+        for count, start in filter(None, [cursors.get(table), (HEAD_ROWS, ())]):
+            if following := _descend(db, table, key, start, key, 1, skip=count).fetchone():
+                padding = [None] * (MAX_KEY_COLUMNS - len(following))
+                db.execute("INSERT INTO digest_cursors VALUES (?,?,?,?,?,?)",
+                           (table, min(2 * count, MAX_SLICE_ROWS), *following, *padding))
+                break
+
+
+def _cursors(db: sqlite3.Connection) -> dict[str, tuple[int, Sequence[Any]]]:
+    """Returns the number of rows and the first key of each slice, by table."""
+    return {table: (count, [value for value in key if value is not None])
+            for table, count, *key in db.execute("SELECT * FROM digest_cursors")}
+
+
+def _descend(db: sqlite3.Connection, table: str, key: str, start: Sequence[Any], columns: str, count: int,
+             skip: int = 0) -> sqlite3.Cursor:
+    """Selects rows in descending order, from the key `start`, or from the highest key if `start` is empty."""
+    condition = f"({key}) <= ({','.join('?' * len(start))})" if start else "1"
+    order = key.replace(",", " DESC,")
+    return db.execute(f"SELECT {columns} FROM {table} WHERE {condition} ORDER BY {order} DESC LIMIT ? OFFSET ?",
+                      (*start, count, skip))
