@@ -23,6 +23,9 @@ COMMITS = Histogram(
 READS = Histogram(
     "raftmft_read_duration_seconds", "Time that a read waited to confirm that this node is up to date. Normally one "
     "round trip to the leader", buckets=_ROUND_S, registry=REGISTRY)
+LOOP_LAG = Histogram(
+    "raftmft_event_loop_lag_seconds", "Delay of a timer in the node process, sampled four times per second. Normally "
+    "about a millisecond; half a second can cause an election", buckets=_ROUND_S, registry=REGISTRY)
 _UPLOADS = Histogram("raftmft_upload_duration_seconds", f"Duration of uploads, by result: {_RESULTS}",
                      ["result"], buckets=_TRANSFER_S, registry=REGISTRY)
 _DOWNLOADS = Histogram("raftmft_download_duration_seconds", f"Duration of downloads, by result: {_RESULTS}",

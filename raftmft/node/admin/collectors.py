@@ -5,6 +5,8 @@ The cost of reading a value must not grow with the number of files or audit reco
 
 from __future__ import annotations
 
+import os
+import shutil
 from typing import Any
 
 from raftmft.core.machine.state_machine import Machine
@@ -27,7 +29,8 @@ ATTENTION = {"events_retrying": "retrying-events", "events_overdue": "overdue-ev
 
 def measure(node: NodeContext) -> dict[str, float]:
     """Returns the current value of every metric, by its name without the prefix."""
-    return {**_of_cluster(node), **_of_raft(node), **_of_clients(node), **_of_content(node), **_expiries(node)}
+    return {**_of_cluster(node), **_of_raft(node), **_of_clients(node), **_of_content(node), **_expiries(node),
+            **_of_state_file(node.state.machine.path)}
 
 
 def measure_targets(machine: Machine) -> dict[str, dict[str, float]]:
@@ -92,6 +95,18 @@ def _of_raft(node: NodeContext) -> dict[str, float]:
         "raft_leader_changes": node.driver.leader_changes, "dropped_raft_messages": raft.dropped_messages,
         "reads_leased": node.state.machine.options.reads_are_leased, "has_read_lease": raft.has_lease,
         "waiting_commits": len(node.replica.table), "waiting_reads": node.driver.waiting_reads}
+
+
+def _of_state_file(path: str) -> dict[str, float]:
+    return {"state_bytes": _file_size(path), "state_wal_bytes": _file_size(f"{path}-wal"),
+            "state_disk_free_bytes": shutil.disk_usage(os.path.dirname(path)).free}
+
+
+def _file_size(path: str) -> int:
+    try:
+        return os.path.getsize(path)
+    except FileNotFoundError:
+        return 0
 
 
 def _of_clients(node: NodeContext) -> dict[str, float]:

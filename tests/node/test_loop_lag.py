@@ -1,0 +1,21 @@
+"""The metric of the event loop's lag shows a stall, and nothing on an idle loop."""
+
+import pytest
+import trio
+
+from raftmft.node.loop_lag import measure_loop_lag
+from raftmft.node.meters import REGISTRY
+
+
+def total(part):
+    return REGISTRY.get_sample_value(f"raftmft_event_loop_lag_seconds_{part}")
+
+
+async def test_only_a_stall_counts_as_lag(autojump_clock, nursery):
+    lag_s, samples = total("sum"), total("count")
+    nursery.start_soon(measure_loop_lag)
+    await trio.sleep(10.1)
+    assert (total("sum"), total("count")) == (pytest.approx(lag_s), samples + 40)
+    autojump_clock.jump(2.15)
+    await trio.sleep(1)
+    assert total("sum") == pytest.approx(lag_s + 2)
