@@ -27,6 +27,7 @@ BENCHMARKS = {
         "snapshots": "Commit latency during snapshots, and startup time, with a million files",
     },
     "storage": {
+        "growth": "Cost of a change, event loop stalls and memory with millions of files; repair of small files",
         "chunk-store": "Write and read rate of the chunk store, compared with plain file I/O",
         "index-memory": "Memory per chunk and lookup time of the chunk index",
         "sweep": "CPU time to find unreferenced chunks",

@@ -137,6 +137,13 @@ def test_huge_file() -> None:
     assert all(row["ms"] > 0 for row in json.loads(line)["rows"])
 
 
+@pytest.mark.soak
+def test_growth(tmp_path: Path) -> None:
+    (line,) = run("growth", "--files", "2000", "--entries", "200", "--repair-files", "5000", "--dir", str(tmp_path))
+    result = json.loads(line)
+    assert all(row["cpu_s"] > 0 < row["peak_mib"] for row in result["rows"]) and len(result["repair"]) == 3
+
+
 def test_checkpoints() -> None:
     (line,) = run("checkpoints", "--gib", "1", "32")
     assert all(row["percent"] < 1 and row["most_ids_bytes"] <= 4096 for row in json.loads(line)["rows"])

@@ -120,8 +120,8 @@ def server_of(cluster: Cluster) -> Server:
     about, leader = cluster.about, cluster.leader()
     nodes = sorted(about["nodes"], key=lambda node: node["name"] == leader)
     return Server("demo", about["users"][0]["key"], about["known_hosts"],
-                  [int(node["sftp"].rsplit(":", 1)[1]) for node in nodes], "/", [node["pid"] for node in nodes],
-                  cluster)
+                  [int(node["sftp"].rsplit(":", 1)[1]) for node in nodes], "/",
+                  [cluster.pid(node["name"]) for node in nodes], cluster)
 
 
 @contextmanager
