@@ -315,8 +315,7 @@ class Sweeper:
         try:
             for start in range(0, len(ids), SLICE):
                 while names.index_ids:
-                    names.keys.update(keys_of(bytes(await self._read_index(names.index_ids[-1]))))
-                    names.index_ids.pop()
+                    names.keys.update(keys_of(bytes(await self._read_index(names.index_ids.pop()))))
                 names.require_whole()
                 # Nothing may be awaited between checking the references and dropping the copies.
                 for chunk_id in ids[start : start + SLICE]:
