@@ -26,7 +26,7 @@ from raftmft.core.outcome import Code, Rejection
 from raftmft.core.state import Refuse, State
 
 MAX_SORTED = 100_000
-"""The most entries of a directory that are sorted for one request. The node does nothing else in the meantime."""
+"""The most entries of a directory that are sorted for one request."""
 ORDERS = {"name": "lower(CAST(name AS TEXT))", "kind": "i.kind", "size": "size", "mtime": "mtime"}
 _NO_TREE = ".removed"
 """Replaces the tree's name in the path of something that does not belong to any tree."""
@@ -116,6 +116,8 @@ class FileBrowser:
                offset: int = 0) -> Entries | Rejection:
         """Lists the published entries of the directory "/USER/path" that sort after the name `after`. Both arguments
         are escaped as for `file`. `contains` selects entries by their name, and `sort` is a key of ORDERS.
+
+        With `contains`, `sort` or `offset`, this can read the whole directory, so call it in a thread.
         """
         user, _, text = where.removeprefix("/").partition("/")
         if not user:

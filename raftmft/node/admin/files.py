@@ -20,6 +20,7 @@ from raftmft.node.admin.fields import Field, limit_field, sort_fields
 from raftmft.node.chunks.health import Placing, ReadIndex, WhoHolds, examine
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
+from raftmft.node.impact.view import read_view
 from raftmft.node.state import ReplicatedState
 
 MAX_CHUNKS = MAX_NAMES = 1000
@@ -79,8 +80,8 @@ class FilesApi:
     async def _list(self, call: Call) -> Any:
         await self._epoch.barrier()
         query = dict(call.query)
-        found = self._state.machine.browser.folder(
-            query.pop("path"), query.pop("after", ""), query.pop("limit", MAX_NAMES), **query)
+        found = await read_view(self._state.machine.path, lambda view: view.fs.browser.folder(
+            query.pop("path"), query.pop("after", ""), query.pop("limit", MAX_NAMES), **query))
         if isinstance(found, Rejection):
             raise Rejected(found.code, found.text)
         return {"files": [{"name": text_of(entry["name"]), "kind": entry["kind"], "size": entry["size"],
@@ -89,8 +90,8 @@ class FilesApi:
 
     async def _partials(self, call: Call) -> Any:
         await self._epoch.barrier()
-        found = self._state.machine.browser.partials(
-            call.query["path"], call.query.get("after", 0), call.query.get("limit", MAX_NAMES))
+        found = await read_view(self._state.machine.path, lambda view: view.fs.browser.partials(
+            call.query["path"], call.query.get("after", 0), call.query.get("limit", MAX_NAMES)))
         if isinstance(found, Rejection):
             raise Rejected(found.code, found.text)
         return {"partials": [

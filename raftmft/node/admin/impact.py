@@ -34,13 +34,12 @@ from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest, Rejected
 from raftmft.node.impact import access, cluster, data, pull_jobs, retention
 from raftmft.node.impact.report import SHAPE, Amount, Impact
-from raftmft.node.impact.view import open_view
+from raftmft.node.impact.view import read_view
 from raftmft.node.members.status import Facts
 from raftmft.node.resources.common.spelling import tidy_path
 from raftmft.node.state import ReplicatedState
 from raftmft.text.addresses import network_text
 
-MAX_THREADS = 2
 PENDING_FILES_PER_TURN = 100
 _FORCE = Field("force", "flag", "preview the command with --force")
 _FINGERPRINT = Field("fingerprint", "text", "the key's fingerprint, SHA256:...", required=True)
@@ -53,7 +52,6 @@ class ImpactApi:
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, facts: Callable[[], Facts]) -> None:
         self._machine, self._epoch, self._facts = state.machine, epoch, facts
-        self._threads = trio.CapacityLimiter(MAX_THREADS)
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -127,11 +125,7 @@ class ImpactApi:
 
     async def _scan(self, preview: Callable[..., Impact], *arguments: Any) -> Impact:
         """Calls `preview(view, *arguments)` in a thread, so that a large folder does not stall the node."""
-        def run() -> Impact:
-            with open_view(self._machine.path) as view:
-                return preview(view, *arguments)
-
-        return await trio.to_thread.run_sync(run, limiter=self._threads)
+        return await read_view(self._machine.path, lambda view: preview(view, *arguments))
 
     async def _by_name(self, preview: Callable[..., Impact], call: Call) -> Impact:
         return await self._scan(preview, call.query["name"])
@@ -173,8 +167,9 @@ class ImpactApi:
 
     async def _folder_remove(self, call: Call) -> Impact:
         name = composed(call.query["name"])
-        restorable = sum(self._machine.namespace.gate.restorable_count(tree)
-                         for tree, in self._machine.catalog.rows("SELECT id FROM folders WHERE name = ?", name))
+        restorable = await read_view(self._machine.path, lambda view: sum(
+            view.fs.namespace.gate.restorable_count(tree)
+            for tree, in view.catalog.rows("SELECT id FROM folders WHERE name = ?", name)))
         impact = await self._scan(data.folder_removal, name, call.query.get("force", False), restorable)
         return self._with_rules(impact, FOLDER, name, call)
 

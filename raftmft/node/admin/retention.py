@@ -15,6 +15,7 @@ from raftmft.node.admin.fields import Field, fields_of, limit_field, sort_fields
 from raftmft.node.admin.reuse import ReuseChecks
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest, Rejected
+from raftmft.node.impact.view import StateView, read_view
 from raftmft.node.resources.retention import RetentionPolicy
 from raftmft.node.state import ReplicatedState
 
@@ -38,7 +39,7 @@ class RetentionApi:
     """The retention operations. A response with "done": false means that a second keeper must repeat the request."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, checks: ReuseChecks) -> None:
-        self._checks = checks
+        self._checks, self._path = checks, state.machine.path
         self._retention, self._epoch = state.machine.retention, epoch
 
     def operations(self) -> list[Operation]:
@@ -93,11 +94,7 @@ class RetentionApi:
 
     async def _policies(self, _: Call) -> Any:
         await self._epoch.barrier()
-        overdue = self._retention.overdue()
-        return {"policies": [
-            {"path": one.path, **one.terms, "holds": one.holds, "kept_files": one.kept_files,
-             "kept_bytes": one.kept_bytes, "overdue": overdue.get(one.tree, 0)}
-            for one in self._retention.policies.all() if one.holds or one.terms != OFF]}
+        return {"policies": await read_view(self._path, _policies)}
 
     async def _keepers(self, _: Call) -> Any:
         await self._epoch.barrier()
@@ -109,16 +106,24 @@ class RetentionApi:
 
     async def _holds(self, _: Call) -> Any:
         await self._epoch.barrier()
-        return {"holds": _dated(HOLD, self._retention.holds())}
+        return {"holds": await read_view(self._path, lambda view: _dated(HOLD, view.retention.holds()))}
 
     async def _kept(self, what: str, call: Call) -> Any:
         await self._epoch.barrier()
         query: dict[str, Any] = {"after": 0, "limit": MAX_LISTED, **call.query}
-        found = self._retention.trash_store.kept(query.pop("path"), trash=what == "trash", **query)
+        found = await read_view(self._path, lambda view: view.retention.trash_store.kept(
+            query.pop("path"), trash=what == "trash", **query))
         if isinstance(found, Rejection):
             raise Rejected(found.code, found.text)
         return {what: [{**{key: row[key] for key in KEPT if key in row}, "index": row["at"],
                         "state": "version" if row["file"] else "trash", "since": iso(row["time_ms"])} for row in found]}
+
+
+def _policies(view: StateView) -> list[dict[str, Any]]:
+    overdue = view.retention.overdue()
+    return [{"path": one.path, **one.terms, "holds": one.holds, "kept_files": one.kept_files,
+             "kept_bytes": one.kept_bytes, "overdue": overdue.get(one.tree, 0)}
+            for one in view.policies.all() if one.holds or one.terms != OFF]
 
 
 def _dated(shape: dict[str, Any], rows: list[Any]) -> list[dict[str, Any]]:
