@@ -157,10 +157,13 @@ class FreshUploads:
 
     def sweep(self) -> bool:
         """Deletes expired rows. Returns True if there may be more."""
-        return EXPIRE_AT_ONCE == self._state.db.execute(
-            "DELETE FROM fresh WHERE file IN (SELECT file FROM fresh f WHERE (until_ms < ?1 OR until_ms > ?1 + ?2) AND "
-            "NOT EXISTS (SELECT 1 FROM uploads u WHERE u.file = f.file AND u.file > 0) ORDER BY until_ms, file "
-            "LIMIT ?3)", (self._state.stamp_ms, 2 * TEMPORARY_MS, EXPIRE_AT_ONCE)).rowcount
+        now_ms, left = self._state.stamp_ms, EXPIRE_AT_ONCE
+        for comparison, bound_ms in (("<", now_ms), (">", now_ms + 2 * TEMPORARY_MS)):  # an OR would scan the index
+            left -= self._state.db.execute(
+                f"DELETE FROM fresh WHERE file IN (SELECT file FROM fresh f WHERE until_ms {comparison} ? AND "
+                "NOT EXISTS (SELECT 1 FROM uploads u WHERE u.file = f.file AND u.file > 0) ORDER BY until_ms, file "
+                "LIMIT ?)", (bound_ms, left)).rowcount
+        return not left
 
     def _put(self, file: int, uid: int, session: int, period_ms: int) -> None:
         self._state.db.execute("INSERT OR REPLACE INTO fresh SELECT id, version, ?, ?, ?, ? FROM inodes WHERE id = ?",

@@ -189,7 +189,7 @@ class Sessions:
             is_link = login.source.startswith(LINK_SOURCE)
         has_sources = self._profiles.catalog.level >= ELEVENTH
         for whose, most, which, value in limits[-1:] if is_link else limits:
-            if not most:
+            if not most or self.count() < most:  # SQLite counts a whole table without reading its rows
                 continue
             if has_sources and whose != "the cluster":
                 which += f" AND source NOT LIKE '{LINK_SOURCE}%' AND protocol != '{PULL}'"

@@ -144,15 +144,18 @@ class UploadEvents:
 
     def files_below(self, directory: int) -> list[tuple[int, int, str, int, str]]:
         """Returns (version, inode, "/path/below", size, digest) for the files in and below a directory. It stops after
-        about MAX_MOVED files, which is the most that a rename can move to another tree.
+        MAX_MOVED names, which is the most that a rename can move to another tree. Below feature level 13, it counts
+        only files, and finishes the directory that it is in.
         """
         files: list[tuple[int, int, str, int, str]] = []
         directories = [(directory, "")]
-        while directories and len(files) < MAX_MOVED:
+        names_left = MAX_MOVED if self._namespace.gate.policies.is_level_13 else 1 << 62
+        while directories and len(files) < MAX_MOVED and names_left:
             parent, path = directories.pop()
             for name, inode, kind, version, size, digest in self._state.db.execute(
                     "SELECT name, id, i.kind, version, size, digest FROM dentries JOIN inodes i ON id = inode "
-                    "WHERE parent = ? ORDER BY name", (parent,)):
+                    "WHERE parent = ? ORDER BY name LIMIT ?", (parent, names_left)):
+                names_left -= 1
                 if kind == DIRECTORY:
                     directories.append((inode, f"{path}/{text_of(name)}"))
                 elif kind == FILE:
