@@ -75,7 +75,7 @@ class RestorePause:
 
     def protects_files(self) -> bool:
         """Returns whether any tree has a legal hold or a write-once period."""
-        return any(policy.holds or policy.write_once_s for policy in self._retention.policies.all())
+        return bool(self._retention.policies.rows("SELECT 1 FROM policies WHERE holds OR write_once_s LIMIT 1"))
 
     def _pause(self, command: ClusterPause) -> dict[str, Any]:
         source, snapshot = clipped(command.source, MAX_SOURCE_CHARS), clipped(command.snapshot, MAX_SNAPSHOT_CHARS)

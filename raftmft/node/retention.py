@@ -9,9 +9,11 @@ which a sender may still change a new write-once file would last for the whole p
 
 from __future__ import annotations
 
+import heapq
 import logging
 from collections.abc import Callable
 from contextlib import closing
+from typing import Any
 
 import trio
 
@@ -19,9 +21,17 @@ from raftmft.core.identity.commands import PlanStep
 from raftmft.core.machine.database import open_reader
 from raftmft.core.members.commands import ClusterResume
 from raftmft.core.retention import eviction
-from raftmft.core.retention.commands import HoldAdd, HoldRelease, RetentionSet, RetentionStep, RetentionTick, TrashEvict
-from raftmft.core.retention.enforcement.policies import TICK_MS
-from raftmft.core.retention.expiry import FILES_AT_ONCE
+from raftmft.core.retention.commands import (
+    HoldAdd,
+    HoldRelease,
+    RetentionCheck,
+    RetentionSet,
+    RetentionStep,
+    RetentionTick,
+    TrashEvict,
+)
+from raftmft.core.retention.enforcement.policies import TICK_MS, Policies
+from raftmft.core.retention.expiry import FILES_AT_ONCE, TREES_AT_ONCE
 from raftmft.core.rules.actions.commands import EventAction, EventFileAttempt
 from raftmft.errors import RaftmftError
 from raftmft.node.epoch import Epoch
@@ -41,6 +51,30 @@ REST_FACTOR = 3
 _CHANGES = (RetentionSet, HoldAdd, HoldRelease, PlanStep, ClusterResume)
 
 
+class TreeSchedule:
+    """The leader's record of when each tree has to be checked again, which is within TICK_MS of its last check."""
+
+    def __init__(self, policies: Policies) -> None:
+        self._policies = policies
+        self._times_s: dict[int, float] = {}
+
+    def next_check(self, now_s: float) -> RetentionCheck:
+        """Returns a check of the trees that come next, even if their time has not come: that costs no further entry."""
+        if self._policies.count() != len(self._times_s):
+            self._times_s = {tree: self._times_s.get(tree, now_s) for tree in self._policies.trees()}
+        for tree in self._policies.trees(only_changed=True):
+            self._times_s[tree] = min(now_s, self._times_s.get(tree, now_s))
+        return RetentionCheck(tuple(heapq.nsmallest(TREES_AT_ONCE, self._times_s, key=self._times_s.__getitem__)))
+
+    def record(self, check: RetentionCheck, value: dict[str, Any], now_s: float) -> dict[str, Any]:
+        """Records the value of a check, and returns it in the form of the value of a RetentionTick."""
+        for tree in check.trees:
+            del self._times_s[tree]
+        self._times_s |= {tree: now_s + wait_ms / 1000 for tree, wait_ms in value["waits"]}
+        return {"due": [tree for tree, wait_ms in value["waits"] if not wait_ms], "full": value["full"],
+                "wait_ms": 1000 * max(0, min(self._times_s.values(), default=now_s) - now_s)}
+
+
 class RetentionDuty:
     """Runs on every member, but acts only on the leader."""
 
@@ -50,6 +84,8 @@ class RetentionDuty:
         self._settings, self._changed = state.machine.settings, trio.Event()
         state.subscribe(lambda *_: self._wake(), _CHANGES)
         self._is_idle = False
+        self._schedule = TreeSchedule(self._retention.policies)
+        self._full: set[int] = set()
         # A rule can create the cluster's first trash.
         state.subscribe(lambda *_: self._wake() if self._is_idle else None, (EventAction, EventFileAttempt))
         state.on_installed(self._wake)
@@ -71,18 +107,25 @@ class RetentionDuty:
 
     async def _round(self) -> float:
         began = trio.current_time()
-        found = await self._epoch.value(RetentionTick())
+        found = await self._find_work()
         if self._settings.is_paused:
             return TICK_MS / 1000
-        if found.get("full") and (not found["due"] or began > self._evicted_s + EVICT_EVERY_S):
-            for tree in found["full"]:
-                await self._evict(tree)
+        self._full.update(found.get("full", ()))
+        if self._full and (not found["due"] or began > self._evicted_s + EVICT_EVERY_S):
+            while self._full:
+                await self._evict(self._full.pop())
             self._evicted_s = trio.current_time()
-        if not found["due"]:
+        if found["wait_ms"]:
             return max(LEAST_PAUSE_S, float(found["wait_ms"]) / 1000)
         outcomes = [await self._epoch.execute(RetentionStep(tree)) for tree in found["due"]]
         rest_s = REST_FACTOR * (trio.current_time() - began)
         return min(rest_s, LOOK_EVERY_S) if all(outcome.ok for outcome in outcomes) else LOOK_EVERY_S
+
+    async def _find_work(self) -> dict[str, Any]:
+        if not self._retention.policies.is_level_13:
+            return await self._epoch.value(RetentionTick())
+        check = self._schedule.next_check(trio.current_time())
+        return self._schedule.record(check, await self._epoch.value(check), trio.current_time())
 
     async def _evict(self, tree: int) -> None:
         def choose() -> list[tuple[int, int]]:

@@ -9,6 +9,7 @@ from raftmft.core.retention import eviction
 from raftmft.core.retention.commands import TrashEvict
 from raftmft.core.retention.enforcement.policies import MAX_GAP_MS
 from raftmft.core.retention.expiry import FILES_AT_ONCE
+from raftmft.node.retention import TreeSchedule
 
 ONE, TWO = "admin token one", "admin token two"
 HOUR = 3600
@@ -33,9 +34,17 @@ class Keeps(Tenants):
         assert self.ok(r.RetentionSet(where, **terms))["done"]
         self.settle()
 
+    def find_work(self):
+        policies = self.machine.retention.policies
+        if not policies.is_level_13:
+            return self.ok(r.RetentionTick())
+        schedule = TreeSchedule(policies)
+        check = schedule.next_check(0)
+        return schedule.record(check, self.ok(check), 0)
+
     def settle(self):
         for _ in range(20):
-            found = self.ok(r.RetentionTick())
+            found = self.find_work()
             for tree in found["due"]:
                 self.ok(r.RetentionStep(tree))
             for tree in found.get("full", ()):

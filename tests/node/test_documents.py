@@ -40,7 +40,7 @@ NOT_CONFIGURATION = {
     "last_logins", "ended_sessions", "failure_batches", "failed_uploads",
     "partials", "audit", "sign_ins", "staged", "guesses", "offenders", "retention", "ages", "kept", "keeper_requests",
     "audit_packs", "audit_blooms", "rule_marks", "events", "unclosed", "writers", "held", "fresh", "tombstones",
-    "protected_trash",
+    "protected_trash", "stale_histories",
     "downloads", "event_results", "plans", "plan_steps", "expiry_grace", "directory_counts", "directory_scan",
     "symlinks", "symlink_scan", "digest_cursors",
     "restored_trees", "backup_jobs", "histories", "past_inodes", "past_names",

@@ -6,7 +6,7 @@ has approved.
 
 from __future__ import annotations
 
-from raftmft.core.command import FIFTH, NINTH, SEVENTH, Command, Verdict, command
+from raftmft.core.command import FIFTH, NINTH, SEVENTH, THIRTEENTH, Command, Verdict, command
 from raftmft.core.manifest import Manifest
 
 
@@ -33,6 +33,17 @@ class RetentionTick(Command):
     """
 
     most: int = 100
+
+
+@command(415, THIRTEENTH)
+class RetentionCheck(Command):
+    """Replaces RetentionTick, which visits every tree. Advances the retention clock and examines up to 100 trees.
+
+    Value: {"waits": [[tree, the milliseconds until it may need a RetentionStep]], "full": [trees whose kept content
+    exceeds their limit]}. Trees without a policy are omitted.
+    """
+
+    trees: tuple[int, ...]
 
 
 @command(152, FIFTH)

@@ -14,17 +14,17 @@ from typing import Any
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.fs.namespace import Namespace
 from raftmft.core.names import path_text
-from raftmft.core.retention.commands import RetentionStep, RetentionTick, TrashEvict
+from raftmft.core.retention.commands import RetentionCheck, RetentionStep, RetentionTick, TrashEvict
 from raftmft.core.retention.enforcement.policies import OFF, RESTORABLE_MS, TICK_MS, Policy
 from raftmft.core.retention.trash import TrashStore
 from raftmft.core.state import Refuse, State
 
-FILES_AT_ONCE = 100
+FILES_AT_ONCE = TREES_AT_ONCE = 100
 MAX_POSTPONE_MS = 86_400_000
 
 
 class Expiry:
-    """Applies RetentionTick, RetentionStep and TrashEvict."""
+    """Applies RetentionTick, RetentionCheck, RetentionStep and TrashEvict."""
 
     def __init__(self, state: State, namespace: Namespace, trash_store: TrashStore, audit: AuditWriter) -> None:
         self._state, self._namespace, self._trash_store, self._audit = state, namespace, trash_store, audit
@@ -42,6 +42,14 @@ class Expiry:
         if self._policies.is_level_7 and (full := [policy.tree for policy in policies if _excess(policy) > 0]):
             value["full"] = full
         return value
+
+    def check(self, command: RetentionCheck) -> dict[str, Any]:
+        """Advances the retention clock, and returns when work is due in each of the given trees."""
+        now = self._policies.clock_ms()
+        policies = self._with_pins([*filter(None, map(self._policies.get, command.trees[:TREES_AT_ONCE]))], now)
+        self._gate.history.advance(policies, now)
+        return {"waits": [[policy.tree, max(0, self._due_ms(policy, now) - now)] for policy in policies],
+                "full": [policy.tree for policy in policies if _excess(policy) > 0]}
 
     def changed(self, old: Policy, new: Policy) -> None:
         """Starts the restorable period for existing files if the new policy deletes files sooner than the old one."""
@@ -91,7 +99,7 @@ class Expiry:
 
     def _with_pins(self, policies: list[Policy], now: int) -> list[Policy]:
         """Counts a restore in progress as a hold on no file, which suspends purging but not expiry."""
-        pinned = self._gate.history.pinned(now)
+        pinned = self._gate.history.pinned([policy.tree for policy in policies], now)
         return [policy._replace(holds=policy.holds + 1) if policy.tree in pinned else policy for policy in policies]
 
     def _due_ms(self, policy: Policy, now: int) -> int:

@@ -23,8 +23,8 @@ from raftmft.core.retention.trash import TrashStore
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
-MAX_POLICIES = 5000
-MAX_HOLDS = 1000
+MAX_POLICIES, MAX_HOLDS = 50_000, 20_000
+MAX_POLICIES_BELOW_13, MAX_HOLDS_BELOW_13 = 5000, 1000
 _IS_CONFIGURED = "holds OR expire_s OR versions OR trash_s OR max_kept_bytes OR write_once_s"
 """From feature level 13, a tree that only has trash does not count toward MAX_POLICIES, because rules create those."""
 
@@ -42,8 +42,9 @@ class Retention:
         self._expiry = expiry = Expiry(state, namespace, self.trash_store, audit)
         self.handlers: Handlers = {
             c.RetentionSet: self._set, c.RetentionTick: expiry.tick, c.RetentionStep: expiry.step,
-            c.HoldAdd: self._hold, c.HoldRelease: self._release, c.KeepersSet: self.keepers.set,
-            c.RequestCancel: self.keepers.cancel, c.FileRestore: self.trash_store.restore, c.TrashEvict: expiry.evict}
+            c.RetentionCheck: expiry.check, c.HoldAdd: self._hold, c.HoldRelease: self._release,
+            c.KeepersSet: self.keepers.set, c.RequestCancel: self.keepers.cancel,
+            c.FileRestore: self.trash_store.restore, c.TrashEvict: expiry.evict}
 
     def is_in_use(self) -> bool:
         """Returns whether any tree has a policy."""
@@ -90,8 +91,9 @@ class Retention:
             raise Refuse(Code.BAD_NAME, f"a hold's name has {NAME_RULE}")
         if self._rows("SELECT 1 FROM holds WHERE name = ?", name):
             raise Refuse(Code.EXISTS, f"there is a hold {name} already; choose another name")
-        if self._rows("SELECT count(*) FROM holds")[0][0] >= MAX_HOLDS:
-            raise Refuse(Code.LIMIT, f"there are {MAX_HOLDS} holds already; hold directories in place of their files")
+        most = MAX_HOLDS if self.policies.is_level_13 else MAX_HOLDS_BELOW_13
+        if self._rows("SELECT count(*) FROM holds")[0][0] >= most:
+            raise Refuse(Code.LIMIT, f"there are {most} holds already; hold directories in place of their files")
         tree, view, names = self._locate(command.path)
         resolved = self._namespace.find(view, names)
         path = tree + path_text(resolved.path).rstrip("/")
@@ -121,9 +123,9 @@ class Retention:
         policy, is_level_13 = self.policies.get(tree), self.policies.is_level_13
         if policy is not None and (not is_level_13 or policy.holds or policy.terms != OFF):
             return policy
-        counted = _IS_CONFIGURED if is_level_13 else "1"
-        if self._rows(f"SELECT count(*) FROM policies WHERE {counted}")[0][0] >= MAX_POLICIES:
-            raise Refuse(Code.LIMIT, f"{MAX_POLICIES} homes and folders have a policy or hold already; remove some")
+        counted, most = (_IS_CONFIGURED, MAX_POLICIES) if is_level_13 else ("1", MAX_POLICIES_BELOW_13)
+        if self.policies.count() >= most and self._rows(f"SELECT count(*) FROM policies WHERE {counted}")[0][0] >= most:
+            raise Refuse(Code.LIMIT, f"{most} homes and folders have a policy or hold already; remove some")
         return policy or Policy(tree, path, self.policies.clock_ms() - self._state.stamp_ms)
 
     def _whole(self, where: str) -> tuple[str, int]:
@@ -136,9 +138,10 @@ class Retention:
         path, tree = self._whole(where)
         if tree > 0:
             raise Refuse(Code.INVALID, "an archive is a shared folder, like /:archive; see raftmft folder add")
-        onward, at = dict(self._rows("SELECT path, archive FROM policies")), path
+        at = path
         while at and at != source:
-            at = onward.get(at, "")
+            onward = self._rows("SELECT archive FROM folders JOIN policies ON tree = id WHERE name = ?", at[2:])
+            at = onward[0][0] if onward else ""
         if at:
             raise Refuse(Code.INVALID, f"files would come back to {source} from there; choose another archive")
         return path

@@ -73,6 +73,14 @@ _LEVEL_9 = (
     "CREATE INDEX past_inodes_by_time ON past_inodes (tree, time_ms)",
 )
 
+
+def is_stale_history(row: str) -> str:
+    """Returns an SQL condition that is true if a row of `histories` has ended, or has rows that it does not cover."""
+    return f"{row}.since_ms IS NULL OR " + " OR ".join(
+        f"EXISTS (SELECT 1 FROM {table} WHERE tree = {row}.tree AND time_ms <= {row}.since_ms)"
+        for table in ("past_names", "past_inodes"))
+
+
 _LEVEL_13 = (
     # Trash that a rule keeps restorable. Its `gone_ms` is `until_ms` until then, and `deleted_ms` afterwards.
     """CREATE TABLE protected_trash (
@@ -81,6 +89,14 @@ _LEVEL_13 = (
     "CREATE INDEX protected_trash_by_deletion ON protected_trash (tree, deleted_ms)",
     "CREATE TRIGGER kept_deleted AFTER DELETE ON kept BEGIN "
     "DELETE FROM protected_trash WHERE version = old.version; END",
+    # The queue of `History.sweep`.
+    "CREATE TABLE stale_histories (tree INTEGER PRIMARY KEY)",
+    "INSERT INTO stale_histories SELECT tree FROM histories",
+    f"CREATE TRIGGER history_advanced AFTER UPDATE OF since_ms ON histories WHEN {is_stale_history('new')} "
+    "BEGIN INSERT INTO stale_histories VALUES (new.tree) ON CONFLICT (tree) DO NOTHING; END",
+    "CREATE INDEX policies_changed ON policies (tree) WHERE scanned NOT NULL",
+    "CREATE INDEX policies_by_archive ON policies (archive)",
+    "CREATE INDEX holds_by_tree ON holds (tree)",
 )
 
 LAYOUTS = {
@@ -91,5 +107,5 @@ LAYOUTS = {
     SEVENTH: Layout(_LEVEL_7, [Table("expiry_grace", "tree", 3)]),
     NINTH: Layout(_LEVEL_9, [Table("histories", "tree"), Table("past_names", "tree, parent, name, time_ms"),
                              Table("past_inodes", "tree, inode, time_ms")]),
-    THIRTEENTH: Layout(_LEVEL_13, [Table("protected_trash", "version")]),
+    THIRTEENTH: Layout(_LEVEL_13, [Table("protected_trash", "version"), Table("stale_histories", "tree")]),
 }

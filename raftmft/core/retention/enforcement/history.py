@@ -16,6 +16,7 @@ import hashlib
 from collections.abc import Sequence
 
 from raftmft.core.retention.enforcement.policies import RESTORABLE_MS, Policies, Policy
+from raftmft.core.retention.tables import is_stale_history
 from raftmft.core.state import State
 
 MIN_PERIOD_MS = 14 * 86_400_000
@@ -29,6 +30,9 @@ TREES_AT_ONCE = 200
 _TABLES = {"past_names": "tree, parent, name, time_ms", "past_inodes": "tree, inode, time_ms"}
 _INODES = "SELECT id, kind, mode, mtime, gid, version, size, digest, target, ids FROM inodes WHERE id IN ({ids})"
 _END_MS = 1 << 62
+_BEGINNINGS = f"SELECT tree, coalesce(since_ms, {_END_MS}) FROM"
+_STALE = f"{_BEGINNINGS} histories h WHERE {is_stale_history('h')} ORDER BY tree LIMIT ?"
+_QUEUED = f"{_BEGINNINGS} stale_histories LEFT JOIN histories USING (tree) ORDER BY tree LIMIT ?"
 
 
 def fingerprint_of(ids: bytes) -> bytes:
@@ -89,11 +93,12 @@ class History:
             self._rows("UPDATE histories SET since_ms = NULL, restores = 0 WHERE tree = ?", policy.tree)
 
     def advance(self, policies: Sequence[Policy], clock_ms: int) -> None:
-        """Moves the beginning of each history forward, and begins those of policies from before feature level 9."""
+        """Moves the beginning of these policies' histories forward, and begins those from before feature level 9."""
         if not self._policies.is_level_9:
             return
-        known = {tree: row for tree, *row in self._rows(
-            "SELECT tree, since_ms, clock_ms FROM histories WHERE since_ms NOT NULL")}
+        known = {tree: row for tree, *row in self._state.for_ids(
+            "SELECT tree, since_ms, clock_ms FROM histories WHERE since_ms NOT NULL AND tree IN ({ids})",
+            [policy.tree for policy in policies])}
         updates = []
         for policy in filter(self._recorded, policies):
             if policy.tree not in known:
@@ -108,10 +113,7 @@ class History:
 
     def sweep(self) -> bool:
         """Deletes a bounded number of rows that no history covers. Returns whether there may be more."""
-        is_stale = " OR ".join(f"EXISTS (SELECT 1 FROM {table} WHERE tree = h.tree AND time_ms <= since_ms)"
-                               for table in _TABLES)
-        trees = self._rows(f"SELECT tree, coalesce(since_ms, {_END_MS}) FROM histories h WHERE since_ms IS NULL OR "
-                           f"{is_stale} ORDER BY tree LIMIT ?", TREES_AT_ONCE)
+        trees = self._rows(_QUEUED if self._policies.is_level_13 else _STALE, TREES_AT_ONCE)
         left = ROWS_AT_ONCE
         for tree, since_ms in trees:
             for table, key in _TABLES.items():
@@ -123,6 +125,8 @@ class History:
                 if not left:
                     return True
             self._rows("DELETE FROM histories WHERE tree = ? AND since_ms IS NULL", tree)
+            if self._policies.is_level_13:
+                self._rows("DELETE FROM stale_histories WHERE tree = ?", tree)
         return len(trees) == TREES_AT_ONCE
 
     def _begin(self, tree: int, clock_ms: int) -> None:
@@ -140,7 +144,7 @@ class History:
         """Ends the suspension that one restore has requested."""
         self._rows("UPDATE histories SET restores = max(0, restores - 1) WHERE tree = ?", tree)
 
-    def pinned(self, clock_ms: int) -> set[int]:
-        """Returns the trees whose trash must not be purged."""
-        query = "SELECT tree FROM histories WHERE restores > 0 AND pinned_until_ms > ?"
-        return {tree for tree, in self._rows(query, clock_ms)} if self._policies.is_level_9 else set()
+    def pinned(self, trees: Sequence[int], clock_ms: int) -> set[int]:
+        """Returns those of the trees whose trash must not be purged."""
+        query = "SELECT tree FROM histories WHERE restores > 0 AND pinned_until_ms > ? AND tree IN ({ids})"
+        return {tree for tree, in self._state.for_ids(query, trees, clock_ms)} if self._policies.is_level_9 else set()

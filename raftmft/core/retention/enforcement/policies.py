@@ -99,6 +99,14 @@ class Policies:
         """Returns all policies, ordered by path."""
         return [Policy(*row) for row in self.rows("SELECT * FROM policies ORDER BY path")]
 
+    def count(self) -> int:
+        """Returns the number of policies. SQLite counts them by the page, without reading rows."""
+        return sum(count for count, in self.rows("SELECT count(*) FROM policies"))
+
+    def trees(self, *, only_changed: bool = False) -> list[int]:
+        """Returns the trees that have a policy, or only those whose files have not been updated for a change."""
+        return [tree for tree, in self.rows("SELECT tree FROM policies" + " WHERE scanned NOT NULL" * only_changed)]
+
     def get(self, tree: int) -> Policy | None:
         """Returns the policy of a home or folder, or None."""
         rows = self.rows("SELECT * FROM policies WHERE tree = ?", tree)
