@@ -13,7 +13,7 @@ touching it cancels the deletion, because the caller may then rely on it.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import Protocol, TypeVar
 
 import trio
@@ -26,6 +26,10 @@ INLINE_BYTES = 64 << 10
 """Chunks up to this size are hashed and appended on the event loop (tens of microseconds), larger ones in a thread."""
 MAX_READS = 8
 """The number of chunks that are read and verified concurrently in threads, for peers and for repair."""
+LOOKUPS_PER_STEP = 128
+"""The number of index lookups between two yields to the event loop. A lookup may read the disk."""
+MAX_SYNCED = 4096
+"""The number of segments whose durable offset is remembered. Any other is synced again when that is requested."""
 
 T = TypeVar("T")
 Buffer = bytes | bytearray | memoryview
@@ -97,6 +101,10 @@ class LocalChunks:
             self.condemned.discard(chunk_id)
         return self._storage.find(chunk_id)
 
+    async def find_many(self, ids: Sequence[bytes]) -> list[Place | None]:
+        """Calls `find` for each id, and yields to the event loop in between."""
+        return await look_up(self.find, ids)
+
     def touch(self, chunk_id: bytes, callback: WhenDurable) -> bool:
         """Records a deduplication hit: a caller relies on the local copy instead of sending the data again.
 
@@ -129,6 +137,18 @@ class LocalChunks:
             return held
         async with self._appending:  # concurrent adds of the same chunk append it once
             return self.find(chunk_id) or await _sized(append, chunk_id, data)
+
+    async def add_many(self, chunks: Sequence[tuple[bytes, Buffer]]) -> list[Place]:
+        """Like `add` for each (id, data), with one thread call. The caller must have verified the hashes.
+
+        After an error or a cancellation, some of the chunks may be stored.
+        """
+        def append_missing() -> list[Place]:
+            return [self._storage.find(chunk_id) or self._storage.append(chunk_id, data) for chunk_id, data in chunks]
+
+        async with self._appending:
+            self.condemned.difference_update(chunk_id for chunk_id, _ in chunks)
+            return await trio.to_thread.run_sync(append_missing)
 
     def when_durable(self, place: Place, callback: WhenDurable) -> None:
         """Calls `callback` on the event loop once the data at `place` is durable, or immediately if it already is."""
@@ -203,6 +223,8 @@ class LocalChunks:
                     self._waiting = batch + self._waiting
                     raise
                 self.syncs, self._sync_began = self.syncs + 1, float("inf")
+                if len(self._synced) > MAX_SYNCED:
+                    self._synced.clear()
                 for segment, end in reached.items():
                     self._synced[segment] = max(self._synced.get(segment, 0), end)
                 for _, callback in batch:
@@ -219,6 +241,15 @@ class LocalChunks:
         return self._storage.append(chunk_id, data)
 
 
+async def look_up(find: Callable[[bytes], T], ids: Sequence[bytes]) -> list[T]:
+    """Returns the result of `find` for each id. Yields to the event loop only if there are many."""
+    found = list(map(find, ids[:LOOKUPS_PER_STEP]))
+    for start in range(LOOKUPS_PER_STEP, len(ids), LOOKUPS_PER_STEP):
+        await trio.lowlevel.checkpoint()
+        found += map(find, ids[start : start + LOOKUPS_PER_STEP])
+    return found
+
+
 async def is_intact(chunk_id: bytes, data: Buffer) -> bool:
     """Returns whether the data matches the chunk's id. A large chunk is hashed in a thread."""
     return await _sized(_matches, chunk_id, data)
@@ -233,4 +264,4 @@ def _matches(chunk_id: bytes, data: Buffer) -> bool:
     return blake3(data).digest() == chunk_id
 
 
-__all__ = ["ChunkDamaged", "LocalChunks", "Place", "Storage", "is_intact"]
+__all__ = ["ChunkDamaged", "LocalChunks", "Place", "Storage", "is_intact", "look_up"]

@@ -20,7 +20,7 @@ from dataclasses import dataclass, field
 import trio
 
 from raftmft.cluster.fetcher import Fetcher
-from raftmft.cluster.local_chunks import INLINE_BYTES, Buffer
+from raftmft.cluster.local_chunks import INLINE_BYTES, Buffer, look_up
 from raftmft.cluster.repairer import Repairer
 from raftmft.cluster.replicator import NoSpaceLeft, Replicator
 from raftmft.core.manifest import EMPTY, ID_SIZE, MAX_STORED, Manifest
@@ -308,7 +308,8 @@ class Chunks:
         ids = [_id(i) for i in request.ids]
         if len(ids) > MAX_IDS_A_REQUEST:
             raise RaftmftError(f"at most {MAX_IDS_A_REQUEST} ids are allowed per request")
-        return self.locate(ids)
+        self._fetcher.expect(ids)
+        return await look_up(self._storage.find, ids)
 
     @handles
     async def fetch(self, _: Worker, request: FetchChunk) -> Place | bytes:

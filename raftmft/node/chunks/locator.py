@@ -11,6 +11,7 @@ from typing import Any
 import trio
 
 from raftmft.cluster.links import PeerLinks
+from raftmft.cluster.local_chunks import look_up
 from raftmft.core.manifest import ID_SIZE
 from raftmft.errors import RaftmftError
 
@@ -34,7 +35,7 @@ class ChunkLocator:
 
         async def ask(member: str) -> None:
             if member == self._me:
-                found[member] = [self._is_here(chunk_id) for chunk_id in ids]
+                found[member] = await look_up(self._is_here, ids)
                 return
             try:
                 answer = await self._links.request(member, OPERATION, {"ids": list(ids)}, timeout_s=ASK_LIMIT_S)
@@ -58,4 +59,4 @@ class ChunkLocator:
         if not isinstance(ids, list) or len(ids) > MAX_IDS or not all(
                 isinstance(chunk_id, bytes) and len(chunk_id) == ID_SIZE for chunk_id in ids):
             raise ValueError(f"ids must be at most {MAX_IDS} chunk ids")
-        return [self._is_here(chunk_id) for chunk_id in ids]
+        return await look_up(self._is_here, ids)
