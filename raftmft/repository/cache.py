@@ -6,10 +6,6 @@ stale file therefore cannot make a blob appear to be stored.
 
 Neither can a damaged one. A blob counts as stored only if a row has its 256-bit id together with the 64-bit number of a
 listed pack, which is the start of that pack's random name. An altered row matches nothing, so the blob is sent again.
-
-Most runs ask about the same batches of ids as the run before. When a batch is found complete, a *proof* therefore
-records the packs that contain it, and the next run only checks that those packs are still usable. A proof includes a
-hash of the ids and the packs, so an altered one proves nothing.
 """
 
 from __future__ import annotations
@@ -21,19 +17,14 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
 
-from blake3 import blake3
-
 from raftmft.core.manifest import ID_SIZE
 from raftmft.core.sqlite_errors import InvalidContent
 from raftmft.repository.packs import ENTRY, MAX_BLOB_BYTES, MAX_PACK_BYTES, PACK_HEADER, Pack, Place
 
-APPLICATION_ID, VERSION = int.from_bytes(b"RMFC"), 1
+APPLICATION_ID, VERSION = int.from_bytes(b"RMFC"), 2
 MAX_MEMORY_KIB = 8192
 LOCK_TIMEOUT_S = 120
 QUERY_IDS = 4096
-MIN_PROOF_IDS = 256
-MAX_PROOF_BYTES = 8192
-PROOF_SLOTS = 4096
 
 _SHARED = f"""
 BEGIN IMMEDIATE;
@@ -43,7 +34,7 @@ CREATE TABLE IF NOT EXISTS trailers (number INTEGER PRIMARY KEY, checksum INTEGE
 CREATE TABLE IF NOT EXISTS blobs (id BLOB, pack INTEGER, offset INTEGER, length INTEGER, encoding INTEGER,
                                   PRIMARY KEY (id, pack)) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS indexes (name TEXT PRIMARY KEY, bytes INTEGER NOT NULL, numbers TEXT NOT NULL);
-CREATE TABLE IF NOT EXISTS proofs (slot INTEGER PRIMARY KEY, packs BLOB NOT NULL, hash BLOB NOT NULL);
+CREATE TABLE IF NOT EXISTS facts (number INTEGER PRIMARY KEY, key BLOB, value BLOB, hash BLOB);
 PRAGMA application_id = {APPLICATION_ID};
 PRAGMA user_version = {VERSION};
 COMMIT;
@@ -127,8 +118,11 @@ class Cache:
         self.db.execute("DELETE FROM earlier WHERE number IN (SELECT number FROM listed)")
         if self.db.execute("SELECT 1 FROM earlier").fetchone():
             with self.transaction():
-                for table, column in (("blobs", "pack"), ("trailers", "number"), ("packs", "number")):
-                    self.db.execute(f"DELETE FROM {table} WHERE {column} IN earlier")
+                for (number,) in self.db.execute("SELECT number FROM packs WHERE number IN earlier").fetchall():
+                    self.db.executemany("DELETE FROM blobs WHERE id = ? AND pack = ?",
+                                        (row[:2] for row in _rows(number, self.pack(number).trailer)))
+                for table in ("trailers", "packs"):
+                    self.db.execute(f"DELETE FROM {table} WHERE number IN earlier")
                 # An empty listing may be that of a mount point. If the packs return, their indexes are needed again.
                 self.db.execute("DELETE FROM indexes WHERE NOT EXISTS (SELECT 1 FROM listed)")
 
@@ -160,31 +154,23 @@ class Cache:
             raise InvalidContent("a trailer is damaged")
         return pack
 
-    def lacking(self, ids: Sequence[bytes]) -> list[bytes]:
-        """Returns those of `ids` that are in no usable pack, in their order."""
-        found = []
-        for start in range(0, len(ids), QUERY_IDS):
-            found += [ids[start + at // ID_SIZE] for at in self._lacking_at(b"".join(ids[start:start + QUERY_IDS]))]
-        return found
+    def usable(self) -> set[int]:
+        """Returns the numbers of the packs that are listed, intact and not retired."""
+        return {number for (number,) in self.db.execute("SELECT number FROM usable")}
 
-    def _lacking_at(self, joined: bytes) -> list[int]:
-        key = blake3(joined).digest()
-        slot = int.from_bytes(key) % PROOF_SLOTS
-        rows = self.db.execute("SELECT CAST(packs AS BLOB), hash FROM proofs WHERE slot = ?", (slot,)).fetchall()
-        for packs, proof in rows:
-            if packs and proof == blake3(packs, key=key).digest() and not self.db.execute(
-                    "SELECT 1 FROM json_each(?) WHERE value NOT IN usable", (packs.decode(),)).fetchall():
-                return []
-        # The LIMIT keeps SQLite from merging the subquery, which would look each id up twice.
-        ((numbers, positions),) = self.db.execute(f"""{EACH_ID}
-            SELECT json_group_array(DISTINCT pack), json_group_array(at) FILTER (WHERE pack IS NULL) FROM (
-                SELECT at, (SELECT b.pack FROM blobs b CROSS JOIN usable u ON u.number = b.pack WHERE b.id = w.id) pack
-                FROM wanted w LIMIT {QUERY_IDS})""", (joined,))
-        lacking: list[int] = sorted(json.loads(positions))
-        if not lacking and len(joined) >= MIN_PROOF_IDS * ID_SIZE and len(packs := numbers.encode()) <= MAX_PROOF_BYTES:
-            self.db.execute("INSERT OR REPLACE INTO proofs VALUES (?, ?, ?)",
-                            (slot, packs, blake3(packs, key=key).digest()))
-        return lacking
+    def locate(self, ids: Sequence[bytes]) -> tuple[set[int], list[bytes]]:
+        """Returns usable packs that together contain these blobs, and the blobs that are in none, in their order."""
+        packs, lacking = set(), []
+        for start in range(0, len(ids), QUERY_IDS):
+            # The LIMIT keeps SQLite from merging the subquery, which would look each id up twice.
+            ((numbers, positions),) = self.db.execute(f"""{EACH_ID}
+                SELECT json_group_array(DISTINCT pack), json_group_array(at) FILTER (WHERE pack IS NULL) FROM (
+                    SELECT at, (SELECT b.pack FROM blobs b CROSS JOIN usable u ON u.number = b.pack
+                                WHERE b.id = w.id) pack
+                    FROM wanted w LIMIT {QUERY_IDS})""", (b"".join(ids[start:start + QUERY_IDS]),))
+            packs.update(json.loads(numbers))
+            lacking += [ids[start + at // ID_SIZE] for at in sorted(json.loads(positions))]
+        return packs - {None}, lacking
 
     def places(self, ids: Sequence[bytes]) -> list[Place]:
         """Returns all copies of these blobs in listed packs. Those in retired or truncated packs come last."""

@@ -19,6 +19,8 @@ from raftmft.repository.records import typed
 from raftmft.repository.repository import Repository
 
 MIN_PIECE_IDS, MAX_PIECE_IDS = 64, 8192
+BOUNDARY = b"\x00\x40"
+"""A piece can end after an id that sorts before this."""
 MAX_ROOT_IDS = 16
 MAX_DEPTH = 8
 PIECES_PER_READ = 32
@@ -55,7 +57,7 @@ class IdListWriter:
         while True:
             limit = start + MAX_PIECE_IDS
             last = first_bytes.find(0, start + MIN_PIECE_IDS - 1, limit)
-            while last >= 0 and data[last * ID_SIZE + 1] >= 0x40:
+            while last >= 0 and data[last * ID_SIZE + 1] >= BOUNDARY[1]:
                 last = first_bytes.find(0, last + 1, limit)
             end = last + 1 if last >= 0 else limit
             if end > len(first_bytes):

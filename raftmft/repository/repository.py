@@ -93,7 +93,7 @@ class Repository:
 
     def lacking(self, ids: Sequence[bytes]) -> list[bytes]:
         """Returns those of `ids` that are in no intact, unretired pack as of the last refresh, in their order."""
-        return self.catalog.use(lambda cache: cache.lacking(ids))
+        return self.catalog.use(lambda cache: cache.locate(ids))[1]
 
     def write_pack(self, blobs: Iterable[tuple[bytes, Buffer]], *, compress: bool = False) -> int:
         """Stores (id, content) pairs as one pack and returns its size, which is 0 if there were none.

@@ -1,4 +1,4 @@
-"""Writes, lists and reads snapshots.
+"""Lists and reads snapshots, which drafts.py writes.
 
 A snapshot is one small record that is written after everything that it needs. It contains three lists of ids: the
 blocks of the state's SQLite file, the chunks that this state references, and those of them that the cluster could not
@@ -9,9 +9,8 @@ from __future__ import annotations
 
 import math
 import os
-import tempfile
-from collections.abc import Collection, Iterable, Iterator
-from dataclasses import asdict, dataclass, field, fields
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field, fields
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
@@ -19,20 +18,15 @@ from typing import Any
 
 from blake3 import blake3
 
-from raftmft.core.manifest import ID_SIZE, split_ids
-from raftmft.repository.errors import ContentLacking, NoSnapshot, ObjectDamaged
-from raftmft.repository.idlists import IdList, IdListWriter, read_list
-from raftmft.repository.parallel import batches, in_parallel
+from raftmft.repository.errors import NoSnapshot, ObjectDamaged
+from raftmft.repository.idlists import IdList, read_list
+from raftmft.repository.parallel import in_parallel
 from raftmft.repository.records import SNAPSHOT, typed
-from raftmft.repository.repository import PackBuffer, Repository
+from raftmft.repository.repository import Repository
 from raftmft.repository.storage.base import ObjectMissing
 from raftmft.text.display import clipped, counted
 
 STATE_BLOCK_BYTES = 64 << 10
-STEP_IDS = 8192
-STEP_BLOBS = 32
-MAX_SPOOL_MEMORY_BYTES = 4 << 20
-MAX_REPORTED_IDS = 10_000
 MAX_SUGGESTION_READS = 50
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECOND = timedelta(milliseconds=1)
@@ -71,114 +65,6 @@ class Snapshot:
     sealed_key: bytes = field(repr=False)
 
 
-class SnapshotDraft:
-    """A snapshot that is being written. It is not thread-safe, and an abandoned draft leaves only unused blobs."""
-
-    def __init__(self, repository: Repository) -> None:
-        self._repository = repository
-        self._buffer = PackBuffer(repository, compress=True)
-        self._unchecked: dict[bytes, bytes] = {}
-        directory = str(repository.cache_directory) if repository.cache_directory else None
-        self._needed = tempfile.SpooledTemporaryFile(MAX_SPOOL_MEMORY_BYTES, dir=directory)
-        self._contents = IdListWriter(self._store)
-        self._chunks = 0
-        self._state: tuple[int, IdList] | None = None
-
-    @property
-    def written_bytes(self) -> int:
-        """The size of the packs that the draft has written for the state and the lists."""
-        return self._buffer.written_bytes
-
-    def add_contents(self, ids: Iterable[bytes]) -> None:
-        """Appends ids to the list of referenced chunks. The caller stores the chunks themselves.
-
-        The list takes the least space if the order is the same from one snapshot to the next. Ids may be repeated.
-        """
-        for batch in batches(ids, STEP_IDS):
-            joined = b"".join(batch)
-            assert len(joined) == len(batch) * ID_SIZE
-            self._chunks += len(batch)
-            self._needed.write(joined)
-            self._contents.add(joined)
-
-    def add_state(self, path: Path) -> None:
-        """Stores the blocks of the state's file that the repository lacks. The file must not change meanwhile."""
-        blocks, size = IdListWriter(self._store), 0
-        with open(path, "rb") as file:
-            for batch in batches(iter(partial(file.read, STATE_BLOCK_BYTES), b""), STEP_BLOBS):
-                ids = [blake3(block).digest() for block in batch]
-                for block_id, block in zip(ids, batch, strict=True):
-                    self._store(block_id, block)
-                    size += len(block)
-                blocks.add(b"".join(ids))
-        self._state = size, blocks.finish()
-
-    def commit(self, info: SnapshotInfo, cluster_key: bytes, *, missing: Collection[bytes] = ()) -> Snapshot:
-        """Writes the snapshot, if a new listing of the target shows every blob that it needs except `missing`.
-
-        Raises ContentLacking otherwise, after which the caller may store those chunks and commit again. Raises NotOwner
-        if the repository belongs to another cluster.
-        """
-        assert self._state is not None, "add_state comes first"
-        repository, excused = self._repository, set(missing)
-        missing_list = IdListWriter(self._store)
-        missing_list.add(b"".join(sorted(excused)))
-        snapshot_id = f"{_stamp(info.time_ms)}-{os.urandom(4).hex()}"
-        value = {"info": asdict(info), "chunks": self._chunks, "missing": len(excused), "state_bytes": self._state[0],
-                 "state_list": self._state[1], "content_list": self._contents.finish(),
-                 "missing_list": missing_list.finish(),
-                 "sealed_key": repository.keys.seal(SNAPSHOT.prefix + snapshot_id, cluster_key)}
-        snapshot = _decode(snapshot_id, value)
-        repository.check_identity()
-        repository.check_owner(info.cluster_id)
-        self._buffer_lacking()
-        self._buffer.flush()
-        repository.refresh()
-        losses = repository.catalog.losses
-        self._check(excused)
-        repository.write_index()
-        repository.records.write(SNAPSHOT, snapshot_id, value)
-        # This process may have stalled since the check, while a prune ran. A prune retires packs and then lists the
-        # snapshots, so either it has seen this snapshot, or its work is visible here.
-        repository.refresh()
-        if repository.catalog.losses != losses:
-            try:
-                self._check(excused)
-            except ContentLacking:
-                if not repository.append_only:
-                    repository.delete([SNAPSHOT.prefix + snapshot_id])
-                raise
-        self._needed.close()
-        return snapshot
-
-    def _store(self, blob_id: bytes, content: bytes) -> None:
-        self._unchecked[blob_id] = content
-        if len(self._unchecked) >= STEP_BLOBS:
-            self._buffer_lacking()
-
-    def _buffer_lacking(self) -> None:
-        ids = list(self._unchecked)
-        for blob_id in self._repository.lacking(ids):
-            self._buffer.add(blob_id, self._unchecked[blob_id])
-        self._needed.write(b"".join(ids))
-        self._unchecked = {}
-
-    def _check(self, excused: set[bytes]) -> None:
-        first: list[bytes] = []
-        count = 0
-        self._needed.seek(0)
-        try:
-            while joined := self._needed.read(STEP_IDS * ID_SIZE):
-                lacking = [blob_id for blob_id in self._repository.lacking(split_ids(joined)) if blob_id not in excused]
-                count += len(lacking)
-                first += lacking[:MAX_REPORTED_IDS - len(first)]
-        finally:
-            self._needed.seek(0, os.SEEK_END)
-        if count:
-            raise ContentLacking(f"the snapshot was not saved because {self._repository} lacks "
-                                 f"{counted(count, 'blob')} of it; run the backup again", first)
-
-
 def snapshot_ids(repository: Repository) -> list[str]:
     """Returns the ids of all snapshots, oldest first, without reading any of them."""
     return sorted(name for name in repository.records.names(SNAPSHOT) if _has_valid_time(name))
@@ -191,7 +77,7 @@ def time_of(snapshot_id: str) -> int:
 
 def read_snapshot(repository: Repository, snapshot_id: str) -> Snapshot:
     """Reads the snapshot with this id from `snapshot_ids`. Raises ObjectMissing or ObjectDamaged."""
-    return repository.records.read(SNAPSHOT, snapshot_id, partial(_decode, snapshot_id))
+    return repository.records.read(SNAPSHOT, snapshot_id, partial(decode_snapshot, snapshot_id))
 
 
 def read_snapshots(repository: Repository, ids: Iterable[str]) -> Iterator[tuple[str, Snapshot | ObjectDamaged]]:
@@ -289,7 +175,7 @@ def load_state(repository: Repository, snapshot: Snapshot, path: Path) -> None:
 
 
 def contents_of(repository: Repository, snapshot: Snapshot) -> Iterator[list[bytes]]:
-    """Yields the ids that were given to `add_contents`, in the same order and in lists of bounded length."""
+    """Yields the ids of the referenced chunks, possibly with repeats, in lists of bounded length."""
     return read_list(repository, snapshot.content_list)
 
 
@@ -316,8 +202,9 @@ def _latest(repository: Repository, ids: list[str]) -> str:
     return ids[-1] if len(tied) == 1 else max(read_snapshots(repository, tied), key=order, default=ids[-1:])[0]
 
 
-def _stamp(time_ms: int) -> str:
-    return f"{_EPOCH + time_ms * _MILLISECOND:%Y%m%dT%H%M%S}{time_ms % 1000:03d}Z"
+def new_id(time_ms: int) -> str:
+    """Returns an id for a snapshot of this time."""
+    return f"{_EPOCH + time_ms * _MILLISECOND:%Y%m%dT%H%M%S}{time_ms % 1000:03d}Z-{os.urandom(4).hex()}"
 
 
 def _has_valid_time(snapshot_id: str) -> bool:
@@ -328,7 +215,7 @@ def _has_valid_time(snapshot_id: str) -> bool:
     return True
 
 
-def _decode(snapshot_id: str, value: Any) -> Snapshot:
+def decode_snapshot(snapshot_id: str, value: Any) -> Snapshot:
     """Checks the value of a snapshot record. Unknown keys are ignored, so that later versions can add some."""
     details: dict[str, Any] = {each.name: typed(value["info"][each.name], int if each.type == "int" else str)
                                for each in fields(SnapshotInfo)}

@@ -43,7 +43,7 @@ NOT_CONFIGURATION = {
     "protected_trash", "stale_histories",
     "downloads", "event_results", "plans", "plan_steps", "expiry_grace", "directory_counts", "directory_scan",
     "symlinks", "symlink_scan", "digest_cursors",
-    "restored_trees", "backup_jobs", "histories", "past_inodes", "past_names",
+    "restored_trees", "backup_jobs", "content_stamps", "histories", "past_inodes", "past_names",
     "share_link_downloads", "share_link_codes", "share_link_mail",
     "connection_uses", "resumable", "overwrites", "expectation_progress", "arrivals", "uncollected", "misses",
 }

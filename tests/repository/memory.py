@@ -13,8 +13,10 @@ from blake3 import blake3
 
 from raftmft.outbound.network import Buffer
 from raftmft.repository import keys
+from raftmft.repository.drafts import SnapshotDraft
+from raftmft.repository.parallel import batches
 from raftmft.repository.repository import Repository
-from raftmft.repository.snapshots import Snapshot, SnapshotDraft, SnapshotInfo, contents_of, load_state
+from raftmft.repository.snapshots import Snapshot, SnapshotInfo, contents_of, load_state
 from raftmft.repository.storage import base
 
 PASSPHRASE = "correct horse battery"
@@ -109,7 +111,8 @@ def back_up(repository: Repository, folder: Path, chunks: dict[bytes, bytes], ho
     repository.write_pack((each, chunks[each]) for each in repository.lacking(list(chunks)) if each not in missing)
     (folder / "state").write_bytes(b"".join(chunks) if state is None else state)
     draft = SnapshotDraft(repository)
-    draft.add_contents(chunks)
+    for piece in batches(chunks, 1000):
+        draft.add_contents(b"".join(piece))
     draft.add_state(folder / "state")
     return draft.commit(info_at(START_MS + int(hour * HOUR_MS)), CLUSTER_KEY, missing=missing)
 

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from raftmft.repository import keys
+from raftmft.repository.drafts import SnapshotDraft
 from raftmft.repository.errors import (
     BlobUnavailable,
     ContentLacking,
@@ -27,7 +28,6 @@ from raftmft.repository.packs import path_of
 from raftmft.repository.prune import prune
 from raftmft.repository.repository import Repository
 from raftmft.repository.snapshots import (
-    SnapshotDraft,
     cluster_key_of,
     contents_of,
     list_snapshots,
@@ -176,7 +176,7 @@ def test_of_snapshots_with_the_same_time_the_latest_state_is_selected(tmp_path: 
 
 @pytest.mark.parametrize("damage", [
     "garbage", "truncated", "DELETE FROM blobs", "UPDATE blobs SET offset = offset + 1", "DROP TABLE packs",
-    "UPDATE blobs SET length = 'x'", "UPDATE proofs SET packs = '[]'", "UPDATE trailers SET trailer = zeroblob(37)",
+    "UPDATE blobs SET length = 'x'", "UPDATE facts SET value = '[]'", "UPDATE trailers SET trailer = zeroblob(37)",
     "PRAGMA user_version = 9", "ALTER TABLE blobs RENAME COLUMN pack TO pbck"])
 def test_a_damaged_cache_hides_neither_stored_nor_lost_blobs(tmp_path: Path, damage: str) -> None:
     storage, kept, lost = new_storage(), blobs(range(300)), blobs(range(300, 600))
@@ -267,4 +267,5 @@ def test_loading_a_state_over_another_downloads_only_the_difference(tmp_path: Pa
     load_state(repository, older, tmp_path / "loaded")
     storage.calls.clear()
     load_state(repository, newer, tmp_path / "loaded")
-    assert (tmp_path / "loaded").read_bytes() == flipped(state, 0)[:-100_000] and storage.calls["get"] == 1
+    assert (tmp_path / "loaded").read_bytes() == flipped(state, 0)[:-100_000]
+    assert storage.calls["get"] == 2, "one request for the list, and one for the blocks"

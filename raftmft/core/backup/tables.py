@@ -1,8 +1,10 @@
-"""The tables of backup targets and their jobs. targets.py and jobs.py describe the columns."""
+"""The tables of backup targets and their jobs. targets.py, jobs.py and stamps.py describe the columns."""
 
 from __future__ import annotations
 
-from raftmft.core.command import NINTH
+from collections.abc import Iterator
+
+from raftmft.core.command import NINTH, THIRTEENTH
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_9 = (
@@ -20,4 +22,34 @@ _LEVEL_9 = (
         result TEXT NOT NULL DEFAULT '{}')""",
 )
 
-LAYOUTS = {NINTH: Layout(_LEVEL_9, [Table("backup_targets", "name"), Table("backup_jobs", "id")])}
+SPAN_BITS, STAMP_LIMIT = 12, 1 << 62
+_POSITIONS = {  # the position of a row, and the columns besides size and ids that affect its reference
+    "inodes": ("{row}.version", "version, depth"),
+    # The condition is SYNTHETIC_VERSION of retention/tables.py.
+    "kept": ("CASE WHEN {row}.version >> 52 THEN {row}.at ELSE {row}.version END", "version, at, depth"),
+    "events": ("{row}.file_version", "file_version, state, depth"),
+    "audit_packs": ("{row}.version", "version"),
+}
+STAMPED = frozenset(_POSITIONS)
+"""The tables whose changes alter stamps. Never use OR REPLACE on them, because it deletes without running triggers."""
+
+
+def _stamp_triggers(table: str, position: str, columns: str) -> Iterator[str]:
+    # A sum does not depend on the order in which a statement visits rows. The amount comes from the content, so that a
+    # state that was rolled back does not reach the same stamp by other changes. hex(hex()) has only decimal digits.
+    update = f"UPDATE OF size, ids, {columns}"
+    for event, row in (("INSERT", "new"), ("DELETE", "old"), (update, "old"), (update, "new")):
+        yield (f"CREATE TRIGGER stamp_{table}_{event.split()[0].lower()}_{row} AFTER {event} ON {table} "
+               f"WHEN {row}.size > 0 BEGIN INSERT INTO content_stamps "
+               f"VALUES ({position.format(row=row)} >> {SPAN_BITS}, {row}.size + "
+               f"CAST(hex(hex(substr({row}.ids, -4))) AS INTEGER)) "
+               f"ON CONFLICT (span) DO UPDATE SET stamp = (stamp + excluded.stamp) % {STAMP_LIMIT}; END")
+
+
+_LEVEL_13 = (
+    "CREATE TABLE content_stamps (span INTEGER PRIMARY KEY, stamp INTEGER NOT NULL)",
+    *(trigger for table, details in _POSITIONS.items() for trigger in _stamp_triggers(table, *details)),
+)
+
+LAYOUTS = {NINTH: Layout(_LEVEL_9, [Table("backup_targets", "name"), Table("backup_jobs", "id")]),
+           THIRTEENTH: Layout(_LEVEL_13, [Table("content_stamps", "span")])}

@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache
 from itertools import chain
 from typing import NamedTuple
@@ -129,6 +129,23 @@ def all_positions(reader: sqlite3.Connection) -> Iterator[list[Positioned]]:
     """Like `all_contents`, but yields the position instead of the owner. The order is arbitrary."""
     for page in _pages(reader, "{position}"):
         yield [(position, Manifest(size, depth, ids)) for position, size, depth, ids in page]
+
+
+def ordered_contents(reader: sqlite3.Connection, after: int, tables: frozenset[str], *,
+                     invert: bool = False) -> sqlite3.Cursor:
+    """Returns (position, size, depth, ids) of references above the position `after`, sorted by position.
+
+    They are those that depend on nothing but their own row in one of `tables`, or with `invert`, all others.
+    """
+    selects = _selects(_restricted(tables, invert), _tables(reader), "{position}", "{position} > +?1")
+    return reader.execute(f"{' UNION ALL '.join(selects)} ORDER BY 1", (after,))
+
+
+@lru_cache(maxsize=2)
+def _restricted(tables: frozenset[str], invert: bool) -> tuple[ReferenceKind, ...]:
+    return tuple(replace(kind, sources=tuple(source for source in kind.sources
+                                             if (source.table in tables and not source.via) != invert))
+                 for kind in KINDS)
 
 
 def total_bytes(reader: sqlite3.Connection) -> int:

@@ -7,44 +7,40 @@ from __future__ import annotations
 
 import sqlite3
 import threading
-from collections.abc import Iterator
 from contextlib import closing
+from functools import partial
 from typing import Any
 
 from raftmft.core.audit.log import AuditLog
-from raftmft.core.fs.content_registry import all_contents
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.machine import database
-from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE, Manifest, split_ids
+from raftmft.core.manifest import ID_SIZE
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
+from raftmft.node.backup.tasks.content_list import ContentList
 from raftmft.node.backup.tasks.task import Task
+from raftmft.repository.drafts import SnapshotDraft
 from raftmft.repository.errors import ContentLacking
-from raftmft.repository.snapshots import SnapshotDraft, SnapshotInfo
+from raftmft.repository.snapshots import SnapshotInfo
 
-STEP_IDS = 4096
 PLAN = "plan"
 
 
 class Plan:
-    """One copy of the state, and what the target lacks of it. `unreadable` are index chunks that no member supplied."""
+    """One copy of the state, and what the target lacks of it."""
 
     def __init__(self, task: Task) -> None:
         self.state_path, self.draft = task.scratch / "state.db", SnapshotDraft(task.repository)
-        self.unreadable: list[bytes] = []
+        self.contents = ContentList(self.draft, partial(task.ask, "chunk"), self._add)
         self._lock = threading.Lock()
         database.discard(str(task.scratch / "plan.db"))
         self._db = sqlite3.connect(task.scratch / "plan.db", check_same_thread=False)
         self._db.executescript("PRAGMA journal_mode=OFF; PRAGMA synchronous=OFF; "
                                "CREATE TABLE lacking (number INTEGER PRIMARY KEY, id BLOB UNIQUE, size INTEGER)")
 
-    def add(self, task: Task, sizes: dict[bytes, int]) -> None:
-        """Adds referenced chunks, each with its approximate size."""
-        self.draft.add_contents(sizes)
-        lacking = task.repository.lacking(list(sizes))
+    def _add(self, lacking: list[tuple[bytes, int]]) -> None:
         with self._lock:
-            self._db.executemany("INSERT OR IGNORE INTO lacking (id, size) VALUES (?, ?)",
-                                 [(chunk_id, sizes[chunk_id]) for chunk_id in lacking])
+            self._db.executemany("INSERT OR IGNORE INTO lacking (id, size) VALUES (?, ?)", lacking)
 
     def rows(self, sql: str, *values: object) -> list[Any]:
         """Queries the table `lacking`. Any thread may call it."""
@@ -62,23 +58,13 @@ def plan(task: Task, term: int) -> dict[str, Any]:
 
     The callback "chunk" returns a chunk, or None if no member has it.
     """
+    if PLAN in task.shared:
+        task.shared[PLAN].draft.close()
     made = task.shared[PLAN] = Plan(task)
     database.copy(str(task.state), str(made.state_path))
     with closing(database.open_reader(str(made.state_path))) as reader:
         info = task.shared["info"] = _info(reader, term)
-        sizes: dict[bytes, int] = {}
-        for page in all_contents(reader):
-            for _, content in page:
-                if content.size <= CHUNK_SIZE and not content.depth:
-                    sizes[content.ids] = content.size
-                    continue
-                for chunk_id, size in _chunks_of(task, made, content):
-                    sizes[chunk_id] = size
-                    if len(sizes) >= STEP_IDS:
-                        made.add(task, sizes)
-                        sizes = {}
-            made.add(task, sizes)
-            sizes = {}
+        made.contents.add_all(reader, info)
     ((chunks, size),) = made.rows("SELECT count(*), total(size) FROM lacking")
     return {"key_name": info.key_name, "chunks": chunks, "bytes": int(size)}
 
@@ -90,23 +76,6 @@ def _info(reader: sqlite3.Connection, term: int) -> SnapshotInfo:
     files, file_bytes = Catalog(state, settings).totals()
     return SnapshotInfo(state.now_ms, settings.cluster, settings.cluster_id, state.applied, term, settings.level, users,
                         files, file_bytes, audit.count, audit.head, settings.key)
-
-
-def _chunks_of(task: Task, made: Plan, content: Manifest) -> Iterator[tuple[bytes, int]]:
-    left = content.size
-    for index_id in [*content.index_ids(), None]:
-        if index_id is None:
-            ids = content.data_ids()
-        elif (listed := task.ask("chunk", index_id)) is None:
-            made.unreadable.append(index_id)
-            ids = []
-        else:
-            ids = split_ids(listed)
-        if index_id is not None:
-            yield index_id, len(ids) * ID_SIZE
-        for chunk_id in ids:
-            yield chunk_id, max(0, min(left, CHUNK_SIZE))
-            left -= CHUNK_SIZE
 
 
 def page(task: Task, after: int, limit: int) -> list[Any]:
@@ -131,7 +100,7 @@ def commit(task: Task, cluster_key: bytes, missing: list[bytes], is_last_try: bo
     """
     made: Plan = task.shared[PLAN]
     info: SnapshotInfo = task.shared["info"]
-    missing = [*missing, *made.unreadable]
+    missing = [*missing, *made.contents.unreadable]
     if missing and not is_last_try:
         return None
     task.pacer.bytes_per_s = bytes_per_s

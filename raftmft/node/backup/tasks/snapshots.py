@@ -8,6 +8,7 @@ from typing import Any
 from raftmft.node.backup.tasks.task import Task
 from raftmft.repository import reports
 from raftmft.repository.errors import ObjectDamaged
+from raftmft.repository.facts import forget_facts
 from raftmft.repository.generations import Keep
 from raftmft.repository.prune import prune
 from raftmft.repository.snapshots import matching_id, snapshot_ids, time_of
@@ -43,6 +44,7 @@ def verify_target(task: Task, read_percent: int, good: str, writer: str) -> dict
     """
     repository, may_retire = task.repository, False
     repository.check_identity()
+    forget_facts(repository.catalog)
     with suppress(ObjectDamaged):  # The verification reports that.
         may_retire = (owner := repository.owner()) is not None and owner.cluster_id == writer
     ids = snapshot_ids(repository)

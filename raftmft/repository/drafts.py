@@ -1,0 +1,217 @@
+"""Writes a snapshot, and checks that the target has every blob that it needs.
+
+The check does not look up each blob. When a piece of a list (idlists.py) and all blobs that it names have been found, a
+*proof* records their packs (facts.py). Packs never change, so a later draft only checks that those packs are still
+usable according to its own listing of the target. A piece without such a proof is checked blob by blob.
+"""
+
+from __future__ import annotations
+
+import os
+import struct
+import tempfile
+from collections.abc import Collection, Iterator
+from dataclasses import asdict
+from functools import partial
+from pathlib import Path
+
+from blake3 import blake3
+
+from raftmft.core.manifest import ID_SIZE, split_ids
+from raftmft.repository.cache import Cache
+from raftmft.repository.errors import ContentLacking, RepositoryError
+from raftmft.repository.facts import Facts
+from raftmft.repository.idlists import IdList, IdListWriter
+from raftmft.repository.records import SNAPSHOT
+from raftmft.repository.repository import PackBuffer, Repository
+from raftmft.repository.snapshots import STATE_BLOCK_BYTES, Snapshot, SnapshotInfo, decode_snapshot, new_id
+from raftmft.text.display import counted
+
+STATE_PIECE_IDS = 128
+"""Changed blocks are scattered, and each one changes its piece, so the pieces of the state's list are short."""
+MAX_SPOOL_MEMORY_BYTES = 8 << 20
+MAX_REPORTED_IDS = 10_000
+
+
+class SnapshotDraft:
+    """A snapshot that is being written. It is not thread-safe. Only `commit` writes to the target."""
+
+    def __init__(self, repository: Repository) -> None:
+        self._repository = repository
+        self.facts = Facts(repository.catalog)
+        """Are saved with the snapshot. Keys of ID_SIZE bytes are those of proofs."""
+        self._usable = repository.catalog.use(Cache.usable)
+        self._relied_on: set[int] = set()
+        self._buffer = PackBuffer(repository, compress=True)
+        self._unsent, self._unproven = _Spool(repository.cache_directory), _Spool(repository.cache_directory)
+        self._spooled: set[bytes] = set()
+        self._upper_pieces: list[bytes] = []
+        self._content_pieces: list[bytes] = []
+        self._chunks = 0
+        self._state: tuple[int, IdList] | None = None
+
+    @property
+    def written_bytes(self) -> int:
+        """The size of the packs that the draft has written for the state and the lists."""
+        return self._buffer.written_bytes
+
+    def add_contents(self, piece: bytes) -> tuple[bytes, list[bytes]]:
+        """Appends 1 to MAX_PIECE_IDS concatenated ids to the list of referenced chunks. Ids may be repeated.
+
+        Returns the id of this piece, and the chunks that the target lacks, which the caller stores.
+        """
+        piece_id, lacking = self._add_piece(piece)
+        self._content_pieces.append(piece_id)
+        self._chunks += len(piece) // ID_SIZE
+        return piece_id, lacking
+
+    def reuse_contents(self, piece_ids: bytes, chunks: int) -> bool:
+        """Appends earlier pieces with this total of chunks. Returns False instead unless all are known to be stored."""
+        if not all(map(self._rely_on, split_ids(piece_ids))):
+            return False
+        self._content_pieces.append(piece_ids)
+        self._chunks += chunks
+        return True
+
+    def add_state(self, path: Path, block_ids: bytes | None = None) -> None:
+        """Copies the blocks of the state's file that the target lacks. The file may change once this has returned.
+
+        With the concatenated ids of all blocks, no other blocks are read. Raises RepositoryError if they do not match.
+        """
+        mismatch = f"{path} does not match its checksums; check this member's disk, and run the backup again"
+        piece_ids = []
+        with open(path, "rb") as file:
+            if block_ids is None:
+                block_ids = b"".join(blake3(each).digest() for each in iter(partial(file.read, STATE_BLOCK_BYTES), b""))
+            size, blocks = file.seek(0, os.SEEK_END), len(block_ids) // ID_SIZE
+            if blocks != -(-size // STATE_BLOCK_BYTES):
+                raise RepositoryError(mismatch)
+            for first in range(0, blocks, STATE_PIECE_IDS):
+                piece = block_ids[first * ID_SIZE:(first + STATE_PIECE_IDS) * ID_SIZE]
+                piece_id, lacking = self._add_piece(piece)
+                piece_ids.append(piece_id)
+                for number, block_id in enumerate(split_ids(piece) if lacking else (), first):
+                    if block_id in lacking:
+                        block = os.pread(file.fileno(), STATE_BLOCK_BYTES, number * STATE_BLOCK_BYTES)
+                        if blake3(block).digest() != block_id:
+                            raise RepositoryError(mismatch)
+                        self._send_later(block_id, block)
+        self._state = size, self._list_of(piece_ids, depth=1)
+
+    def commit(self, info: SnapshotInfo, cluster_key: bytes, *, missing: Collection[bytes] = ()) -> Snapshot:
+        """Writes the snapshot, if a new listing of the target shows every blob that it needs except `missing`.
+
+        Raises ContentLacking otherwise, after which the caller may begin another draft. Raises NotOwner if the
+        repository belongs to another cluster.
+        """
+        assert self._state is not None, "add_state comes first"
+        repository, excused, snapshot_id = self._repository, set(missing), new_id(info.time_ms)
+        value = {"info": asdict(info), "chunks": self._chunks, "missing": len(excused), "state_bytes": self._state[0],
+                 "state_list": self._state[1], "content_list": self._list_of(self._content_pieces, depth=1),
+                 "missing_list": self._list_of(sorted(excused), depth=0),
+                 "sealed_key": repository.keys.seal(SNAPSHOT.prefix + snapshot_id, cluster_key)}
+        snapshot = decode_snapshot(snapshot_id, value)
+        repository.check_identity()
+        repository.check_owner(info.cluster_id)
+        for blob_id, content in self._unsent:
+            self._buffer.add(blob_id, content)
+        self._buffer.flush()
+        self._unsent.close()
+        repository.refresh()
+        losses = repository.catalog.losses
+        self._check(excused)
+        self.facts.save()
+        repository.write_index()
+        repository.records.write(SNAPSHOT, snapshot_id, value)
+        # This process may have stalled since the check, while a prune ran. A prune retires packs and then lists the
+        # snapshots, so either it has seen this snapshot, or its work is visible here.
+        repository.refresh()
+        if repository.catalog.losses != losses:
+            try:
+                self._check(excused)
+            except ContentLacking:
+                if not repository.append_only:
+                    repository.delete([SNAPSHOT.prefix + snapshot_id])
+                raise
+        self.close()
+        return snapshot
+
+    def close(self) -> None:
+        """Frees the temporary files of a draft that will not be committed."""
+        self._unsent.close()
+        self._unproven.close()
+
+    def _rely_on(self, piece_id: bytes) -> bool:
+        """Returns whether the piece has a proof whose packs are usable. They must then stay so until the commit."""
+        if (proof := self.facts.get(piece_id)) is None:
+            return False
+        packs = struct.unpack(f">{len(proof) // 8}q", proof)
+        if not self._usable.issuperset(packs):
+            return False
+        self._relied_on.update(packs)
+        return True
+
+    def _add_piece(self, piece: bytes) -> tuple[bytes, list[bytes]]:
+        piece_id = blake3(piece).digest()
+        if self._rely_on(piece_id):
+            return piece_id, []
+        self._unproven.add(piece_id, piece)
+        if self._repository.lacking([piece_id]):
+            self._send_later(piece_id, piece)
+        return piece_id, self._repository.lacking(split_ids(piece))
+
+    def _list_of(self, ids: list[bytes], *, depth: int) -> IdList:
+        def store(piece_id: bytes, piece: bytes) -> None:
+            self._upper_pieces.append(piece_id)
+            if self._repository.lacking([piece_id]):
+                self._send_later(piece_id, piece)
+
+        writer = IdListWriter(store)
+        writer.add(b"".join(ids))
+        root = writer.finish()
+        return IdList(root.depth + depth, root.ids) if root.ids else root
+
+    def _send_later(self, blob_id: bytes, content: bytes) -> None:
+        if blob_id not in self._spooled:
+            self._spooled.add(blob_id)
+            self._unsent.add(blob_id, content)
+
+    def _check(self, excused: set[bytes]) -> None:
+        repository = self._repository
+        first = repository.lacking(self._upper_pieces)
+        count = len(first)
+        for piece_id, piece in self._unproven:
+            packs, lacking = repository.catalog.use(partial(Cache.locate, ids=[piece_id, *split_ids(piece)]))
+            if not lacking:
+                self.facts.put(piece_id, struct.pack(f">{len(packs)}q", *packs))
+            lacking = [blob_id for blob_id in lacking if blob_id == piece_id or blob_id not in excused]
+            count += len(lacking)
+            first += lacking[:MAX_REPORTED_IDS - len(first)]
+        gone = self._relied_on - repository.catalog.use(Cache.usable)
+        if count or gone:
+            amount = counted(count, "blob") if count else counted(len(gone), "pack")
+            raise ContentLacking(f"the snapshot was not saved because {repository} lacks {amount} of it; run the "
+                                 "backup again", first)
+
+
+class _Spool:
+    """A sequence of blobs in memory, or in an anonymous file if it is long. All are added before any is read."""
+
+    _HEAD = struct.Struct(f">{ID_SIZE}sI")
+
+    def __init__(self, directory: Path | None) -> None:
+        self._file = tempfile.SpooledTemporaryFile(MAX_SPOOL_MEMORY_BYTES, dir=str(directory) if directory else None)
+
+    def add(self, blob_id: bytes, content: bytes) -> None:
+        self._file.write(self._HEAD.pack(blob_id, len(content)) + content)
+
+    def __iter__(self) -> Iterator[tuple[bytes, bytes]]:
+        self._file.seek(0)
+        while head := self._file.read(self._HEAD.size):
+            blob_id, size = self._HEAD.unpack(head)
+            if blake3(content := self._file.read(size)).digest() != blob_id:
+                raise RepositoryError("a temporary file of the backup is damaged; check the disk of the data directory")
+            yield blob_id, content
+
+    def close(self) -> None:
+        self._file.close()
