@@ -17,10 +17,11 @@ import zlib
 from pathlib import Path
 
 import pytest
+import trio
 from blake3 import blake3
 
 from raftmft.cli.dev import PLAN, PLAN_FORMAT, PLAN_KIND, free_ports
-from raftmft.cluster import keyexport, keyring
+from raftmft.cluster import keyexport, keyring, repair_queue
 from raftmft.cluster.certificates import write_file
 from raftmft.cluster.repairer import Marker
 from raftmft.core.machine import database
@@ -56,6 +57,8 @@ KNOWN = {
     "chunks/*.seg": format.SEGMENT_MAGIC,
     "chunks/*.hint": format.HINT_MAGIC,
     "repair.mark": b"RMFTHELD",
+    "stand-in.mark": b"RMFTHELD",
+    "*.queue/*": repair_queue.MAGIC,
     "scrub.mark": b"RMFTSCRB",
     "started": datadir.STARTED,
     "keys/cluster.key": keyring.MAGIC,
@@ -102,6 +105,8 @@ def template(tmp_path_factory: pytest.TempPathFactory) -> Path:
     writer.sync()
     writer.close()
     Marker(data_dir.repair_mark).move(0, 0)
+    Marker(data_dir.stand_in_mark).move(0, 0)
+    trio.run(repair_queue.RepairQueue(data_dir.stand_in_queue).save, repair_queue.Progress((0, 0), 0, 0, {}))
     MarkFile(data_dir.scrub_mark).write(Mark())
     return folder
 

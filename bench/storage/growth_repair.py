@@ -13,24 +13,27 @@ from bench.common.latency import NODE_HOST, distant_members
 from bench.common.servers import server_of
 from bench.common.sftp import MIB, Sftp, sessions, write_new
 from bench.storage.growth_site import Site, populated_site
+from tests.e2e.harness import wait_for
 
 ROUND_TRIP_S, FILE_BYTES = 0.02, 4096
-MEASURE_S = 15.0
+BASELINE_S, LONGEST_REPAIR_S = 15.0, 120.0
 CLIENTS = {"no client": ["!sleep 0.5"], "small uploads": ["put small"] * 8, "large downloads": ["get /big /dev/null"]}
 """The commands that one session repeats."""
 
 
-def batches_per_s(session: Sftp, commands: list[str], goes_on: Callable[[], bool]) -> float:
-    """Repeats the commands for MEASURE_S, or while `goes_on`."""
+def batches_per_s(session: Sftp, commands: list[str], goes_on: Callable[[], bool], limit_s: float) -> float:
+    """Repeats the commands for `limit_s`, or while `goes_on`."""
     began, batches = time.monotonic(), 0
-    while not batches or (goes_on() and time.monotonic() - began < MEASURE_S):
+    while not batches or (goes_on() and time.monotonic() - began < limit_s):
         session.run(commands)
         batches += 1
     return batches / (time.monotonic() - began)
 
 
 def repair_beside(site: Site, session: Sftp, commands: list[str], files: int) -> tuple[float, float]:
-    """Empties the chunk store of n3. Returns its files and the client's batches per second, from the first chunk on."""
+    """Empties the chunk store of n3. Returns its files and the client's batches per second during the whole repair,
+    including the walk that finds the missing chunks.
+    """
     def repaired() -> float:
         return site.metric("repaired_chunks_total", "n3")
 
@@ -38,9 +41,9 @@ def repair_beside(site: Site, session: Sftp, commands: list[str], files: int) ->
     shutil.rmtree(chunks := site.cluster.folder / "n3/chunks")
     chunks.mkdir()
     site.cluster.restart("n3")
-    site.wait("the repair", repaired)
+    wait_for("n3 to rejoin", lambda: site.metric("has_quorum", "n3"), LONGEST_REPAIR_S)
     began, before = time.monotonic(), repaired()
-    client_per_s = batches_per_s(session, commands, lambda: repaired() < 0.9 * files)
+    client_per_s = batches_per_s(session, commands, lambda: repaired() < files, LONGEST_REPAIR_S)
     return (repaired() - before) / (time.monotonic() - began), client_per_s
 
 
@@ -50,7 +53,8 @@ def compare_clients(site: Site, files: int, local: Path) -> dict[str, dict[str, 
         site.cluster.run("member", "transfer-leader", "n1")
     server, found = server_of(site.cluster), {}
     with sessions(replace(server, ports=server.ports[-1:]), 1, local) as (session,):
-        healthy = {client: batches_per_s(session, commands, lambda: site.metric("has_quorum", "n3") > 0)
+        # The baseline polls n3 too, so that this costs the client equally in both measurements.
+        healthy = {client: batches_per_s(session, commands, lambda: site.metric("has_quorum", "n3") > 0, BASELINE_S)
                    for client, commands in CLIENTS.items()}
         for client, commands in CLIENTS.items():
             files_per_s, client_per_s = repair_beside(site, session, commands, files)

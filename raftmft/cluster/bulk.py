@@ -51,8 +51,11 @@ PROGRESS_LOOK_S = 1.0
 
 log = logging.getLogger(__name__)
 Buffer = bytes | bytearray | memoryview
+Request = peer.Put | peer.Get | peer.GetMany
 OnResult = Callable[[str, str], None]
 """Called with the member and "" if the chunk is durable there, or a one-line reason if it is not."""
+_RESPONSES: dict[type, tuple[type, ...]] = {
+    peer.Put: (peer.Ack, peer.Passed), peer.Get: (peer.Found,), peer.GetMany: (peer.Found, peer.Ack)}
 
 
 class PutRefused(RaftmftError):
@@ -109,6 +112,17 @@ class BulkPool:
         """
         return await self._ask(member, peer.Get(0, chunk_id), b"", MAX_STORED) or None
 
+    async def get_many(self, member: str, ids: Sequence[bytes]) -> list[memoryview]:
+        """Like `get`, for as many of the first chunks as fit into one response. A chunk without a copy is empty.
+
+        Returns no chunks if the member's version does not support this request.
+        """
+        body = await self._ask(member, peer.GetMany(0, tuple(ids)), b"", MAX_STORED)
+        try:
+            return peer.decode_chunks(body, len(ids))
+        except FrameError as error:
+            raise PeerUnreachable(f"{member} sent {error}") from None
+
     def cut_off(self, member: str) -> None:
         """Closes all connections to `member` immediately, because it was unlisted or declared dead."""
         if known := self._peers.get(member):
@@ -120,7 +134,7 @@ class BulkPool:
         known = self._peers.get(member)
         return known.budget.used if known else 0
 
-    async def _ask(self, member: str, message: peer.Put | peer.Get, body: Buffer, cost: int,
+    async def _ask(self, member: str, message: Request, body: Buffer, cost: int,
                    on_result: OnResult = lambda member, refusal: None) -> bytearray:
         known = self._peers.setdefault(member, _Peer())
         cost += REQUEST_COST_BYTES
@@ -188,13 +202,13 @@ class _Peer:
 class _Request:
     """A request that remains open until the first member and all later members of its chain have answered."""
 
-    __slots__ = ("body", "done", "error", "on_result", "release", "size", "waits_for", "wants_body")
+    __slots__ = ("body", "done", "error", "on_result", "release", "responses", "size", "waits_for")
 
-    def __init__(self, member: str, message: peer.Put | peer.Get, size: int, release: Callable[[], None],
+    def __init__(self, member: str, message: Request, size: int, release: Callable[[], None],
                  on_result: OnResult) -> None:
         self.size, self.release, self.on_result = size, release, on_result
-        self.wants_body = isinstance(message, peer.Get)
-        self.waits_for = {member} if isinstance(message, peer.Get) else {member, *message.then}
+        self.responses = _RESPONSES[type(message)]
+        self.waits_for = {member, *message.then} if isinstance(message, peer.Put) else {member}
         self.done, self.body = trio.Event(), bytearray()
         self.error: RaftmftError | None = None
 
@@ -234,7 +248,7 @@ class _Connection:
     def usable(self) -> bool:
         return not self._failed and self._stream.moved_bytes < RETIRE_BYTES
 
-    def start(self, message: peer.Put | peer.Get, body: Buffer, release: Callable[[], None],
+    def start(self, message: Request, body: Buffer, release: Callable[[], None],
               on_result: OnResult) -> _Request:
         if self._failed:
             raise PeerUnreachable(f"the connection to {self.member} broke")
@@ -319,7 +333,7 @@ class _Connection:
             member = message.member if isinstance(message, peer.Passed) else self.member
             if request is None or member not in request.waits_for or (
                     member == self.member) is isinstance(message, peer.Passed) or (
-                    request.wants_body is not isinstance(message, peer.Found)) or (
+                    type(message) not in request.responses) or (
                     not isinstance(message, peer.Ack | peer.Found | peer.Passed)):
                 raise FrameError(f"{self.member} sent an invalid response")
             if member == self.member:

@@ -91,6 +91,13 @@ class BulkServer:
         self.counts["served" if data else "missed"] += 1
         return data
 
+    async def find_many(self, get: peer.GetMany) -> bytes:
+        """Returns the response with as many of the first chunks as fit."""
+        read = await self._local_chunks.read_many(get.ids, peer.MAX_BULK_BODY - len(get.ids) * peer.CHUNK_LENGTH.size)
+        self.counts["served"] += sum(map(bool, read))
+        return peer.encode_chunks([await self.find(peer.Get(get.seq, chunk_id)) if data is None else data
+                                   for chunk_id, data in zip(get.ids, read, strict=False)])
+
 
 _Outgoing = tuple[bytes, bytes, trio.Event | None]
 """A header, a body, and an optional event that is set once they have been sent."""
@@ -143,7 +150,7 @@ class _Served:
             message = peer.decode_bulk(header, body_length)
             if isinstance(message, peer.Put):
                 await self._take_put(message, body_length, nursery)
-            elif isinstance(message, peer.Get):
+            elif isinstance(message, peer.Get | peer.GetMany):
                 await self._gets.acquire()
                 nursery.start_soon(self._answer_get, message)
             elif isinstance(message, peer.Unknown):
@@ -196,8 +203,8 @@ class _Served:
         await self._server.forwarding.run(put, body, lambda member, refusal: self._send(
             peer.encode_bulk(peer.Passed(put.seq, member, refusal))))
 
-    async def _answer_get(self, get: peer.Get) -> None:
-        data = await self._server.find(get)
+    async def _answer_get(self, get: peer.Get | peer.GetMany) -> None:
+        data = await (self._server.find(get) if isinstance(get, peer.Get) else self._server.find_many(get))
         # The semaphore is released only after sending, which limits the queued data to MAX_GETS chunks.
         sent = trio.Event()
         self._send(peer.encode_bulk(peer.Found(get.seq), len(data)), data, sent)

@@ -12,9 +12,11 @@ import logging
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from functools import cache
 from typing import Protocol
 
 import trio
+from blake3 import blake3
 
 from raftmft.cluster.hello import PeerRefused, PeerUnreachable
 from raftmft.cluster.local_chunks import ChunkDamaged, LocalChunks, Place, is_intact
@@ -26,11 +28,14 @@ ANSWER_TIMEOUT_S = 5.0
 """The time that one member may take to send one chunk."""
 PATIENCE_S = 1.0
 """After this long without a response, the next member is asked too, because the first one's disk may hang."""
+BATCH_TIMEOUT_S, DEMOTED_S = 10.0, 120.0
+"""The time that one member may take to send a batch, and for how long it is asked last after it has exceeded that."""
 MAX_FETCHES = 16
 """The number of concurrent fetches. Each uses up to 1 MiB of memory."""
 
 log = logging.getLogger(__name__)
 GetFrom = Callable[[str, bytes], Awaitable[bytearray | None]]
+GetMany = Callable[[str, Sequence[bytes]], Awaitable[Sequence[bytes | memoryview]]]
 
 
 class ChunkUnavailable(RaftmftError):
@@ -56,14 +61,18 @@ class Fetcher:
     `get_from(member, id)` returns unverified bytes or None (BulkPool.get). `alive` is the same as in Replicator.
     `ranking` returns the members that may have a chunk, in the order in which they are asked. `on_damaged(member, id)`
     is called when a member sends wrong data. While `has_space()` is false, no fetched chunk is stored.
+    `get_many` is BulkPool.get_many. Without it, chunks are not fetched in batches.
     """
 
     def __init__(self, me: str, get_from: GetFrom, local_chunks: LocalChunks, alive: Callable[[str], bool],
                  ranking: Callable[[bytes], Sequence[str]], *,
                  on_damaged: Callable[[str, bytes], None] = lambda member, chunk_id: None,
-                 has_space: Callable[[], bool] = lambda: True, backup: Backup | None = None) -> None:
+                 has_space: Callable[[], bool] = lambda: True, backup: Backup | None = None,
+                 get_many: GetMany | None = None) -> None:
+        self._get_many = get_many
+        self._demoted_until: dict[str, float] = {}
         self._me, self._get_from, self._local_chunks = me, get_from, local_chunks
-        self._alive, self._ranking, self._on_damaged, self._has_space = alive, ranking, on_damaged, has_space
+        self._alive, self._ranking, self._on_damaged, self.has_space = alive, ranking, on_damaged, has_space
         self._limit = trio.CapacityLimiter(MAX_FETCHES)
         self._under_way: dict[bytes, _Transfer] = {}
         self._backup = backup
@@ -79,7 +88,7 @@ class Fetcher:
         transfer is cancelled, another caller starts it again.
         """
         while (place := self._local_chunks.find(chunk_id)) is None:
-            if not self._has_space():
+            if not self.has_space():
                 raise StoreFull("the disk of this member is full")
             transfer = self._under_way.get(chunk_id)
             if transfer is None:
@@ -88,6 +97,43 @@ class Fetcher:
             if transfer.failure:
                 raise ChunkUnavailable(transfer.failure)
         return place
+
+    async def fetch_many(self, ids: list[bytes]) -> tuple[dict[bytes, Place], list[bytes]]:
+        """Fetches small chunks with one request per member. Returns the locations of those that it has stored, and the
+        chunks for which `fetch` may still succeed. No reachable member has the others.
+
+        Raises the errors of `fetch`, except ChunkUnavailable. Some chunks may have been stored even then.
+        """
+        if not self.has_space():
+            raise StoreFull("the disk of this member is full")
+        if self._get_many is None or len(ids) < 2:
+            return {}, list(ids)
+        order = cache(self._order)
+        sources = {chunk_id: order(tuple(self._ranking(chunk_id))) for chunk_id in ids}
+        places: dict[bytes, Place] = {}
+        singles: list[bytes] = []
+        while sources:
+            asked: dict[str, list[bytes]] = {}
+            for chunk_id, members in sources.items():
+                if members:
+                    asked.setdefault(members[0], []).append(chunk_id)
+                elif (self._backup is not None and self._backup.is_active) or self._local_chunks.from_log(chunk_id):
+                    singles.append(chunk_id)
+            answers: dict[bytes, bytes | memoryview] = {}
+            async with trio.open_nursery() as nursery:
+                for member, some in asked.items():
+                    nursery.start_soon(self._ask_many, member, some, answers, singles)
+            intact: dict[bytes, bytes | memoryview] = {}
+            for chunk_id, data in answers.items():
+                if data and blake3(data).digest() == chunk_id:
+                    intact[chunk_id] = data
+                elif data:
+                    self._report_wrong(sources[chunk_id][0], chunk_id)
+            if intact:
+                places.update(zip(intact, await self._local_chunks.add_many(list(intact.items())), strict=True))
+            sources = {chunk_id: sources[chunk_id][1:] for chunk_id in answers if chunk_id not in places}
+        self.counts["fetched"] += len(places)
+        return places, singles
 
     async def read(self, chunk_id: bytes) -> bytes | bytearray:
         """Returns the verified chunk, fetching it if necessary. A fetched chunk is stored if there is space.
@@ -141,7 +187,7 @@ class Fetcher:
                                "read from there; try again later")
 
     async def _ask_all(self, chunk_id: bytes) -> bytearray:
-        members = [m for m in self._ranking(chunk_id) if m != self._me and self._alive(m)]
+        members = self._order(self._ranking(chunk_id))
         complaints: list[str] = []
         found: list[bytearray] = []
         async with trio.open_nursery() as nursery:
@@ -177,11 +223,32 @@ class Fetcher:
             complaints.append(f"{member} did not answer in {ANSWER_TIMEOUT_S:g} s")
         if data is None or await is_intact(chunk_id, data):
             return data
+        self._report_wrong(member, chunk_id)
+        return None
+
+    def _order(self, ranking: Sequence[str]) -> list[str]:
+        now = trio.current_time()
+        return sorted((member for member in ranking if member != self._me and self._alive(member)),
+                      key=lambda member: self._demoted_until.get(member, now) > now)
+
+    async def _ask_many(self, member: str, ids: list[bytes], answers: dict[bytes, bytes | memoryview],
+                        singles: list[bytes]) -> None:
+        """Adds each chunk to `answers`, empty if the member does not supply it, or to `singles` if it was left out."""
+        assert self._get_many is not None
+        chunks: Sequence[bytes | memoryview] = [b""] * len(ids)
+        with trio.move_on_after(BATCH_TIMEOUT_S) as timeout, suppress(PeerUnreachable, PeerRefused):
+            chunks = await self._get_many(member, ids)
+        if timeout.cancelled_caught:
+            self._demoted_until[member] = trio.current_time() + DEMOTED_S
+            chunks = []  # on a very slow link, single chunks still arrive in time
+        answers.update(zip(ids, chunks, strict=False))
+        singles += ids[len(chunks) :]
+
+    def _report_wrong(self, member: str, chunk_id: bytes) -> None:
         self.counts["wrong"] += 1
         log.error("%s sent data for chunk %s that does not match its hash", member, chunk_id.hex()[:16],
                   extra=fields(member=member, chunk=chunk_id))
         self._on_damaged(member, chunk_id)
-        return None
 
 
 class _Transfer:

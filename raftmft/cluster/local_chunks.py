@@ -198,6 +198,26 @@ class LocalChunks:
                     raise
         return self.from_log(chunk_id)
 
+    async def read_many(self, ids: Sequence[bytes], most_bytes: int) -> list[bytes | None]:
+        """Returns as many of the first chunks as fit into `most_bytes`, verified, with one hand-off to a thread.
+
+        A chunk that is not here is empty. One that could not be read is None, and `read` then finds the reason.
+        """
+        def read(source: Place | bytes, chunk_id: bytes) -> bytes | None:
+            try:
+                return source if isinstance(source, bytes) else self._storage.read(source, chunk_id)
+            except (ChunkDamaged, OSError):
+                return None
+
+        sources: list[Place | bytes] = []
+        for chunk_id, place in zip(ids, await self.find_many(ids), strict=True):
+            source = place or self.from_log(chunk_id) or b""
+            most_bytes -= len(source) if isinstance(source, bytes) else source.length
+            if most_bytes < 0:
+                break
+            sources.append(source)
+        return await trio.to_thread.run_sync(lambda: list(map(read, sources, ids)), limiter=self._reading)
+
     def drop(self, chunk_id: bytes, place: Place) -> None:
         """Drops the damaged copy at `place`."""
         self.damaged += 1

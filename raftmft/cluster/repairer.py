@@ -4,8 +4,10 @@ content.
 The repairer walks through references of every kind in the order of their position, which is a Raft index
 (core/fs/content_registry.py). The *marker*, a small file, records the position up to which everything is stored
 durably, and under which placement. After downtime, the walk continues from there. It starts over when the placement has
-changed or the store has lost copies. In that case, chunks with a single remaining copy are fetched first
-(last_copies.py).
+changed or the store has lost copies.
+
+A pass first walks, and queues the missing chunks (repair_queue.py). It then drains the queue, fewest copies first
+(repair_pipeline.py). A long pass saves the queue and its own progress every SAVE_EVERY_S, and resumes after a restart.
 
 A pass normally ends at a *horizon*, the index that had been applied SETTLE_S earlier, because newer copies are still on
 their way from the node that received the upload. But old content can move beyond the horizon before the walk has
@@ -15,8 +17,8 @@ reference, and only then advances the marker, for which the removal of a member 
 A pass is abandoned when the placement changes. It keeps what it has fetched, but does not advance the marker or count
 as a completed check. A loss of copies does not end a pass, since everything that it fetches is still needed.
 
-A chunk that is currently unavailable does not block the walk. Its manifest is kept in `_owed` and retried. The walk
-waits only when MAX_OWED manifests are owed. The marker stays below the first owed manifest.
+A chunk that is currently unavailable does not block the queue. Its position is kept in `_owed` and retried. A pass
+ends early only when MAX_OWED positions are owed. The marker stays below the first owed or queued position.
 
 Copies that were found to be damaged are fetched first. If no member can supply one, it may simply be unreferenced by
 now, so the walk starts over and only what a manifest references is owed. A full walk also runs once per scrub round,
@@ -33,24 +35,21 @@ missing chunk are remembered and skipped, until the placement changes or a copy 
 from __future__ import annotations
 
 import logging
-import struct
-import threading
+import time
+from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Sequence
-from itertools import groupby
-from operator import itemgetter
-from pathlib import Path
+from contextlib import suppress
 from typing import Protocol
-from zlib import crc32
 
 import trio
 
-from raftmft.cluster.certificates import write_file
 from raftmft.cluster.fetcher import Fetcher
-from raftmft.cluster.last_copies import Copies, LastCopyRepair, ManifestsSince
-from raftmft.cluster.local_chunks import LocalChunks, Place
-from raftmft.cluster.repair_backlog import RepairBacklog
+from raftmft.cluster.local_chunks import LocalChunks
+from raftmft.cluster.repair_marker import Marker
+from raftmft.cluster.repair_pipeline import RateBudget, RepairPipeline
+from raftmft.cluster.repair_queue import Progress, QueueDamaged, RepairQueue, Wanted
 from raftmft.cluster.walks import QUERY_COST, SLICE, Walk, WalkObsolete
-from raftmft.core.manifest import Manifest
+from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE, Manifest
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.text.display import counted
@@ -59,80 +58,30 @@ PERIOD_S = 30.0
 SETTLE_S = 2.0
 RETRY_S = 5.0
 """The pause before owed manifests are retried."""
-PAGE = 64
+PAGE = 256
 """References per query."""
-MAX_TAIL_PAGES = 64
+MAX_TAIL_PAGES = 16
 """Pages beyond the horizon in one pass. If there are more, the next pass continues."""
-MAX_FETCHES = 4
-"""Concurrent fetches for repair. This is below the Fetcher's limit, so that downloads can still fetch chunks."""
-BUSY_REST, LONGEST_REST_S = 5.0, 0.5
-"""While clients are busy, each fetch is followed by a pause of BUSY_REST times its duration. Clients then keep three
-quarters of their throughput when everything shares two cores (bench/cluster/repair.py).
-"""
+MAX_ASKED = 2048
+"""Missing chunks per request for the number of their copies."""
+SAVE_EVERY_S = 5.0
+MAX_UNSAVED_BYTES = 16 << 20
+"""A queue with more content than this is saved before it is drained."""
+SAMPLES, SAMPLE_REFERENCES = 32, 8
 MAX_OWED = 10_000
 MAX_DAMAGED = 10_000
 """The number of damaged copies that are tracked individually. Beyond it, a full walk finds the missing chunks."""
 POLL_S = 0.05
-MAX_UNSYNCED = 4096
-"""The number of chunks that share one sync. A sync per file would take longer than all the other work."""
 MAX_WHOLE = 4096
 """The number of index chunks that are remembered as referencing no missing chunk."""
 
 log = logging.getLogger(__name__)
 
-
-class Marker:
-    """Records the Raft index through which this member durably stores its share, and the placement epoch for it.
-
-    The file contains a magic number, a version, the index, the placement epoch and a CRC-32, all big-endian. Any thread
-    may use the marker.
-    """
-
-    _LAYOUT = struct.Struct(">8sHQQ")
-    _MAGIC, _VERSION = b"RMFTHELD", 1
-
-    def __init__(self, path: Path) -> None:
-        self._path, self._lock = path, threading.Lock()
-        self.index, self.placement = self._load()
-        self.losses = 0
-        """The number of calls to `reset`."""
-
-    def move(self, index: int, placement: int, losses: int = 0) -> None:
-        """Writes both values durably. Blocks.
-
-        Does nothing if `reset` was called after the caller read `losses`, because the caller's walk may already have
-        passed the lost copies.
-        """
-        with self._lock:
-            if losses == self.losses:
-                self._write(index, placement)
-
-    def reset(self) -> None:
-        """Durably resets the marker to the start, because an unknown set of copies was lost."""
-        with self._lock:
-            self.losses += 1
-            self._write(0, 0)
-
-    def _write(self, index: int, placement: int) -> None:
-        body = self._LAYOUT.pack(self._MAGIC, self._VERSION, index, placement)
-        write_file(self._path, body + struct.pack(">I", crc32(body)))
-        self.index, self.placement = index, placement
-
-    def _load(self) -> tuple[int, int]:
-        try:
-            data = self._path.read_bytes()
-        except FileNotFoundError:
-            return 0, 0
-        size = self._LAYOUT.size
-        if len(data) == size + 4 and crc32(data[:size]) == int.from_bytes(data[size:], "big"):
-            magic, version, index, placement = self._LAYOUT.unpack(data[:size])
-            if (magic, version) == (self._MAGIC, self._VERSION):
-                return int(index), int(placement)
-        # Losing the marker only causes a full walk. No chunk is lost.
-        log.warning("%s is not a repair marker that this version can read: checking all content from the start",
-                    self._path,
-                    extra=fields(file=self._path))
-        return 0, 0
+Page = Sequence[tuple[int, Manifest]]
+ManifestsSince = Callable[[int, int], Page]
+"""(after, limit) -> the next page of a walk; see ContentIndex.manifests_since in core/fs/content_registry.py."""
+Copies = Callable[[list[bytes]], Awaitable[Sequence[int]]]
+"""Returns how many other members store each of the given chunks (at most MAX_ASKED)."""
 
 
 class Logged(Protocol):
@@ -152,7 +101,7 @@ class Repairer:
     - `applied()` returns the Raft index of the local state.
     - `placement()` returns the placement epoch, which changes whenever the result of `owned` may change.
     - `stores()` returns whether this member stores chunks at all.
-    - `copies` is passed to LastCopyRepair, which is skipped without it.
+    - Without `copies`, chunks are fetched in the order of their positions.
     - `is_busy()` returns whether clients need the disks and the network.
     - Without `logged`, every reference is checked.
     - `left_to_restore(ids)` returns those of the missing chunks that the copy from a backup will store. They are not
@@ -164,40 +113,44 @@ class Repairer:
                  placement: Callable[[], int] = lambda: 0,
                  stores: Callable[[], bool] = lambda: True, copies: Copies | None = None,
                  is_busy: Callable[[], bool] = lambda: False, period_s: float = PERIOD_S, settle_s: float = SETTLE_S,
-                 retry_s: float = RETRY_S, logged: Logged | None = None,
+                 retry_s: float = RETRY_S, logged: Logged | None = None, queue: RepairQueue | None = None,
+                 budget: RateBudget | None = None,
                  left_to_restore: Callable[[list[bytes]], Awaitable[Collection[bytes]]] | None = None) -> None:
         self._left_to_restore = left_to_restore
         self._manifests_since, self._owned = manifests_since, owned
         self._applied, self._placement = applied, placement
         self._local_chunks, self._fetcher, self._marker = local_chunks, fetcher, marker
-        self._stores, self._is_busy = stores, is_busy
+        self._stores, self._copies = stores, copies
+        self._queue = queue or RepairQueue()
+        self._pipeline = RepairPipeline(local_chunks, fetcher, budget or RateBudget(), is_busy)
+        self._found: list[Wanted] = []
+        """Missing chunks that are not queued yet."""
+        self._fetched_before: int | None = None
+        """While a block of the queue is being fetched, the value of `repaired` at its start."""
+        self._saved_at = self._owed_since_s = 0.0
         self._period_s, self._settle_s, self._retry_s = period_s, settle_s, retry_s
         self._position, self._walked = self._marker.index, self._marker.placement
         self._owed: dict[int, int] = {}
         self._damaged: dict[bytes, None] = {}
         self._nowhere: dict[bytes, None] = {}
-        self._is_from_start = self._is_looking = False
+        self._is_from_start = self._is_looking = self._has_resumed = False
         self._must_reach_end = True
         """Whether content that is missing on this node may have moved beyond the horizon."""
         self._logged, self._walked_gap = logged, -1
         """`_walked_gap` is the latest `last_gap` after which a walk has reached the last reference."""
-        self._unsynced: list[Place] = []
         self._asked: list[trio.Event] = []
         self._whole: dict[bytes, None] = {}
         self._dropped, self._losses = 0, marker.losses
-        self._limit = trio.CapacityLimiter(MAX_FETCHES)
         self._wake = trio.Event()
-        self._stayed = self._coming = 0
+        self._stayed = 0
         self._walk = Walk()
-        self.repaired = 0
-        self.shortfall = RepairBacklog(manifests_since, owned, stores,
-                                       lambda chunk_id: local_chunks.find(chunk_id) is not None, fetcher.read)
-        """The chunks that the walk still has to fetch. They are counted only while the backlog's `run` is running."""
-        self._last_copies = None if copies is None else LastCopyRepair(
-            manifests_since, lambda chunk_id: owned(chunk_id) and local_chunks.find(chunk_id) is None, fetcher.read,
-            copies, self._hold)
         self.caught_up = False
         """Whether any pass since startup has reached the index that was applied when that pass began."""
+
+    @property
+    def repaired(self) -> int:
+        """The number of chunks that were fetched since startup."""
+        return self._pipeline.fetched
 
     @property
     def repaired_through(self) -> int:
@@ -216,12 +169,19 @@ class Repairer:
 
     @property
     def lacking(self) -> int:
-        """The number of chunks that this member is known to lack.
+        """The number of chunks that this member is known to lack: those that are queued or `missing`."""
+        fetched = 0 if self._fetched_before is None else self.repaired - self._fetched_before
+        return self.missing + len(self._found) + self._queue.chunks - fetched
 
-        This is `missing` plus the backlog, or the number of chunks being fetched if that is greater. The two are not
-        added, because missing chunks are among those being fetched whenever they are retried.
-        """
-        return max(self.missing + self.shortfall.chunks, self._coming)
+    @property
+    def lacking_bytes(self) -> int:
+        """An estimate of the size of the `lacking` chunks."""
+        return self.lacking * (self._queue.bytes // self._queue.chunks if self._queue.chunks else CHUNK_SIZE)
+
+    @property
+    def age_s(self) -> float:
+        """How long the oldest chunk has been queued, or how long chunks have been owed without interruption."""
+        return max(self._queue.age_s(), time.time() - self._owed_since_s if self._owed else 0.0)
 
     @property
     def given_up(self) -> int:
@@ -282,14 +242,20 @@ class Repairer:
         the pass is abandoned or cancelled, the marker does not advance.
         """
         placement = self._placement()
-        self._walk = Walk(is_obsolete or (lambda: self._placement() != placement))
+        self._walk = Walk(is_obsolete or (lambda: self._placement() != placement), self._pipeline.rest)
+        self._pipeline.begin()
+        self._saved_at = trio.current_time()
         self._is_looking = True
         try:
             try:
                 await self._look(horizon)
             except WalkObsolete:
-                await self._sync()
+                await self._pipeline.sync()
                 self.kick()
+        except QueueDamaged as error:
+            log.warning("%s: checking all content from the start", error)
+            self._is_from_start = True
+            self.kick()
         except RaftmftError as error:
             log.error("chunks were not made durable: %s", error)
             self._position, self._must_reach_end = self._marker.index, True
@@ -297,49 +263,47 @@ class Repairer:
             self._is_looking = False
 
     async def _look(self, horizon: int) -> None:
+        if not self._has_resumed:
+            self._has_resumed = True
+            await self._resume()
         placement, losses, before = self._placement(), self._marker.losses, self.missing
         asked = list(self._asked)
         if placement != self._walked or losses != self._losses:
-            self._position, self._walked, self._losses = 0, placement, losses
+            self._walked, self._losses = placement, losses
             self._owed.clear()
-            self._whole.clear()
+            self._start_over()
         if self._dropped != self._local_chunks.dropped:  # a copy was damaged or deleted
             self._dropped = self._local_chunks.dropped
             self._whole.clear()
         nowhere = await self._replace_damaged()
         if nowhere or asked or self._is_from_start:
             self._is_from_start = False
-            self._position = 0
-            self._whole.clear()
-        async for index in self._walk.over(sorted(self._owed), QUERY_COST):
-            # If the file has been removed or replaced in the meantime, nothing is owed at that index.
-            await self._settle(index, [found for found in self._page(index - 1, 1) if found[0] == index])
+            self._start_over()
+        await self._retry_owed()
         self._must_reach_end |= not self._position
-        if not self._position or not self.caught_up:
-            self.shortfall.begin(self._position, horizon)
-        if not self._position and self._last_copies is not None and self._stores():
-            await self._last_copies.run(self._walk, horizon)
         gap = self._skip_logged(horizon)
         while self._position < horizon and len(self._owed) < MAX_OWED:
             page = [found for found in self._page(self._position, PAGE) if found[0] <= horizon]
-            await self._settle_page(page)
+            await self._scan(page)
             if not page:
                 self._position = horizon
+        await self._drain()
         if self._must_reach_end:
             await self._walk_to_end()
+            await self._drain()
+        if self._must_reach_end and len(self._owed) < MAX_OWED:
+            self.kick()
         if gap <= horizon and not self._must_reach_end and not self._owed:
             self._walked_gap = gap
-        self.shortfall.reach(self._position + 1)
-        if self._position >= horizon:
+        is_complete = self._position >= horizon and not self._queue.chunks
+        if is_complete:
             for chunk_id in nowhere:
                 self._damaged.pop(chunk_id, None)  # if any file references the chunk, that file is owed
         if not self._owed:
             self._nowhere.clear()
         await self._sync()
-        if self._logged is not None:
-            await self._logged.sync()
         self._walk.check()
-        through = min(self._owed) - 1 if self._owed else self._position
+        through = min([self._position + 1, *self._owed, *self._queue.positions()]) - 1
         # If the placement changed during the pass, its earlier part is invalid and the marker must not advance.
         is_valid = self._placement() == placement and (bool(self._owed) or not self._must_reach_end)
         if is_valid and (through, placement) != (self._marker.index, self._marker.placement):
@@ -347,13 +311,50 @@ class Repairer:
                 await trio.to_thread.run_sync(self._marker.move, through, placement, losses)
             except OSError as error:  # most likely a full disk; the next pass tries again
                 log.warning("cannot save the repair marker: %s", error)
+        if self._owed:
+            await self._save()
+        elif is_valid:
+            await self._queue.delete()
         self._stayed = min(before, self.missing)
-        self.caught_up = self.caught_up or self._position >= horizon
+        self.caught_up = self.caught_up or is_complete
         for over in asked:
             self._asked.remove(over)
             over.set()
 
-    def _page(self, after: int, limit: int) -> Sequence[tuple[int, Manifest]]:
+    def _start_over(self) -> None:
+        self._position = 0
+        self._whole.clear()
+        self._found.clear()
+        self._queue.clear()
+
+    async def _resume(self) -> None:
+        """Continues from the saved progress if that still applies, and otherwise from the marker."""
+        saved = await self._queue.load()
+        if saved is not None and (saved.stamp, saved.placement) == (self._marker.stamp(), self._placement()):
+            self._walked, self._position = saved.placement, saved.position
+            self._owe(saved.owed)
+        else:
+            await self._queue.delete()
+        if self._walked == self._placement() and await self._has_lost_sample():
+            log.warning("chunks have disappeared from this member's disk: checking all content from the start")
+            with suppress(OSError):  # the loss is still recorded in memory
+                await trio.to_thread.run_sync(self._marker.reset)
+
+    async def _has_lost_sample(self) -> bool:
+        """Checks a sample of the content that counts as stored, because the disk may have been replaced by an older
+        image, which is consistent in itself. The sample is densest among the newest content.
+        """
+        through = min([self._position + 1, *self._queue.positions()]) - 1
+        starts = {through * number // SAMPLES for number in range(SAMPLES)}
+        starts.update(through - (1 << power) for power in range(through.bit_length()))
+        async for start in self._walk.over(starts if through else (), QUERY_COST):
+            async for position, manifest in self._walk.manifests(self._page(start, SAMPLE_REFERENCES)):
+                if position <= through and position not in self._owed and await self._pipeline.absent(
+                        [*manifest.index_ids(), *filter(self._owned, manifest.data_ids())]):
+                    return True
+        return False
+
+    def _page(self, after: int, limit: int) -> Page:
         """Returns the next references to check. There are none for a witness, which stores no index chunks either."""
         return self._manifests_since(after, limit) if self._stores() else ()
 
@@ -375,17 +376,14 @@ class Repairer:
                 return
             page = self._page(self._position, PAGE)
             is_last = not page or not self._page(page[-1][0], 1)
-            await self._settle_page(page)
+            self._must_reach_end = not is_last
+            try:
+                await self._scan(page)
+            except BaseException:
+                self._must_reach_end = True
+                raise
             if is_last:
-                self._must_reach_end = False
                 return
-        self.kick()
-
-    async def _settle_page(self, page: Sequence[tuple[int, Manifest]]) -> None:
-        for position, found in groupby(page, itemgetter(0)):
-            self.shortfall.reach(position)
-            await self._settle(position, list(found))
-            self._position = position
 
     async def _replace_damaged(self) -> list[bytes]:
         """Fetches damaged chunks again, and returns those that no member can currently supply."""
@@ -393,9 +391,9 @@ class Repairer:
         damaged = list(self._damaged)
         async for at in self._walk.over(range(0, len(damaged), SLICE), SLICE):
             some = damaged[at : at + SLICE]
-            await self._hold(some)
+            absent = await self._fetch(dict.fromkeys(some, CHUNK_SIZE))
             for chunk_id in some:
-                if self._local_chunks.find(chunk_id) is None:
+                if chunk_id in absent:
                     nowhere.append(chunk_id)
                 else:
                     del self._damaged[chunk_id]
@@ -406,91 +404,158 @@ class Repairer:
                       counted(len(new), "chunk is", "chunks are"), extra=fields(count=len(new)))
         return nowhere
 
-    async def _settle(self, index: int, found: list[tuple[int, Manifest]]) -> None:
-        """Fetches this member's share of all manifests at one position. If a chunk is missing, the position is owed."""
-        lacking = 0
-        async for _, manifest in self._walk.manifests(found):
-            lacking += await self._hold_all(manifest)
-        if lacking:
-            self._owed[index] = lacking
-        elif self._owed.pop(index, None):
-            self._must_reach_end = True  # the content may have moved instead of arriving
+    # --- finding missing chunks ------------------------------------------------------------------------------------
+    async def _scan(self, page: Page) -> None:
+        """Queues the missing chunks of the walk's next page. Owed positions are left to `_retry_owed`."""
+        if page:
+            self._owe(await self._examine([found for found in page if found[0] not in self._owed], self._enqueue))
+            self._position = page[-1][0]
+            await self._save_if_due()
 
-    async def _hold_all(self, manifest: Manifest) -> int:
-        """Fetches this member's share of a manifest, and returns the number of chunks that are still missing."""
-        lacking = await self._hold([i for i in manifest.data_ids() if self._owned(i)], may_leave=True)
-        if not manifest.depth:
-            return lacking
-        lacking += await self._hold(manifest.index_ids())
-        for index_id in dict.fromkeys(manifest.index_ids()):
-            if self._local_chunks.find(index_id) is None or index_id in self._whole:
-                continue
-            try:
-                ids = bytes(await self._fetcher.read(index_id))
-            except (RaftmftError, OSError) as error:
-                log.error("index chunk %s cannot be read: %s", index_id.hex()[:16], error, extra=fields(chunk=index_id))
-                lacking += 1
-                continue
-            lacking_before = lacking
-            async for some in self._walk.chunk_ids(ids):
-                lacking += await self._hold([i for i in some if self._owned(i)], may_leave=True)
-            if lacking == lacking_before:
-                self._whole[index_id] = None
-                if len(self._whole) > MAX_WHOLE:
-                    del self._whole[next(iter(self._whole))]
-        return lacking
+    async def _examine(self, page: Page, take: Callable[[list[Wanted]], Awaitable[None]]) -> Counter[int]:
+        """Fetches the index chunks of the manifests, and passes the missing data chunks to `take` in slices.
 
-    async def _hold(self, ids: list[bytes], *, may_leave: bool = False) -> int:
-        """Fetches the missing `ids` and returns the number that failed. The next `_sync` makes the rest durable."""
-        places: list[Place] = []
-        wanted: list[bytes] = []
-        for chunk_id in dict.fromkeys(ids):
-            place = self._local_chunks.find(chunk_id)
-            if place is None:
-                wanted.append(chunk_id)
+        Returns the number of unavailable index chunks by position.
+        """
+        unavailable: Counter[int] = Counter()
+        listed: list[Wanted] = []
+        for position, manifest in page:
+            if manifest.depth:
+                for index_id in dict.fromkeys(manifest.index_ids()):
+                    if not await self._examine_index(position, index_id, take):
+                        unavailable[position] += 1
+            if not manifest.depth and len(manifest.ids) == ID_SIZE:  # most files, so it avoids all calls
+                listed.append((position, manifest.ids, manifest.size))
             else:
-                places.append(place)
-        if wanted and may_leave and self._left_to_restore is not None:
-            left = await self._left_to_restore(wanted)
-            wanted = [chunk_id for chunk_id in wanted if chunk_id not in left]
-        lacking = await self._fetch(wanted, places) if wanted else 0
-        self._unsynced += places
-        if len(self._unsynced) >= MAX_UNSYNCED:
-            await self._sync()
-        return lacking
+                listed += [(position, chunk_id, manifest.size // manifest.chunk_count)
+                           for chunk_id in dict.fromkeys(manifest.data_ids())]
+            if len(listed) >= SLICE:
+                await self._walk.charge(SLICE)
+                await take(await self._absent(listed))
+                listed = []
+        await self._walk.charge(SLICE + QUERY_COST)
+        await take(await self._absent(listed))
+        return unavailable
 
-    async def _fetch(self, wanted: list[bytes], places: list[Place]) -> int:
-        """Fetches the chunks, appends their locations to `places`, and returns the number that failed."""
-        lacking = 0
-
-        async def one(chunk_id: bytes) -> None:
-            nonlocal lacking
-            async with self._limit:
-                if self._walk.is_obsolete():
-                    lacking += 1
-                    return
-                began = trio.current_time()
-                try:
-                    places.append(await self._fetcher.fetch(chunk_id))
-                    self.repaired += 1
-                    self.shortfall.fetched()
-                except (RaftmftError, OSError) as error:
-                    lacking += 1
-                    log.debug("chunk %s is missing: %s", chunk_id.hex()[:16], error, extra=fields(chunk=chunk_id))
-                if self._is_busy():
-                    await trio.sleep(min(LONGEST_REST_S, BUSY_REST * (trio.current_time() - began)))
-            self._coming -= 1
-
-        self._coming = len(wanted)
+    async def _examine_index(self, position: int, index_id: bytes,
+                             take: Callable[[list[Wanted]], Awaitable[None]]) -> bool:
+        await self._walk.charge(QUERY_COST)
+        if await self._pipeline.absent([index_id]) and await self._fetch({index_id: CHUNK_SIZE}):
+            return False
+        if index_id in self._whole:
+            return True
         try:
-            async with trio.open_nursery() as nursery:
-                for chunk_id in wanted:
-                    nursery.start_soon(one, chunk_id)
+            ids = bytes(await self._fetcher.read(index_id))
+        except (RaftmftError, OSError) as error:
+            log.error("index chunk %s cannot be read: %s", index_id.hex()[:16], error, extra=fields(chunk=index_id))
+            return False
+        is_whole = True
+        async for some in self._walk.chunk_ids(ids):
+            if wanted := await self._absent([(position, chunk_id, CHUNK_SIZE) for chunk_id in some]):
+                is_whole = False
+                await take(wanted)
+        if is_whole:
+            self._whole[index_id] = None
+            if len(self._whole) > MAX_WHOLE:
+                del self._whole[next(iter(self._whole))]
+        return True
+
+    async def _absent(self, listed: list[Wanted]) -> list[Wanted]:
+        """Returns those of the data chunks that this member has to fetch."""
+        owned = [chunk_id for _, chunk_id, _ in listed if self._owned(chunk_id)]
+        absent = set(await self._pipeline.absent(owned))
+        if absent and self._left_to_restore is not None:
+            absent.difference_update(await self._left_to_restore(list(absent)))
+        return [wanted for wanted in listed if wanted[1] in absent]
+
+    # --- the queue -------------------------------------------------------------------------------------------------
+    async def _enqueue(self, wanted: list[Wanted]) -> None:
+        if len(self._found) + len(wanted) > MAX_ASKED:
+            await self._queue_found()
+        self._found += wanted
+        if self._queue.is_full:
+            await self._save()
+        while self._queue.is_full:  # it cannot be saved
+            await self._fetch_block()
+
+    async def _queue_found(self) -> None:
+        if ids := [chunk_id for _, chunk_id, _ in self._found]:
+            self._queue.add(self._found, [1] * len(ids) if self._copies is None else await self._copies(ids))
+            self._found = []
+
+    async def _drain(self) -> None:
+        await self._queue_found()
+        if self._queue.bytes > MAX_UNSAVED_BYTES:
+            await self._save()
+        while self._queue.chunks and len(self._owed) < MAX_OWED:
+            await self._fetch_block()
+            await self._save_if_due()
+
+    async def _fetch_block(self) -> None:
+        block, wanted = await self._queue.peek()
+        self._fetched_before = self.repaired
+        try:
+            failed = await self._fetch_wanted(wanted)
+            async for position in self._walk.over(list(failed), QUERY_COST):
+                if not self._at(position):
+                    del failed[position]
+                    self._must_reach_end = True  # the content was removed, or it has moved
         finally:
-            self._coming = 0
-        return lacking
+            self._fetched_before = None
+        self._owe(failed)
+        self._queue.remove(block)
+        await self._pipeline.sync()
+
+    async def _retry_owed(self) -> None:
+        failed: Counter[int] = Counter()
+
+        async def fetch(wanted: list[Wanted]) -> None:
+            failed.update(await self._fetch_wanted(wanted))
+
+        owed = sorted(self._owed)
+        for start in range(0, len(owed), PAGE):
+            some = owed[start : start + PAGE]
+            page = [found async for position in self._walk.over(some, QUERY_COST) for found in self._at(position)]
+            failed.update(await self._examine(page, fetch))
+            for position in some:
+                self._owed[position] = failed[position]
+                if not failed[position]:
+                    del self._owed[position]
+                    self._must_reach_end = True  # the content may have moved instead of arriving
+
+    def _at(self, position: int) -> Page:
+        return [found for found in self._page(position - 1, 1) if found[0] == position]
+
+    def _owe(self, chunks_by_position: dict[int, int]) -> None:
+        if not self._owed:
+            self._owed_since_s = time.time() - self._queue.age_s()
+        for position, chunks in chunks_by_position.items():
+            self._owed[position] = self._owed.get(position, 0) + chunks
+
+    async def _fetch_wanted(self, wanted: list[Wanted]) -> Counter[int]:
+        """Returns the number of chunks that could not be fetched, by position."""
+        absent = await self._fetch({chunk_id: size for _, chunk_id, size in wanted})
+        return Counter(position for position, chunk_id, _ in wanted if chunk_id in absent)
+
+    async def _fetch(self, sizes: dict[bytes, int]) -> set[bytes]:
+        absent = await self._pipeline.fetch(sizes, self._walk.is_obsolete)
+        self._walk.check()
+        return absent
+
+    async def _save_if_due(self) -> None:
+        if trio.current_time() - self._saved_at >= SAVE_EVERY_S:
+            await self._save()
+
+    async def _save(self) -> None:
+        """Saves the queue and the progress, unless the disk is full or the walk has to start over anyway."""
+        await self._queue_found()
+        await self._sync()
+        stamp = self._marker.stamp()  # before the check, so that a concurrent reset invalidates one or the other
+        if (self._walked, self._losses) == (self._placement(), self._marker.losses) and self._fetcher.has_space():
+            await self._queue.save(Progress(stamp, self._walked, self._position, self._owed))
+        self._saved_at = trio.current_time()
 
     async def _sync(self) -> None:
-        """Makes all found and fetched chunks durable. Raises RaftmftError if that fails, and the node then stops."""
-        places, self._unsynced = self._unsynced, []
-        await self._local_chunks.durable(*places)
+        await self._pipeline.sync()
+        if self._logged is not None:
+            await self._logged.sync()

@@ -163,6 +163,7 @@ def _one_of(*words: str) -> Callable[[str], str]:
 
 
 KEEPALIVE_KEY, SCRUB_KEY, REPAIR_KEY = "session.keepalive_s", "scrub.days", "repair.after_s"
+REPAIR_RATE_KEY = "repair.rate"
 LENGTH_KEY, KINDS_KEY = "password.min_length", "password.kinds"
 QUEUE_KEY = "rules.max_queue"
 DIRECTORIES_KEY = "quota.max_directories"
@@ -225,6 +226,9 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
     Option(REPAIR_KEY, "int", "600", "a whole number, 0 to 31536000",
            "seconds after which the copies of a dead member are recreated on other members; with 0, this happens "
            "only when the member is removed", _whole(0, 31_536_000), level=SECOND),
+    Option(REPAIR_RATE_KEY, "size", "0", "bytes a second, like 100MB",
+           "maximum bandwidth with which each member fetches copies for repair and rebalancing; 0 means no limit",
+           _rate, level=THIRTEENTH),
     Option(ALGORITHMS_KEY, "word", MODERN, "modern, fips or compat",
            "the algorithms that new SSH connections may use; fips permits only those that FIPS 140-3 allows, and "
            "compat adds SHA-1 for old clients", _one_of(*SERVED)),

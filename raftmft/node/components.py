@@ -39,14 +39,17 @@ from raftmft.cluster.listener import PeerListener
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.cluster.relay import PrefaceGuard, RelayServer
 from raftmft.cluster.renewing import settle
-from raftmft.cluster.repairer import Marker, Repairer
+from raftmft.cluster.repair_marker import Marker
+from raftmft.cluster.repair_pipeline import RateBudget
+from raftmft.cluster.repair_queue import RepairQueue
+from raftmft.cluster.repairer import Repairer
 from raftmft.cluster.replicator import Replicator
 from raftmft.coordination.swim import Load
 from raftmft.core.commands import ConfigSet, ExpireMember
 from raftmft.core.features import EIGHTH, SECOND, TENTH
 from raftmft.core.identity.commands import Arrange, PlanStep
 from raftmft.core.machine.state_machine import Entry
-from raftmft.core.options import REPAIR_KEY, SCRUB_KEY
+from raftmft.core.options import REPAIR_KEY, REPAIR_RATE_KEY, SCRUB_KEY
 from raftmft.core.outcome import Outcome
 from raftmft.errors import PromisesLost, RaftmftError
 from raftmft.logs.lines import fields
@@ -57,6 +60,7 @@ from raftmft.node.attention.symlinks import SymlinkMonitor
 from raftmft.node.audit.reading import AuditReader
 from raftmft.node.audit.service import AuditService
 from raftmft.node.backup.access import TargetAccess
+from raftmft.node.backup.activity import ClientActivity
 from raftmft.node.backup.run import RunServices
 from raftmft.node.backup.service import BackupService
 from raftmft.node.backup.uploader import Uploader
@@ -244,14 +248,16 @@ class Components:
                                      lambda chunk_id: self.view.takers(chunk_id, self.space.takes), self.space.takes)
         self.restore_source = source = BackupSource(self.state, self.storage)
         self.fetcher = Fetcher(self.me, self.pool.get, self.local_chunks, self.view.alive, self.view.places,
-                               has_space=self.space.has_space, backup=source)
+                               has_space=self.space.has_space, backup=source, get_many=self.pool.get_many)
         self.logged = LoggedChunks(self.state, self.replica, self.storage, self.local_chunks, self.view.owns)
+        budget = RateBudget(lambda: self.state.machine.options.get(REPAIR_RATE_KEY))
+        is_busy = ClientActivity(self.view.is_busy, lambda: self.state.applied).is_busy
         self.repairer = Repairer(source.manifests_after_snapshot, self.view.owns,
                                  lambda: self.state.applied, self.local_chunks, self.fetcher, self.repair_mark,
                                  placement=self.placement,
                                  stores=lambda: any(member.id == self.me for member in self.view.storing()),
-                                 copies=self._copies_elsewhere, is_busy=self.view.is_busy, logged=self.logged,
-                                 left_to_restore=source.known_in_backup)
+                                 copies=self._copies_on_any, is_busy=is_busy, logged=self.logged, budget=budget,
+                                 left_to_restore=source.known_in_backup, queue=RepairQueue(self.data_dir.repair_queue))
         self.scrubber = Scrubber(self.storage, self.local_chunks, self.repairer, self.data_dir.scrub_mark,
                                  lambda: self.state.machine.options.get(SCRUB_KEY), now_ms,
                                  lambda ids: files_of(ids, self.state, self.fetcher.read))
@@ -261,7 +267,8 @@ class Components:
             self.me, self.view.storing, self.view.replicas, self.view.dead,
             lambda: self.state.machine.options.get(REPAIR_KEY) if self.state.machine.settings.level >= SECOND else 0,
             source.manifests_after_snapshot, lambda: self.state.applied, self.local_chunks, self.fetcher,
-            self._copies_elsewhere, self.view.is_busy, self.placement)
+            Marker(self.data_dir.stand_in_mark), self._copies_on_any, is_busy, self.placement,
+            lambda member: self.state.machine.members.epoch(member), RepairQueue(self.data_dir.stand_in_queue), budget)
         self.scrubs = Scrubs(self.me, self.links, self.scrubber)
         self.survey = Survey(self.me, self.links, self.state, self.repairer, self.placing, self.locator.who_holds,
                              self.fetcher.read, self.logged.is_here)
@@ -443,12 +450,8 @@ class Components:
         """Returns the current placement epoch."""
         return self.state.machine.settings.placement
 
-    async def _copies_elsewhere(self, ids: list[bytes]) -> list[int]:
-        return await self.locator.copies(ids, [m.id for m in self.view.storing()
-                                               if m.id != self.me and self.view.alive(m.id)])
-
     async def _copies_on_any(self, ids: list[bytes]) -> list[int]:
-        """Like `_copies_elsewhere`, but includes the members that are leaving."""
+        """Counts the copies on the other members, including those that are leaving."""
         return await self.locator.copies(ids, [m.id for m in self.view.members()
                                                if m.id != self.me and self.view.alive(m.id)])
 

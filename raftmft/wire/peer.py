@@ -10,7 +10,7 @@ exactly one more Hello follows, for the intended channel:
 - *bulk*: `u32 header length, u32 body length, header, body`. The header is msgpack. The body is the raw chunk, which
   stays outside msgpack so that it is neither copied nor parsed. The dialing side sends requests (Put, Get), and the
   other side responds (Ack, Found) in any order, matched by `seq`. A Put that is to be forwarded gets one Ack and, in
-  any order, one Passed for each further member.
+  any order, one Passed for each further member. A GetMany gets one Found with several chunks.
 
 Decoders raise FrameError on invalid input, and the connection must then be dropped. Extensions from later versions are
 not invalid: additional greeting fields and unknown control messages, requests, bulk messages and response statuses are
@@ -20,12 +20,13 @@ ignored or refused, and the connection stays open.
 from __future__ import annotations
 
 import struct
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
 import msgpack
 
-from raftmft.core.manifest import ID_SIZE, MAX_STORED
+from raftmft.core.manifest import ID_SIZE, MAX_STORED, split_ids
 from raftmft.wire import frames
 from raftmft.wire.frames import MAX_FRAME, FrameError
 
@@ -38,6 +39,7 @@ MAX_CONTROL = MAX_FRAME
 MAX_BULK_BODY = MAX_STORED
 MAX_BULK_HEADER = 64 << 10
 MAX_BULK_CODE = 127
+MAX_GET_MANY = 256
 MAX_PASSED_ON = 6
 """How many further members a Put may name. Any additional copies are sent separately."""
 MAX_NAME = 128
@@ -50,6 +52,7 @@ PING, ASK, ANSWER, LAST = "ping", "ask", "answer", "last"
 OK, FAILED, BUSY = "ok", "failed", "busy"
 
 BULK_PREFIX = struct.Struct(">II")
+CHUNK_LENGTH = struct.Struct(">I")
 _SMALL_BYTES = 64 << 10
 _SMALL_PACKER = msgpack.Packer()
 """Creating a packer takes longer than packing a small message. Large ones get their own, as its buffer only grows."""
@@ -122,6 +125,16 @@ class Get:
 
 
 @dataclass(frozen=True, slots=True)
+class GetMany:
+    """A bulk request for up to MAX_GET_MANY chunks. The body of its Found has as many of the first ones as fit
+    (`encode_chunks`). Versions before 0.4.0 refuse it with an Ack.
+    """
+
+    seq: int
+    ids: tuple[bytes, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class Found:
     """The bulk response to a Get. The body is the chunk, or empty if the member has no intact copy."""
 
@@ -135,9 +148,9 @@ class Unknown:
     seq: int
 
 
-Bulk = Put | Ack | Get | Found | Passed
+Bulk = Put | Ack | Get | GetMany | Found | Passed
 _PASS_ON = 5
-_BULK_CODES: dict[type, int] = {Put: 1, Ack: 2, Get: 3, Found: 4, Passed: 6}
+_BULK_CODES: dict[type, int] = {Put: 1, Ack: 2, Get: 3, Found: 4, Passed: 6, GetMany: 7}
 
 
 def encode_hello(hello: Hello) -> bytes:
@@ -231,6 +244,8 @@ def encode_bulk(message: Bulk, body_length: int = 0) -> bytes:
         code, detail = _PASS_ON, [message.chunk_id, *message.then]
     elif isinstance(message, Put | Get):
         detail = message.chunk_id
+    elif isinstance(message, GetMany):
+        detail = b"".join(message.ids)
     elif isinstance(message, Ack):
         detail = _cut(message.refusal)
     elif isinstance(message, Passed):
@@ -269,9 +284,28 @@ def decode_bulk(header: bytes | bytearray | memoryview, body_length: int) -> Bul
             return Put(seq, _chunk_id(detail[0]), then)
     if code == 6 and not body_length and type(detail) is list and len(detail) == 2:
         return Passed(seq, _text(detail[0], MAX_NAME), _text(detail[1], MAX_TEXT * 4, empty=True))
+    if code == 7 and not body_length and type(detail) is bytes and (
+            0 < len(detail) <= MAX_GET_MANY * ID_SIZE and not len(detail) % ID_SIZE):
+        return GetMany(seq, tuple(split_ids(detail)))
     if code not in (*_BULK_CODES.values(), _PASS_ON) and 0 < code <= MAX_BULK_CODE:
         return Unknown(seq)
     raise FrameError("a bulk header of an unknown kind, or with a body that does not match its kind")
+
+
+def encode_chunks(chunks: Sequence[bytes]) -> bytes:
+    """Returns the body that answers a GetMany: each chunk after its length. An empty chunk means no intact copy."""
+    return b"".join([part for chunk in chunks for part in (CHUNK_LENGTH.pack(len(chunk)), chunk)])
+
+
+def decode_chunks(body: bytes | bytearray, most: int) -> list[memoryview]:
+    """Decodes the result of `encode_chunks`, which may have up to `most` chunks."""
+    view, chunks, end = memoryview(body), list[memoryview](), 0
+    while (start := end + CHUNK_LENGTH.size) <= len(body) and len(chunks) < most:
+        end = start + CHUNK_LENGTH.unpack_from(body, end)[0]
+        chunks.append(view[start:end])
+    if end != len(body):
+        raise FrameError("a malformed list of chunks")
+    return chunks
 
 
 def _fields(value: Any, *names: str) -> dict[str, Any]:

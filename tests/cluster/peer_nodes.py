@@ -163,7 +163,8 @@ class Node:
         self.replicator = Replicator(name, self.pool.chain, lambda m: m in self.links.connected(), self.links.hears,
                                      cluster.ranking)
         self.fetcher = Fetcher(name, self.pool.get, self.local_chunks, lambda m: m in self.links.connected(),
-                               cluster.ranking, on_damaged=lambda m, i: self.damaged.append((m, i)))
+                               cluster.ranking, on_damaged=lambda m, i: self.damaged.append((m, i)),
+                               get_many=self.pool.get_many)
         self.listener = PeerListener(self.me, lambda: cluster.directory, on_control=self.links.serve,
                                      on_bulk=self.server.serve, on_relay=self.take_relay)
         self.scope = trio.CancelScope()

@@ -12,6 +12,7 @@ from peer_nodes import MemoryStorage, until
 from raftmft.cluster import repairer as repairer_module
 from raftmft.cluster.fetcher import Fetcher
 from raftmft.cluster.local_chunks import LocalChunks
+from raftmft.cluster.repair_queue import RepairQueue
 from raftmft.cluster.repairer import Marker, Repairer
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
 from tests.sim.steady import steady_clock  # noqa: F401
@@ -30,14 +31,17 @@ class World:
         self.owned = lambda chunk_id: True
         self.storage = MemoryStorage()
         self.local_chunks = LocalChunks(self.storage)
-        self.fetcher = Fetcher("n1", self.get, self.local_chunks, lambda m: True, lambda i: ("n2", "n1"))
+        self.fetcher = Fetcher("n1", self.get, self.local_chunks, lambda m: True, lambda i: ("n2", "n1"),
+                               get_many=self.get_many)
+        self.batches: list[int] = []
         self.path = folder / "held"
         self.times = {"settle_s": 0.0, "period_s": 0.02, "retry_s": 0.02, **times}
         self.repairer = self.make()
 
     def make(self) -> Repairer:
         return Repairer(self.since, lambda i: self.owned(i), lambda: self.applied, self.local_chunks, self.fetcher,
-                        Marker(self.path), placement=lambda: self.placement, copies=self.count_copies, **self.times)
+                        Marker(self.path), placement=lambda: self.placement, copies=self.count_copies,
+                        queue=RepairQueue(self.path.with_name("queue")), **self.times)
 
     async def count_copies(self, ids: list[bytes]) -> list[int]:
         await trio.lowlevel.checkpoint()
@@ -52,6 +56,18 @@ class World:
         await trio.lowlevel.checkpoint()
         data = self.remote.get(chunk_id)
         return data and bytearray(data)
+
+    async def get_many(self, member: str, ids):
+        self.asked += ids
+        self.batches.append(len(ids))
+        await trio.lowlevel.checkpoint()
+        return [self.remote.get(chunk_id, b"") for chunk_id in ids]
+
+    def publish_tiny(self, files: int) -> list[bytes]:
+        ids = [self.add(os.urandom(50)) for _ in range(files)]
+        for chunk_id in ids:
+            self.publish(Manifest(50, 0, chunk_id))
+        return ids
 
     def add(self, data: bytes) -> bytes:
         chunk_id = blake3(data).digest()
@@ -115,7 +131,7 @@ async def test_one_sync_serves_many_files(world):
 
 
 async def test_what_has_one_copy_left_comes_first(world):
-    small = [world.publish_small(3) for _ in range(900)]
+    small = [world.publish_tiny(3) for _ in range(900)]
     large, index_id = world.publish_large(700)
     world.last_copies = {small[-1][1], large[650], small[3][0]}
     await world.repairer.look(world.applied)
@@ -275,10 +291,11 @@ async def test_the_marker_waits_while_the_end_of_a_full_walk_is_out_of_reach(wor
 
 async def test_owed_manifests_are_bounded(world, monkeypatch):
     monkeypatch.setattr(repairer_module, "MAX_OWED", 10)
+    monkeypatch.setattr("raftmft.cluster.repair_queue.BLOCK_CHUNKS", 64)
     lost = {world.publish_small()[0] for _ in range(200)}
     kept = {i: world.remote.pop(i) for i in lost}
     await world.repairer.look(world.applied)
-    assert 10 <= world.repairer.missing <= 10 + repairer_module.PAGE
+    assert 10 <= world.repairer.missing <= 10 + 64
     world.remote.update(kept)
     await world.repairer.look(world.applied)
     assert world.storage.survivors() == lost and world.repairer.repaired_through == 200

@@ -10,8 +10,8 @@ import trio.testing
 from peer_nodes import until
 from test_repairer import World
 
-from raftmft.cluster.repair_backlog import RepairBacklog
-from raftmft.cluster.repairer import MAX_FETCHES, PAGE
+from raftmft.cluster.repair_pipeline import MAX_BATCHES
+from raftmft.cluster.repairer import Marker
 from raftmft.cluster.walks import SLICE, Walk, WalkObsolete
 from raftmft.core.manifest import CHUNK_SIZE, EMPTY, ID_SIZE, Manifest
 from raftmft.core.members import placement
@@ -20,7 +20,7 @@ from tests.sim.steady import steady_clock  # noqa: F401
 from tests.task_steps import StepMeter
 
 MANY = 12 * SLICE
-BOUND = SLICE + 2 * PAGE
+BOUND = SLICE + SLICE // 2
 """One slice, and the references that are read ahead of it."""
 
 
@@ -96,18 +96,7 @@ async def test_repair_yields_while_it_forgets_owed_files_that_were_deleted(world
     assert world.repairer.missing == 0 and references.most <= BOUND
 
 
-async def test_the_backlog_skips_the_files_that_repair_has_passed(world, references, nursery):
-    world.publish_small()
-    backlog = RepairBacklog(world.since, world.owned, lambda: True, lambda _: False, world.fetcher.read)
-    backlog.begin(0, world.applied)
-    nursery.start_soon(backlog.run)
-    await reach(references, 1)
-    backlog.reach(MANY)
-    await until(lambda: backlog.chunks == 1)
-    assert references.most <= BOUND and references.total < MANY
-
-
-@pytest.mark.parametrize("after", [SLICE, MANY + SLICE], ids=["last copies", "all copies"])
+@pytest.mark.parametrize("after", [SLICE, MANY], ids=["first page", "last page"])
 async def test_a_new_placement_abandons_the_pass_and_a_check_waits_for_the_next(world, references, nursery, after):
     repairer, checked = world.repairer, []
 
@@ -130,7 +119,7 @@ async def test_a_new_placement_abandons_the_pass_and_a_check_waits_for_the_next(
 async def test_an_abandoned_pass_stops_fetching_and_keeps_what_it_has(world):
     world.publish_small(64)
     await world.repairer.look(world.applied, lambda: bool(world.asked))
-    assert 0 < len(world.asked) <= MAX_FETCHES and world.storage.survivors() == set(world.asked)
+    assert 0 < len(world.asked) <= MAX_BATCHES and world.storage.survivors() == set(world.asked)
     assert world.repairer.repaired_through == 0
 
 
@@ -144,7 +133,7 @@ async def stand_ins(world, references, nursery, monkeypatch):
     world.dead = set()
     stand_ins = standins.StandIns("n1", lambda: MEMBERS, lambda: 3, lambda: world.dead, lambda: -1, world.since,
                                   lambda: world.applied, world.local_chunks, world.fetcher,
-                                  epoch=lambda: world.placement)
+                                  Marker(world.path), epoch=lambda: world.placement)
     nursery.start_soon(stand_ins.run)
     return stand_ins
 
@@ -188,5 +177,5 @@ async def test_the_walk_for_a_member_that_returned_does_not_delay_the_repair_for
     await reach(references, SLICE)
     world.dead = {"n3"}
     while not world.asked:
-        assert references.total < MANY
+        assert references.total < 2 * MANY, "the obsolete walk was completed"
         await trio.lowlevel.checkpoint()

@@ -150,6 +150,9 @@ class Marker:
     def move(self, index: int, placement: int, losses: int = 0) -> None:
         self.index, self.placement = index, placement
 
+    def stamp(self) -> tuple[int, int]:
+        return 0, 0
+
 
 class Cluster:
     """One log, and who is up. `random` decides everything."""

@@ -21,6 +21,7 @@ from raftmft.node.chunks.presence import Presence
 from raftmft.node.chunks.scrubber import Scrubber
 from raftmft.node.chunks.scrubs import Scrubs
 from raftmft.node.chunks.space import DiskSpace
+from raftmft.node.chunks.standins import StandIns
 from raftmft.node.chunks.survey import Survey
 from raftmft.node.chunks.unreferenced import UnreferencedCounter
 from raftmft.node.doctor.doctor import Doctor
@@ -93,6 +94,7 @@ class NodeContext(Protocol):
     storage: SegmentStore
     space: DiskSpace
     repairer: Repairer
+    stand_ins: StandIns
     logins: Logins
     ftp_logins: FtpLogins
     workers: Workers

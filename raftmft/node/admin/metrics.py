@@ -39,6 +39,8 @@ GAUGES = {
     "members_alive": "Members that this node considers alive, including itself",
     "missing_chunks":
         "Chunks that this node should store but cannot fetch from any member; see raftmft file list --damaged",
+    "repair_queue_length": "Chunks that this node still has to fetch for repair or rebalancing",
+    "repair_queue_age_seconds": "How long the oldest chunk in the repair queue has waited, or 0 if the queue is empty",
     "copying_bytes": "Bytes that this node is sending to other members and that they have not acknowledged yet",
     "unsynced_bytes": "Bytes received from other members that are not synced to this node's disk yet",
     "disk_free_bytes": "Free space on this node's data disk",

@@ -1,4 +1,4 @@
-"""Detects whether clients are busy, so that a backup should slow down."""
+"""Detects whether clients are busy, so that a backup or repair should slow down."""
 
 from __future__ import annotations
 

@@ -9,18 +9,25 @@ disagree, the result is an extra copy. When the dead member is back and has its 
 A walk is abandoned once every member for which it began has returned, or when the placement changes. While one of those
 members stays dead, the walk continues to its end, and another one follows for any member that died or returned in the
 meantime. If each such change restarted the walk, a flapping member could keep it from ever reaching the last files.
+
+The stand-ins have their own marker and queue. In place of a placement epoch, these record a digest of that epoch and of
+the dead members with their boot epochs. After a restart, the walk therefore resumes if none of those has returned.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
+from contextlib import suppress
 
 import trio
+from blake3 import blake3
 
 from raftmft.cluster.fetcher import Fetcher
-from raftmft.cluster.last_copies import Copies, ManifestsSince
 from raftmft.cluster.local_chunks import LocalChunks
-from raftmft.cluster.repairer import Marker, Repairer
+from raftmft.cluster.repair_marker import Marker
+from raftmft.cluster.repair_pipeline import RateBudget
+from raftmft.cluster.repair_queue import RepairQueue
+from raftmft.cluster.repairer import Copies, ManifestsSince, Repairer
 from raftmft.core.members import placement
 from raftmft.wakeups import beat
 
@@ -32,29 +39,41 @@ class StandIns:
 
     `storing` and `replicas` are the same as in Chunks, and `copies` and `is_busy` as in Repairer. `dead()` returns the
     members that are currently dead. `after_s()` returns the option `repair.after_s`, where 0 means never.
-    Whenever the number `epoch()` grows, all content is checked again.
+    Whenever the number `epoch()` grows, all content is checked again. `boot_epoch(member)` returns a member's.
     """
 
     def __init__(self, me: str, storing: Callable[[], placement.Members], replicas: Callable[[], int],
                  dead: Callable[[], Collection[str]], after_s: Callable[[], int], manifests_since: ManifestsSince,
-                 applied: Callable[[], int], local_chunks: LocalChunks, fetcher: Fetcher,
+                 applied: Callable[[], int], local_chunks: LocalChunks, fetcher: Fetcher, marker: Marker,
                  copies: Copies | None = None, is_busy: Callable[[], bool] = lambda: False,
-                 epoch: Callable[[], int] = lambda: 0) -> None:
+                 epoch: Callable[[], int] = lambda: 0, boot_epoch: Callable[[str], int] = lambda member: 0,
+                 queue: RepairQueue | None = None, budget: RateBudget | None = None) -> None:
         self._me, self._storing, self._replicas, self._dead, self._after_s = me, storing, replicas, dead, after_s
-        self._applied, self._epoch = applied, epoch
+        self._applied, self._epoch, self._boot_epoch = applied, epoch, boot_epoch
+        self._marker, self._queue = marker, queue or RepairQueue()
         self._since: dict[str, float] = {}
         self._gone: frozenset[str] = frozenset()
         self._walking_for: frozenset[str] = frozenset()
         """The members that have been dead ever since the current walk began."""
-        self._changes = 0
-        self._repairer = Repairer(manifests_since, self._stands_in, applied, local_chunks, fetcher, _Unwritten(),
-                                  placement=lambda: self._changes + epoch(), stores=lambda: bool(self._gone),
-                                  copies=copies, is_busy=is_busy)
+        self._boot_epochs: list[tuple[str, int]] = []
+        self._repairer = Repairer(manifests_since, self._stands_in, applied, local_chunks, fetcher, marker,
+                                  placement=self._digest, copies=copies, is_busy=is_busy, queue=self._queue,
+                                  budget=budget)
 
     @property
     def copied(self) -> int:
         """The number of chunks fetched as a stand-in since this node started."""
         return self._repairer.repaired
+
+    @property
+    def lacking(self) -> int:
+        """Like Repairer.lacking."""
+        return self._repairer.lacking if self._gone else 0
+
+    @property
+    def age_s(self) -> float:
+        """Like Repairer.age_s."""
+        return self._repairer.age_s if self._gone else 0.0
 
     async def run(self) -> None:
         """Watches for dead members and fetches their chunks, until cancelled."""
@@ -63,6 +82,8 @@ class StandIns:
             while True:
                 if self._gone:
                     await self._look()
+                elif self._marker.losses:  # the members have returned
+                    await self._queue.delete()
                 await beat(LOOK_EVERY_S)
 
     async def _look(self) -> None:
@@ -74,23 +95,23 @@ class StandIns:
             now, dead, after_s = trio.current_time(), self._dead(), self._after_s()
             self._since = {member: self._since.get(member, now) for member in dead}
             gone = frozenset(member for member, since in self._since.items() if after_s and now - since >= after_s)
+            storing = {member.id for member in self._storing()}
+            # If every member owns every chunk, there is nothing to stand in for.
+            gone &= storing if self._me in storing and len(storing) > self._replicas() else set()
             if gone != self._gone:
-                self._gone, self._changes = gone, self._changes + 1
+                returned, self._gone = self._gone - gone, gone
+                self._boot_epochs = [(member, self._boot_epoch(member)) for member in sorted(gone)]
                 self._walking_for &= gone
+                if returned:  # the copies for those members are about to be deleted
+                    with suppress(OSError):  # the reset still applies until this node restarts
+                        await trio.to_thread.run_sync(self._marker.reset)
             await beat(LOOK_EVERY_S)
+
+    def _digest(self) -> int:
+        return int.from_bytes(blake3(repr((self._epoch(), self._boot_epochs)).encode()).digest(7), "big")
 
     def _stands_in(self, chunk_id: bytes) -> bool:
         storing, replicas = self._storing(), self._replicas()
         here = [member for member in storing if member.id not in self._gone]
         return self._me in placement.owners(chunk_id, here, replicas) and (
             self._me not in placement.owners(chunk_id, storing, replicas))
-
-
-class _Unwritten(Marker):
-    """A marker that is never saved, because dead members are detected again after a restart."""
-
-    def __init__(self) -> None:
-        self.index = self.placement = self.losses = 0
-
-    def move(self, index: int, placement: int, losses: int = 0) -> None:
-        """Does nothing."""

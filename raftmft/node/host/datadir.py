@@ -145,6 +145,21 @@ class DataDir:
         return self.path / "repair.mark"
 
     @property
+    def repair_queue(self) -> Path:
+        """The directory of the repair queue, which exists only during a long repair."""
+        return self.path / "repair.queue"
+
+    @property
+    def stand_in_mark(self) -> Path:
+        """Like `repair_mark`, for the chunks that this member stores in place of dead members."""
+        return self.path / "stand-in.mark"
+
+    @property
+    def stand_in_queue(self) -> Path:
+        """Like `repair_queue`, for those chunks."""
+        return self.path / "stand-in.queue"
+
+    @property
     def scrub_mark(self) -> Path:
         """Records the progress of the scrub."""
         return self.path / "scrub.mark"
@@ -256,9 +271,9 @@ class DataDir:
         """Removes the seed, the Raft log, the state and the markers. Keys, settings and chunks are kept."""
         self.seed.unlink(missing_ok=True)
         sync_folder(self.path)  # The seed goes first, so that a partly removed member cannot start.
-        for path in (self.repair_mark, self.scrub_mark, self.started_mark):
+        for path in (self.repair_mark, self.stand_in_mark, self.scrub_mark, self.started_mark):
             path.unlink(missing_ok=True)
-        for folder in (self.journal.parent, self.state.parent):
+        for folder in (self.journal.parent, self.state.parent, self.repair_queue, self.stand_in_queue):
             if folder.is_dir():
                 shutil.rmtree(folder)
         for folder in (self.chunks, self.journal.parent, self.state.parent):

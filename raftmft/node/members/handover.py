@@ -16,7 +16,6 @@ import trio
 from raftmft.cluster.hello import PeerUnreachable
 from raftmft.cluster.links import PeerLinks, RequestFailed, RequestLost
 from raftmft.cluster.repairer import Repairer
-from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.errors import NoQuorum, RaftmftError
 from raftmft.node.members.roster import Roster
 from raftmft.raft.driver import RaftDriver
@@ -150,4 +149,4 @@ class Handover:
         return {"placement": repairer.repaired_placement, "through": repairer.repaired_through,
                 "missing": repairer.missing, "nowhere": is_stuck, "chunks": repairer.lacking,
                 "restoring": self._is_restoring(),
-                "bytes": repairer.shortfall.bytes + repairer.missing * CHUNK_SIZE}
+                "bytes": repairer.lacking_bytes}

@@ -24,8 +24,8 @@ from math import inf
 import trio
 
 from raftmft.cluster.fetcher import Fetcher
-from raftmft.cluster.last_copies import MAX_ASKED, Copies
-from raftmft.cluster.repairer import BUSY_REST, MAX_FETCHES, Marker
+from raftmft.cluster.repair_marker import Marker
+from raftmft.cluster.repairer import MAX_ASKED, Copies
 from raftmft.cluster.walks import Walk, WalkObsolete
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
 from raftmft.errors import RaftmftError
@@ -46,6 +46,9 @@ MAX_NAMED = 1024
 """The number of missing chunks whose ids are remembered."""
 FIRST_RETRY_S, LAST_RETRY_S = 1.0, 15.0
 LOOK_EVERY_S = 1.0
+MAX_FETCHES = 4
+BUSY_REST = 5.0
+"""While clients are busy, the copy rests this many times as long as it has worked."""
 LONGEST_REST_S = 2.0
 
 

@@ -7,9 +7,9 @@ from collections.abc import Awaitable, Callable
 import trio
 
 from raftmft.cluster.fetcher import Fetcher
-from raftmft.cluster.last_copies import Copies
 from raftmft.cluster.links import PeerLinks
-from raftmft.cluster.repairer import Marker
+from raftmft.cluster.repair_marker import Marker
+from raftmft.cluster.repairer import Copies
 from raftmft.node.backup.access import TargetAccess
 from raftmft.node.chunks.references import files_of
 from raftmft.node.chunks.space import DiskSpace

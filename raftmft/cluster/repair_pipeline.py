@@ -1,0 +1,166 @@
+"""Fetches chunks for repair in concurrent batches, within a byte budget and with pauses for busy clients."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterator, Mapping
+
+import trio
+
+from raftmft.cluster.fetcher import Fetcher
+from raftmft.cluster.local_chunks import LocalChunks, Place
+from raftmft.core.manifest import CHUNK_SIZE, ENCRYPTION_BYTES
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
+from raftmft.wire import peer
+
+log = logging.getLogger(__name__)
+
+MAX_BATCHES = 8
+"""Concurrent batches, of up to 1 MiB each. This is below the Fetcher's limit, so that downloads can still fetch."""
+BUSY_REST = 2.0
+"""While clients are busy, repair rests this many times as long as it has worked. Clients get about half of a contended
+CPU, disk or link while it works, which leaves them five sixths of it in total.
+"""
+SHORTEST_WORK_S, LONGEST_REST_S = 0.05, 5.0
+LOOK_EVERY_S = 0.5
+"""How soon a wait for the budget notices a new rate."""
+
+
+class RateBudget:
+    """Limits all repair on this member to `rate()` bytes per second, where 0 means no limit."""
+
+    def __init__(self, rate: Callable[[], int] = lambda: 0) -> None:
+        self._rate = rate
+        self._debt, self._at = 0.0, float("-inf")
+        self._turn = trio.Lock()
+
+    async def take(self, size: int) -> None:
+        """Waits until the earlier bytes are paid for, and charges `size`. Unused time is not saved up."""
+        async with self._turn:
+            while rate := self._rate():
+                now = trio.current_time()
+                self._debt, self._at = max(0.0, self._debt - (now - self._at) * rate), now
+                if self._debt < 1:
+                    self._debt += size
+                    return
+                await trio.sleep(min(LOOK_EVERY_S, self._debt / rate))
+
+    def refund(self, size: int) -> None:
+        """Returns bytes that were charged but not transferred."""
+        self._debt = max(0.0, self._debt - size)
+
+
+class RepairPipeline:
+    """Fetches for one task at a time. `is_busy()` returns whether clients need the disks and the network."""
+
+    def __init__(self, local_chunks: LocalChunks, fetcher: Fetcher, budget: RateBudget,
+                 is_busy: Callable[[], bool]) -> None:
+        self._local_chunks, self._fetcher, self._budget, self._is_busy = local_chunks, fetcher, budget, is_busy
+        self._singles = trio.CapacityLimiter(MAX_BATCHES)
+        self._unsynced: dict[str, Place] = {}
+        """For each segment, the last chunk in it that has to be synced."""
+        self._working_since = 0.0
+        self.fetched = 0
+
+    def begin(self) -> None:
+        """Records the end of an idle period."""
+        self._working_since = trio.current_time()
+
+    async def rest(self) -> None:
+        """Yields. While clients are busy, pauses in proportion to the time since the previous pause."""
+        worked_s = trio.current_time() - self._working_since
+        if worked_s < SHORTEST_WORK_S:
+            await trio.lowlevel.checkpoint()
+        else:
+            await trio.sleep(min(LONGEST_REST_S, BUSY_REST * worked_s) if self._is_busy() else 0)
+            self.begin()
+
+    async def absent(self, ids: list[bytes]) -> list[bytes]:
+        """Returns those of the chunks that are not stored here. The next `sync` makes the others durable."""
+        places = await self._local_chunks.find_many(ids)
+        self._keep([place for place in places if place is not None])
+        return [chunk_id for chunk_id, place in zip(ids, places, strict=True) if place is None]
+
+    async def sync(self) -> None:
+        """Makes all found and fetched chunks durable. Raises RaftmftError if that fails, and the node then stops."""
+        await self._local_chunks.durable(*self._unsynced.values())
+        self._unsynced.clear()
+
+    async def fetch(self, sizes: Mapping[bytes, int], is_obsolete: Callable[[], bool]) -> set[bytes]:
+        """Fetches those of the chunks that are not stored here, given their approximate sizes. Returns the ones that
+        remain absent, because they failed or because `is_obsolete()` ended the work.
+        """
+        absent, batches, slots = set(sizes), _batches(sizes), trio.Semaphore(MAX_BATCHES)
+
+        async def run(ids: list[bytes], charged: int) -> None:
+            places = await self._fetch_batch(ids, is_obsolete)
+            self._keep(list(places.values()))
+            self.fetched += len(places)
+            self._budget.refund(charged - sum([place.length for place in places.values()]))
+            absent.difference_update(places)
+            slots.release()
+
+        is_over = False
+        while not is_over and not is_obsolete():
+            async with trio.open_nursery() as nursery:
+                for number, batch in enumerate(batches, 1):
+                    await slots.acquire()
+                    if is_obsolete():
+                        break
+                    ids = await self.absent(batch)
+                    absent -= set(batch).difference(ids)
+                    await self._take(size := sum([sizes[chunk_id] for chunk_id in ids]))
+                    nursery.start_soon(run, ids, size)
+                    if number >= MAX_BATCHES and self._is_busy():
+                        break
+                else:
+                    is_over = True
+            await self.rest()
+        return absent
+
+    async def _take(self, size: int) -> None:
+        began = trio.current_time()
+        await self._budget.take(size)
+        self._working_since += trio.current_time() - began  # waiting for the budget is a pause already
+
+    async def _fetch_batch(self, ids: list[bytes], is_obsolete: Callable[[], bool]) -> dict[bytes, Place]:
+        try:
+            places, singles = await self._fetcher.fetch_many(ids)
+        except (RaftmftError, OSError) as error:
+            log.debug("%d chunks cannot be stored: %s", len(ids), error, extra=fields(count=len(ids)))
+            return {}
+
+        async def fetch_singly() -> None:
+            async with self._singles:
+                while singles and not is_obsolete():
+                    chunk_id = singles.pop()
+                    try:
+                        places[chunk_id] = await self._fetcher.fetch(chunk_id)
+                    except (RaftmftError, OSError) as error:
+                        log.debug("chunk %s is missing: %s", chunk_id.hex()[:16], error, extra=fields(chunk=chunk_id))
+
+        async with trio.open_nursery() as nursery:
+            for _ in singles[:MAX_BATCHES]:
+                nursery.start_soon(fetch_singly)
+        return places
+
+    def _keep(self, places: list[Place]) -> None:
+        for place in places:
+            last = self._unsynced.get(place.segment)
+            if last is None or last.offset < place.offset:
+                self._unsynced[place.segment] = place
+
+
+def _batches(sizes: Mapping[bytes, int]) -> Iterator[list[bytes]]:
+    """Splits the chunks into batches that each fit into one response."""
+    batch, total = list[bytes](), 0
+    for chunk_id, size in sizes.items():
+        sent = size + ENCRYPTION_BYTES + peer.CHUNK_LENGTH.size
+        if batch and (total + sent > CHUNK_SIZE or len(batch) == peer.MAX_GET_MANY):
+            yield batch
+            batch, total = [], 0
+        batch.append(chunk_id)
+        total += sent
+    if batch:
+        yield batch
