@@ -34,7 +34,7 @@ CREATE TABLE IF NOT EXISTS trailers (number INTEGER PRIMARY KEY, checksum INTEGE
 CREATE TABLE IF NOT EXISTS blobs (id BLOB, pack INTEGER, offset INTEGER, length INTEGER, encoding INTEGER,
                                   PRIMARY KEY (id, pack)) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS indexes (name TEXT PRIMARY KEY, bytes INTEGER NOT NULL, numbers TEXT NOT NULL);
-CREATE TABLE IF NOT EXISTS facts (number INTEGER PRIMARY KEY, key BLOB, value BLOB, hash BLOB);
+CREATE TABLE IF NOT EXISTS facts (number INTEGER PRIMARY KEY, kind BLOB, key BLOB, value BLOB, hash BLOB);
 PRAGMA application_id = {APPLICATION_ID};
 PRAGMA user_version = {VERSION};
 COMMIT;

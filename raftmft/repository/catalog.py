@@ -12,7 +12,7 @@ from typing import TypeVar
 
 from raftmft.core.sqlite_errors import Cause, cause_of, describe
 from raftmft.repository import packs
-from raftmft.repository.cache import Cache
+from raftmft.repository.cache import MAX_MEMORY_KIB, Cache
 from raftmft.repository.errors import RepositoryError
 from raftmft.repository.indexes import Indexes
 from raftmft.repository.keys import RepositoryKeys
@@ -63,6 +63,15 @@ class Catalog:
         """Lists the target and loads the trailers of the packs that are not cached."""
         self.use(self._refresh, needs_listing=False)
 
+    def attach_work(self) -> None:
+        """Adds the empty, private schema `work`. If the cache is rebuilt later, statements on that schema fail."""
+        def attach(cache: Cache) -> None:
+            cache.db.execute("ATTACH ? AS work", (str(self._scratch() / "work.db"),))
+            cache.db.executescript("PRAGMA work.journal_mode = OFF; PRAGMA work.synchronous = OFF; "
+                                   f"PRAGMA work.cache_size = -{MAX_MEMORY_KIB};")
+
+        self.use(attach)
+
     def distrust(self) -> bool:
         """Discards the cache if other processes have written it. Returns whether it did, which is at most once."""
         with self._lock:
@@ -91,9 +100,12 @@ class Catalog:
             self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
             if not self._is_temporary:
                 return self._directory / f"{self._keys.id}.db"
+        return self._scratch() / "cache.db"
+
+    def _scratch(self) -> Path:
         if self._temporary is None:
             self._temporary = Path(tempfile.mkdtemp(prefix="raftmft-cache-", dir=self._directory))
-        return self._temporary / "cache.db"
+        return self._temporary
 
     def _disconnect(self) -> None:
         if self._cache is not None:

@@ -13,6 +13,7 @@ import tempfile
 from collections.abc import Collection, Iterator
 from dataclasses import asdict
 from functools import partial
+from itertools import chain
 from pathlib import Path
 
 from blake3 import blake3
@@ -20,7 +21,7 @@ from blake3 import blake3
 from raftmft.core.manifest import ID_SIZE, split_ids
 from raftmft.repository.cache import Cache
 from raftmft.repository.errors import ContentLacking, RepositoryError
-from raftmft.repository.facts import Facts
+from raftmft.repository.facts import Facts, decode_packs, encode_packs
 from raftmft.repository.idlists import IdList, IdListWriter
 from raftmft.repository.records import SNAPSHOT
 from raftmft.repository.repository import PackBuffer, Repository
@@ -38,13 +39,13 @@ class SnapshotDraft:
 
     def __init__(self, repository: Repository) -> None:
         self._repository = repository
-        self.facts = Facts(repository.catalog)
+        self.facts = Facts(repository.catalog, "run")
         """Are saved with the snapshot. Keys of ID_SIZE bytes are those of proofs."""
         self._usable = repository.catalog.use(Cache.usable)
         self._relied_on: set[int] = set()
         self._buffer = PackBuffer(repository, compress=True)
-        self._unsent, self._unproven = _Spool(repository.cache_directory), _Spool(repository.cache_directory)
-        self._spooled: set[bytes] = set()
+        # Pieces are sent apart from blocks, so that they are in few packs. A prune examines the packs of changed lists.
+        self._blocks, self._pieces, self._unproven = (_Spool(repository.cache_directory) for _ in range(3))
         self._upper_pieces: list[bytes] = []
         self._content_pieces: list[bytes] = []
         self._chunks = 0
@@ -95,7 +96,7 @@ class SnapshotDraft:
                         block = os.pread(file.fileno(), STATE_BLOCK_BYTES, number * STATE_BLOCK_BYTES)
                         if blake3(block).digest() != block_id:
                             raise RepositoryError(mismatch)
-                        self._send_later(block_id, block)
+                        self._blocks.add(block_id, block)
         self._state = size, self._list_of(piece_ids, depth=1)
 
     def commit(self, info: SnapshotInfo, cluster_key: bytes, *, missing: Collection[bytes] = ()) -> Snapshot:
@@ -113,10 +114,9 @@ class SnapshotDraft:
         snapshot = decode_snapshot(snapshot_id, value)
         repository.check_identity()
         repository.check_owner(info.cluster_id)
-        for blob_id, content in self._unsent:
+        for blob_id, content in chain(self._blocks, self._pieces):
             self._buffer.add(blob_id, content)
         self._buffer.flush()
-        self._unsent.close()
         repository.refresh()
         losses = repository.catalog.losses
         self._check(excused)
@@ -138,14 +138,14 @@ class SnapshotDraft:
 
     def close(self) -> None:
         """Frees the temporary files of a draft that will not be committed."""
-        self._unsent.close()
-        self._unproven.close()
+        for spool in (self._blocks, self._pieces, self._unproven):
+            spool.close()
 
     def _rely_on(self, piece_id: bytes) -> bool:
         """Returns whether the piece has a proof whose packs are usable. They must then stay so until the commit."""
         if (proof := self.facts.get(piece_id)) is None:
             return False
-        packs = struct.unpack(f">{len(proof) // 8}q", proof)
+        packs = decode_packs(proof)
         if not self._usable.issuperset(packs):
             return False
         self._relied_on.update(packs)
@@ -157,24 +157,19 @@ class SnapshotDraft:
             return piece_id, []
         self._unproven.add(piece_id, piece)
         if self._repository.lacking([piece_id]):
-            self._send_later(piece_id, piece)
+            self._pieces.add(piece_id, piece)
         return piece_id, self._repository.lacking(split_ids(piece))
 
     def _list_of(self, ids: list[bytes], *, depth: int) -> IdList:
         def store(piece_id: bytes, piece: bytes) -> None:
             self._upper_pieces.append(piece_id)
             if self._repository.lacking([piece_id]):
-                self._send_later(piece_id, piece)
+                self._pieces.add(piece_id, piece)
 
         writer = IdListWriter(store)
         writer.add(b"".join(ids))
         root = writer.finish()
         return IdList(root.depth + depth, root.ids) if root.ids else root
-
-    def _send_later(self, blob_id: bytes, content: bytes) -> None:
-        if blob_id not in self._spooled:
-            self._spooled.add(blob_id)
-            self._unsent.add(blob_id, content)
 
     def _check(self, excused: set[bytes]) -> None:
         repository = self._repository
@@ -183,7 +178,7 @@ class SnapshotDraft:
         for piece_id, piece in self._unproven:
             packs, lacking = repository.catalog.use(partial(Cache.locate, ids=[piece_id, *split_ids(piece)]))
             if not lacking:
-                self.facts.put(piece_id, struct.pack(f">{len(packs)}q", *packs))
+                self.facts.put(piece_id, encode_packs(packs))
             lacking = [blob_id for blob_id in lacking if blob_id == piece_id or blob_id not in excused]
             count += len(lacking)
             first += lacking[:MAX_REPORTED_IDS - len(first)]
@@ -195,15 +190,18 @@ class SnapshotDraft:
 
 
 class _Spool:
-    """A sequence of blobs in memory, or in an anonymous file if it is long. All are added before any is read."""
+    """Distinct blobs in memory, or in an anonymous file if there are many. All are added before any is read."""
 
     _HEAD = struct.Struct(f">{ID_SIZE}sI")
 
     def __init__(self, directory: Path | None) -> None:
         self._file = tempfile.SpooledTemporaryFile(MAX_SPOOL_MEMORY_BYTES, dir=str(directory) if directory else None)
+        self._ids: set[bytes] = set()
 
     def add(self, blob_id: bytes, content: bytes) -> None:
-        self._file.write(self._HEAD.pack(blob_id, len(content)) + content)
+        if blob_id not in self._ids:
+            self._ids.add(blob_id)
+            self._file.write(self._HEAD.pack(blob_id, len(content)) + content)
 
     def __iter__(self) -> Iterator[tuple[bytes, bytes]]:
         self._file.seek(0)

@@ -14,10 +14,13 @@ what is needed from it. The record is deleted by a later prune that finds the pa
 
 Unused packs are deleted before anything is copied, and the work is done in rounds of growing size, so that a prune
 needs little free space on a target that is full.
+
+An *incremental* prune takes the same steps, but uses the cache and examines only some packs (prune_scope.py).
 """
 
 from __future__ import annotations
 
+import json
 import time
 from collections.abc import Callable, Collection, Iterator
 from contextlib import closing
@@ -30,6 +33,7 @@ from raftmft.repository.errors import NoSnapshot, NotOwner, RepositoryError
 from raftmft.repository.generations import Keep, choose
 from raftmft.repository.indexes import Indexes
 from raftmft.repository.parallel import batches
+from raftmft.repository.prune_scope import Scope
 from raftmft.repository.records import INDEX, RETIRED, SNAPSHOT
 from raftmft.repository.repository import PackBuffer, Repository
 from raftmft.repository.snapshots import Snapshot, matching_id, read_snapshots, snapshot_ids, time_of
@@ -39,6 +43,7 @@ from raftmft.text.display import counted
 MIN_USED_SHARE = 0.5
 """A pack of which less is used is repacked."""
 TINY_PACK_BYTES = 1 << 20
+TINY_PACK_BLOBS = packs.MAX_PACK_BLOBS // 4
 MIN_TINY_PACKS = 8
 """Tiny packs are merged when there are this many."""
 FIRST_ROUND_PACKS, ROUND_GROWTH = 8, 4
@@ -48,16 +53,17 @@ MAX_PROBLEMS = 20
 # Of several copies of a blob, the one in the pack with the largest needed share is used. After an interrupted prune,
 # that is the new copy.
 _PLAN = f"""
-CREATE TABLE shares (pack INTEGER PRIMARY KEY, share REAL);
+CREATE TABLE work.shares (pack INTEGER PRIMARY KEY, share REAL);
 INSERT INTO shares SELECT b.pack, 1.0 * sum(b.length) / l.size FROM needed CROSS JOIN blobs b USING (id)
     JOIN listed l ON l.number = b.pack GROUP BY b.pack;
 UPDATE shares SET share = share - 1 WHERE pack NOT IN usable;
-CREATE TABLE chosen AS SELECT id, pack, offset, length, encoding, max(share)
+UPDATE shares SET share = 1 WHERE pack IN settled;
+CREATE TABLE work.chosen AS SELECT id, pack, offset, length, encoding, max(share)
     FROM needed CROSS JOIN blobs USING (id) JOIN shares USING (pack) GROUP BY id;
-CREATE INDEX chosen_by_pack ON chosen (pack, offset);
-CREATE TABLE plan AS SELECT l.name, l.size, l.number IN usable AS is_usable, count(c.id) AS blobs,
+CREATE INDEX work.chosen_by_pack ON chosen (pack, offset);
+CREATE TABLE work.plan AS SELECT l.name, l.size, l.number IN usable AS is_usable, count(c.id) AS blobs,
     coalesce(sum(c.length + {packs.ENTRY.size}), 0) AS used FROM listed l LEFT JOIN chosen c ON c.pack = l.number
-    WHERE l.number IN (SELECT number FROM packs) GROUP BY l.number;
+    WHERE l.number IN (SELECT number FROM packs) AND l.number NOT IN settled GROUP BY l.number;
 """
 
 
@@ -79,15 +85,24 @@ class PruneReport:
     stored_bytes: int = 0
     problems: list[str] = field(default_factory=list)
 
+    def include(self, earlier: PruneReport) -> None:
+        """Adds the work of an attempt that this prune has completed."""
+        self.removed = sorted({*earlier.removed, *self.removed}.difference(self.kept))
+        self.packs_deleted += earlier.packs_deleted
+        self.packs_repacked += earlier.packs_repacked
+        self.written_bytes += earlier.written_bytes
+        self.freed_bytes += earlier.freed_bytes
+
 
 def prune(repository: Repository, keep: Keep, *, protected: Collection[str] = (), dry_run: bool = False,
           fence: Callable[[], None] = lambda: None, progress: Progress = no_progress, forget: Collection[str] = (),
-          cluster_id: str | None = None, now_ms: int | None = None) -> PruneReport:
+          cluster_id: str | None = None, now_ms: int | None = None, incremental: bool = False) -> PruneReport:
     """Removes the snapshots that `keep` does not keep and those in `forget`, but never those in `protected`.
 
     `fence` is called before each round of deletions, and raises if this process is not the only one at work. If
     `cluster_id` is given, it must be that of the owner. Raises RepositoryError before deleting anything if the
-    repository is append-only, or if it cannot be determined what a kept snapshot needs.
+    repository is append-only, or if it cannot be determined what a kept snapshot needs. An `incremental` prune
+    becomes a full one if anything seems to be missing.
     """
     if repository.append_only:
         raise RepositoryError(f"{repository} is append-only, so nothing is deleted from it; to prune it, turn "
@@ -95,15 +110,34 @@ def prune(repository: Repository, keep: Keep, *, protected: Collection[str] = ()
     repository.check_identity()
     if cluster_id is not None:
         repository.check_owner(cluster_id)
-    with closing(repository.uncached()) as uncached:
-        work = _Prune(uncached, fence, progress, PruneReport(dry_run))
-        work.select(keep, protected, forget, time.time_ns() // 1_000_000 if now_ms is None else now_ms)
+    at_ms = time.time_ns() // 1_000_000 if now_ms is None else now_ms
+    earlier, report = PruneReport(dry_run), PruneReport(dry_run)
+
+    def perform(work: _Prune) -> None:
+        work.select(keep, protected, forget, at_ms)
         # Without any snapshot, the packs are those of an interrupted first run, which will resume.
         if work.report.kept:
             work.run()
+
+    if incremental and not forget and not dry_run:
+        try:
+            with closing(Repository(repository.storage, repository.keys, repository.cache_directory)) as cached:
+                perform(_IncrementalPrune(cached, fence, progress, earlier))
+            if not earlier.problems:
+                return earlier
+        except NotOwner:
+            raise
+        except RepositoryError:
+            # The full prune finds out whether the cache or the target is at fault, and reports the latter.
+            repository.check_identity()
+        if cluster_id is not None:
+            repository.check_owner(cluster_id)
+    with closing(repository.uncached()) as uncached:
+        perform(_Prune(uncached, fence, progress, report))
     if not dry_run:
         repository.refresh()
-    return work.report
+    report.include(earlier)
+    return report
 
 
 class _Prune:
@@ -117,6 +151,7 @@ class _Prune:
         self._ids = snapshot_ids(repository)
         self._seen = set(self._ids)
         self._usage = Usage(repository)
+        self._usage.rows("CREATE TABLE work.settled (number INTEGER PRIMARY KEY)")
         self._obsolete_records = [name for (name,) in self._usage.rows(
             "SELECT name FROM retired WHERE name NOT IN (SELECT name FROM listed)")]
         self._damaged: set[str] = set()
@@ -140,10 +175,8 @@ class _Prune:
             kept = choose(times_ms, keep, not_good=not_good, now_ms=now_ms) | (times_ms.keys() & protected)
             if kept <= marked:
                 break
-            self._mark(sorted(kept - marked))
+            self._damaged.update(self._mark_kept(sorted(kept - marked)))
             marked |= kept
-            self._usage.find_lost()
-            self._damaged.update(self._usage.affected())
             not_good |= self._damaged
         if forgotten - not_good and kept <= not_good:
             raise NoSnapshot(f"no good snapshot would remain in {self._repository}; run a backup first")
@@ -169,9 +202,14 @@ class _Prune:
             for names in self._rounds("repacking", wasteful):
                 self._copy_needed(names)
                 report.packs_repacked += self._delete_packs({name: wasteful[name][0] for name in names})
-            report.freed_bytes -= report.written_bytes
             self._clean_up()
         report.stored_bytes -= report.freed_bytes
+
+    def _mark_kept(self, names: list[str]) -> Collection[str]:
+        """Marks what these snapshots need, and returns the marked snapshots that have lost data."""
+        self._mark(names)
+        self._usage.find_lost()
+        return self._usage.affected()
 
     def _mark(self, names: list[str]) -> None:
         unreadable: list[str] = []
@@ -201,7 +239,7 @@ class _Prune:
             unused |= {name: (size, 0) for name, size in self._usage.rows(
                 "SELECT name, size FROM listed WHERE name IN retired AND number NOT IN (SELECT number FROM packs)")}
         wasteful = planned(f"blobs > 0 AND (NOT is_usable OR used < size * {MIN_USED_SHARE})")
-        tiny = planned(f"blobs BETWEEN 1 AND {packs.MAX_PACK_BLOBS // 4} AND size < {TINY_PACK_BYTES}")
+        tiny = planned(f"blobs BETWEEN 1 AND {TINY_PACK_BLOBS} AND size < {TINY_PACK_BYTES}")
         return unused, wasteful | tiny if len(tiny) >= MIN_TINY_PACKS else wasteful
 
     def _rounds(self, phase: str, planned: Collection[str]) -> Iterator[list[str]]:
@@ -242,6 +280,7 @@ class _Prune:
         for buffer in (plain, compressed):
             buffer.flush()
             self.report.written_bytes += buffer.written_bytes
+            self.report.freed_bytes -= buffer.written_bytes
         self._repository.write_index()
 
     def _delete_packs(self, sizes: dict[str, int]) -> int:
@@ -253,17 +292,19 @@ class _Prune:
         self._repository.refresh()
         self._mark(new)
         self._seen.update(new)
-        deletable = []
-        for name in sizes:
-            if not self._repository.catalog.use(partial(_has_only_copy, name)):
-                deletable.append(name)
-            elif len(self.report.problems) < MAX_PROBLEMS:
+        deletable = self._deletable(sizes)
+        for name in sorted(sizes.keys() - deletable):
+            if len(self.report.problems) < MAX_PROBLEMS:
                 self.report.problems.append(f"{packs.path_of(name)} was kept because it has data that is needed and "
                                             "was not copied; run raftmft backup verify")
         self._repository.delete(map(packs.path_of, deletable))
         self.report.packs_deleted += len(deletable)
         self.report.freed_bytes += sum(sizes[name] for name in deletable)
         return len(deletable)
+
+    def _deletable(self, names: Collection[str]) -> list[str]:
+        return [name for name in names if not self._usage.rows("SELECT 1 FROM packs WHERE number = ?", number_of(name))
+                or not self._repository.catalog.use(partial(_has_only_copy, name))]
 
     def _clean_up(self) -> None:
         """Removes deleted packs from the indexes, and then the records of the packs that earlier prunes deleted."""
@@ -280,12 +321,43 @@ class _Prune:
             self._repository.delete(RETIRED.prefix + name for name in self._obsolete_records)
 
 
+class _IncrementalPrune(_Prune):
+    """A prune that leaves settled packs alone. It raises RepositoryError at any sign of damage."""
+
+    _scope: Scope
+
+    def run(self) -> None:
+        """Also records what the next prune may skip."""
+        super().run()
+        if not self.report.problems:
+            self._scope.save()
+
+    def _mark_kept(self, names: list[str]) -> Collection[str]:
+        usage = self._usage
+        self._progress("finding used data", 0, len(names))
+        snapshots = [found for _, found in read_snapshots(self._repository, names) if isinstance(found, Snapshot)]
+        if len(snapshots) < len(names) or any(snapshot.missing for snapshot in snapshots) or usage.rows(
+                "SELECT 1 FROM listed WHERE number NOT IN usable"):
+            raise RepositoryError("a snapshot or a pack is not intact")
+        tiny = usage.rows("SELECT number FROM listed CROSS JOIN trailers USING (number) WHERE size < ? "
+                          "AND length(trailer) <= ?", TINY_PACK_BYTES, TINY_PACK_BLOBS * packs.ENTRY.size)
+        self._scope = Scope(self._repository, usage)
+        self._scope.mark(snapshots, {number for (number,) in tiny})
+        usage.rows("INSERT INTO settled SELECT value FROM json_each(?)", json.dumps(list(self._scope.settled)))
+        usage.find_lost()
+        if usage.rows("SELECT 1 FROM lost LIMIT 1"):
+            raise RepositoryError("a blob is missing")
+        return ()
+
+    def _deletable(self, names: Collection[str]) -> list[str]:
+        self._scope.check()
+        # Unlike a temporary cache, this one can lose a trailer. That must not make its pack look empty.
+        return [name for name in names if not self._repository.catalog.use(partial(_has_only_copy, name))]
+
+
 def _has_only_copy(name: str, cache: Cache) -> bool:
     """Returns whether a retired pack contains a needed blob that is in no usable pack."""
-    row = cache.db.execute("SELECT trailer FROM trailers WHERE number = ?", (number_of(name),)).fetchone()
-    if row is None:
-        return False
-    ids = b"".join(blob_id for blob_id, _, _ in packs.ENTRY.iter_unpack(row[0]))
+    ids = b"".join(blob_id for blob_id, _, _ in packs.ENTRY.iter_unpack(cache.pack(number_of(name)).trailer))
     return cache.db.execute(
         f"""{EACH_ID} SELECT 1 FROM wanted w CROSS JOIN needed USING (id) WHERE NOT EXISTS
             (SELECT 1 FROM blobs b CROSS JOIN usable u ON u.number = b.pack WHERE b.id = w.id AND u.number != ?2)""",

@@ -1,6 +1,6 @@
 """Determines which blobs a set of snapshots needs, and which snapshots are affected by lost blobs.
 
-The work is done in tables of a temporary cache, so memory does not grow with the number of blobs. Snapshots share most
+The work is done in tables of a temporary file, so memory does not grow with the number of blobs. Snapshots share most
 pieces of their lists, and each piece is read and examined only once.
 
 To say which snapshots each damaged pack affects, a pack is given one bit of a *mask*. A lost blob has the bits of the
@@ -33,14 +33,15 @@ OTHER_PACKS = 1 << MAX_TRACED_PACKS
 """The bit of all packs that have none of their own, including those of which nothing is known."""
 
 _TABLES = """
-CREATE TABLE roots (snapshot TEXT PRIMARY KEY, state_depth, state_ids, content_depth, content_ids, missing_depth,
-                    missing_ids);
-CREATE TABLE pieces (id BLOB, depth INTEGER, is_read INTEGER NOT NULL DEFAULT 0, content BLOB, UNIQUE (id, depth));
-CREATE INDEX unread_pieces ON pieces (is_read) WHERE is_read = 0;
-CREATE TABLE needed (id BLOB PRIMARY KEY) WITHOUT ROWID;
-CREATE TABLE suspects (number INTEGER PRIMARY KEY);
-CREATE TABLE lost (id BLOB PRIMARY KEY) WITHOUT ROWID;
-CREATE TABLE masks (id BLOB, depth INTEGER, mask INTEGER, PRIMARY KEY (id, depth)) WITHOUT ROWID;
+CREATE TABLE work.roots (snapshot TEXT PRIMARY KEY, state_depth, state_ids, content_depth, content_ids, missing_depth,
+                         missing_ids);
+CREATE TABLE work.pieces (id BLOB, depth INTEGER, is_read INTEGER NOT NULL DEFAULT 0, content BLOB,
+                          UNIQUE (id, depth));
+CREATE INDEX work.unread_pieces ON pieces (is_read) WHERE is_read = 0;
+CREATE TABLE work.needed (id BLOB PRIMARY KEY) WITHOUT ROWID;
+CREATE TABLE work.suspects (number INTEGER PRIMARY KEY);
+CREATE TABLE work.lost (id BLOB PRIMARY KEY) WITHOUT ROWID;
+CREATE TABLE work.masks (id BLOB, depth INTEGER, mask INTEGER, PRIMARY KEY (id, depth)) WITHOUT ROWID;
 """
 
 
@@ -49,10 +50,11 @@ def no_progress(phase: str, done: int, total: int) -> None:
 
 
 class Usage:
-    """The blobs that the added snapshots need. `repository` must come from `Repository.uncached`."""
+    """The blobs that the added snapshots need. `repository` must have been opened for this alone."""
 
     def __init__(self, repository: Repository) -> None:
         self._repository = repository
+        repository.catalog.attach_work()
         repository.catalog.use(lambda cache: cache.db.executescript(_TABLES))
 
     def rows(self, sql: str, *parameters: object) -> list[Any]:
@@ -73,13 +75,13 @@ class Usage:
             self.rows("INSERT OR IGNORE INTO roots VALUES (?, ?, ?, ?, ?, ?, ?)", snapshot.id,
                       *(value for root in roots for value in root))
             for root in roots:
-                self._mark(root)
+                self.mark(root)
         while rows := self.rows(f"SELECT rowid, id FROM pieces WHERE is_read = 0 LIMIT {STEP_ROWS}"):
             ids = [piece_id for _, piece_id in rows]
             for piece_id, content in self._repository.read_many(ids, failed):
                 if len(content) % ID_SIZE == 0:
                     for (depth,) in self.rows("SELECT depth FROM pieces WHERE id = ?", piece_id):
-                        self._mark(IdList(depth - 1, content))
+                        self.mark(IdList(depth - 1, content))
                     self.rows("UPDATE pieces SET content = ? WHERE id = ?", content, piece_id)
             self._many("UPDATE pieces SET is_read = 1 WHERE rowid = ?", [(rowid,) for rowid, _ in rows])
 
@@ -131,14 +133,15 @@ class Usage:
 
     def _places_of_lost(self) -> Iterator[Place]:
         self.rows("DROP TABLE IF EXISTS sorted")
-        self.rows("""CREATE TABLE sorted AS SELECT l.name, b.offset, b.length, b.encoding, b.id FROM lost
+        self.rows("""CREATE TABLE work.sorted AS SELECT l.name, b.offset, b.length, b.encoding, b.id FROM lost
                      CROSS JOIN blobs b USING (id) JOIN listed l ON l.number = b.pack ORDER BY 1, 2""")
         done = 0
         while rows := self.rows(f"SELECT * FROM sorted WHERE rowid > ? ORDER BY rowid LIMIT {STEP_ROWS}", done):
             done += len(rows)
             yield from map(Place._make, rows)
 
-    def _mark(self, ids: IdList) -> None:
+    def mark(self, ids: IdList) -> None:
+        """Marks these blobs as needed. If they are pieces, the next `add` reads them."""
         if ids.ids:
             self.rows(f"{EACH_ID} INSERT OR IGNORE INTO needed SELECT id FROM wanted", ids.ids)
             if ids.depth:

@@ -175,12 +175,15 @@ def test_damage_is_found_and_repaired_and_lost_content_is_never_good(lone, tmp_p
     assert backups.target()["last_good"]["snapshot"] == good["last_good"]["snapshot"]
 
 
+@pytest.mark.timings({"node.backup.schedule.PRUNE_EVERY_MS": 0})
 def test_a_repository_has_one_passphrase_and_one_cluster(clusters, backup_sshd, tmp_path):
     ours = Backups(clusters(1, name="ours"), tmp_path)
     theirs = Backups(clusters(1, name="theirs", replicas=1), tmp_path)  # another template, with another cluster id
     target = backup_sshd.target()
-    assert ours.add(target, "--schedule", "* * * * * *")["is_new"]
-    wait_for("a scheduled backup", lambda: ours.target()["last_good"])
+    assert ours.add(target, "--schedule", "* * * * * *", "--keep-last", "1")["is_new"]
+    wait_for("a scheduled prune of a scheduled backup", lambda: any(
+        job["kind"] == "prune" and job["state"] == "done" and job["result"]["removed"]
+        for job in ours.json("jobs", "t")["jobs"]), 120)
     ours.json("target", "set", "t", "--schedule", "off")
     ours.ended()
     assert "already uses this repository" in ours.error("target", "add", "again", *ours.where)

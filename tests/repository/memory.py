@@ -105,13 +105,13 @@ def info_at(time_ms: int) -> SnapshotInfo:
 
 
 def back_up(repository: Repository, folder: Path, chunks: dict[bytes, bytes], hour: float = 0, *,
-            state: bytes | None = None, missing: Collection[bytes] = ()) -> Snapshot:
+            state: bytes | None = None, missing: Collection[bytes] = (), piece_ids: int = 1000) -> Snapshot:
     """Does what a run does. The state is the chunks' ids unless it is given."""
     repository.refresh()
     repository.write_pack((each, chunks[each]) for each in repository.lacking(list(chunks)) if each not in missing)
     (folder / "state").write_bytes(b"".join(chunks) if state is None else state)
     draft = SnapshotDraft(repository)
-    for piece in batches(chunks, 1000):
+    for piece in batches(chunks, piece_ids):
         draft.add_contents(b"".join(piece))
     draft.add_state(folder / "state")
     return draft.commit(info_at(START_MS + int(hour * HOUR_MS)), CLUSTER_KEY, missing=missing)

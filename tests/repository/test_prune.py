@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 import itertools
+import random
+import shutil
+import sqlite3
 from collections.abc import Callable
 from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
 
+from raftmft.repository import idlists
 from raftmft.repository import prune as pruning
 from raftmft.repository.errors import ContentLacking, NoSnapshot, NotOwner, RepositoryError
 from raftmft.repository.generations import Keep, choose
 from raftmft.repository.prune import prune
 from raftmft.repository.snapshots import list_snapshots, snapshot_ids
 from raftmft.repository.storage.base import StorageError
+from raftmft.repository.usage import Usage
 from raftmft.repository.verify import verify
 from tests.repository.memory import (
     HOUR_MS,
@@ -255,3 +260,109 @@ def test_the_packs_of_an_interrupted_first_run_are_kept(tmp_path: Path) -> None:
     repository.write_pack(EVERYTHING.items())
     prune(repository, Keep(last=1))
     assert repository.lacking(list(EVERYTHING)) == []
+
+
+@pytest.fixture
+def no_tiny_packs(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Tiny packs are never settled, and all packs of these tests would be tiny."""
+    monkeypatch.setattr(pruning, "TINY_PACK_BYTES", 0)
+
+
+def prune_incrementally(storage: MemoryStorage, cache: Path, keep: Keep) -> pruning.PruneReport:
+    with closing(repository_in(storage, cache)) as repository:
+        return prune(repository, keep, incremental=True)
+
+
+@pytest.mark.parametrize("tiny_bytes", [0, 1500])
+def test_an_incremental_prune_leaves_nothing_for_a_full_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
+                                                            tiny_bytes: int) -> None:
+    monkeypatch.setattr(pruning, "TINY_PACK_BYTES", tiny_bytes)
+    monkeypatch.setattr(idlists, "MAX_ROOT_IDS", 2)
+    storage, chance, numbers, keep = new_storage(), random.Random(tiny_bytes), set(), Keep(last=2, daily=2)
+    for turn in range(16):
+        start = chance.randrange(0, 100, 5)
+        numbers = numbers - set(range(start, start + 15)) | set(range(start := turn * 10 % 120, start + 10))
+        with closing(repository_in(storage)) as repository:
+            back_up(repository, tmp_path, blobs(sorted(numbers)), 5 * turn, piece_ids=5)
+            repository.write_pack(blobs(chance.sample(range(200), 2)).items())  # as an interrupted run does
+            with monkeypatch.context() as patch:
+                patch.delattr(type(repository), "uncached")
+                done = prune_incrementally(storage, tmp_path / chance.choice("aab"), keep)
+            rest = prune(repository, keep, dry_run=True)
+        assert (rest.kept, rest.removed, rest.packs_deleted, rest.problems) == (done.kept, [], 0, [])
+    assert_all_restorable(storage, tmp_path, done.kept)
+
+
+@pytest.mark.usefixtures("no_tiny_packs")
+def test_the_work_of_an_incremental_prune_does_not_grow_with_the_chunks(tmp_path: Path,
+                                                                        monkeypatch: pytest.MonkeyPatch) -> None:
+    marked, costs, mark = [], [], Usage.mark
+    monkeypatch.setattr(Usage, "mark", lambda usage, ids: marked.append(len(ids.ids)) or mark(usage, ids))
+    for count in (300, 3000):
+        storage, cache = new_storage(), tmp_path / str(count)
+        with closing(repository_in(storage, cache)) as repository:
+            for start in range(0, count, 100):
+                repository.write_pack(blobs(range(start, start + 100)).items())
+            for hour in range(2):
+                back_up(repository, tmp_path, blobs(range(count - 1 + hour)), hour, state=b"%d" % hour, piece_ids=100)
+                marked.clear()
+                storage.calls.clear()
+                assert len(prune_incrementally(storage, cache, Keep(last=1)).removed) == hour
+        costs.append(sum(marked))
+        assert not storage.calls["get index"]
+    assert costs[1] <= 2 * costs[0]
+
+
+@pytest.mark.usefixtures("no_tiny_packs")
+@pytest.mark.parametrize("damage", [
+    "DELETE FROM blobs", "DELETE FROM trailers", "DELETE FROM packs", "UPDATE blobs SET offset = offset + 1",
+    "UPDATE blobs SET length = 1", "UPDATE trailers SET trailer = zeroblob(37)", "UPDATE facts SET value = zeroblob(8)",
+    "DELETE FROM facts WHERE number % 2", "DELETE FROM facts WHERE number % 2 = 0"])
+def test_a_damaged_cache_makes_a_prune_delete_neither_more_nor_less(tmp_path: Path, damage: str) -> None:
+    storage, cache = history(tmp_path), tmp_path / "cache"
+    kept = prune_incrementally(storage, cache, Keep()).kept[2:]
+    with closing(sqlite3.connect(next(cache.glob("*.db")))) as db:
+        db.executescript(damage)
+    assert prune_incrementally(storage, cache, Keep(last=2)).problems == []
+    assert_all_restorable(storage, tmp_path, kept)
+    assert repository_in(storage, tmp_path).lacking(list(EVERYTHING)) == list(blobs(range(36)))
+
+
+@pytest.mark.usefixtures("no_tiny_packs")
+def test_an_incremental_prune_notices_that_a_settled_pack_is_lost(tmp_path: Path) -> None:
+    storage, cache = history(tmp_path), tmp_path / "cache"
+    ids = prune_incrementally(storage, cache, Keep()).kept
+    repository = repository_in(storage, cache)
+    (place,) = repository.catalog.use(lambda cache: cache.places(list(blobs([50]))))
+    repository.write_pack(blobs(range(40, 60)).items())  # an unnecessary copy, until the fence loses the original
+    prune(repository, Keep(), incremental=True,
+          fence=lambda: storage.objects.pop(f"packs/{place.pack[0]}/{place.pack}", None))
+    assert_all_restorable(storage, tmp_path, ids)
+
+    prune_incrementally(storage, cache, Keep())
+    repository.refresh()
+    (place,) = repository.catalog.use(lambda cache: cache.places(list(blobs([50]))))
+    del storage.objects[f"packs/{place.pack[0]}/{place.pack}"]
+    assert prune_incrementally(storage, cache, Keep(last=1)).kept == [ids[1], ids[3]]
+
+
+@pytest.mark.usefixtures("no_tiny_packs")
+@pytest.mark.slow
+def test_an_incremental_prune_that_stalls_at_any_change_damages_no_later_snapshot(tmp_path: Path) -> None:
+    def overtake(operation: str, _: str) -> None:
+        if operation in ("put", "delete") and next(changes) == number:
+            with closing(repository_in(MemoryStorage(storage.objects))) as repository:
+                later.append(back_up(repository, tmp_path, EVERYTHING, 9).id)
+                prune(repository, Keep(last=1))
+
+    original = history(tmp_path)
+    prune_incrementally(original, tmp_path / "cache", Keep())
+    for number in itertools.count():
+        storage, changes, later = MemoryStorage(dict(original.objects)), itertools.count(), []
+        storage.before = overtake
+        with suppress(RepositoryError):
+            prune_incrementally(storage, shutil.copytree(tmp_path / "cache", tmp_path / str(number)), Keep(last=2))
+        assert_all_restorable(storage, tmp_path, later)
+        if not later:
+            break
+    assert number > 10

@@ -32,6 +32,7 @@ async def prune(machine: Machine, epoch: Epoch, job: Job, target: Target, agent:
     report = await agent.call(f"{SNAPSHOTS}:prune_target", {
         "keep": target.settings.keep, "protected": protected, "cluster_id": machine.settings.cluster_id,
         "dry_run": job.arguments.get("dry_run", False), "forget": job.arguments.get("forget", []), "spared": spared,
+        "incremental": job.arguments.get("incremental", False),
         "now_ms": max(now_ms(), machine.now_ms)},  # Snapshots have the state's time, which may be ahead of the clock.
         {"fence": fence, "progress": progress.report})
     summary = (f"{'would remove' if report['dry_run'] else 'removed'} {counted(report['removed'], 'snapshot')} and "

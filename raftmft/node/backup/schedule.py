@@ -21,6 +21,7 @@ LOOK_EVERY_S = 1.0
 PRUNE_EVERY_MS = 3600_000
 RETRY_AFTER_MS, MAX_RETRIES = 600_000, 3
 """A target with a schedule repeats a failed run, so that a short outage does not cost a whole day's backup."""
+_ARGUMENTS = {RUN: "{}", PRUNE: '{"incremental": true}'}
 
 
 def due(target: Target, now: int) -> tuple[str, int] | None:
@@ -84,4 +85,4 @@ class BackupScheduler:
             if all(running.target != target.name for running in backups.running()):
                 kind, due_ms = job
                 await self._epoch.execute(BackupBegin(target.name, kind, self.coordinator(target.name, self._gone()),
-                                                      due_ms=due_ms))
+                                                      _ARGUMENTS[kind], due_ms))

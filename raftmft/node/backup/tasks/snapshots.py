@@ -23,7 +23,7 @@ def listing(task: Task, newest: int, damaged: list[str]) -> dict[str, Any]:
 
 
 def prune_target(task: Task, keep: dict[str, int], protected: list[str], cluster_id: str, dry_run: bool,
-                 forget: list[str], spared: list[str], now_ms: int) -> dict[str, Any]:
+                 forget: list[str], spared: list[str], now_ms: int, incremental: bool) -> dict[str, Any]:
     """Prunes the repository. The callback "fence" raises unless this process still performs the job.
 
     The snapshots in `spared` are protected too, unless `forget` names them.
@@ -33,7 +33,7 @@ def prune_target(task: Task, keep: dict[str, int], protected: list[str], cluster
         protected = [*protected, *set(spared) - {matching_id(task.repository, ids, given) for given in forget}]
     return reports.of_prune(prune(task.repository, Keep(**keep), protected=protected, dry_run=dry_run, forget=forget,
                                   cluster_id=cluster_id, now_ms=now_ms, fence=lambda: task.ask("fence"),
-                                  progress=task.progress))
+                                  progress=task.progress, incremental=incremental))
 
 
 def verify_target(task: Task, read_percent: int, good: str, writer: str) -> dict[str, Any]:
