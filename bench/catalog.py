@@ -29,7 +29,7 @@ BENCHMARKS = {
     "storage": {
         "growth": "Cost of a change, event loop stalls and memory with millions of files; repair of small files",
         "chunk-store": "Write and read rate of the chunk store, compared with plain file I/O",
-        "index-memory": "Memory per chunk and lookup time of the chunk index",
+        "index-memory": "Memory, writes, lookup time and start of the chunk index",
         "sweep": "CPU time to find unreferenced chunks",
         "reclaim": "Time to free the disk space of deleted chunks",
         "overwrites": "Disk usage while files are overwritten continuously",

@@ -25,7 +25,7 @@ ALLOWED: dict[str, tuple[set[str], set[str]]] = {
     "core": (set(), set()),
     "coordination": (set(), set()),
     "wire": ({"core", "coordination"}, {"msgpack", "blake3"}),
-    "store": ({"core"}, {"blake3", "cryptography"}),
+    "store": ({"core"}, {"blake3", "cryptography", "msgpack"}),
     "outbound": ({"core"}, {"asyncssh", "blake3", "botocore", "cryptography", "requests", "urllib3"}),
     "repository": ({"core", "store", "outbound", "wire"},
                    {"blake3", "cryptography", "msgpack", "asyncssh"}),

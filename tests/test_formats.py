@@ -38,7 +38,7 @@ from raftmft.raft.snapshots import SnapshotFolder
 from raftmft.repository import keys
 from raftmft.repository.errors import ObjectDamaged
 from raftmft.repository.snapshots import read_snapshot
-from raftmft.store import format
+from raftmft.store import format, index_files, runs
 from raftmft.store.index import ChunkIndex
 from raftmft.store.writer import SegmentWriter
 from tests import forked
@@ -56,6 +56,9 @@ KNOWN = {
     "state/clean": datadir.CLEAN_MAGIC,
     "chunks/*.seg": format.SEGMENT_MAGIC,
     "chunks/*.hint": format.HINT_MAGIC,
+    f"chunks/{index_files.ROOT}": index_files.ROOT_MAGIC,
+    "chunks/index/*.log": index_files.LOG_MAGIC,
+    "chunks/index/*.run": runs.MAGIC,
     "repair.mark": b"RMFTHELD",
     "stand-in.mark": b"RMFTHELD",
     "*.queue/*": repair_queue.MAGIC,
@@ -104,6 +107,7 @@ def template(tmp_path_factory: pytest.TempPathFactory) -> Path:
     writer.append(blake3(CHUNK).digest(), CHUNK)
     writer.sync()
     writer.close()
+    ChunkIndex(data_dir.chunks, persistent=True).close()
     Marker(data_dir.repair_mark).move(0, 0)
     Marker(data_dir.stand_in_mark).move(0, 0)
     trio.run(repair_queue.RepairQueue(data_dir.stand_in_queue).save, repair_queue.Progress((0, 0), 0, 0, {}))

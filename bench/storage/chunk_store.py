@@ -7,8 +7,6 @@ figures are medians of the rounds.
   put_ratio, get_ratio                the store relative to a loop that only writes and syncs, or only reads
   put_hashed_ratio, get_hashed_ratio  the store relative to a loop that also hashes, and writes a header
   least_ratio                         a minimal store (one segment, a dict, no locks) relative to the plain loop
-  open                                the time and memory to open an index of a million chunks from hint files
-  first_lookups_s                     the part of opening that is deferred to the first lookups
 """
 
 from __future__ import annotations
@@ -27,15 +25,13 @@ from typing import Any
 
 from blake3 import blake3
 
-from raftmft.store import files, format
+from raftmft.store import format
 from raftmft.store.disk import SegmentStore
-from raftmft.store.index import ChunkIndex
 
 SIZES = (4 << 10, 64 << 10, 1 << 20)
 VARIANTS = 32
 """The number of pregenerated contents. Each put also changes the first bytes, so that every chunk is unique."""
 MAX_BYTES = 512 << 20
-INDEXED, PER_SEGMENT = 1_000_000, 4000
 
 
 def timed(step: Callable[[int], None], budget_s: float) -> float:
@@ -134,31 +130,6 @@ def one_round(folder: Path, size: int, budget_s: float, sync_every: int, seed: i
     return result
 
 
-def open_index(folder: Path) -> dict[str, float]:
-    """Times opening an index of INDEXED chunks from hint files. The segments contain only their headers."""
-    chance = random.Random(1)
-    for number in range(1, INDEXED // PER_SEGMENT + 1):
-        name, salt = format.segment_name("bench", number), chance.randbytes(format.SALT_SIZE)
-        entries = b"".join(format.pack_entry(chance.randbytes(32), 80 + n * 65592, 65536) for n in range(PER_SEGMENT))
-        fd = os.open(folder / name, os.O_RDWR | os.O_CREAT, 0o600)
-        os.write(fd, format.pack_segment_header(salt))
-        files.finish(str(folder), name, fd, format.Hint(entries, PER_SEGMENT * 65592, salt))
-        os.close(fd)
-    resident, began = _resident(), time.perf_counter()
-    index = ChunkIndex(folder)
-    opened = time.perf_counter()
-    for first in range(256):
-        assert index.get(bytes((first,)) * format.ID_SIZE) is None
-    looked = time.perf_counter()
-    assert len(index) == INDEXED
-    return {"chunks": INDEXED, "seconds": round(opened - began, 3), "first_lookups_s": round(looked - opened, 3),
-            "bytes_a_chunk": round((_resident() - resident) / INDEXED, 1)}
-
-
-def _resident() -> int:
-    return int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGESIZE")
-
-
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--dir", default=None,
                         help="directory for the data, on a real disk (default: the temporary directory)")
@@ -170,9 +141,6 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 def run(options: argparse.Namespace) -> None:
     report: dict[str, Any] = {"rounds": options.rounds, "sync_every": options.sync_every, "sizes": {}}
     with tempfile.TemporaryDirectory(dir=options.dir) as folder:
-        report["open"] = open_index(Path(folder))
-        for path in Path(folder).iterdir():
-            path.unlink()
         for size in SIZES:
             rounds = [one_round(Path(folder), size, options.budget_s, options.sync_every, n)
                       for n in range(options.rounds)]

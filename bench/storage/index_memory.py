@@ -1,8 +1,8 @@
-"""Measures the memory per chunk and the lookup time of a node's chunk index.
+"""Measures the memory, the writes, the lookup time and the start of a node's chunk index.
 
-Each size is filled in a separate process, in two ways: from hint files, as at startup ("load"), and chunk by chunk, as
-during uploads ("add"). Memory is the growth of the resident set, so it includes allocator overhead. The index is
-designed to use at most 64 bytes per chunk. Chunk ids are random, like BLAKE3 digests.
+Each size is filled in a separate process, in two ways: from hint files, as when the index is built ("load"), and chunk
+by chunk, as during uploads ("add"). Memory is the growth of the peak resident set, which should stay below 64 MiB.
+Chunk ids are random, like BLAKE3 digests. The segments are sparse files without records.
 """
 
 from __future__ import annotations
@@ -13,66 +13,84 @@ import os
 import random
 import subprocess
 import sys
+import tempfile
 import time
+from pathlib import Path
 from typing import Any
 
-from raftmft.store import format
+from raftmft.store import files, format
 from raftmft.store.format import Location
-from raftmft.store.table import ChunkTable
+from raftmft.store.index import ChunkIndex
 
-PER_SEGMENT, LOOKUPS = 4000, 100_000
+PER_SEGMENT, LOOKUPS = 50_000, 10_000
 WAYS = ("load", "add")
 
 
-def resident() -> int:
-    """Returns the resident set size of this process in bytes."""
-    with open("/proc/self/statm", encoding="ascii") as file:
-        return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+def counter(file: str, name: str) -> int:
+    """Returns a number from a file in /proc/self."""
+    return int(Path("/proc/self", file).read_text().split(f"{name}:")[1].split()[0])
 
 
-def fill(way: str, chunks: int) -> dict[str, Any]:
+def write_segment(folder: str, number: int, chunks: int) -> tuple[str, bytearray]:
+    """Creates a finished segment, and returns its name and its hint entries."""
+    chance, name, entries = random.Random(number), format.segment_name("w", number), bytearray()
+    for at in range(chunks):
+        entries += format.pack_entry(chance.randbytes(32), 80 + 4144 * at, 4096)
+    with open(os.path.join(folder, name), "wb", buffering=0) as file:
+        file.write(format.pack_segment_header(bytes(format.SALT_SIZE)))
+        files.finish(folder, name, file.fileno(), format.Hint(entries, 32 + 4144 * chunks, bytes(format.SALT_SIZE)))
+    return name, entries
+
+
+def add_segment(index: ChunkIndex, name: str, entries: bytearray) -> None:
+    """Adds the chunks one by one, and does the work of the node's background tasks in between."""
+    for count, (chunk_id, offset, length) in enumerate(format.unpack_entries(entries), 1):
+        index.add(chunk_id, Location(name, offset, length))
+        if not count % 1000:
+            index.mark_checked(index.position)
+            while index.maintain():
+                pass
+    index.seal(name)
+
+
+def fill(way: str, chunks: int, folder: str) -> dict[str, Any]:
     """Fills an index in this process and returns its figures."""
-    chance = random.Random(1)
-    before = resident()
-    table, begun = ChunkTable(), time.process_time()
+    resident_kib, written, begun = counter("status", "VmRSS"), counter("io", "wchar"), time.process_time()
+    index = ChunkIndex(folder, persistent=True)
     for number, first in enumerate(range(0, chunks, PER_SEGMENT)):
-        name = format.segment_name("w", number)
-        ids = [chance.randbytes(32) for _ in range(min(PER_SEGMENT, chunks - first))]
-        if way == "load":
-            table.load(name, b"".join(format.pack_entry(id, 32 + 48 * at, 1 << 20) for at, id in enumerate(ids)))
-        else:
-            for at, id in enumerate(ids):
-                table.add(id, Location(name, 32 + 48 * at, 1 << 20))
-        del ids
-    seconds = time.process_time() - begun
-    taken = resident() - before
-    chance = random.Random(1)
-    seen = [chance.randbytes(32) for _ in range(min(chunks, LOOKUPS))]
-    begun = time.process_time()
-    found = sum(table.get(id) is not None for id in seen)
-    lookup = (time.process_time() - begun) / len(seen)
-    assert found == len(seen) and len(table) == chunks
-    return {"way": way, "chunks": chunks, "bytes_a_chunk": round(taken / chunks, 1), "mb": taken // 1_000_000,
-            "lookup_us": round(lookup * 1e6, 2), "cpu_s": round(seconds, 1)}
+        segment = write_segment(folder, number, min(PER_SEGMENT, chunks - first))
+        if way == "add":
+            add_segment(index, *segment)
+    if way == "load":
+        begun = time.process_time()
+        index = ChunkIndex(folder, persistent=True)
+    filled = time.process_time()
+    written = counter("io", "wchar") - written - chunks * format.HINT_ENTRY
+    del index  # as if the process had been killed
+    index = ChunkIndex(folder, persistent=True)
+    started, chance, lookups = time.process_time(), random.Random(0), min(chunks, LOOKUPS)
+    assert len(index) == chunks and all(index.get(chance.randbytes(32)) for _ in range(lookups))
+    return {"way": way, "chunks": chunks, "mib": counter("status", "VmHWM") - resident_kib >> 10,
+            "written_a_chunk": written // chunks, "cpu_s": round(filled - begun, 1),
+            "start_s": round(started - filled, 3), "lookup_us": round((time.process_time() - started) / lookups * 1e6)}
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--chunks", type=int, nargs="*", default=[1_000_000, 10_000_000], help="index sizes")
+    parser.add_argument("--chunks", type=int, nargs="*", default=[100_000, 1_000_000], help="index sizes")
 
 
 def run(options: argparse.Namespace) -> None:
     found = []
-    print(f"{'chunks':>10}  {'way':<5}{'B a chunk':>10}{'MB':>7}{'look-up us':>12}{'fill CPU s':>12}", file=sys.stderr)
     for chunks in options.chunks:
         for way in WAYS:
             done = subprocess.run([sys.executable, "-m", __name__, way, str(chunks)],
                                   capture_output=True, check=True)
             row = json.loads(done.stdout)
             found.append(row)
-            print(f"{chunks:>10}  {way:<5}{row['bytes_a_chunk']:>10}{row['mb']:>7}{row['lookup_us']:>12}"
-                  f"{row['cpu_s']:>12}", file=sys.stderr)
+            print(row, file=sys.stderr)
     print(json.dumps(found))
 
 
 if __name__ == "__main__":
-    print(json.dumps(fill(sys.argv[1], int(sys.argv[2]))))
+    with tempfile.TemporaryDirectory() as scratch:
+        print(json.dumps(fill(sys.argv[1], int(sys.argv[2]), scratch)))

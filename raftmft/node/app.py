@@ -14,6 +14,7 @@ import trio
 from raftmft import __version__
 from raftmft.coordination.swim import Load
 from raftmft.errors import ConfigError, MemberRemoved
+from raftmft.node.chunks.index_keeper import keep_index
 from raftmft.node.chunks.space import GrowthRate
 from raftmft.node.components import Components
 from raftmft.node.directory.revocations import end_revoked_sessions
@@ -52,6 +53,7 @@ class Node(Components):
             nursery.start_soon(self.ports.run)
             nursery.start_soon(self._watch_removal)
             nursery.start_soon(measure_loop_lag)
+            nursery.start_soon(keep_index, self.storage.index)
             nursery.start_soon(report_start, self.serving)
             nursery.start_soon(self._abandon_disk_wait)
             await self.stop.wait()

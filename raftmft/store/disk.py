@@ -6,7 +6,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterable
 
-from raftmft.store.format import Location, Place, parse_segment_name
+from raftmft.store.format import Location, Place, last_number, parse_segment_name
 from raftmft.store.index import ChunkIndex
 from raftmft.store.reader import SegmentReader
 from raftmft.store.reclaim import Pace, Reclaimer
@@ -28,19 +28,20 @@ class SegmentStore:
         The attribute `on_waste` may be set to a callback, which `drop` calls in its caller's thread.
         """
         self.directory = os.fspath(directory)
-        self.index = ChunkIndex(directory, on_lost=on_lost)
+        self.index = ChunkIndex(directory, on_lost=on_lost, persistent=True)
         self.reader = SegmentReader(directory)
-        self.writer = SegmentWriter(directory, writer, segment_size, reserve_bytes=reserve_bytes)
+        self.writer = SegmentWriter(directory, writer, segment_size, reserve_bytes=reserve_bytes,
+                                    last_number=last_number(self.index.segments.names, writer))
         self.on_waste: Callable[[], None] = lambda: None
         self._forgotten: dict[Location, bytes] = {}
         self.damaged = 0
         """The number of copies that were found to be damaged."""
         self.space = Space(self.directory, self.index, self.writer.segment_size)
-        self.reclaimer = Reclaimer(
-            self.directory, self.index, self.reader, self.space, lambda: SegmentWriter(
-                directory, writer + MOVED, segment_size,  # only this writer may use the reserved segment (reserve.py)
-                reserve_bytes=max(0, self.writer.reserve_bytes - self.writer.segment_size)),
-            self._forgotten, punches=punches)
+        mover = SegmentWriter(  # only this writer may use the reserved segment (reserve.py)
+            directory, writer + MOVED, segment_size, last_number=last_number(self.index.segments.names, writer + MOVED),
+            reserve_bytes=max(0, self.writer.reserve_bytes - self.writer.segment_size))
+        self.reclaimer = Reclaimer(self.directory, self.index, self.reader, self.space, mover, self._forgotten,
+                                   punches=punches)
 
     def __len__(self) -> int:
         """Returns the number of stored copies. A chunk that was stored twice counts twice."""
@@ -52,6 +53,7 @@ class SegmentStore:
 
     def append(self, chunk_id: bytes, data: Buffer) -> Location:
         """Stores and indexes the chunk, without syncing it. Raises StoreFull or StoreBroken."""
+        self.index.require_space()
         location = self.writer.append(chunk_id, data)
         self.index.add(chunk_id, location)
         return location
@@ -91,7 +93,7 @@ class SegmentStore:
         return [(chunk_id, location) for location, chunk_id in list(self._forgotten.items())]
 
     def drop(self, chunk_id: bytes, location: Place) -> None:
-        """Removes an unneeded copy from the index, so that `reclaim` can free its space. Takes microseconds."""
+        """Removes an unneeded copy from the index, so that `reclaim` can free its space. Raises StoreFull."""
         if self.index.give_up(chunk_id, location):
             self.on_waste()
 
@@ -120,5 +122,7 @@ class SegmentStore:
         try:
             self.reclaimer.close()
             self.writer.close()
+            self.space.usage()  # seals the last segments
+            self.index.close()
         finally:
             self.reader.close()

@@ -15,6 +15,14 @@ class StoreBroken(RaftmftError):
     """A write or fdatasync failed. The page cache cannot be trusted after that, so the writer refuses all work."""
 
 
+class IndexDamaged(StoreBroken):
+    """A file of the chunk index is damaged, missing or unreadable. No chunk is affected."""
+
+    def __init__(self, path: str) -> None:
+        super().__init__(f"{path}: the chunk index is damaged; check the disk, then restart the node to rebuild it")
+        self.path = path
+
+
 class ChunkCorrupt(RaftmftError):
     """The copy at a location is damaged, missing or unreadable. It is never served."""
 

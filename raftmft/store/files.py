@@ -37,9 +37,18 @@ def try_lock(fd: int) -> bool:
     return True
 
 
-def list_segments(directory: str) -> list[str]:
-    """Returns the sorted names of all segments."""
-    return sorted(name for name in os.listdir(directory) if format.parse_segment_name(name))
+def list_segments(directory: str, writer: str = "") -> list[str]:
+    """Returns the sorted names of all segments, or of one writer's. Reads the whole directory."""
+    with os.scandir(directory) as found:
+        return sorted(one.name for one in found if one.name.startswith(writer)
+                      and (parsed := format.parse_segment_name(one.name)) and writer in ("", parsed[0]))
+
+
+def pwrite_all(fd: int, data: bytes | bytearray, offset: int) -> None:
+    """Writes all of `data`, continuing after short writes. Raises OSError."""
+    done = 0
+    while done < len(data):
+        done += os.pwrite(fd, data[done:], offset + done)
 
 
 def pread_all(fd: int, length: int, offset: int) -> bytes:
@@ -128,13 +137,14 @@ def write_hint(directory: str, segment: str, hint: Hint) -> None:
     fsync_directory(directory)
 
 
-def clear_orphans(directory: str) -> None:
-    """Deletes hint files whose segments do not exist. Raises OSError."""
-    names = set(os.listdir(directory))
-    for name in names:
-        segment = name.removesuffix(".tmp").removesuffix(format.HINT_SUFFIX) + format.SEGMENT_SUFFIX
-        if format.HINT_SUFFIX in name and segment not in names and format.parse_segment_name(segment):
-            os.unlink(os.path.join(directory, name))
+def clear_orphans(directory: str, segments: set[str]) -> None:
+    """Deletes the hint files of all segments other than these. Raises OSError."""
+    with os.scandir(directory) as found:
+        for one in found:
+            if (name := one.name.removesuffix(".tmp")).endswith(format.HINT_SUFFIX):
+                segment = name.removesuffix(format.HINT_SUFFIX) + format.SEGMENT_SUFFIX
+                if segment not in segments and format.parse_segment_name(segment):
+                    os.unlink(one.path)
 
 
 def read_hint(directory: str, segment: str) -> Hint | None:

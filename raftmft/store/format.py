@@ -22,9 +22,12 @@ from __future__ import annotations
 
 import re
 import struct
+import sys
 import zlib
-from collections.abc import Callable, Iterator
+from array import array
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
+from itertools import starmap
 from typing import NamedTuple, Protocol
 
 from raftmft.core.manifest import ID_SIZE, MAX_STORED
@@ -48,9 +51,12 @@ _HINT = struct.Struct(f">8sIIQ{SALT_SIZE}s")
 _ENTRY = struct.Struct(f">{ID_SIZE}sIBH")
 _CRC = struct.Struct(">I")
 SEGMENT_HEADER, RECORD_HEADER, HINT_ENTRY = _SEGMENT.size, _RECORD.size, _ENTRY.size
-_PADDING = bytes(-low % ALIGNMENT for low in range(256))
 _WRITER = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,63}")
 _SEGMENT_NAME = re.compile(r"([A-Za-z0-9_][A-Za-z0-9_.-]{0,63})-([0-9]{6,12})\.seg")
+DIGEST_MASK = (1 << 64) - 1
+
+Entry = tuple[bytes, int, int]
+"""(chunk id, offset, length) of a copy in a segment."""
 
 
 class Location(NamedTuple):
@@ -101,10 +107,27 @@ def record_size(length: int) -> int:
     return RECORD_HEADER + length + ALIGNMENT - 1 & -ALIGNMENT
 
 
-def record_sizes(entries: bytes | bytearray | memoryview) -> int:
-    """Returns the total size of the records in these packed hint entries, without a Python loop over them."""
-    high, middle, low = (bytes(entries[HINT_ENTRY - 3 + byte::HINT_ENTRY]) for byte in range(3))
-    return (sum(high) << 16) + (sum(middle) << 8) + sum(low) + sum(low.translate(_PADDING)) + RECORD_HEADER * len(low)
+def fingerprint(chunk_id: bytes, offset: int, length: int) -> int:
+    """Returns 64 bits that identify a copy within its segment."""
+    return offset << 32 | zlib.crc32(chunk_id, length)
+
+
+def digest_of(entries: Iterable[Entry]) -> int:
+    """Returns the sum of the fingerprints, in 64 bits."""
+    return sum(starmap(fingerprint, entries)) & DIGEST_MASK
+
+
+def pack_numbers(numbers: array[int]) -> bytes:
+    """Returns the array's content in big-endian order."""
+    return unpack_numbers(numbers.typecode, numbers.tobytes()).tobytes()
+
+
+def unpack_numbers(typecode: str, content: bytes) -> array[int]:
+    """Reverses `pack_numbers`."""
+    numbers = array(typecode, content)
+    if sys.byteorder == "little":
+        numbers.byteswap()
+    return numbers
 
 
 def check_writer(writer: str) -> str:
@@ -123,6 +146,12 @@ def parse_segment_name(name: str) -> tuple[str, int] | None:
     """Returns (writer, number), or None if `name` is not a segment name. A segment name never contains '/'."""
     match = _SEGMENT_NAME.fullmatch(name)
     return (match[1], int(match[2])) if match else None
+
+
+def last_number(segments: Iterable[str], writer: str) -> int:
+    """Returns the highest number among the writer's segments, or 0."""
+    parsed = (parse_segment_name(name) for name in segments if name.startswith(writer))
+    return max((found[1] for found in parsed if found and found[0] == writer), default=0)
 
 
 def hint_name(segment: str) -> str:
@@ -187,7 +216,7 @@ def pack_entry(chunk_id: bytes, offset: int, length: int) -> bytes:
     return _ENTRY.pack(chunk_id, offset, length >> 16, length & 0xFFFF)
 
 
-def unpack_entries(entries: bytes | bytearray | memoryview) -> Iterator[tuple[bytes, int, int]]:
+def unpack_entries(entries: bytes | bytearray | memoryview) -> Iterator[Entry]:
     """Yields (chunk id, offset, length) for each entry."""
     for chunk_id, offset, high, low in _ENTRY.iter_unpack(entries):
         yield chunk_id, offset, high << 16 | low

@@ -1,8 +1,9 @@
 """The index of the chunks in a directory of segments. The node process owns it.
 
-Opening the index reads the hint file of every finished segment. A segment without a hint file was left by a process
-that died. It is fdatasynced, scanned (scan.py) and finished, so every chunk in the newly opened index is durable. Later
-chunks are added when their writers report them, before they are durable. See SegmentReader.sync.
+Opening the index compares it with the directory, and reads the segments that do not match their seals (DESIGN.md). A
+segment without a hint file was left by a process that died. It is fdatasynced, scanned (scan.py) and finished, so every
+chunk in the newly opened index is durable. Later chunks are added when their writers report them, before they are
+durable. See SegmentReader.sync.
 """
 
 from __future__ import annotations
@@ -12,20 +13,25 @@ import os
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
+from zlib import crc32
 
 from raftmft.store import files, format
-from raftmft.store.errors import SegmentBusy
+from raftmft.store.checkpoints import UNLOGGED_BYTES, StoredTable
+from raftmft.store.errors import IndexDamaged, SegmentBusy, StoreFull
+from raftmft.store.format import Hint, Location, digest_of, fingerprint
+from raftmft.store.index_files import IndexFiles
 from raftmft.store.scan import Scan, scan
-from raftmft.store.table import ChunkTable
 
 log = logging.getLogger(__name__)
 
 LOCK_WAIT_S = 2.0
 """How long opening waits for processes that are exiting. Workers exit within 1 s of their node."""
 LOCK_POLL_S = 0.02
+PROGRESS_EVERY_S = 5.0
 
 
-class ChunkIndex(ChunkTable):
+class ChunkIndex(StoredTable):
     """The table of the chunks in a directory. All methods may be called from any thread. Opening and adopting block,
     whereas lookups and updates take microseconds.
 
@@ -39,19 +45,60 @@ class ChunkIndex(ChunkTable):
     """
 
     def __init__(self, directory: str | os.PathLike[str], *, lock_wait_s: float = LOCK_WAIT_S,
-                 on_lost: Callable[[], None] = lambda: None) -> None:
-        """Opens the directory, and creates it if necessary. Raises OSError, or CorruptFile for another format version.
+                 on_lost: Callable[[], None] = lambda: None, persistent: bool = False) -> None:
+        """Opens the directory, and creates it if necessary. Raises OSError, StoreFull if there is no space to build the
+        index, or CorruptFile for a segment of another format version.
+
+        Only the directory's owner may set `persistent`. Without it, the index's files are ignored and all hint files
+        are read into memory, which shows what the segments themselves contain.
         """
-        super().__init__()
+        super().__init__(IndexFiles(os.fspath(directory)) if persistent else None)
         self._directory = os.fspath(directory)
         self.problems: list[str] = []
         self._on_lost = on_lost
         self.busy: list[str] = []
         self.changing = threading.Lock()
         os.makedirs(self._directory, files.DIRECTORY_MODE, exist_ok=True)
-        files.clear_orphans(self._directory)
-        give_up = time.monotonic() + lock_wait_s
-        for segment in files.list_segments(self._directory):
+        self._is_opening = True
+        if self._files is None:
+            self._compare(lock_wait_s)
+        else:
+            try:
+                self._open_and_compare(self._files, lock_wait_s)
+            except IndexDamaged as error:
+                log.warning("%s is damaged or has another format: rebuilding the chunk index", error.path)
+                self._files.invalidate()
+                self._open_and_compare(self._files, lock_wait_s)
+        self._is_opening = False
+
+    def _open_and_compare(self, stored: IndexFiles, lock_wait_s: float) -> None:
+        self._open(stored)
+        self._compare(lock_wait_s)
+        with suppress(StoreFull), self._writer(stored):
+            if len(self._unlogged) > 2 * UNLOGGED_BYTES:
+                self._checkpoint(stored)  # spares the next start a long replay
+            else:
+                self._write_log(stored)
+
+    def _compare(self, lock_wait_s: float) -> None:
+        """Makes the index agree with the directory."""
+        present = files.list_segments(self._directory)
+        files.clear_orphans(self._directory, set(present))
+        missing = set(self.segments.names).difference(present)
+        # A power failure may remove a segment that was never synced, but not one that was finished.
+        if lost := [name for name in missing if self.copy_count(name) and self._value(self.segments.seal, name)]:
+            log.error("%d segments are missing from %s, such as %s; their chunks are fetched from other members",
+                      len(lost), self._directory, min(lost))
+            self._on_lost()
+        for segment in missing:
+            self.gone(segment)
+        unsealed = [segment for segment in present if not self._is_sealed(segment)]
+        self.busy = []
+        give_up, reported = time.monotonic() + lock_wait_s, time.monotonic()
+        for done, segment in enumerate(unsealed):
+            if time.monotonic() - reported >= PROGRESS_EVERY_S:
+                reported = time.monotonic()
+                log.info("building the chunk index: %d of %d segments read", done, len(unsealed))
             while True:
                 try:
                     self.adopt(segment)
@@ -61,6 +108,46 @@ class ChunkIndex(ChunkTable):
                         continue
                     self.busy.append(segment)
                 break
+            if self.stored_since(self.checked, 0) is None:
+                self._arrivals.clear()  # all chunks will be checked anyway
+        self.changed = {segment for segment in unsealed if not self._value(self.segments.disk_bytes, segment)}
+
+    def seal(self, segment: str) -> bool:
+        """Records the seal and disk usage of a finished segment. Returns False if it has no hint file. It blocks."""
+        measured = self._measure(segment)
+        if measured is None:
+            return False
+        stamp, status = measured
+        hint = files.read_hint(self._directory, segment)
+        is_usable = hint is not None and hint.end <= status.st_size
+        digest = digest_of(format.unpack_entries(hint.entries)) if hint else 0
+        self._record(segment, stamp ^ digest if is_usable else 0, status)
+        return True
+
+    def _is_sealed(self, segment: str) -> bool:
+        """Whether the segment's files are unchanged and fully indexed. If so, records its disk usage."""
+        measured = self._measure(segment)
+        with self.lock:
+            row = self.segments.row(segment)
+            if measured is None or row < 0 or self.segments.seal[row] != measured[0] ^ self.segments.digest[row]:
+                return False
+            self.segments.set_disk_bytes(row, max(1, measured[1].st_blocks) * 512)
+            return True
+
+    def _record(self, segment: str, seal: int, status: os.stat_result) -> None:
+        with self.lock:
+            self._set_seal(segment, seal)
+            self.segments.set_disk_bytes(self.segments.row(segment), max(1, status.st_blocks) * 512)
+            self.changed.add(segment)
+
+    def _measure(self, segment: str) -> tuple[int, os.stat_result] | None:
+        """Returns a number that changes with the segment or its hint file, and the segment's status, if both exist."""
+        try:
+            hint = os.stat(f"{self._directory}/{format.hint_name(segment)}")
+            status = os.stat(f"{self._directory}/{segment}")
+        except FileNotFoundError:
+            return None
+        return hint.st_size << 32 | crc32(b"%d %d %d" % (hint.st_mtime_ns, status.st_size, status.st_mtime_ns)), status
 
     def adopt(self, segment: str) -> None:
         """Syncs and finishes a segment whose writer has died, and indexes exactly its intact chunks.
@@ -84,11 +171,11 @@ class ChunkIndex(ChunkTable):
 
     def adopt_all(self, writer: str) -> list[str]:
         """Adopts every segment of a writer that has died, and returns their names. Raises the errors of `adopt`."""
-        segments = [name for name in files.list_segments(self._directory)
-                    if (format.parse_segment_name(name) or ("",))[0] == writer]
+        segments = files.list_segments(self._directory, writer)
         for segment in segments:
             try:
-                self.adopt(segment)
+                if not self._is_sealed(segment):
+                    self.adopt(segment)
             except FileNotFoundError:
                 pass  # it had no live chunks and was deleted
         return segments
@@ -100,8 +187,28 @@ class ChunkIndex(ChunkTable):
             return False
         if salt is None:
             self._found(segment, ["its header is damaged; its chunks are located through the hint file"])
-        self.load(segment, hint.entries)
+        digest = self._match(segment, hint)
+        if (measured := self._measure(segment)) is not None:
+            self._record(segment, measured[0] ^ digest, measured[1])
         return True
+
+    def _match(self, segment: str, hint: Hint) -> int:
+        """Makes the index list exactly the hint's chunks, except those that were given up. Returns its digest."""
+        digest = digest_of(format.unpack_entries(hint.entries))
+        if self.digest(segment) != digest:
+            self.load(segment, hint.entries)
+        if self.digest(segment) != digest:
+            garbage = self.garbage(segment)
+            self.reclaimed(segment, garbage - {fingerprint(*one) for one in format.unpack_entries(hint.entries)
+                                               if fingerprint(*one) in garbage and not self._has(segment, one)})
+        if self.digest(segment) != digest:  # some indexed copies never became durable, or have been reclaimed
+            if self._is_opening:
+                self.drop(segment)
+                self.load(segment, hint.entries)
+            else:  # this is slower, but the other copies never appear to be missing
+                for chunk_id, *place in set(self.entries_in(segment)).difference(format.unpack_entries(hint.entries)):
+                    self.discard(chunk_id, Location(segment, *place))
+        return digest
 
     def _scan_and_finish(self, segment: str, fd: int, salt: bytes | None) -> None:
         """Scans, finishes and indexes the segment. The caller must have the segment's lock."""
@@ -113,7 +220,7 @@ class ChunkIndex(ChunkTable):
                 self.drop(segment)
                 self._on_lost()
                 return
-            self.drop(segment)
+            self.gone(segment)
             os.unlink(os.path.join(self._directory, segment))
             return
         found: Scan = scan(fd, salt)
@@ -122,11 +229,14 @@ class ChunkIndex(ChunkTable):
         self._found(segment, found.problems)
         if found.torn or found.problems:
             self._on_lost()
-            self.drop(segment)  # chunks that its writer reported but did not make durable
         if found.hint.entries:
+            self._match(segment, found.hint)  # first, because there may be no space for the hint file
             files.finish(self._directory, segment, fd, found.hint)
-            self.load(segment, found.hint.entries)
-        elif not found.problems:
+            self.seal(segment)
+        elif found.problems:
+            self.drop(segment)
+        else:
+            self.gone(segment)
             os.unlink(os.path.join(self._directory, segment))
 
     def _found(self, segment: str, problems: list[str]) -> None:

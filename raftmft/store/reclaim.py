@@ -23,7 +23,7 @@ an error, never wrong data, and looks the chunk up again.
 **A chunk that is not in the index is not necessarily garbage.** A worker's chunk is on disk before the node learns of
 it. A chunk is therefore freed only if it was explicitly discarded (ChunkTable.give_up), and a segment with other
 unindexed chunks is not moved. Chunks that an interrupted upload appended but never reported are freed once no report
-can arrive any more (`is_settled`).
+can arrive any more (`is_settled`), and only if the segment's digest proves that the index has not lost them.
 """
 
 from __future__ import annotations
@@ -32,13 +32,14 @@ import errno
 import logging
 import os
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from operator import itemgetter
 from typing import NamedTuple, TypeVar
 
 from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.store import files, format, holes
 from raftmft.store.errors import ChunkCorrupt, SegmentBusy, StoreFull
-from raftmft.store.format import Hint, Location, RecordCodec
+from raftmft.store.format import DIGEST_MASK, Hint, Location, RecordCodec, fingerprint
 from raftmft.store.index import ChunkIndex
 from raftmft.store.reader import SegmentReader
 from raftmft.store.space import MOST, SLACK, Space
@@ -46,8 +47,8 @@ from raftmft.store.writer import NO_ROOM, SegmentWriter
 
 log = logging.getLogger(__name__)
 
-MOVED_AT_ONCE = 8 << 20
-"""How many bytes are moved before they are synced and the index is updated."""
+MOVED_AT_ONCE, MAX_MOVED = 8 << 20, 2048
+"""How many bytes or chunks are moved before they are synced and the index is updated."""
 LOOKED_AT_ONCE = 256
 """How many entries of a hint file are processed before other threads get a chance to run."""
 LEAST_GAP, MOST_GAP = format.record_size(1), format.record_size(CHUNK_SIZE)
@@ -61,12 +62,12 @@ Pace = Callable[[int], None]
 
 class Layout(NamedTuple):
     """The current content of a finished segment. `live` has (chunk id, offset, length), sorted by offset. `unnamed` is
-    how many of those are not in the index, and `garbage` is how many given-up locations were considered.
+    how many of those are not in the index, and `garbage` has the fingerprints that were considered.
     """
 
     live: list[tuple[bytes, int, int]]
     unnamed: int
-    garbage: int
+    garbage: set[int]
 
     @property
     def end(self) -> int:
@@ -101,15 +102,14 @@ class Reclaimer:
     """
 
     def __init__(self, directory: str, index: ChunkIndex, reader: SegmentReader, space: Space,
-                 make_writer: Callable[[], SegmentWriter], forgotten: dict[Location, bytes], *, punches: bool,
+                 writer: SegmentWriter, forgotten: dict[Location, bytes], *, punches: bool,
                  on_damaged: Callable[[bytes], None] = lambda chunk_id: None,
                  is_settled: Callable[[str], bool] = lambda segment: False) -> None:
         self._directory, self._index, self._reader, self._space = directory, index, reader, space
-        self._make_writer, self._forgotten, self._punches = make_writer, forgotten, punches
+        self._writer, self._forgotten, self._punches = writer, forgotten, punches
         self.on_damaged, self.is_settled = on_damaged, is_settled
         self._unsettled: set[str] = set()
         self._settled: set[str] = set()
-        self._writer: SegmentWriter | None = None
 
     def step(self, pace: Pace) -> bool:
         """Reclaims the segment that frees the most space. Returns False if none is worth reclaiming.
@@ -120,35 +120,33 @@ class Reclaimer:
         for location, chunk_id in list(self._forgotten.items()):
             if chunk_id in self._index:
                 del self._forgotten[location]
-                self._index.bury(location)
+                self._index.bury(chunk_id, location)
                 self._space.again(location.segment)
         for segment in [segment for segment in self._unsettled if self.is_settled(segment)]:
             self._unsettled.discard(segment)
             self._settled.add(segment)
             self._space.again(segment)
-        self._space.look()
         for segment, (garbage, _) in self._space.open_segments().items():
             if garbage > SLACK:
                 try:
                     self._index.adopt(segment)
-                except (SegmentBusy, OSError):
+                except (SegmentBusy, StoreFull, OSError):
                     pass  # it is still being written, or there is still no space to finish it
         due = self._space.due()
-        if not due:
-            self.close()
+        if due is None:
+            self._writer.roll()
+            self._writer.sync()
             return False
         try:
-            self._reclaim(due[0], pace)
-        except (OSError, SegmentBusy) as error:
-            log.error("%s: cannot reclaim its space: %s", due[0], error)
-            self._space.treated(due[0], self._index.live_bytes(due[0]))
+            self._reclaim(due, pace)
+        except (OSError, SegmentBusy, StoreFull) as error:
+            log.error("%s: cannot reclaim its space: %s", due, error)
+            self._space.treated(due, self._index.live_bytes(due))
         return True
 
     def close(self) -> None:
         """Finishes the segment to which chunks were moved. Raises StoreBroken."""
-        writer, self._writer = self._writer, None
-        if writer is not None:
-            writer.close()
+        self._writer.close()
 
     def _reclaim(self, segment: str, pace: Pace) -> None:
         if files.read_hint(self._directory, segment) is None:
@@ -164,21 +162,23 @@ class Reclaimer:
                 self._space.postpone(segment)
 
     def _look(self, segment: str, hint: Hint, pace: Pace) -> Layout:
-        garbage = self._index.garbage(segment)
-        given_up, live, unnamed, is_settled = set(garbage), [], 0, segment in self._settled
-        for chunk_id, offset, length in _in_turns(format.unpack_entries(hint.entries), pace):
-            if not self._index.is_named(chunk_id, Location(segment, offset, length)):
-                if offset in given_up or (is_settled and Location(segment, offset, length) not in self._forgotten):
-                    continue
-                unnamed += 1
-            live.append((chunk_id, offset, length))
+        garbage, is_settled = self._index.garbage(segment), segment in self._settled
+        live, unnamed, digest = [], [], sum(garbage)
+        for entry in _in_turns(format.unpack_entries(hint.entries), pace):
+            if self._index.is_named(entry[0], Location(segment, *entry[1:])):
+                live.append(entry)
+                digest += fingerprint(*entry)
+            elif fingerprint(*entry) not in garbage:
+                unnamed.append(entry)
+        # The digests also differ if a copy was dropped in the meantime. The segment is then due again.
+        if is_settled and digest & DIGEST_MASK == self._index.digest(segment):
+            unnamed = [entry for entry in unnamed if Location(segment, *entry[1:]) in self._forgotten]
         if unnamed and not is_settled:
             if self.is_settled(segment):
                 self._settled.add(segment)
                 return self._look(segment, hint, pace)
             self._unsettled.add(segment)
-        live.sort(key=itemgetter(1))
-        return Layout(live, unnamed, len(garbage))
+        return Layout(sorted(live + unnamed, key=itemgetter(1)), len(unnamed), garbage)
 
     def _settle(self, segment: str, pace: Pace, *, may_move: bool) -> bool:
         """Deletes the segment or punches holes in it. Returns False if its chunks should be moved out instead."""
@@ -188,7 +188,10 @@ class Reclaimer:
                 raise OSError(errno.EIO, "its hint file cannot be read")
             live_before = self._index.live_bytes(segment)
             layout = self._look(segment, hint, pace)
-            if not layout.live and not self._index.live_bytes(segment):
+            is_empty = not layout.live and not self._index.live_bytes(segment)
+            with suppress(StoreFull):
+                self._index.sync()  # otherwise, a start after a crash would take the freed copies for a loss
+            if is_empty:
                 self._remove(segment)
                 return True
             live, taken = layout.after_punching(pace)
@@ -214,7 +217,6 @@ class Reclaimer:
         finally:
             os.close(fd)
         os.unlink(os.path.join(self._directory, format.hint_name(segment)))
-        self._index.reclaimed(segment, len(self._index.garbage(segment)))
         self._settled.discard(segment)
         self._space.gone(segment)
 
@@ -237,6 +239,7 @@ class Reclaimer:
             if not has_hint:
                 files.write_hint(self._directory, segment, left)
             self._index.reclaimed(segment, layout.garbage)
+            self._index.seal(segment)
         except OSError as error:
             if error.errno not in _NO_HOLES:
                 raise
@@ -260,8 +263,6 @@ class Reclaimer:
         """Copies the live chunks to another segment and gives up the old copies. After an error, only some are moved.
         """
         hint = files.read_hint(self._directory, segment)
-        if self._writer is None:
-            self._writer = self._make_writer()
         moved: list[tuple[bytes, Location, Location]] = []
         size = 0
         try:
@@ -270,6 +271,7 @@ class Reclaimer:
                 if not self._index.is_named(chunk_id, old):
                     continue
                 pace(length)
+                self._index.require_space(frees_space=True, may_write=True)
                 try:
                     data = self._reader.read(old, chunk_id)
                 except ChunkCorrupt:
@@ -278,7 +280,7 @@ class Reclaimer:
                     continue
                 moved.append((chunk_id, old, self._writer.append(chunk_id, data)))
                 size += length
-                if size >= MOVED_AT_ONCE:
+                if size >= MOVED_AT_ONCE or len(moved) >= MAX_MOVED:
                     self._commit(moved)
                     moved, size = [], 0
         finally:
@@ -287,7 +289,6 @@ class Reclaimer:
     def _commit(self, moved: list[tuple[bytes, Location, Location]]) -> None:
         """Syncs the new copies and then updates the index. After StoreBroken, the index keeps the old locations."""
         if moved:
-            assert self._writer is not None
             self._writer.sync()
             for chunk_id, old, new in moved:
                 self._index.move(chunk_id, old, new)

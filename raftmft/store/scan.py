@@ -63,6 +63,12 @@ def scan(fd: int, salt: bytes) -> Scan:
     return Scan(Hint(entries, end, salt), problems, torn)
 
 
+def headers(fd: int, salt: bytes) -> list[format.Entry]:
+    """Returns the chunks whose record headers are intact, without checking their data. Raises OSError."""
+    followed, searched, _ = _walk(fd, os.fstat(fd).st_size, RecordCodec(salt))
+    return [record[:3] for record in (*followed, *searched) if record.chunk_id != format.GAP]
+
+
 def _walk(fd: int, size: int, codec: RecordCodec) -> tuple[list[Record], list[Record], list[tuple[int, int]]]:
     """Returns the records in the unbroken chain from the start, the records after the first break, and the byte ranges
     that were skipped while searching.

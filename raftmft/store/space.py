@@ -3,16 +3,19 @@
 *Live* records are those in the index. The rest of a segment is *waste*: discarded chunks, chunks that were never
 reported to the index, and preallocated space. Reclaiming can leave some waste, such as partial pages. Such a segment is
 considered again when its waste has grown significantly, and once after each start.
+
+After the start, only open segments and those whose copies have changed are visited.
 """
 
 from __future__ import annotations
 
+import heapq
 import os
 import threading
 from typing import NamedTuple
 
 from raftmft.store import files, format
-from raftmft.store.table import ChunkTable
+from raftmft.store.index import ChunkIndex
 
 SLACK = 2 * files.PAGE
 """A segment with at most this much waste is not reclaimed."""
@@ -23,6 +26,10 @@ punching holes would leave more waste than MOST.
 SMALL = 1 / 16
 """A finished segment below this fraction of the full size is small. If more than MAX_SMALL are, they are merged."""
 MAX_SMALL = 32
+MAX_UNSEEN = 64
+"""How many of a new segment's predecessors are looked for. Any others are found when their writer ends."""
+MAX_GARBAGE = 1 << 19
+"""While the index remembers more dropped copies than this, segments are reclaimed even if that frees little space."""
 
 
 class Usage(NamedTuple):
@@ -37,27 +44,31 @@ class Usage(NamedTuple):
 
 
 class Space:
-    """Caches the disk usage of finished segments, and measures the few open ones on demand. Thread-safe."""
+    """Measures the few open segments on demand. The index has the disk usage of the finished ones. Thread-safe."""
 
-    def __init__(self, directory: str, index: ChunkTable, segment_size: int) -> None:
+    def __init__(self, directory: str, index: ChunkIndex, segment_size: int) -> None:
         self._directory, self._index = directory, index
-        self._small = int(segment_size * SMALL)
-        self._finished: dict[str, int] = {}
+        self._small_bytes = int(segment_size * SMALL)
         self._open: set[str] = set()
-        self._left: dict[str, tuple[int, int]] = {}
-        """The waste and the live bytes of each segment after the last attempt to reclaim it."""
+        self._last_numbers: dict[str, int] = {}
+        """For each writer of this run, the highest number of a segment that was seen."""
+        self._due: dict[str, tuple[bool, int, str]] = {}
+        self._heap: list[tuple[bool, int, str]] = []
+        """The values of `_due`, and outdated ones."""
         self._postponed: set[str] = set()
+        self._small: set[str] = set()
         self._joined: set[str] = set()
-        self._seen = self._on_disk = 0
+        self._on_disk = 0
         self._lock = threading.Lock()
-        self.look()
-        self.usage()  # measure all segments now, while no request is waiting
+        for segment in index.segments.names:  # now, while no request is waiting
+            self._consider(segment)
+        self.usage()
 
-    def look(self) -> None:
-        """Finds all segments, including those that the index does not know. Blocks briefly."""
-        names = files.list_segments(self._directory)
+    def look(self, writer: str) -> None:
+        """Finds the writer's newest segments, even if the index has none of their chunks. Blocks briefly."""
         with self._lock:
-            self._open.update(name for name in names if name not in self._finished)
+            while self._taken(segment := format.segment_name(writer, self._last_numbers.get(writer, 0) + 1)):
+                self._discover(segment)
 
     @property
     def last(self) -> Usage:
@@ -67,36 +78,26 @@ class Space:
     def usage(self) -> Usage:
         """Measures the current usage. It needs a few system calls for each unfinished segment."""
         with self._lock:
-            self._on_disk = self._measure_open() + sum(self._finished.values())
+            self._update()
         return self.last
 
     def open_segments(self) -> dict[str, tuple[int, int]]:
         """Returns the bytes that were given up, and the total waste, for each unfinished segment."""
         with self._lock:
-            self._measure_open()
-            return {name: (self._index.garbage_bytes(name), self._taken(name) - self._index.live_bytes(name))
-                    for name in self._open}
+            return {name: (self._index.garbage_bytes(name), taken - self._index.live_bytes(name))
+                    for name, taken in self._update().items()}
 
-    def due(self) -> list[str]:
-        """Returns the finished segments worth reclaiming: those without live chunks, then the rest, most waste first.
-        """
+    def due(self) -> str | None:
+        """Returns a finished segment that is worth reclaiming: one without live chunks, or the one with most waste."""
         with self._lock:
-            self._on_disk = self._measure_open() + sum(self._finished.values())
-            finished, left = dict(self._finished), dict(self._left)
-            if not self._joined:
-                small = {name for name, taken in finished.items() if taken < self._small}
-                self._joined = small if len(small) > MAX_SMALL else set()
-            joined = set(self._joined)
-        found = []
-        for name, taken in finished.items():
-            live = self._index.live_bytes(name)
-            waste = taken - live
-            known, live_then = left.get(name, (0, -1))
-            if live != live_then and (
-                    not live or name in joined or waste - known > max(SLACK, live * WORTH)
-                    or waste > max(SLACK, live * MOST)):
-                found.append((live > 0, -waste, name))
-        return [name for _, _, name in sorted(found)]
+            self._update()
+            if not self._joined and len(self._small) > MAX_SMALL:
+                self._joined = set(self._small)
+                for segment in list(self._joined):
+                    self._consider(segment)
+            while self._heap and self._due.get(self._heap[0][2]) != self._heap[0]:
+                heapq.heappop(self._heap)
+            return self._heap[0][2] if self._heap else None
 
     def treated(self, segment: str, live: int) -> None:
         """Records an attempt to reclaim the segment. It is not due again until it has fewer than `live` live bytes.
@@ -104,9 +105,8 @@ class Space:
         `live` must be from before the work began. Chunks that were dropped during the work may still be on disk.
         """
         with self._lock:
-            self._finished[segment] = taken = self._taken(segment)
-            self._left[segment] = (taken - live, live)
             self._joined.discard(segment)
+            self._set_treated(segment, live + 1)
 
     def postpone(self, segment: str) -> None:
         """Makes the segment due again once another is deleted, because there was no space to rewrite it."""
@@ -116,7 +116,7 @@ class Space:
     def again(self, segment: str) -> None:
         """Makes the segment a candidate for reclaiming again."""
         with self._lock:
-            self._left.pop(segment, None)
+            self._set_treated(segment, 0)
 
     def is_small(self, segment: str) -> bool:
         """Whether the finished segment should be merged with others."""
@@ -124,31 +124,75 @@ class Space:
             return segment in self._joined
 
     def gone(self, segment: str) -> None:
-        """Records that the segment was deleted."""
+        """Records that the segment was deleted, here and in the index."""
         with self._lock:
-            self._open.discard(segment)
-            self._joined.discard(segment)
-            self._finished.pop(segment, None)
-            for name in (segment, *self._postponed):
-                self._left.pop(name, None)
-            self._postponed.clear()
+            self._index.gone(segment)
+            while self._postponed:
+                self._set_treated(self._postponed.pop(), 0)
 
-    def _measure_open(self) -> int:
-        """Returns the disk usage of the open segments, after moving newly finished ones to `_finished`."""
-        names = self._index.segments(self._seen)
-        self._seen += len(names)
-        self._open.update(names)
-        total = 0
-        for name in list(self._open):
-            is_finished = os.path.exists(os.path.join(self._directory, format.hint_name(name)))
-            taken = self._taken(name)
-            if is_finished or not taken:
-                self._open.discard(name)
-            if is_finished and taken:
-                self._finished[name] = taken
+    def _set_treated(self, segment: str, value: int) -> None:
+        taken, segments = self._taken(segment), self._index.segments
+        with self._index.lock:
+            if (row := segments.row(segment)) >= 0 and segments.disk_bytes[row]:
+                segments.treated[row] = value
+                segments.set_disk_bytes(row, taken)
+        self._consider(segment)
+
+    def _update(self) -> dict[str, int]:
+        """Considers the changed segments, seals the newly finished ones, and returns the usage of the open ones."""
+        with self._index.lock:
+            changed, self._index.changed = self._index.changed, set()
+        for segment in changed:
+            if not self._consider(segment) and segment not in self._open and self._taken(segment):
+                self._discover(segment)
+        usage = {}
+        for segment in list(self._open):
+            if self._consider(segment) or self._seal(segment) or not (taken := self._taken(segment)):
+                self._open.discard(segment)
             else:
-                total += taken
-        return total
+                usage[segment] = taken
+        self._on_disk = self._index.segments.total_disk_bytes + sum(usage.values())
+        return usage
+
+    def _seal(self, segment: str) -> bool:
+        try:
+            return self._index.seal(segment) and self._consider(segment)
+        except OSError:
+            return False  # for example, no descriptor is free; the segment counts as open until the next attempt
+
+    def _discover(self, segment: str) -> None:
+        """Treats the segment as open, and also its writer's earlier ones that have not been seen."""
+        self._open.add(segment)
+        writer, number = format.parse_segment_name(segment) or ("", 0)
+        last = self._last_numbers.get(writer, 0)
+        self._open.update(format.segment_name(writer, one) for one in range(max(last + 1, number - MAX_UNSEEN), number))
+        self._last_numbers[writer] = max(last, number)
+
+    def _consider(self, segment: str) -> bool:
+        """Decides whether the segment is due. Returns False if it is not known to be finished."""
+        index, segments = self._index, self._index.segments
+        self._due.pop(segment, None)
+        with index.lock:
+            row = segments.row(segment)
+            if row < 0 or not segments.disk_bytes[row]:
+                self._small.discard(segment)
+                self._joined.discard(segment)
+                return False
+            taken, live, live_then = segments.disk_bytes[row], segments.live_bytes[row], segments.treated[row] - 1
+        if taken < self._small_bytes:
+            self._small.add(segment)
+        waste = taken - live
+        growth = waste if live_then < 0 else live_then - live
+        if live != live_then and (
+                not live or segment in self._joined or growth > max(SLACK, live * WORTH)
+                or waste > max(SLACK, live * MOST)
+                or (index.garbage_count > MAX_GARBAGE and index.has_much_garbage(segment))):
+            self._due[segment] = (live > 0, -waste, segment)
+            heapq.heappush(self._heap, self._due[segment])
+            if len(self._heap) > 2 * len(self._due):
+                self._heap = list(self._due.values())
+                heapq.heapify(self._heap)
+        return True
 
     def _taken(self, segment: str) -> int:
         try:

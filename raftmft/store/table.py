@@ -1,70 +1,73 @@
-"""Maps chunk ids to locations in less than 64 bytes per chunk, where a dict would need over 200.
+"""Maps chunk ids to locations: a buffer of recent changes on top of sorted runs on disk (DESIGN.md).
 
-Chunk ids are uniformly distributed, so their first 14 bits serve as a hash into 16,384 buckets. Each bucket is one
-bytearray of packed 41-byte entries (31 B rest of the id | u32 offset | u24 length | u24 segment number), which is
-searched with `bytearray.find`. With a million chunks, a bucket has 61 entries and a lookup takes about a microsecond.
-With ten million, it takes 3 to 6. Each bucket grows on its own, by an eighth, so the table is never copied as a whole.
-The empty table takes 1.5 MiB. A chunk takes 54 to 60 bytes at a million chunks, and 53 to 55 at ten million.
+Every change goes through `_change`, which applies it and encodes it for the log. Applying reads nothing from the disk
+and is deterministic, so replaying the log restores the table. checkpoints.py does all the writing.
 
-With more buckets, each would be smaller than 512 bytes at a million chunks and would use Python's small-object
-allocator. The memory left behind as they grow would raise the cost from 50 to 71 bytes per chunk.
-
-Entries from hint files are loaded in two steps, because scattering a million entries over 16,384 growing buckets misses
-every CPU cache. They first go to one of 256 heaps, by the first byte of the id. The first lookup in a heap distributes
-it to its 64 buckets. Both steps loop in C (`_scatter`) and take a third of a microsecond per entry. MAX_HEAPED limits
-the work that is left for one lookup.
-
-A copy that is *given up* is garbage, and its location is remembered until its space is freed (reclaim.py). A location
+A copy that is *given up* is garbage, and its fingerprint is remembered until its space is freed (reclaim.py). A copy
 that is merely absent from the table is not garbage, because a worker's chunk is on disk before the node learns of it.
-The table and the garbage list change under one lock, so reloading a segment does not resurrect a discarded copy.
+The table and the garbage change under one lock, so reloading a segment does not resurrect a discarded copy.
 """
 
 from __future__ import annotations
 
-import struct
 import threading
 from array import array
-from collections import Counter, deque
-from collections.abc import Callable, Iterable, Iterator
-from itertools import chain, repeat
-from operator import add, iadd, itemgetter
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Collection, Iterator, Sequence
+from itertools import chain, islice, pairwise
+from typing import Any
+
+import msgpack
 
 from raftmft.core.manifest import ID_SIZE
-from raftmft.store import format
-from raftmft.store.format import Location, Place
+from raftmft.store import format, runs
+from raftmft.store.errors import IndexDamaged
+from raftmft.store.format import DIGEST_MASK, Entry, Location, Place, digest_of, fingerprint
+from raftmft.store.runs import ENTRY, PREFIXES, Run
+from raftmft.store.segment_table import SegmentTable
 
-_HEAPS, _SHARED = 256, 4
-"""Ids whose second bytes differ only in the last two bits share a bucket."""
-_KEY, _PLACE = ID_SIZE - 1, 10
-_ENTRY = _KEY + _PLACE
-_AT_ONCE = 100
-"""How many entries are unpacked into one tuple. A tuple per entry would cost as much as the entry itself."""
-_HINT_ENTRY, _HINT_ENTRIES = struct.Struct(f"x{_KEY + 7}s"), struct.Struct(f"x{_KEY + 7}s" * _AT_ONCE)
-_TABLE_ENTRY, _TABLE_ENTRIES = struct.Struct(f"{_ENTRY}s"), struct.Struct(f"{_ENTRY}s" * _AT_ONCE)
-_PACK_PLACE = struct.Struct(">IIH").pack
-MAX_SEGMENTS = 1 << 24
-MAX_HEAPED = 1 << 20
-"""How many entries loading may leave on the heaps. With 4096 per heap, a lookup takes at most about 2 ms."""
+LOADED_AT_ONCE = 256
+"""How many entries of a hint file are added before the lock is released."""
+MAX_ARRIVALS = 1 << 18
+_ADD, _REMOVE, _BURY, _RECLAIMED, _DROP, _GONE, _SEAL, _CHECKED = range(8)
+
+_Stored = tuple[tuple[Run, ...], bytes, bytes]
+"""The runs that were searched, the chunk id, and the entries that were found."""
 
 
 class ChunkTable:
-    """Maps chunk ids to all their known locations. Thread-safe. `load` and walks over the whole table are slow."""
+    """Maps chunk ids to all their known locations. Thread-safe.
+
+    A lookup may read the disk, and raises IndexDamaged if that fails. Walks over the whole table are slow, and may or
+    may not see concurrent changes. Hold `lock` to use `segments` or `changed`.
+    """
 
     def __init__(self) -> None:
-        self._buckets = [[bucket for _ in range(256 // _SHARED) for bucket in [bytearray()] * _SHARED]
-                         for _ in range(_HEAPS)]
-        self._heaps = [bytearray() for _ in range(_HEAPS)]
-        self._heaped = 0
-        self._names: list[str] = []
-        self._numbers: dict[str, int] = {}
-        self._live: list[int] = []
-        self._given_up: dict[str, array[int]] = {}
-        self._garbage_bytes: dict[str, int] = {}
-        self._count = 0
-        self._lock = threading.Lock()
+        self.lock = threading.RLock()
         self.on_added: Callable[[bytes, str, int, int], None] | None = None
         """Called by `add` and `move` with the chunk's id, segment, offset and length. It must not use the table."""
+        self._pack = msgpack.Packer().pack
+        self._clear()
 
+    def _clear(self) -> None:
+        self.segments = SegmentTable()
+        self.changed: set[str] = set()
+        """The segments whose copies have changed since space.py last emptied this set."""
+        self.position = 0
+        """The number of copies that were ever added. Moves do not count."""
+        self.checked = 0
+        """The position that was last passed to `mark_checked`."""
+        self.garbage_count = self.live_bytes_before_cursor = 0
+        self._cursor = ""
+        self._buffer, self._frozen = runs.new_buffer(), runs.new_buffer()
+        self._runs: tuple[Run, ...] = ()
+        self._last_read: _Stored = ((), b"", b"")
+        self._garbage: dict[str, array[int]] = {}
+        self._arrivals = bytearray()
+        self._unlogged = bytearray()
+        self._count = self._live_bytes = self._buffered = 0
+
+    # --- lookups ------------------------------------------------------------------------------------------------------
     def __len__(self) -> int:
         """Returns the number of locations. A chunk that was stored twice counts twice."""
         return self._count
@@ -74,285 +77,354 @@ class ChunkTable:
 
     def get(self, chunk_id: bytes) -> Location | None:
         """Returns the chunk's location that was added first, or None."""
-        with self._lock:
-            bucket, key = self._bucket(chunk_id), chunk_id[1:]
-            at = _find(bucket, key)
-            return None if at < 0 else self._location(bucket, at)
+        for location in self._copies(chunk_id):
+            return location
+        return None
 
     def all(self, chunk_id: bytes) -> list[Location]:
-        """Returns all locations of the chunk, starting with the one that `get` returns."""
-        with self._lock:
-            bucket, key = self._bucket(chunk_id), chunk_id[1:]
-            found, at = [], _find(bucket, key)
-            while at >= 0:
-                found.append(self._location(bucket, at))
-                at = _find(bucket, key, at + _ENTRY)
-            return found
+        """Returns all locations of the chunk, in the order in which they were added."""
+        return list(self._copies(chunk_id))
 
     def is_named(self, chunk_id: bytes, location: Place) -> bool:
         """Whether this is one of the chunk's locations."""
-        with self._lock:
-            return location.segment in self._numbers and _find(
-                self._bucket(chunk_id), chunk_id[1:] + self._place(location)) >= 0
+        return _key(location) in self._copies(chunk_id)
 
+    def _copies(self, chunk_id: bytes) -> dict[Location, bytes]:
+        """Returns the chunk's locations with their entries."""
+        stored = self._read(chunk_id) if self._runs else None  # without the lock, because it may wait for the disk
+        with self.lock:
+            content = self._frozen[chunk_id[0]].get(chunk_id, b"") + self._buffer[chunk_id[0]].get(chunk_id, b"")
+            if self._runs:
+                content += (stored if stored and stored[0] is self._runs else self._read(chunk_id))[2]
+            found = {}
+            if content:
+                for entry in (content,) if len(content) == ENTRY.size else runs.combined(content):
+                    _, _, number, offset, length = ENTRY.unpack(entry)
+                    if not length & 1 and (name := self.segments.name_of(number)) is not None:
+                        found[format.make_location((name, offset, length >> 1))] = entry
+            return found
+
+    def _read(self, chunk_id: bytes) -> _Stored:
+        """Searches the runs. The last result is kept, because a change usually follows a lookup of the same chunk."""
+        stored, current = self._last_read, self._runs
+        if stored[0] is not current or stored[1] != chunk_id:
+            prefix, content = int.from_bytes(chunk_id[:4], "big"), b""
+            try:
+                for run in current:
+                    content += run.find(chunk_id, prefix)
+            except IndexDamaged as error:
+                self._fail(error)
+                raise
+            self._last_read = stored = current, chunk_id, content
+        return stored
+
+    # --- changes ------------------------------------------------------------------------------------------------------
     def add(self, chunk_id: bytes, location: Place) -> bool:
-        """Adds a location. Returns True if the chunk had none before."""
-        key = chunk_id[1:]
-        with self._lock:
-            entry = key + self._place(location)
-            bucket = self._bucket(chunk_id)
-            at = bucket.find(key)
-            if at >= 0:  # rare, so the call of _find is usually avoided
-                at = _find(bucket, key, at)
-                if at >= 0 and _find(bucket, entry, at) >= 0:
-                    return False
-            bucket += entry
-            self._count += 1
-            self._live[self._numbers[location.segment]] += format.record_size(location.length)
-            if self.on_added is not None:
-                self.on_added(chunk_id, location.segment, location.offset, location.length)
-            return at < 0
+        """Adds a location. Returns True if the chunk had none before. Raises StoreFull (see `require_space`)."""
+        segment, offset, length = location.segment, location.offset, location.length
+        if not (0 <= offset <= format.MAX_SEGMENT and 0 < length <= format.MAX_CHUNK and len(chunk_id) == ID_SIZE):
+            raise ValueError(f"{location} is not a valid chunk location")
+        self.require_space()
+        with self.lock:
+            known = self._copies(chunk_id)
+            if (segment, offset, length) not in known:
+                self._change(_ADD, segment, ((chunk_id, offset, length),))
+                if self.on_added is not None:
+                    self.on_added(chunk_id, segment, offset, length)
+            return not known
+
+    def load(self, segment: str, entries: bytes | bytearray | memoryview) -> None:
+        """Adds the packed entries of a hint file that are neither indexed nor given up. They must be distinct.
+
+        It blocks, and raises StoreFull. No lookups are needed while the table has exactly the preceding entries.
+        """
+        with self.lock:
+            known, digest = self.copy_count(segment) + len(self._garbage.get(segment, ())), self.digest(segment)
+        remaining = format.unpack_entries(entries)
+        if digest_of(islice(remaining, known)) != digest:
+            remaining, digest = format.unpack_entries(entries), 0
+        while some := list(islice(remaining, LOADED_AT_ONCE)):
+            self.require_space(may_write=True)
+            with self.lock:
+                if self.digest(segment) == digest:
+                    self._change(_ADD, segment, some)
+                    digest = self.digest(segment)
+                    continue
+            digest = digest + digest_of(some) & DIGEST_MASK
+            absent = [entry for entry in some if not self._has(segment, entry)]
+            with self.lock:
+                garbage = set(self._garbage.get(segment, ()) if absent else ())
+                absent = [one for one in absent if fingerprint(*one) not in garbage and not self._has(segment, one)]
+                if absent:
+                    self._change(_ADD, segment, absent)
 
     def discard(self, chunk_id: bytes, location: Place) -> bool:
         """Removes a location. Returns whether it was in the table."""
-        with self._lock:
-            return self._discard(chunk_id, location)
+        with self.lock:
+            entry = self._copies(chunk_id).get(_key(location))
+            if entry is not None:
+                self._change(_REMOVE, location.segment, entry)
+            return entry is not None
 
     def give_up(self, chunk_id: bytes, location: Place) -> bool:
-        """Like `discard`, but also marks the location as garbage if it was in the table."""
-        with self._lock:
-            was_known = self._discard(chunk_id, location)
+        """Like `discard`, but also marks the location as garbage if it was in the table. Raises StoreFull."""
+        self.require_space(frees_space=True)
+        with self.lock:
+            was_known = self.discard(chunk_id, location)
             if was_known:
-                self._note_garbage(location)
+                self._note_garbage(chunk_id, location)
             return was_known
 
-    def bury(self, location: Place) -> None:
-        """Marks a location that was already removed from the table as garbage."""
-        with self._lock:
-            self._note_garbage(location)
+    def bury(self, chunk_id: bytes, location: Place) -> None:
+        """Marks a location that was discarded as garbage, unless it has been added again."""
+        with self.lock:
+            if self.segments.row(location.segment) >= 0 and not self.is_named(chunk_id, location):
+                self._note_garbage(chunk_id, location)
 
     def move(self, chunk_id: bytes, old: Place, new: Place) -> bool:
         """Replaces `old` with `new` and marks `old` as garbage. If `old` is not in the table, marks `new` as garbage
-        and returns False.
+        and returns False. Call `require_space` before writing the new copy.
         """
-        with self._lock:
-            bucket, key, place = self._bucket(chunk_id), chunk_id[1:], self._place(new)
-            at = _find(bucket, key + self._place(old))
-            self._note_garbage(new if at < 0 else old)
-            if at < 0:
+        with self.lock:
+            entry = self._copies(chunk_id).get(_key(old))
+            self._note_garbage(chunk_id, new if entry is None else old)
+            if entry is None:
                 return False
-            bucket[at + _KEY:at + _ENTRY] = place
-            self._live[self._numbers[old.segment]] -= format.record_size(old.length)
-            self._live[self._numbers[new.segment]] += format.record_size(new.length)
+            self._change(_ADD, new.segment, ((chunk_id, new.offset, new.length),), ENTRY.unpack(entry)[1])
+            self._change(_REMOVE, old.segment, entry)
             if self.on_added is not None:
                 self.on_added(chunk_id, new.segment, new.offset, new.length)
             return True
 
-    def garbage(self, segment: str) -> array[int]:
-        """Returns the offsets of the segment's copies that were given up and are not reclaimed yet."""
-        with self._lock:
-            return self._given_up.get(segment, array("I"))[:]
+    def reclaimed(self, segment: str, fingerprints: Collection[int]) -> None:
+        """Forgets garbage that was removed from the segment and its hint file."""
+        if fingerprints:
+            self._change(_RECLAIMED, segment, list(fingerprints))
 
-    def reclaimed(self, segment: str, count: int) -> None:
-        """Records that the first `count` entries of `garbage` were removed from the segment and its hint file."""
-        with self._lock:
-            left = self._given_up.get(segment, array("I"))[count:]
-            if left:
-                self._given_up[segment] = left
-            else:
-                self._given_up.pop(segment, None)
-                self._garbage_bytes.pop(segment, None)
+    def drop(self, segment: str) -> int:
+        """Removes all locations in the segment and returns their number. Its garbage is kept."""
+        with self.lock:
+            if dropped := self.copy_count(segment):
+                self._change(_DROP, segment)
+            return dropped
+
+    def gone(self, segment: str) -> None:
+        """Forgets everything about a segment that was deleted."""
+        self._change(_GONE, segment)
+
+    def require_space(self, *, frees_space: bool = False, may_write: bool = False) -> None:
+        """Raises StoreFull if too many changes are waiting to be written. A table in memory has no limit."""
+
+    def _fail(self, error: IndexDamaged) -> None:
+        """Called when a run turns out to be damaged."""
+
+    def _set_seal(self, segment: str, seal: int) -> None:
+        self._change(_SEAL, segment, seal)
+
+    def _note_garbage(self, chunk_id: bytes, location: Place) -> None:
+        self._change(_BURY, location.segment, fingerprint(chunk_id, location.offset, location.length), location.length)
+
+    def _has(self, segment: str, entry: Entry) -> bool:
+        return (segment, *entry[1:]) in self._copies(entry[0])
+
+    # --- segments -----------------------------------------------------------------------------------------------------
+    def garbage(self, segment: str) -> set[int]:
+        """Returns the fingerprints of the segment's copies that were given up and are not reclaimed yet."""
+        with self.lock:
+            return set(self._garbage.get(segment, ()))
+
+    def has_much_garbage(self, segment: str) -> bool:
+        """Whether at least as many of its copies are garbage as in the average segment that has any."""
+        return len(self._garbage.get(segment, ())) * len(self._garbage) >= self.garbage_count
 
     def garbage_bytes(self, segment: str) -> int:
         """Returns the size of the records in `garbage`, including their headers."""
-        return self._garbage_bytes.get(segment, 0)
+        return self._value(self.segments.garbage_bytes, segment)
 
     def live_bytes(self, segment: str | None = None) -> int:
         """Returns the size of the indexed records, including their headers, in one segment or in all."""
-        if segment is None:
-            return sum(self._live)
-        number = self._numbers.get(segment)
-        return 0 if number is None else self._live[number]
+        return self._live_bytes if segment is None else self._value(self.segments.live_bytes, segment)
 
-    def segments(self, start: int = 0) -> list[str]:
-        """Returns the names of all segments that were ever added, in that order, from position `start`."""
-        return self._names[start:]
+    def set_cursor(self, segment: str) -> None:
+        """Makes `live_bytes_before_cursor` follow the segments whose names sort before this one."""
+        with self.lock:
+            if segment < self._cursor:
+                self._cursor, self.live_bytes_before_cursor = "", 0
+            passed = slice(bisect_left(self.segments.names, self._cursor), bisect_left(self.segments.names, segment))
+            self.live_bytes_before_cursor += sum(self.segments.live_bytes[passed])
+            self._cursor = segment
 
-    def load(self, segment: str, entries: bytes | bytearray | memoryview) -> None:
-        """Adds the packed entries of a hint file (format.py), except those that were given up. The entries must be
-        distinct. Each takes about half a microsecond.
+    def copy_count(self, segment: str) -> int:
+        return self._value(self.segments.copies, segment)
+
+    def digest(self, segment: str) -> int:
+        """Returns the sum of the fingerprints of the segment's indexed copies and its garbage."""
+        return self._value(self.segments.digest, segment)
+
+    def segment_after(self, segment: str) -> str | None:
+        """Returns the next segment in the order of names, or None."""
+        with self.lock:
+            row = bisect_right(self.segments.names, segment)
+            return self.segments.names[row] if row < len(self.segments.names) else None
+
+    def _value(self, column: array[int], segment: str) -> int:
+        with self.lock:
+            row = self.segments.row(segment)
+            return 0 if row < 0 else column[row]
+
+    # --- arrivals -----------------------------------------------------------------------------------------------------
+    def stored_since(self, position: int, limit: int) -> tuple[list[bytes], int] | None:
+        """Returns the ids of up to `limit` copies that were added from `position` on, and the position after them.
+
+        Returns None if they are no longer known. Only `checked` is a valid position after a restart.
         """
-        with self._lock:
-            known = segment in self._numbers
-            numbered = self._number(segment)
-            number = numbered.to_bytes(3, "big")
-            firsts, rests = bytes(entries[::format.HINT_ENTRY]), _unpack(entries, _HINT_ENTRY, _HINT_ENTRIES)
-            if not known:
-                _scatter(map(add, rests, repeat(number)), firsts, self._heaps)
-                self._count += len(firsts)
-                self._heaped += len(firsts)
-                self._live[numbered] += format.record_sizes(entries)
-            else:
-                garbage = set(self._given_up.get(segment, ()))
-                for first, rest in zip(firsts, rests, strict=True):
-                    bucket = self._bucket((first, rest[0]))
-                    if int.from_bytes(rest[_KEY:_KEY + 4], "big") not in garbage and _find(bucket, rest + number) < 0:
-                        bucket += rest + number
-                        self._count += 1
-                        self._live[numbered] += format.record_size(int.from_bytes(rest[_KEY + 4:], "big"))
-            is_over = self._heaped > MAX_HEAPED
-            if is_over:
-                self._heaped = 0
-        if is_over:
-            for first in range(_HEAPS):
-                with self._lock:  # lock each heap separately, so that a concurrent lookup waits for at most one
-                    self._spread(first)
+        with self.lock:
+            start = len(self._arrivals) - (self.position - position) * ID_SIZE
+            if not 0 <= start <= len(self._arrivals):
+                return None
+            content = bytes(self._arrivals[start : start + limit * ID_SIZE])
+        ids = [content[at : at + ID_SIZE] for at in range(0, len(content), ID_SIZE)]
+        return ids, position + len(ids)
 
-    def drop(self, segment: str) -> int:
-        """Removes all locations in the segment and returns their number. Scans the whole table, bucket by bucket."""
-        number = self._numbers.get(segment)
-        if number is None:
-            return 0
-        suffix, dropped = number.to_bytes(3, "big"), 0
-        for _, bucket in self._all_buckets():
-            if bucket.find(suffix) < 0:
-                continue
-            with self._lock:
-                for at in range(len(bucket) - _ENTRY, -1, -_ENTRY):
-                    if bucket[at + _ENTRY - 3:at + _ENTRY] == suffix:
-                        length = int.from_bytes(bucket[at + _KEY + 4:at + _KEY + 7], "big")
-                        self._live[number] -= format.record_size(length)
-                        del bucket[at:at + _ENTRY]
-                        dropped += 1
-                        self._count -= 1
-        return dropped
+    def mark_checked(self, position: int) -> None:
+        """Forgets the arrivals before `position`. A crash that undoes an earlier change also undoes this one."""
+        assert position <= self.position
+        if position > self.checked:
+            self._change(_CHECKED, position)
 
-    def segment_names(self) -> list[str]:
-        """Returns the segments that contain at least one indexed copy."""
-        with self._lock:
-            return [name for name, live in zip(self._names, self._live, strict=True) if live]
-
-    def copies_in(self, segment: str) -> Iterator[tuple[bytes, Location]]:
-        """Yields (chunk id, location) for the segment, sorted by offset. Scans the whole table, bucket by bucket."""
-        number = self._numbers.get(segment)
-        if number is None:
-            return
-        suffix, found = number.to_bytes(3, "big"), list[bytes]()
-        for head, bucket in self._all_buckets():
-            if bucket.find(suffix) < 0:
-                continue
-            with self._lock:
-                content = bytes(bucket)
-            found += [content[at + _KEY:at + _ENTRY] + head + content[at:at + _KEY]
-                      for at in range(0, len(content), _ENTRY) if content[at + _ENTRY - 3:at + _ENTRY] == suffix]
-        found.sort()
-        for entry in found:
-            place = int.from_bytes(entry[:_PLACE], "big")
-            yield entry[_PLACE:], Location(segment, place >> 48, place >> 24 & 0xFFFFFF)
-
+    # --- walks --------------------------------------------------------------------------------------------------------
     def ids(self, start: int = 0) -> Iterator[bytes]:
-        """Yields each chunk id once, ordered by its first byte, beginning with `start` and wrapping around. Concurrent
-        changes may or may not be seen.
-        """
-        for head, bucket in self._all_buckets(start % _HEAPS):
-            with self._lock:
-                content = bytes(bucket)
-            yield from {head + content[at:at + _KEY] for at in range(0, len(content), _ENTRY)}
+        """Yields each chunk id once, in order, beginning with the first byte `start` and wrapping around."""
+        low = start % 256 << 24
+        return chain(self._ids(low, PREFIXES), self._ids(0, low))
 
-    def _discard(self, chunk_id: bytes, location: Place) -> bool:
-        """Like `discard`. The caller must have the lock."""
-        number = self._numbers.get(location.segment)
-        if number is None:
-            return False
-        bucket, key = self._bucket(chunk_id), chunk_id[1:]
-        at = _find(bucket, key + self._place(location))
-        if at < 0:
-            return False
-        del bucket[at:at + _ENTRY]
-        self._count -= 1
-        self._live[number] -= format.record_size(location.length)
-        return True
-
-    def _note_garbage(self, location: Place) -> None:
-        """Marks the location as garbage. The caller must have the lock."""
-        segment = location.segment
-        self._given_up.setdefault(segment, array("I")).append(location.offset)
-        self._garbage_bytes[segment] = self._garbage_bytes.get(segment, 0) + format.record_size(location.length)
+    def ids_after(self, after: bytes, limit: int) -> list[bytes]:
+        """Returns the first `limit` chunk ids that are greater than `after`, in order."""
+        return list(islice(filter(after.__lt__, self._ids(runs.prefix_of(after), PREFIXES)), limit))
 
     def repeated(self) -> Iterator[bytes]:
-        """Yields the ids that have several locations, ordered by first byte. Concurrent changes may be missed."""
-        for head, bucket in self._all_buckets():
-            if len(bucket) < 2 * _ENTRY:
-                continue
-            with self._lock:
-                content = bytes(bucket)
-            keys = [content[at:at + _KEY] for at in range(0, len(content), _ENTRY)]
-            if len(set(keys)) < len(keys):
-                yield from (head + key for key, count in Counter(keys).items() if count > 1)
+        """Yields the ids that have several locations, in order."""
+        for entries in self._pages(0, PREFIXES):
+            ids = [entry[:ID_SIZE] for entry in entries]
+            yield from dict.fromkeys(first for first, second in pairwise(ids) if first == second)
 
-    def _bucket(self, chunk_id: bytes | tuple[int, int]) -> bytearray:
-        """Returns the bucket for the chunk's entries. The caller must have the lock."""
-        first = chunk_id[0]
-        if self._heaps[first]:
-            self._spread(first)
-        return self._buckets[first][chunk_id[1]]
+    def entries_in(self, segment: str) -> list[Entry]:
+        """Returns the segment's indexed copies, sorted by offset. Reads the whole table."""
+        number = self._value(self.segments.number, segment).to_bytes(4, "big")
+        found = [ENTRY.unpack(entry) for entries in self._pages(0, PREFIXES) for entry in entries
+                 if entry[runs.SEGMENT_NUMBER] == number]
+        return sorted(((chunk_id, offset, length >> 1) for chunk_id, _, _, offset, length in found),
+                      key=lambda entry: entry[1])
 
-    def _all_buckets(self, start: int = 0) -> Iterator[tuple[bytes, bytearray]]:
-        """Yields the first byte of the ids, and the bucket, for each bucket that is not empty."""
-        for first in chain(range(start, _HEAPS), range(start)):
-            with self._lock:
-                if self._heaps[first]:
-                    self._spread(first)
-            yield from zip(repeat(bytes((first,))), filter(None, self._buckets[first][::_SHARED]))
+    def _ids(self, low: int, end: int) -> Iterator[bytes]:
+        for entries in self._pages(low, end):
+            yield from dict.fromkeys([entry[:ID_SIZE] for entry in entries])
 
-    def _spread(self, first: int) -> None:
-        """Distributes a heap's entries to their buckets. The caller must have the lock."""
-        heap, self._heaps[first] = self._heaps[first], bytearray()
-        _scatter(_unpack(heap, _TABLE_ENTRY, _TABLE_ENTRIES), heap[::_ENTRY], self._buckets[first])
+    def _pages(self, low: int, end: int) -> Iterator[list[bytes]]:
+        while low < end:
+            with self.lock:
+                current, retired = self._runs, self.segments.retired
+                high = min(end, runs.page_end(current, low, self._buffered))
+                buffered = runs.buffered_in(self._frozen, low, high) + runs.buffered_in(self._buffer, low, high)
+            try:
+                entries = runs.page(current, buffered, low, high)
+            except IndexDamaged as error:
+                self._fail(error)
+                raise
+            valid = self._in_known_segments(entries)
+            # A segment that was deleted meanwhile may have had chunks that are now elsewhere.
+            if len(valid) == len(entries) or retired == self.segments.retired:
+                low = high
+                yield valid
 
-    def _number(self, segment: str) -> int:
-        number = self._numbers.get(segment)
-        if number is None:
-            number = len(self._names)
-            if number >= MAX_SEGMENTS:
-                raise OverflowError("too many segments for the index")
-            self._numbers[segment] = number
-            self._names.append(segment)
-            self._live.append(0)
-        return number
+    def _in_known_segments(self, entries: list[bytes]) -> list[bytes]:
+        numbers = {entry[runs.SEGMENT_NUMBER] for entry in entries}
+        with self.lock:
+            retired = {number for number in numbers if self.segments.name_of(int.from_bytes(number, "big")) is None}
+        return [entry for entry in entries if entry[runs.SEGMENT_NUMBER] not in retired] if retired else entries
 
-    def _place(self, location: Place) -> bytes:
-        segment, offset, length = location.segment, location.offset, location.length
-        if not (0 <= offset <= format.MAX_SEGMENT and 0 < length <= format.MAX_CHUNK):
-            raise ValueError(f"{location} is not a valid chunk location")
-        number = self._numbers.get(segment)
-        if number is None:
-            number = self._number(segment)
-        return _PACK_PLACE(offset, length << 8 | number >> 16, number & 0xFFFF)
+    # --- applying changes, live and from the log ----------------------------------------------------------------------
+    def _change(self, *change: Any) -> None:
+        with self.lock:
+            self._unlogged += self._pack(change)
+            self._APPLY[change[0]](self, *change[1:])
 
-    def _location(self, bucket: bytearray, at: int) -> Location:
-        place = int.from_bytes(bucket[at + _KEY:at + _ENTRY], "big")
-        return format.make_location((self._names[place & 0xFFFFFF], place >> 48, place >> 24 & 0xFFFFFF))
+    def _apply_add(self, segment: str, entries: Sequence[Entry], moved_position: int | None = None) -> None:
+        segments, size, digest = self.segments, 0, 0
+        row = segments.row(segment, create=True)
+        for chunk_id, offset, length in entries:
+            position = moved_position
+            if position is None:
+                position = self.position
+                self.position += 1
+                self._arrivals += chunk_id
+            shard = self._buffer[chunk_id[0]]
+            shard[chunk_id] = shard.get(chunk_id, b"") + ENTRY.pack(
+                chunk_id, position, segments.number[row], offset, length << 1)
+            size += format.record_size(length)
+            digest += fingerprint(chunk_id, offset, length)
+        if len(self._arrivals) > MAX_ARRIVALS * ID_SIZE:
+            self._arrivals.clear()
+        self._buffered += len(entries)
+        self._account(row, len(entries), size, digest)
+
+    def _apply_remove(self, segment: str, entry: bytes) -> None:
+        chunk_id, _, _, offset, length = ENTRY.unpack(entry)
+        shard, length = self._buffer[chunk_id[0]], length >> 1
+        shard[chunk_id] = shard.get(chunk_id, b"") + runs.removal_of(entry)
+        self._buffered += 1
+        self._account(self.segments.row(segment), -1, -format.record_size(length),
+                      -fingerprint(chunk_id, offset, length))
+
+    def _apply_bury(self, segment: str, garbage: int, length: int) -> None:
+        row = self.segments.row(segment, create=True)
+        self._garbage.setdefault(segment, array("Q")).append(garbage)
+        self.garbage_count += 1
+        self.segments.garbage_bytes[row] += format.record_size(length)
+        self._account(row, 0, 0, garbage)
+
+    def _apply_reclaimed(self, segment: str, fingerprints: Sequence[int]) -> None:
+        row, before = self.segments.row(segment, create=True), self._garbage.pop(segment, array("Q"))
+        if left := array("Q", set(before).difference(fingerprints)):
+            self._garbage[segment] = left
+        else:
+            self.segments.garbage_bytes[row] = 0
+        self.garbage_count += len(left) - len(before)
+        self._account(row, 0, 0, sum(left) - sum(before))
+
+    def _apply_drop(self, segment: str) -> None:
+        segments, row = self.segments, self.segments.row(segment, create=True)
+        self._account(row, -segments.copies[row], -segments.live_bytes[row],
+                      sum(self._garbage.get(segment, ())) - segments.digest[row])
+        segments.renumber(row)
+
+    def _apply_gone(self, segment: str) -> None:
+        self.garbage_count -= len(self._garbage.pop(segment, ()))
+        self._apply_drop(segment)
+        self.segments.remove(self.segments.row(segment))
+
+    def _apply_seal(self, segment: str, seal: int) -> None:
+        self.segments.seal[self.segments.row(segment, create=True)] = seal
+
+    def _apply_checked(self, position: int) -> None:
+        self.checked = position
+        del self._arrivals[: max(0, len(self._arrivals) - (self.position - position) * ID_SIZE)]
+
+    def _account(self, row: int, copies: int, size: int, digest: int) -> None:
+        segments = self.segments
+        segments.copies[row] += copies
+        segments.live_bytes[row] += size
+        segments.digest[row] = segments.digest[row] + digest & DIGEST_MASK
+        self._count += copies
+        self._live_bytes += size
+        if segments.names[row] < self._cursor:
+            self.live_bytes_before_cursor += size
+        self.changed.add(segments.names[row])
+
+    _APPLY: dict[int, Callable[..., None]] = {
+        _ADD: _apply_add, _REMOVE: _apply_remove, _BURY: _apply_bury, _RECLAIMED: _apply_reclaimed, _DROP: _apply_drop,
+        _GONE: _apply_gone, _SEAL: _apply_seal, _CHECKED: _apply_checked}
 
 
-def _find(bucket: bytearray, key: bytes, start: int = 0) -> int:
-    """Returns the offset of an entry that begins with `key`, or -1. Matches that span two entries are ignored."""
-    at = bucket.find(key, start)
-    while at >= 0 and at % _ENTRY:
-        at = bucket.find(key, at + 1)
-    return at
-
-
-def _unpack(packed: bytes | bytearray | memoryview, one: struct.Struct, many: struct.Struct) -> Iterator[bytes]:
-    """Returns an iterator over the entries. `many` is the format `one`, repeated."""
-    view = memoryview(packed)
-    cut = len(view) - len(view) % many.size
-    return chain(chain.from_iterable(many.iter_unpack(view[:cut])), chain.from_iterable(one.iter_unpack(view[cut:])))
-
-
-def _scatter(entries: Iterable[bytes], numbers: bytes | bytearray, into: list[bytearray]) -> None:
-    """Appends each entry to the element of `into` that its number selects, without a Python loop."""
-    if len(numbers) > 1:
-        deque(map(iadd, itemgetter(*numbers)(into), entries), maxlen=0)
-    elif numbers:  # for a single index, itemgetter does not return a tuple
-        into[numbers[0]] += next(iter(entries))
+def _key(place: Place) -> Location:
+    return format.make_location((place.segment, place.offset, place.length))

@@ -18,9 +18,8 @@ from typing import NamedTuple
 
 from blake3 import blake3
 
-from raftmft.core.manifest import ID_SIZE
-from raftmft.store import files, format
-from raftmft.store.format import Location
+from raftmft.store import files, format, scan
+from raftmft.store.format import Entry, Location, digest_of, fingerprint
 from raftmft.store.index import ChunkIndex
 
 SPAN = 4 << 20
@@ -48,28 +47,37 @@ class Step(NamedTuple):
     end: int | None
 
 
-def segments(index: ChunkIndex) -> dict[str, int]:
-    """Returns the live bytes of each segment that has indexed copies, sorted by name."""
-    return {name: index.live_bytes(name) for name in sorted(index.segment_names())}
-
-
 def copies(index: ChunkIndex, directory: str, segment: str, start: int = 0) -> Iterator[Copy]:
     """Yields the segment's indexed copies from offset `start`, in their order on disk.
 
-    A finished segment's copies are found through its hint file. For any other segment, the whole index is scanned,
-    which takes half a second for ten million chunks.
+    They are found through its hint file or its record headers. Only if those are damaged is the whole index read.
     """
-    hint = files.read_hint(directory, segment)
-    if hint is None:
-        yield from (copy for copy in index.copies_in(segment) if copy[1].offset >= start)
+    with index.lock:
+        digest, garbage, count = index.digest(segment), index.garbage(segment), index.copy_count(segment)
+    if not count:
         return
-    for at in range(0, len(hint.entries), format.HINT_ENTRY):
-        entry = bytes(hint.entries[at : at + format.HINT_ENTRY])
-        offset = int.from_bytes(entry[ID_SIZE : ID_SIZE + 4], "big")
+    hint = files.read_hint(directory, segment)
+    entries = list(format.unpack_entries(hint.entries)) if hint else _headers(os.path.join(directory, segment))
+    known = entries[: count + len(garbage)]
+    if digest_of(known) == digest:
+        entries = [entry for entry in known if fingerprint(*entry) not in garbage]
+    else:
+        entries = [entry for entry in entries if index.is_named(entry[0], Location(segment, *entry[1:]))]
+        dropped = len(index.garbage(segment) - garbage)
+        if hint is None and len(entries) < min(count - dropped, index.copy_count(segment)):
+            entries = index.entries_in(segment)
+    for chunk_id, offset, length in entries:
         if offset >= start:
-            copy = entry[:ID_SIZE], Location(segment, offset, int.from_bytes(entry[ID_SIZE + 4 :], "big"))
-            if index.is_named(*copy):
-                yield copy
+            yield chunk_id, Location(segment, offset, length)
+
+
+def _headers(path: str) -> list[Entry]:
+    try:
+        with open(path, "rb", buffering=0) as file:
+            salt = format.parse_segment_header(files.pread_readable(file.fileno(), format.SEGMENT_HEADER, 0), path)
+            return scan.headers(file.fileno(), salt) if salt else []
+    except FileNotFoundError:
+        return []
 
 
 class SegmentWalk:

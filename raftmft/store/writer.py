@@ -24,6 +24,8 @@ from raftmft.store.reserve import DISK_SHARE
 from raftmft.store.reserve import reserve_bytes as usual_reserve
 
 SEGMENT_SIZE = 256 << 20
+MAX_CHUNKS = 1 << 16
+"""The most chunks in a segment. This limits the work of scanning it after a crash, and of reclaiming it."""
 PREALLOCATE_STEP = 16 << 20
 """Space is preallocated in steps of this size, so that fdatasync rarely has to write a new file size."""
 SMALL = 128 << 10
@@ -38,12 +40,12 @@ Buffer = bytes | bytearray | memoryview
 class _Segment:
     """A segment that this writer has open and locked. Up to the offset `ready`, space and cache pages are prepared."""
 
-    __slots__ = ("name", "fd", "salt", "codec", "end", "allocated", "ready", "synced", "entries")
+    __slots__ = ("name", "fd", "salt", "codec", "end", "allocated", "ready", "synced", "entries", "count")
 
     def __init__(self, name: str, fd: int, salt: bytes) -> None:
         self.name, self.fd, self.salt, self.codec = name, fd, salt, RecordCodec(salt)
         self.end = self.allocated = self.ready = format.SEGMENT_HEADER
-        self.synced = 0
+        self.synced = self.count = 0
         self.entries = bytearray()
 
 
@@ -56,11 +58,12 @@ class SegmentWriter:
     """
 
     def __init__(self, directory: str | os.PathLike[str], writer: str, segment_size: int = SEGMENT_SIZE,
-                 *, reserve_bytes: int | None = None) -> None:
+                 *, reserve_bytes: int | None = None, last_number: int | None = None) -> None:
         """Creates the directory if necessary. The first segment is created by the first append.
 
         `segment_size` is in bytes and is limited to a sixteenth of the disk. The writer leaves `reserve_bytes` free (by
         default, see reserve.py), so that compaction and the Raft journal still work when the store is full.
+        `last_number` is the highest number among the writer's segments. Without it, the directory is listed.
         """
         self._directory = os.fspath(directory)
         self.name = format.check_writer(writer)
@@ -69,7 +72,7 @@ class SegmentWriter:
         disk_bytes = disk.f_blocks * disk.f_frsize
         self.segment_size = max(1, min(segment_size, disk_bytes // DISK_SHARE, format.MAX_SEGMENT))
         self.reserve_bytes = usual_reserve(disk_bytes, self.segment_size) if reserve_bytes is None else reserve_bytes
-        self._number = 0
+        self._number = last_number
         self._preallocates = True
         self._current: _Segment | None = None
         self._full: list[_Segment] = []
@@ -100,13 +103,14 @@ class SegmentWriter:
             if self._broken or self._closed:
                 self._check()
             segment, need = self._current, format.aligned(written)
-            if segment is None or segment.end + need > segment.ready:
+            if segment is None or segment.end + need > segment.ready or segment.count >= MAX_CHUNKS:
                 segment = self._make_space(need)
             start = segment.end
             offset = start + format.RECORD_HEADER
             self._write(segment.fd, (segment.codec.pack(chunk_id, length, start, segment.synced), data), start, written)
             segment.entries += format.pack_entry(chunk_id, offset, length)
             segment.end = start + need
+            segment.count += 1
             self._appended += need
         return format.make_location((segment.name, offset, length))
 
@@ -191,7 +195,8 @@ class SegmentWriter:
     def _make_space(self, need: int) -> _Segment:
         """Returns a segment with space for `need` more bytes. An error changes nothing, but may leave a new segment."""
         segment = self._current
-        if segment is None or (segment.end + need > self.segment_size and segment.entries):
+        if segment is None or (segment.end + need > self.segment_size and segment.entries) or (
+                segment.count >= MAX_CHUNKS):
             segment = self._next_segment()
         end = segment.end + need
         if end > segment.allocated and self._preallocates:
@@ -219,9 +224,8 @@ class SegmentWriter:
 
     def _create(self) -> tuple[int, str]:
         """Creates and locks an empty file with the writer's next number. Returns its descriptor and name."""
-        if not self._number:
-            parsed = (format.parse_segment_name(name) for name in files.list_segments(self._directory))
-            self._number = max((found[1] for found in parsed if found and found[0] == self.name), default=0)
+        if self._number is None:
+            self._number = format.last_number(files.list_segments(self._directory, self.name), self.name)
         for _ in range(NAME_TRIES):
             self._number += 1
             name = format.segment_name(self.name, self._number)

@@ -41,8 +41,11 @@ sweep.SETTLE_S = sweep.PAUSE_S = 0.02
 cpu_throttle.WORK_SHARE = sweep.WORK_SHARE = reclaimer.WORK_SHARE = 0.9
 reclaimer.FINISH_BUSY = reclaimer.FINISH_IDLE = 1 << 18
 reclaimer.Reclaimer.__init__.__kwdefaults__.update(idle_s=0.5, settle_s=0.02)
+from raftmft.store import checkpoints
+checkpoints.BUFFERED, checkpoints.UNLOGGED_BYTES = 16, 256
+checkpoints.MAX_BUFFERS_ADDING = checkpoints.MAX_BUFFERS_FREEING = 10_000
 """
-"""For `bent`: copies that nobody needs are deleted all the time, and their space is reclaimed."""
+"""For `bent`: unneeded copies are deleted and reclaimed all the time, and the chunk index is written and merged."""
 
 _FORGET = """
 import os

@@ -265,8 +265,8 @@ async def test_a_bad_copy_that_no_file_needs_is_not_left_as_unrepaired(
 
 async def test_segments_are_not_listed_on_the_event_loop(world: World, nursery: trio.Nursery, monkeypatch) -> None:
     meter, index = StepMeter(), world.store.index
-    monkeypatch.setattr(index, "segment_names", meter.counting(index.segment_names, len))
+    monkeypatch.setattr(index, "segment_after", meter.counting(index.segment_after, lambda _: 1))
     await nursery.start(world.scrubber.run)
     world.scrubber.begin()
     await until(lambda: world.last()["ended_ms"])
-    assert meter.total and not meter.most
+    assert meter.total > 1 and meter.most == 1

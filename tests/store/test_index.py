@@ -1,9 +1,8 @@
-"""Opening, finishing and adopting; and the table that keeps a chunk in less than 64 bytes."""
+"""Opening, finishing and adopting; and the table of chunk locations."""
 
 from __future__ import annotations
 
 import os
-import random
 import zlib
 
 import pytest
@@ -210,61 +209,12 @@ def test_the_table_is_a_dict_of_lists(operations):
         assert table.get(chunk_id) == (model.get(chunk_id) or [None])[0]
 
 
-def test_a_chunk_costs_at_most_64_bytes():
-    table, chance = ChunkTable(), random.Random(1)
-    empty = sum(bucket.__sizeof__() for _, bucket in table._all_buckets())
-    count = 300_000
-    table.load("a-000001.seg", b"".join(format.pack_entry(chance.randbytes(32), 80, 100) for _ in range(count)))
-    assert len(table) == count
-    assert sum(heap.__sizeof__() for heap in table._heaps) / count <= 64
-    assert (sum(bucket.__sizeof__() for _, bucket in table._all_buckets()) - empty) / count <= 64
-    assert not any(table._heaps)
-
-
 def test_ids_that_differ_in_their_first_bits_alone_are_different_chunks():
     table = ChunkTable()
     wanted = {bytes((n >> 8, n & 255)) + bytes(30): Location("a-000001.seg", 80 + n, 100) for n in range(1 << 16)}
     table.load("a-000001.seg", b"".join(format.pack_entry(i, w.offset, w.length) for i, w in wanted.items()))
     assert set(table.ids()) == set(wanted) and len(table) == len(wanted)
     assert all(table.get(chunk_id) == where for chunk_id, where in wanted.items())
-
-
-def test_loading_leaves_only_so_much_to_the_first_look_ups(monkeypatch):
-    monkeypatch.setattr("raftmft.store.table.MAX_HEAPED", 1000)
-    table, chance = ChunkTable(), random.Random(1)
-    ids = [chance.randbytes(32) for _ in range(5000)]
-    for number in range(50):
-        some = ids[number * 100:number * 100 + 100]
-        table.load(f"a-{number:06d}.seg", b"".join(format.pack_entry(i, 80, 100) for i in some))
-        assert sum(map(len, table._heaps)) <= 1000 * 41
-    assert len(table) == 5000 and set(table.ids()) == set(ids)
-    firsts = [chunk_id[0] for chunk_id in table.ids(200)]
-    assert len(firsts) == 5000 and firsts == [*filter(lambda first: first >= 200, sorted(firsts)),
-                                              *filter(lambda first: first < 200, sorted(firsts))]
-    assert all(table.get(i) == Location(f"a-{n // 100:06d}.seg", 80, 100) for n, i in enumerate(ids))
-
-
-def test_look_ups_need_not_wait_until_all_heaps_are_spread(monkeypatch):
-    monkeypatch.setattr("raftmft.store.table.MAX_HEAPED", 1000)
-    table, chance, held = ChunkTable(), random.Random(1), []
-    lock, spread = table._lock, table._spread
-
-    class Lock:
-        def __enter__(self):
-            lock.acquire()
-            held.append(0)
-
-        def __exit__(self, *_):
-            lock.release()
-
-    def counted(first):
-        held[-1] += 1
-        spread(first)
-
-    monkeypatch.setattr(table, "_lock", Lock())
-    monkeypatch.setattr(table, "_spread", counted)
-    table.load("a-000001.seg", b"".join(format.pack_entry(chance.randbytes(32), 80, 100) for _ in range(5000)))
-    assert not any(table._heaps) and max(held) == 1
 
 
 def test_a_failed_finish_leaves_a_segment_that_is_scanned(tmp_path, monkeypatch):

@@ -86,10 +86,10 @@ def test_many_small_segments_are_joined_and_then_left_alone(tmp_path):
     chunks = [found for n in range(space.MAX_SMALL + 1) for found in filled(store, [5000], first=n)]
     assert len(list(tmp_path.glob("*.seg"))) == space.MAX_SMALL + 1
     reclaimed(store)
-    left = sorted(path.name for path in tmp_path.iterdir())
+    left = sorted(path.name for path in tmp_path.glob("node*"))
     assert len(left) == 2
     check_held(store, [c for c, _ in chunks])
-    assert not store.reclaim() and sorted(path.name for path in tmp_path.iterdir()) == left
+    assert not store.reclaim() and sorted(path.name for path in tmp_path.glob("node*")) == left
     store.close()
 
 
@@ -329,7 +329,7 @@ def test_hints_without_a_segment_are_cleared_away(tmp_path):
     segment.unlink()
     (tmp_path / "notes.hint").write_text("mine")
     store = opened(tmp_path)
-    assert [path.name for path in tmp_path.iterdir()] == ["notes.hint"]
+    assert [path.name for path in tmp_path.glob("*.hint")] == ["notes.hint"]
     assert len(store) == 0 and not store.index.problems
     store.close()
 

@@ -27,8 +27,11 @@ class PowerCuts:
 
     def __init__(self, monkeypatch, directory: Path, left: Path, check):
         self._directory, self._left, self._check = directory, left, check
-        self._data = {path.stat().st_ino: bytearray(path.read_bytes()) for path in directory.iterdir()}
+        self._links = left.with_name("links")
+        self._links.mkdir()
         self._names = self._present()
+        self._data = {number: bytearray((directory / name).read_bytes()) for name, number in self._names.items()}
+        self._times = {name: (directory / name).stat().st_mtime_ns for name in self._names}
         self.cuts = 0
         self._is_looking = False
         for module, name in ((os, "fsync"), (os, "fdatasync"), (os, "ftruncate"), (os, "unlink"), (os, "rename"),
@@ -36,10 +39,16 @@ class PowerCuts:
             monkeypatch.setattr(module, name, self._wrap(name, getattr(module, name)))
 
     def _present(self):
-        return {path.name: path.stat().st_ino for path in self._directory.iterdir()}
+        found = {path: path.stat().st_ino for path in self._directory.rglob("*") if path.is_file()}
+        for path, number in found.items():
+            if not (self._links / str(number)).exists():
+                os.link(path, self._links / str(number))  # keeps its number from being reused
+        return {path.relative_to(self._directory): number for path, number in found.items()}
 
     def _wrap(self, name, real):
         def call(first, *rest, **options):
+            if self._is_looking and name.endswith("sync"):
+                return None
             result = real(first, *rest, **options)
             if not self._is_looking:
                 if isinstance(first, int):
@@ -56,8 +65,10 @@ class PowerCuts:
         elif name == "punch":
             start, end = rest
             self._data[number][start:end] = bytes(end - start)
-        elif number == self._directory.stat().st_ino:
-            self._names = self._present()
+        elif (path := Path(os.readlink(f"/proc/self/fd/{fd}"))).is_dir():
+            synced = path.relative_to(self._directory)
+            self._names = ({name: number for name, number in self._names.items() if name.parent != synced}
+                           | {name: number for name, number in self._present().items() if name.parent == synced})
         else:
             with open(f"/proc/self/fd/{fd}", "rb") as file:
                 self._data[number] = bytearray(file.read())
@@ -65,14 +76,20 @@ class PowerCuts:
     def _cut(self):
         self.cuts += 1
         for names in (self._names, self._present()):
+            contents = {name: bytes(self._data.get(number, b"")) for name, number in names.items()}
+            if names is not self._names and names == self._names:
+                continue
             shutil.rmtree(self._left, ignore_errors=True)
-            self._left.mkdir()
-            for name, number in names.items():
-                (self._left / name).write_bytes(self._data.get(number, b""))
+            (self._left / "index").mkdir(parents=True)
+            for name, content in contents.items():
+                (self._left / name).write_bytes(content)
+                # The worst case for the index: no modification time reveals a change.
+                first_ns = self._times.setdefault(name, (self._links / str(names[name])).stat().st_mtime_ns)
+                os.utime(self._left / name, ns=(first_ns, first_ns))
             self._check(self._left)
 
 
-def reclaim_under_cuts(tmp_path, monkeypatch, punches):
+def reclaim_under_cuts(tmp_path, monkeypatch, punches, logs=True):
     """Reclaims three segments, while a look at what each power cut leaves must find all well. Returns the cuts."""
     store = SegmentStore(tmp_path / "chunks", segment_size=SEGMENT, reserve_bytes=0, punches=punches)
     sizes = [9000, 300, 20_000, 300, 5000, 300, 12_000]
@@ -91,14 +108,19 @@ def reclaim_under_cuts(tmp_path, monkeypatch, punches):
                 for hint in left.glob("*.hint"):
                     hint.write_bytes(b"?" + hint.read_bytes()[1:])
             losses: list[int] = []
-            index, reader = ChunkIndex(left, on_lost=lambda losses=losses: losses.append(1)), SegmentReader(left)
-            assert is_damaged or not losses and not index.problems
+            index = ChunkIndex(left, on_lost=lambda losses=losses: losses.append(1), persistent=True)
+            reader = SegmentReader(left)
+            assert is_damaged or not logs or not losses and not index.problems
             for n, ((chunk_id, data), _) in enumerate(chunks):
                 places = index.all(chunk_id)
                 assert n in gone or places, f"chunk {n} is lost"
                 assert all(reader.read(place, chunk_id) == data for place in places)
             reader.close()
 
+    store.usage()  # seals the segments
+    store.index.sync()
+    if not logs:  # as on a full disk
+        monkeypatch.setattr(store.index, "sync", lambda: None)
     cuts = PowerCuts(monkeypatch, tmp_path / "chunks", tmp_path / "left", check)
     for n in gone:
         store.drop(chunks[n][0][0], chunks[n][1])
@@ -111,9 +133,10 @@ def reclaim_under_cuts(tmp_path, monkeypatch, punches):
     return cuts.cuts
 
 
+@pytest.mark.parametrize("logs", [True, False])
 @pytest.mark.parametrize("punches", [True, False])
-def test_power_may_be_cut_at_any_step(tmp_path, monkeypatch, punches):
-    assert reclaim_under_cuts(tmp_path, monkeypatch, punches) > 20
+def test_power_may_be_cut_at_any_step(tmp_path, monkeypatch, punches, logs):
+    assert reclaim_under_cuts(tmp_path, monkeypatch, punches, logs) > 20
 
 
 def test_it_would_be_noticed_if_holes_came_before_their_headers_are_durable(tmp_path, monkeypatch):

@@ -34,7 +34,7 @@ def store(folder: Path, *, finished: bool = True) -> tuple[SegmentStore, list[Co
 
 def walked(opened: SegmentStore, start: int = 0) -> list[Step]:
     """The steps through its only segment."""
-    (segment,) = walk.segments(opened.index)
+    (segment,) = opened.index.segments.names
     walker, steps = SegmentWalk(opened.index, opened.directory, segment, start), list[Step]()
     try:
         while not steps or steps[-1].end is not None:

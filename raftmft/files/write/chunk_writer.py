@@ -58,7 +58,7 @@ class ChunkWriter:
     def __init__(self, link: NodeLink, directory: str, writer: str, segment_bytes: int,
                  on_broken: Callable[[str], None], keys: ContentKeys | None = None) -> None:
         self._link, self._keys = link, keys or ContentKeys()
-        self._segments = SegmentWriter(directory, writer, segment_bytes)
+        self._segments = SegmentWriter(directory, writer, segment_bytes, last_number=0)  # each worker has a new name
         self._on_broken = on_broken
         self._appending = ThreadPoolExecutor(1, "append")
         self._kept_offers = 0

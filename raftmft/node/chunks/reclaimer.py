@@ -100,6 +100,8 @@ class Reclaimer:
     async def _tidy(self, *, is_idle: bool) -> None:
         """Asks writers to finish open segments or release preallocated space, if that frees enough."""
         wishes: dict[str, bool] = {}
+        for worker in self._workers():
+            await trio.to_thread.run_sync(self._storage.space.look, worker.name)
         segments = await trio.to_thread.run_sync(self._storage.space.open_segments)
         for segment, (garbage, waste) in segments.items():
             writer = (parse_segment_name(segment) or ("",))[0]

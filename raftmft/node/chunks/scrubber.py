@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import logging
 import struct
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import asdict, astuple, dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -132,6 +132,7 @@ class Scrubber:
         self._saved_damage, self._is_saved = 0, True
         self._done_bytes = self._all_bytes = 0
         self._is_comparing = False
+        storage.index.set_cursor(self._mark.segment)
         self._wake = trio.Event()
         self.read_bytes = 0
         """The bytes read since this node started."""
@@ -206,7 +207,7 @@ class Scrubber:
         while not self._mark.is_asked:
             if self._storage.damaged != self._saved_damage:
                 await self._save()  # a reader found damaged copies
-            await self._measure()
+            self._measure()
             days, wait_s = self._days(), MAX_SLEEP_S
             if days:
                 self._mark.now = replace(self._mark.now, began_ms=min(
@@ -220,25 +221,26 @@ class Scrubber:
                 await self._wake.wait()
             self._wake = trio.Event()
 
-    async def _measure(self) -> list[str]:
-        """Updates the progress, and returns the remaining segments in order. A thread visits all segments."""
-        mark = self._mark
-        done, offset = mark.segment, mark.offset
+    def _measure(self) -> None:
+        """Updates the total of the round, and estimates the part that is done."""
+        index, mark = self._storage.index, self._mark
+        self._all_bytes = index.live_bytes()
+        done = index.live_bytes_before_cursor + min(mark.offset, index.live_bytes(mark.segment))
+        self._done_bytes = min(self._all_bytes, done) if mark.segment else 0
 
-        def add_up() -> tuple[int, int, list[str]]:
-            sizes = walk.segments(self._storage.index)
-            done_bytes = sum(size for name, size in sizes.items() if name < done) + min(offset, sizes.get(done, 0))
-            remaining = [name for name in sizes if name > done or (name == done and offset < MAX_SEGMENT)]
-            return sum(sizes.values()), done_bytes, remaining
-
-        self._all_bytes, done_bytes, remaining = await trio.to_thread.run_sync(add_up)
-        self._done_bytes = done_bytes if self._mark is mark else 0  # another round may have begun
-        return remaining
+    def _remaining(self) -> Iterator[str]:
+        """Yields the segments that this round has not finished, in order."""
+        segment: str | None = self._mark.segment
+        if segment and self._mark.offset < MAX_SEGMENT:
+            yield segment
+        while segment := self._storage.index.segment_after(segment or ""):
+            yield segment
 
     async def _burst(self) -> bool:
         """Reads up to BURST_BYTES, and returns whether the round has read everything."""
         asked, read = self._mark, 0
-        for segment in await self._measure():
+        self._measure()
+        for segment in self._remaining():
             start = self._mark.offset if segment == self._mark.segment else 0
             walker = await trio.to_thread.run_sync(
                 SegmentWalk, self._storage.index, self._storage.directory, segment, start)
@@ -269,6 +271,7 @@ class Scrubber:
         now, self.read_bytes = self._mark.now, self.read_bytes + step.bytes
         self._mark.now = replace(now, copies=now.copies + step.copies, bytes=now.bytes + step.bytes,
                                  bad=now.bad + len(bad))
+        self._storage.index.set_cursor(segment)
         self._mark.segment, self._mark.offset = segment, MAX_SEGMENT if step.end is None else step.end
         self._done_bytes = min(self._all_bytes, self._done_bytes + step.bytes)
 
