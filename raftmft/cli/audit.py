@@ -13,10 +13,11 @@ from raftmft.cli.audit_proofs import checkpoint, key, prove, verify
 from raftmft.cli.audit_syslog import syslog
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.inputs import WHOLE_DAY, Moment
-from raftmft.cli.output import print_json, print_table, progress
+from raftmft.cli.output import note_removed, print_json, print_table, progress, say
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.core.audit.log import KIND_CHOICES, KIND_WORDS, KINDS, MAX_QUERY_RECORDS, stored_kind
 from raftmft.errors import NoQuorum
+from raftmft.text.amounts import duration_text
 from raftmft.text.display import counted
 
 POLL_S = 0.5
@@ -96,13 +97,15 @@ def query(
     wanted = {"user": user, "kind": kind, "path": _rooted(path), "since": since, "until": until, "before": before}
     page = ask(client, "", **wanted, after=after, limit=limit, newest="true" if after is None else None)
     if after is None and page.get("more"):
-        page = _with_whole_index(client, page, wanted)
+        page |= _with_whole_index(client, page, wanted)
     records = page["records"]
     if output == "json":
         for record in records:
             print_json(record)
     else:
         print_table(COLUMNS, [[record.get(column) for column in COLUMNS] for record in records])
+    if after is not None or not page.get("more"):
+        note_removed(page)
     if page.get("more"):
         click.echo(f"there are older records: continue with --before {records[0]['index']}" if after is None else
                    f"there are more records: continue with --after {records[-1]['index']}", err=True)
@@ -203,12 +206,28 @@ def access(client: Client, output: str, folder: str, since: str | None, until: s
     """
     with progress("searching the audit log"):
         report = ask(client, "/access", folder=folder.strip("/:"), since=since, until=until)
+    note_removed(report)
     if output == "json":
         print_json(report)
         return
     print_table(("user", "account", "may read", "except", "groups", "opens", "in place", "first", "last"), [
         [one["user"], one["account"], *(", ".join(one[name]) or None for name in ("may_read", "except", "groups")),
          one["opens"], one["in_place"], one["first"], one["last"]] for one in report["users"]])
+
+
+@audit.command(epilog="Example: raftmft audit retention")
+@node_options
+def retention(client: Client, output: str) -> None:
+    """Show how long audit records are kept.
+
+    Also shows which records were removed, and why a removal is delayed. To set the period, two keepers run 'raftmft
+    config set audit.delete_after_s PERIOD'.
+    """
+    state = ask(client, "/retention")
+    period = f"for {duration_text(state['delete_after_s'])}" if state["delete_after_s"] else "forever"
+    say(output, state, "\n".join(filter(None, (
+        f"audit records and transfers are kept {period}", state["removed"] and state["removed"]["notice"],
+        state["delay"] and f"removal is delayed, because {state['delay']}"))))
 
 
 for _command in (key, checkpoint, prove, verify, syslog):

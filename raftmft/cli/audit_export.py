@@ -17,10 +17,11 @@ from urllib.parse import urlencode
 
 from raftmft import __version__
 from raftmft.cli.client import Client
-from raftmft.cli.output import progress
+from raftmft.cli.output import note_removed, progress
 from raftmft.core.audit.formats import BOM, cef_line, csv_text, iso, json_line
 from raftmft.core.audit.log import CSV_COLUMNS, FIELDS, GENESIS, chain, line_of
 from raftmft.core.audit.query import Record
+from raftmft.core.audit.removed import KIND, OVERTAKEN, Removed, stated_by
 from raftmft.errors import RaftmftError
 
 PAGE = 5000
@@ -65,6 +66,9 @@ def _write(client: Client, stream: IO[bytes], after: int, form: str, filters: di
     through, count, at = -1, 0, after
     while True:
         page = client.get("/api/v1/audit/chain", after=at, limit=PAGE, **filters)
+        if page.get("removed") and through >= 0:
+            raise RaftmftError(OVERTAKEN)
+        note_removed(page)
         if form == "csv" and through < 0:
             stream.write((BOM + csv_text([CSV_COLUMNS])).encode())  # without a BOM, Excel assumes a code page
         through = page["through"] if through < 0 else through
@@ -81,13 +85,16 @@ def _write(client: Client, stream: IO[bytes], after: int, form: str, filters: di
         at = records[-1]["index"]
 
 
-def verify_file(stream: IO[bytes], each: Callable[[bytes, bytes], None] = lambda *_: None) -> dict[str, Any]:
+def verify_file(stream: IO[bytes], each: Callable[[bytes, bytes], None] = lambda *_: None,
+                on_removal: Callable[[Removed, int], None] = lambda *_: None) -> dict[str, Any]:
     """Verifies an export, and returns the result in the form of the API. Raises RaftmftError for a malformed line.
 
     If the export starts in the middle of the log, its first record is trusted. `each` is called with every line and its
-    hash.
+    hash. If a record says that exactly the preceding records were removed, `on_removal` is called with their summary
+    and with that record's number in the log.
     """
     previous, count, index, from_beginning = GENESIS, 0, 0, True
+    first: tuple[tuple[Any, ...], bytes] | None = None
     lines = _as_utf8(stream)
     while line := lines.readline(MAX_LINE_BYTES):
         if not line.strip():
@@ -96,12 +103,16 @@ def verify_file(stream: IO[bytes], each: Callable[[bytes, bytes], None] = lambda
         fields, stored = _record(line, count)
         expected = chain(previous, fields)
         if count == 1 and expected != stored:
-            from_beginning, expected = False, stored
+            from_beginning, expected, first = False, stored, (fields, stored)
         index, previous = fields[0], expected
         if expected != stored:
             return {"ok": False, "bad_index": index, "count": count, "head": stored.hex(),
                     "from_beginning": from_beginning}
         each(line_of(fields), stored)
+        if first and KIND in fields:
+            removed = stated_by(dict(zip(FIELDS, fields, strict=True)))
+            if removed and chain(removed.head, first[0]) == first[1]:
+                on_removal(removed, removed.records + count)
     return {"ok": True, "bad_index": None, "count": count, "head": previous.hex(), "from_beginning": from_beginning}
 
 

@@ -9,7 +9,8 @@ import click
 
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.impact import Preview, previewed
-from raftmft.cli.output import print_json, print_table
+from raftmft.cli.output import print_json, print_table, say
+from raftmft.cli.retention import WAITS
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.core.options import FTP_CAS_KEY
 
@@ -64,4 +65,4 @@ def set_option(client: Client, output: str, preview: Preview, key: str, value: s
     # Certificates are too long for the URL of a preview, which does not depend on them.
     preview.confirm("config set", f"Set {key}?", key=key, value="" if key == FTP_CAS_KEY else value)
     done = client.call("PUT", f"/api/v1/config/{quote(key, safe='')}", {"value": value})
-    print_json(done) if output == "json" else click.echo(f"{key} is {done['value'] or '(empty)'}")
+    say(output, done, f"{key} is {done['value'] or '(empty)'}" if done.get("done", True) else WAITS)

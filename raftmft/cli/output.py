@@ -73,3 +73,9 @@ def usage_text(owner: dict[str, Any]) -> str:
     partial_bytes = owner.get("partial_bytes")  # an older node does not report it
     partial = f" ({size_text(partial_bytes)} partial)" if partial_bytes else ""
     return f"{size_text(owner['used_bytes'])} of {quota}{partial}"
+
+
+def note_removed(answer: dict[str, Any]) -> None:
+    """Says on standard error that retention has removed history that an answer might have had, if it has."""
+    if removed := answer.get("removed"):
+        click.echo(f"note: {removed['notice']}", err=True)

@@ -110,9 +110,9 @@ def remove(client: Client, output: str, preview: Preview, path: str) -> None:
 def keepers(client: Client, output: str, names: tuple[str, ...]) -> None:
     """Show or set the keepers.
 
-    Keepers are approvers under the two-person rule: two of them must agree to release a legal hold or shorten
-    write-once protection. NAMES replaces the list, and each name is an administrator account or token:NAME for an admin
-    token. Without NAMES, the current keepers are listed.
+    Keepers are approvers under the two-person rule: two of them must agree to release a legal hold, shorten
+    write-once protection or have old audit records deleted. NAMES replaces the list, and each name is an administrator
+    account or token:NAME for an admin token. Without NAMES, the current keepers are listed.
 
     While anything is protected, changing the list also requires two keepers. Name at least three, because a keeper who
     is reset, removed or revoked no longer counts.

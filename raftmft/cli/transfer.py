@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from datetime import datetime
 from typing import Any
 from urllib.parse import quote
 
@@ -10,7 +11,7 @@ import click
 
 from raftmft.cli.client import Client, node_options
 from raftmft.cli.inputs import WHOLE_DAY, Moment
-from raftmft.cli.output import print_json, print_table, progress, size_text
+from raftmft.cli.output import note_removed, print_json, print_table, progress, size_text
 from raftmft.cli.suggestions import CommandGroup
 from raftmft.cli.transfer_documents import COMMANDS
 from raftmft.errors import RaftmftError
@@ -57,7 +58,10 @@ def list_transfers(client: Client, output: str, failed: bool, **filters: Any) ->
     A transfer is listed when it has ended. DELIVERY is the worst state of the rule actions that it has caused.
     """
     _check_id(filters["before"])
-    page = _complete(client, "/api/v1/transfers", failed="true" if failed else None, **filters)
+    page = _complete(client, "/api/v1/transfers", accepts_recent=output != "json",
+                     failed="true" if failed else None, **filters)
+    if not page["next"]:
+        note_removed(page)
     if output == "json":
         print_json(page)
         return
@@ -84,6 +88,7 @@ def show(client: Client, output: str, id_: str) -> None:
     _check_id(id_)
     _complete(client, "/api/v1/transfers", warns=False, limit=1)
     one = _complete(client, f"/api/v1/transfers/{quote(id_)}")
+    note_removed(one)
     if output == "json":
         print_json(one)
         return
@@ -105,13 +110,22 @@ def show(client: Client, output: str, id_: str) -> None:
         click.echo("the timeline is too long to show in full; raftmft audit query --path has all records", err=True)
 
 
-def _complete(client: Client, path: str, *, warns: bool = True, **query: Any) -> Any:
-    """Returns an answer of the node, after waiting until its index has all records. Prints the answer's warnings."""
+def _complete(client: Client, path: str, *, warns: bool = True, accepts_recent: bool = False, **query: Any) -> Any:
+    """Returns an answer of the node, after waiting until its index has all records. Prints the answer's warnings.
+
+    With `accepts_recent`, it does not wait for records that are older than the whole page.
+    """
+    def must_wait() -> bool:
+        if not accepts_recent or not (indexed := answer.get("indexed_since")):
+            return bool(answer["indexing"])
+        since = query.get("since")
+        return not (answer["next"] or (since and datetime.fromisoformat(since) > datetime.fromisoformat(indexed)))
+
     answer = client.get(path, **query)
-    if answer["indexing"]:
+    if must_wait():
         click.echo("waiting for this node to index the audit log; Ctrl-C does not stop the indexing", err=True)
         with progress("indexing") as tell:
-            while answer["indexing"]:
+            while must_wait():
                 counts = "{done:,} of {total:,} audit records".format(**answer["indexing"])
                 if answer["indexing"]["error"]:
                     raise RaftmftError(f"the transfer index of this node has only {counts}, and cannot be updated: "
@@ -119,6 +133,9 @@ def _complete(client: Client, path: str, *, warns: bool = True, **query: Any) ->
                 tell(counts)
                 time.sleep(POLL_S)
                 answer = client.get(path, **query)
+    if answer["indexing"]:
+        click.echo(f"warning: this node is still indexing the audit records before {answer['indexed_since']}, so "
+                   "details of transfers that began earlier may be missing", err=True)
     for warning in answer["warnings"] if warns else ():
         click.echo(f"warning: {warning}", err=True)
     return answer

@@ -170,6 +170,7 @@ DIRECTORIES_KEY = "quota.max_directories"
 TEMPORARY_KEY = "upload.temporary_names"
 IDLE_KEY = "panel.idle_s"
 KEEP_RECORDS_KEY = "audit.keep_records"
+DELETE_AFTER_KEY = "audit.delete_after_s"
 HOSTS_KEY = "rules.allowed_hosts"
 SESSIONS_KEY, UPLOAD_KEY, DOWNLOAD_KEY = "limit.sessions", "limit.upload_rate", "limit.download_rate"
 BAN_AFTER_KEY, WINDOW_KEY, BAN_KEY, ALWAYS_KEY = "guess.ban_after", "guess.window_s", "guess.ban_s", "guess.always"
@@ -218,8 +219,8 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
            "response; with relaxed, in batches within 1 second, so the records of a node's last second can be lost "
            "if it crashes", _one_of("strict", RELAXED)),
     Option(KEEP_RECORDS_KEY, "int", "20000", "a whole number, 0 to 100000000",
-           "number of recent audit records that stay in the replicated state; older records are packed into chunks "
-           "and never deleted; 0 disables packing", _whole(0, 100_000_000), level=FIFTH),
+           "number of recent audit records that stay in the replicated state; older records are packed into chunks; "
+           "0 disables packing", _whole(0, 100_000_000), level=FIFTH),
     Option(SCRUB_KEY, "int", "14", "a whole number, 0 to 3650",
            "days in which each member reads and verifies every copy on its disk once; with 0, a scrub runs only when "
            "'raftmft scrub --now' starts it", _whole(0, 3650), level=SECOND),
@@ -330,6 +331,10 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
     Option(SYMLINKS_KEY, "word", ON, "on or off",
            "whether users can create symbolic links; existing links are not affected", _one_of(ON, OFF),
            level=THIRTEENTH),
+    Option(DELETE_AFTER_KEY, "int", "0", "a whole number, 0 to 31536000000",
+           "seconds, or a period like 7y, after which audit records and the history of transfers are deleted; 0 keeps "
+           "them forever; setting or shortening the period requires two keepers", _whole(0, 31_536_000_000),
+           level=THIRTEENTH),
 )}
 
 
@@ -339,6 +344,8 @@ class Options:
     def __init__(self, state: State, settings: Settings, audit: AuditWriter) -> None:
         self._state, self._settings, self._audit = state, settings, audit
         self._values: dict[str, Any] = {}
+        self.guards: dict[str, Callable[[Any, str], bool]] = {}
+        """Called with an option's new value and the actor. False means that the change awaits a second keeper."""
 
     def get(self, key: str) -> Any:
         """Returns an option's typed value, or its default if it is not set. Values are cached, so this is cheap."""
@@ -405,6 +412,8 @@ class Options:
                 text = option.render(option.parse(text))
             except ValueError:
                 raise Refuse(Code.INVALID, f"{key} must be {option.allowed}, not '{clipped(text, 64)}'") from None
+        if key in self.guards and not self.guards[key](option.parse(text or option.default), command.actor):
+            return {"value": self._text(key), "done": False}
         self._state.db.execute("DELETE FROM settings WHERE key = ?", (_row_key(key),))
         if text:
             self._state.db.execute("INSERT INTO settings VALUES (?, ?)", (_row_key(key), text))

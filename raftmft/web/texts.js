@@ -2,7 +2,7 @@
 // descriptions come from the node.
 
 import * as ofBackups from "./backup-texts.js";
-import { number, size } from "./format.js";
+import { number, size, time } from "./format.js";
 import { action, counted, edit, listed, merged, sentence } from "./phrases.js";
 import { CONNECTIONS } from "./texts/connections.js";
 import { EXPECTATIONS } from "./texts/expectations.js";
@@ -203,9 +203,14 @@ const COMMON = {
   // --- the audit log
   findRecord: "Path, address or digest", searching: "Searching older records", exports: "Export",
   exportFound: "Search results (CSV)", exportAll: "Full log with hashes (JSON Lines)",
-  verified: ({ ok, count, head, bad_index }) => (ok
+  verified: ({ ok, count, head, bad_index, removed }) => (ok
     ? `The hash chain of ${counted(count, "record")} is intact. The latest hash is ${head}.`
+      + (removed ? ` ${T.historyRemoved(removed)}` : "")
     : `The hash chain is broken at index ${bad_index}. Compare it with the chains of the other members.`),
+  history: "Audit log and transfers",
+  historyKept: (period) => `Audit records and transfers are kept ${period ? `for ${period}` : "forever"}.`,
+  historyRemoved: (removed) => `Retention has removed the history up to ${time(removed.time)}.`,
+  historyDelayed: (reason) => `Removal is delayed, because ${reason}.`,
   syslog: "Syslog forwarding",
   syslogState: ({ address, sent_index, last_index, error }) => (address
     ? `Sent to ${address} up to index ${sent_index} of ${last_index}.${error ? ` Forwarding is delayed: ${error}` : ""}`
@@ -271,6 +276,7 @@ const COMMON = {
     replicas: "Target copies", saved_bytes: "Saved so far", silent: "Members not responding", uploader: "Uploaded by",
     creator: "Created by", points_to: "Points to",
     // retention
+    delete_after: "Delete after",
     archive: "Archive folder", counts: "Can approve", expire_s: "Expire after", holds: "Legal holds",
     keepers: "Keepers", kept_bytes: "Retained", max_kept_bytes: "Maximum retained size", overdue: "Overdue",
     overwrite: "Overwrite an existing file", to: "Restore to", trash_s: "Trash", versions: "Previous versions",
@@ -490,6 +496,8 @@ const COMMON = {
 
     // the audit log
     checkAudit: action("Verify log", "Verifies the entire hash chain on this node. A large log can take minutes."),
+    auditRetention: action("Set period", "Audit records and transfers are deleted permanently after a period such as "
+      + "90d or 7y. Enter off to keep them forever. Setting or shortening the period requires two keepers."),
     auditKey: action("Show audit key", "Give this public key to anyone who verifies audit checkpoints and proofs."),
     auditKeyRenew: action("Renew audit key", "Verifiers will need the new key. "
       + "They still need the old key for anything that it signed."),

@@ -167,7 +167,7 @@ async def test_config(tmp_path: Path) -> None:
     world = World(tmp_path)
     client = Client(ConfigApi(world.state, world).operations())  # type: ignore[arg-type]
     assert {row["key"]: row["value"] for row in (await client.get("/api/v1/config"))["options"]}["replicas"] == "3"
-    assert await client.do("PUT", "/api/v1/config/replicas", {"value": "2"}) == {"value": "2"}
+    assert await client.do("PUT", "/api/v1/config/replicas", {"value": "2"}) == {"value": "2", "done": True}
     row = await client.get("/api/v1/config/replicas")
     assert row["value"] == "2" and row["is_set"] and row["default"] == "3"
     assert world.barriers == 2, "reads are linearizable"

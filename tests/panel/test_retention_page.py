@@ -44,3 +44,10 @@ def test_removed_and_overwritten_files_are_found_and_restored(page, cluster, ann
     assert {one.name: one.read_text() for one in got.iterdir()} == dict.fromkeys(
         ("a", "b", "report", f"report.v{version}"), "old")
     assert do(page, "Remove policy: /demo", {"Type /demo to confirm": "/demo"}) == "The change is in effect."
+
+    expect(page.get_by_text("Audit records and transfers are kept forever.")).to_be_visible()
+    dialog = begin(page, "Set period", {"Delete after": "90d"})
+    expect(dialog).to_contain_text("deleted permanently after 90 days")
+    dialog.get_by_label("to confirm").fill(cluster.status()["cluster"])
+    dialog.locator(".primary").click()
+    expect(dialog.get_by_role("alert")).to_contain_text("two keepers")

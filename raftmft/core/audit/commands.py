@@ -1,10 +1,10 @@
-"""Commands that pack, sign and forward the audit log, and that record failed client operations in it."""
+"""Commands that pack, sign, forward and expire the audit log, and that record failed client operations in it."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 
-from raftmft.core.command import FIFTH, TENTH, Command, command
+from raftmft.core.command import FIFTH, TENTH, THIRTEENTH, Command, command
 from raftmft.core.manifest import Manifest
 
 
@@ -93,3 +93,19 @@ class RecordFailures(Command):
     member: str
     batch: bytes
     failures: tuple[FailedOperation, ...]
+
+
+@command(380, THIRTEENTH)
+class AuditTick(Command):
+    """Advances the retention clock, and marks how far the log has come if a mark is due (DESIGN.md). Value: {}."""
+
+
+@command(381, THIRTEENTH)
+class AuditExpire(Command):
+    """Removes the oldest packs, up to the one with the version `through`. `carried` is for removed.py.
+
+    Rejected with CONFLICT unless all of them are due. Value: {}.
+    """
+
+    through: int
+    carried: tuple[str, ...] = ()

@@ -6,7 +6,7 @@ can therefore be verified line by line with only a JSON library and SHA-256. Pat
 times are milliseconds since the Unix epoch.
 
 Records are written only while an entry is applied, so all members have the same chain. Old records are moved out of the
-state and into packs (packs.py).
+state and into packs (packs.py), and retention may remove the oldest packs (DESIGN.md).
 """
 
 from __future__ import annotations
@@ -20,9 +20,10 @@ from typing import Any, NamedTuple
 
 from raftmft.core.audit.kinds import LEVEL_10_KINDS, PROTOCOL, PULL, SHARE_LINK
 from raftmft.core.audit.merkle import root_of
-from raftmft.core.audit.packs import Pack, PackUnreadable, ReadChunk, listed, may_hold, unpack
+from raftmft.core.audit.packs import MAX_RECORDS, Pack, PackUnreadable, ReadChunk, listed, may_hold, unpack
 from raftmft.core.audit.protocols import RecordProtocols
 from raftmft.core.audit.query import END, AuditQuery, Record
+from raftmft.core.audit.removed import Removed, stated_by, summary_in
 from raftmft.core.state import State
 from raftmft.errors import RaftmftError
 from raftmft.text.display import clipped
@@ -81,7 +82,7 @@ class AuditLog:
 
     @property
     def count(self) -> int:
-        """The total number of records, including packed ones."""
+        """The total number of records, including packed and removed ones."""
         (count,) = self._db.execute("SELECT audit_count FROM clock").fetchone()
         return int(count)
 
@@ -89,16 +90,28 @@ class AuditLog:
     def last_index(self) -> int:
         """The Raft index of the last record, or 0 if the log is empty."""
         (last,) = self._db.execute("SELECT max(idx) FROM audit").fetchone()
-        return int(last or max((pack.last for pack in self.packs()), default=0))
+        return int(last or max((pack.last for pack in listed(self._db, limit=1, backward=True)), default=0))
+
+    @property
+    def removed(self) -> Removed:
+        """The summary of the records that retention has removed."""
+        return summary_in(self._db)
 
     def packs(self, where: str = "1", *values: int, limit: int = -1) -> list[Pack]:
         """Returns the packs that match an SQL condition, oldest first."""
         return listed(self._db, where, *values, limit=limit)
 
     def packed(self) -> tuple[int, bytes]:
-        """Returns the number of packed records and the hash of the last one."""
-        newest = listed(self._db, limit=1, backward=True)
-        return (newest[0].start + newest[0].records, newest[0].head) if newest else (0, GENESIS)
+        """Returns the number of packed or removed records, and the hash of the last one."""
+        for newest in listed(self._db, limit=1, backward=True):
+            return newest.start + newest.records, newest.head
+        removed = self.removed
+        return removed.records, removed.head
+
+    def count_unpacked(self, before: int, through_ms: int, most: int = MAX_RECORDS) -> int:
+        """Counts those of the oldest `most` unpacked records that are before a Raft index and not after a time."""
+        return int(self._db.execute("SELECT count(*) FROM (SELECT time FROM audit WHERE idx < ? ORDER BY idx LIMIT ?) "
+                                    "WHERE time <= ?", (before, most, through_ms)).fetchone()[0])
 
     def lines_of(self, pack: Pack) -> list[tuple[bytes, bytes]]:
         """Returns (line, hash) for each record in a pack."""
@@ -190,7 +203,10 @@ class AuditLog:
         the last index plus one if records are missing at the end. The record at `after_index` and the packs in `absent`
         are trusted. Takes about 5 microseconds per record.
         """
-        start, previous = 0, GENESIS
+        removed = self.removed
+        if not self.is_removal_recorded(absent):
+            return removed.last
+        start, previous = removed.records, removed.head
         for pack in self.packs():
             if (pack.start, pack.previous) != (start, previous):
                 return pack.first
@@ -203,6 +219,22 @@ class AuditLog:
         except ChainBroken as broken:
             return broken.index
         return None
+
+    def is_removal_recorded(self, absent: Container[Pack] = ()) -> bool:
+        """Returns False if the beginning of the log is missing, and no record says that retention has removed it."""
+        removed = self.removed._replace(carried=())
+        if removed == Removed() or any(pack in absent for pack in self.packs("? BETWEEN first AND last", removed.at)):
+            return True
+        return removed in map(stated_by, self.records(AuditQuery(after=removed.at - 1, before=removed.at + 1)))
+
+    def records_in(self, pack: Pack, wanted: AuditQuery, backward: bool = False) -> Iterator[Record]:
+        """Yields the matching records of one pack."""
+        if may_hold(self._db, pack, wanted.keys()) and self.may_match(pack, wanted):
+            lines = self.lines_of(pack)
+            self.protocols.learn(pack, lines)
+            lines = wanted.sift(lines)
+            yield from filter(wanted.fits, (_record(json.loads(line.decode()), chained)
+                                            for line, chained in (reversed(lines) if backward else lines)))
 
     def _take(self, wanted: AuditQuery, limit: int, *, backward: bool, whole: bool) -> tuple[list[Record], bool]:
         """Returns `limit` records and whether more follow. With `whole`, completes the last record's index."""
@@ -223,14 +255,10 @@ class AuditLog:
         return found, False
 
     def _from_packs(self, wanted: AuditQuery, backward: bool) -> Iterator[Record]:
-        for pack in listed(self._db, "last > ? AND first < ? AND last_ms >= ? AND first_ms < ?", wanted.after,
-                           wanted.before, wanted.since, wanted.until, backward=backward):
-            if may_hold(self._db, pack, wanted.keys()) and self.may_match(pack, wanted):
-                lines = self.lines_of(pack)
-                self.protocols.learn(pack, lines)
-                lines = wanted.sift(lines)
-                yield from filter(wanted.fits, (_record(json.loads(line.decode()), chained)
-                                                for line, chained in (reversed(lines) if backward else lines)))
+        # A pack is newer than its records, so its key lets a query for recent ones skip the rows of older packs.
+        for pack in listed(self._db, "version > ?1 AND last > ?1 AND first < ?2 AND last_ms >= ?3 AND first_ms < ?4",
+                           wanted.after, wanted.before, wanted.since, wanted.until, backward=backward):
+            yield from self.records_in(pack, wanted, backward)
 
     def _first_at(self, time_ms: int) -> tuple[int, int]:
         """Returns lower and upper bounds for the first index at or after `time_ms`. Record times never decrease."""
@@ -240,7 +268,7 @@ class AuditLog:
 
         if within := self.packs("last_ms >= ?", time_ms, limit=1):
             return within[0].first, within[0].last
-        behind = max((pack.last + 1 for pack in listed(self._db, limit=1, backward=True)), default=0)
+        behind = max((pack.last + 1 for pack in listed(self._db, limit=1, backward=True)), default=self.removed.last)
         first = bisect_left(range(self.last_index + 1), time_ms, behind, key=time_from)
         return first, first
 

@@ -57,6 +57,10 @@ class MerkleTree:
         """Adds the next records by their root hash. `leaves` must be a power of two that divides the count so far."""
         self._push(_Subtree(leaves, root, ()))
 
+    def peaks(self) -> bytes:
+        """Returns the concatenated roots of the complete subtrees that cover all leaves, largest first."""
+        return b"".join(subtree.root for subtree in self._open)
+
     def finish(self) -> bytes:
         """Returns the root hash. Nothing may be added afterward."""
         while len(self._open) > 1:

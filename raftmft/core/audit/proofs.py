@@ -12,8 +12,10 @@ from typing import Any, NamedTuple
 
 from raftmft.core.audit import packs
 from raftmft.core.audit.log import FIELDS, AuditLog
-from raftmft.core.audit.merkle import MerkleTree, Siblings, root_of, salt_of
+from raftmft.core.audit.merkle import Siblings, root_of, salt_of
 from raftmft.core.audit.query import Record, keys_of
+from raftmft.core.audit.removed import too_old
+from raftmft.errors import RaftmftError
 
 
 class Draft(NamedTuple):
@@ -52,7 +54,9 @@ def prove_records(log: AuditLog, wanted: Sequence[Record]) -> tuple[bytes, list[
 
 def _prove(log: AuditLog, records: int, indexes: Sequence[int],
            is_wanted: Callable[[bytes, bytes], bool]) -> tuple[bytes, list[dict[str, Any]]]:
-    tree = MerkleTree()
+    tree = log.removed.tree()
+    if records < tree.leaves:
+        raise RaftmftError(too_old(log.removed, records))
     found: list[tuple[bytes, bytes, Siblings]] = []
 
     def add(lines: Iterable[tuple[bytes, bytes]]) -> None:

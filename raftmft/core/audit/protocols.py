@@ -20,6 +20,7 @@ from collections.abc import Sequence
 from raftmft.core.audit.kinds import PROTOCOL
 from raftmft.core.audit.packs import Pack, PackUnreadable, ReadChunk, listed, may_hold, unpack
 from raftmft.core.audit.query import Record
+from raftmft.core.audit.removed import summary_in
 from raftmft.core.protocols import SFTP
 
 MAX_CACHED_PACKS = 256
@@ -44,7 +45,7 @@ class RecordProtocols:
 
     def of(self, record: Record) -> str | None:
         """Returns a record's protocol. It is None if the record does not belong to a user's session or login, or if
-        the pack with the login cannot be read. This may block while a pack is fetched.
+        the pack with the login is removed or cannot be read. This may block while a pack is fetched.
         """
         if record["kind"] == "login_refused":
             return protocol_of_refusal(record)
@@ -66,8 +67,8 @@ class RecordProtocols:
         unpacked: dict[str, str] = dict(rows)
         if PROTOCOL in unpacked or "login" in unpacked:
             return unpacked.get(PROTOCOL, SFTP)
-        is_known = True
-        for pack in listed(self._db, "first <= ? AND last >= ?", session, session):  # an index can span packs
+        is_known = session > summary_in(self._db).last
+        for pack in listed(self._db, "version >= ?1 AND ?1 BETWEEN first AND last", session):  # an index can span packs
             if (protocols := self._in_pack(pack)) is None:
                 is_known = False
             elif session in protocols:

@@ -6,7 +6,7 @@ hash chain and its number of records, which are both in `clock`, represent it.
 
 from __future__ import annotations
 
-from raftmft.core.command import FIFTH, FIRST, TENTH
+from raftmft.core.command import FIFTH, FIRST, TENTH, THIRTEENTH
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_1 = (
@@ -33,9 +33,15 @@ _LEVEL_10 = (
     "CREATE TABLE failed_uploads (number INTEGER PRIMARY KEY, upload INTEGER NOT NULL UNIQUE)",
 )
 
+_LEVEL_13 = (
+    # All records before the Raft index `idx` existed at this time of the retention clock; see DESIGN.md.
+    "CREATE TABLE audit_marks (clock_ms INTEGER PRIMARY KEY, idx INTEGER NOT NULL)",
+)
+
 LAYOUTS = {
     FIRST: Layout(_LEVEL_1),
     FIFTH: Layout(_LEVEL_5, [
         Table("audit_packs", "version", 8), Table("audit_blooms", "version", 9), Table("syslog", "version", 10)]),
     TENTH: Layout(_LEVEL_10, [Table("failure_batches", "member"), Table("failed_uploads", "number")]),
+    THIRTEENTH: Layout(_LEVEL_13, [Table("audit_marks", "clock_ms")]),
 }

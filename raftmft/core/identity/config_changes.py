@@ -47,7 +47,7 @@ class ConfigChanges:
     """Applies Arrange and PasswordChange. Changes of options are passed to `set_option`, the ConfigSet handler."""
 
     def __init__(self, state: State, namespace: Namespace, users: Users, managers: Managers, staging: Staging,
-                 removal: TreeRemoval, options: Options, set_option: Callable[[ConfigSet], object],
+                 removal: TreeRemoval, options: Options, set_option: Callable[[ConfigSet], dict[str, Any]],
                  audit: AuditWriter) -> None:
         self._options = options
         self._state, self._namespace, self._users, self._managers = state, namespace, users, managers
@@ -129,7 +129,8 @@ class ConfigChanges:
         verb, kind, name, fields = change
         if kind == OPTION:
             self._check_unchanged(name, fields)
-            self._set_option(ConfigSet(name, str(fields.get("value", "")), actor))
+            if not self._set_option(ConfigSet(name, str(fields.get("value", "")), actor)).get("done", True):
+                raise Refuse(Code.PERMISSION, f"this takes two keepers; have both run raftmft config set {name} VALUE")
             return
         if kind not in SECTIONS:
             raise Refuse(Code.INVALID, "nothing is of this kind")

@@ -63,6 +63,7 @@ from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.core.pause import RestorePause
 from raftmft.core.pulls.wiring import PullsDomain
 from raftmft.core.restore.source import RestoreSource
+from raftmft.core.retention.audit_expiry import AuditExpiry
 from raftmft.core.retention.enforcement.gate import Protected
 from raftmft.core.retention.management import Retention
 from raftmft.core.retention.restore.handlers import RestoreHandlers
@@ -132,10 +133,11 @@ class Machine:
         self.blocked_symlinks = fs.blocked_symlinks
         self.retention = Retention(state, fs.namespace, fs.browser, fs.partials, fs.uploads, audit)
         self.audit_archive = AuditArchive(state, self.settings, fs.uploads.check_content, audit)
+        self.audit_expiry = AuditExpiry(context, self.retention)
         identity = IdentityDomain(context, fs, handlers)
         members = MembersDomain(context, self._known, fs, identity)
         rules = RulesDomain(context, fs, members)
-        handlers |= combine(fs, self.retention, self.audit_archive, identity, members, rules)
+        handlers |= combine(fs, self.retention, self.audit_archive, self.audit_expiry, identity, members, rules)
         web_accounts = WebAccountsDomain(context, self.catalog, identity)
         handlers |= web_accounts.handlers
         self.backups = Backups(context, members.registry)

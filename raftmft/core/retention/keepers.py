@@ -82,7 +82,7 @@ class Keepers:
         Otherwise it stores the request, replacing any other about the same subject, and returns False. Both cases are
         audited. Raises Protected if the actor is not a valid keeper.
         """
-        keepers, name, now = self.all(), _name_of(actor), self._policies.clock_ms()
+        keepers, name, now = self.all(), name_of(actor), self._policies.clock_ms()
         if not keepers.get(name):
             raise Protected(Code.PERMISSION, f"{what}: this takes two keepers, and {clipped(actor)} is none; see "
                                              "raftmft retention keepers")
@@ -113,11 +113,11 @@ class Keepers:
         while name.startswith(TOKEN) and name not in seen:
             seen.append(name)
             for maker, in self._rows("SELECT added_by FROM admin_tokens WHERE name = ?", name.removeprefix(TOKEN)):
-                name = _name_of(maker) or name
+                name = name_of(maker) or name
         return min(seen[seen.index(name):]) if name in seen else name
 
 
-def _name_of(actor: str) -> str:
+def name_of(actor: str) -> str:
     """Returns the keeper name of an actor. Returns "" for a host's local socket or token, because everyone with access
     to that host shares them.
     """

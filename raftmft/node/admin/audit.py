@@ -11,6 +11,7 @@ from raftmft.core.audit.formats import iso as iso
 from raftmft.core.audit.log import KIND_CHOICES, MAX_QUERY_RECORDS, AuditLog, rooted, stored_kind
 from raftmft.core.audit.packs import PackUnreadable
 from raftmft.core.audit.query import END, AuditQuery, Record
+from raftmft.core.audit.removed import Removed
 from raftmft.node.admin.api import V1, Call, Operation
 from raftmft.node.admin.fields import Field
 from raftmft.node.audit.reading import AuditReader
@@ -25,6 +26,7 @@ _TEXT = (str, None)
 RECORD = {"index": int, "time": str, "kind": str, "user": _TEXT, "path": _TEXT, "target": _TEXT, "member": _TEXT,
           "address": _TEXT, "session": (int, None), "size": (int, None), "digest": _TEXT, "outcome": str, "hash": str}
 SHOWN = {**RECORD, "protocol": _TEXT}
+REMOVED = {"removed": ({"records": int, "index": int, "time": str, "notice": str}, None)}
 TIMES = (Field("since", "time", "only records at or after this time"),
          Field("until", "time", "only records before this time"))
 _FILTERS = (
@@ -58,19 +60,22 @@ class AuditApi:
         limit = Field("limit", "whole", "the maximum number of records; default: 1000", low=1, high=MAX_QUERY_RECORDS)
         return [
             Operation("GET", f"{V1}/audit", "Query the audit log, oldest first", self._query,
-                      {"records": [SHOWN], "more": bool}, query=_FILTERS),
+                      {"records": [SHOWN], "more": bool, **REMOVED}, query=_FILTERS),
             Operation("GET", f"{V1}/audit/search",
                       "Search the audit log, newest first; repeat the request until `next` is null",
-                      self._search, {"records": [SHOWN], "next": (int, None)}, query=(
+                      self._search, {"records": [SHOWN], "next": (int, None), **REMOVED}, query=(
                           *(field for field in _FILTERS if field.name in ("user", "kind", "since", "until", "limit")),
                           Field("contains", "text", "only records with this text in path, target, address or digest"),
                           Field("before", "whole", "the value of `next` in the previous response"))),
             Operation("GET", f"{V1}/audit/chain",
                       "List audit records in the form that is hashed, with times in milliseconds and member ids",
-                      self._chain, {"through": int, "records": [{**RECORD, "time": int}], "protocols": [_TEXT]},
+                      self._chain,
+                      {"through": int, "records": [{**RECORD, "time": int}], "protocols": [_TEXT], **REMOVED},
                       query=(after, limit, *TIMES, *(field for field in _FILTERS if field.name in _SELECTING))),
             Operation("GET", f"{V1}/audit/verify", "Verify the hash chain of this node's entire audit log",
-                      self._verify, {"ok": bool, "bad_index": (int, None), "count": int, "head": str}),
+                      self._verify, {"ok": bool, "bad_index": (int, None), "count": int, "head": str, **REMOVED}),
+            Operation("GET", f"{V1}/audit/retention", "Show how long audit records are kept, and which were removed",
+                      self._retention, {"delete_after_s": int, "delay": _TEXT, **REMOVED}),
         ]
 
     async def _query(self, call: Call) -> Any:
@@ -78,13 +83,13 @@ class AuditApi:
         limit, newest = query.pop("limit", 1000), query.pop("newest", False)
         await self._epoch.barrier()
         records, more = await self._find(lambda audit, _: audit.page(AuditQuery(**query), limit, newest=newest))
-        return {"records": self._shown(records), "more": more}
+        return {"records": self._shown(records), "more": more, **removal(self._state.machine.audit.removed, query)}
 
     async def _search(self, call: Call) -> Any:
         await self._epoch.barrier()
         query = {**call.query, "kind": stored_kind(call.query.get("kind"))}
         records, before = await self._find(lambda audit, skips: search_steps(audit, SEARCH_S * skips, **query))
-        return {"records": self._shown(records), "next": before}
+        return {"records": self._shown(records), "next": before, **removal(self._state.machine.audit.removed, query)}
 
     async def _find(self, work: Callable[[AuditLog, bool], tuple[list[Record], T]]) -> tuple[list[Record], T]:
         """Calls `work` in a thread with the log, and with whether it can skip packs. Adds each record's protocol."""
@@ -107,13 +112,25 @@ class AuditApi:
         through = self._state.applied
         query = _filters(call)
         limit = query.pop("limit", 1000)
-        records, _ = await self._find(lambda audit, _: audit.page(AuditQuery(**query), limit))
+        records, removed = await self._find(lambda audit, _: (audit.page(AuditQuery(**query), limit)[0], audit.removed))
         protocols = [record.pop("protocol") for record in records]  # a record has only what its hash covers
-        return {"through": through, "records": records, "protocols": protocols}
+        return {"through": max(through, removed.at), "records": records, "protocols": protocols,
+                **removal(removed, query)}
+
+    async def _retention(self, _: Call) -> Any:
+        await self._epoch.barrier()
+        expiry = self._state.machine.audit_expiry
+        return {"delete_after_s": expiry.period_s, "delay": expiry.due()[1] or None,
+                **removal(self._state.machine.audit.removed, {})}
 
     async def _verify(self, _: Call) -> Any:
         await self._epoch.barrier()
         return await self._reader.read(_verdict)
+
+
+def removal(removed: Removed, query: dict[str, Any]) -> dict[str, Any]:
+    """Returns the part REMOVED of an answer. Its value is None unless the query's range includes removed records."""
+    return {"removed": removed.shown() if removed.affects(query.get("after", 0), query.get("since", 0)) else None}
 
 
 def search_steps(audit: AuditLog, duration_s: float, *, before: int = END, limit: int = 100,
@@ -134,4 +151,5 @@ def _filters(call: Call) -> dict[str, Any]:
 
 def _verdict(audit: AuditLog) -> dict[str, Any]:
     bad = audit.verify()
-    return {"ok": bad is None, "bad_index": bad, "count": audit.count, "head": audit.head}
+    return {"ok": bad is None, "bad_index": bad, "count": audit.count - audit.removed.records, "head": audit.head,
+            **removal(audit.removed, {})}

@@ -79,13 +79,14 @@ class BackupsApi:
 
     async def _create(self, call: Call) -> Any:
         await self._epoch.barrier()
+        earlier = await self._reader.read(lambda audit: audit.packs())  # retention may remove some during the snapshot
         state = await self._snapshotter.make()
         if state is None:
             raise RaftmftError("cannot create a snapshot of the state; see the node's log")
         offsets = tuple(accumulate((size for size, _ in state.blocks[:-1]), initial=HEAD_BYTES))
         fd = os.open(self._folder.name(state), os.O_RDONLY | os.O_CLOEXEC)
         try:
-            packs = await self._reader.read(lambda audit: audit.packs("version <= ?", state.index))
+            packs = await self._reader.read(lambda audit: sorted({*earlier, *audit.packs("version <= ?", state.index)}))
             blocks = await self._blocks_of(packs, call.query.get("incomplete_audit", False))
             snapshot = replace(state, blocks=(*state.blocks, *blocks.values()))
             header = await trio.to_thread.run_sync(snapshot.header)

@@ -35,8 +35,9 @@ class ConfigApi:
             Operation("GET", f"{V1}/config", "List the cluster-wide options with their values and defaults", self._list,
                       {"options": [OPTION]}),
             Operation("GET", f"{V1}/config/{{key}}", "Show a cluster-wide option", self._get, OPTION, where=key),
-            Operation("PUT", f"{V1}/config/{{key}}", "Set a cluster-wide option", self._set, {"value": str},
-                      where=key, body=(value,)),
+            Operation("PUT", f"{V1}/config/{{key}}", "Set a cluster-wide option; `done` is false if a second keeper "
+                                                     "must repeat the request",
+                      self._set, {"value": str, "done": bool}, where=key, body=(value,)),
         ]
 
     async def _list(self, _: Call) -> Any:
@@ -61,4 +62,4 @@ class ConfigApi:
                 check_client_cas(text)
             except ValueError as error:
                 raise Rejected(Code.INVALID, f"{key}: {error}") from None
-        return await self._epoch.value(c.ConfigSet(key, text, call.actor))
+        return {"done": True, **await self._epoch.value(c.ConfigSet(key, text, call.actor))}

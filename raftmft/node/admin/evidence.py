@@ -12,12 +12,13 @@ from raftmft.core.audit.commands import AuditKeySet, SyslogSet
 from raftmft.core.audit.formats import iso
 from raftmft.core.audit.proofs import prove
 from raftmft.core.audit.query import AuditQuery
+from raftmft.core.audit.removed import too_old
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import FOLDER
 from raftmft.core.outcome import Code
 from raftmft.errors import ConfigError
 from raftmft.node.admin.api import V1, Call, Operation
-from raftmft.node.admin.audit import RECORD, TIMES
+from raftmft.node.admin.audit import RECORD, REMOVED, TIMES, removal
 from raftmft.node.admin.fields import Field, fields_of, read_resource
 from raftmft.node.audit.access import NEVER, NOTHING, account_of, who_did, who_may
 from raftmft.node.audit.reading import AuditReader
@@ -37,7 +38,7 @@ PROOF = {"checkpoint": {**SIGNED, "signature": str}, "proofs": [{
     "salt": str, "siblings": [[str]]}]}
 _SYSLOG = {"address": _TEXT, "format": _TEXT, "sent_index": (int, None), "last_index": int, "error": _TEXT}
 _ACCESS = {"folder": str, "users": [{"user": str, "account": str, "may_read": [str], "except": [str], "groups": [str],
-                                     "opens": int, "in_place": int, "first": _TEXT, "last": _TEXT}]}
+                                     "opens": int, "in_place": int, "first": _TEXT, "last": _TEXT}], **REMOVED}
 
 
 class EvidenceApi:
@@ -95,9 +96,12 @@ class EvidenceApi:
         if (records := call.query.get("records", count)) > count:
             raise Rejected(Code.NOT_FOUND, f"the audit log has only {count} records, not {records}; either this is "
                                            "a different cluster, or the newest records were lost")
+        if records < (removed := self._machine.audit.removed).records:
+            raise Rejected(Code.NOT_FOUND, too_old(removed, records))
         root, proofs = await self._reader.read(lambda audit: prove(audit, records, index))
         if index >= 0 and not proofs:
-            raise Rejected(Code.NOT_FOUND, f"no audit record has the index {index}; see raftmft audit query")
+            hint = removed.notice if removed.affects(index - 1) else "see raftmft audit query"
+            raise Rejected(Code.NOT_FOUND, f"no audit record has the index {index}; {hint}")
         return {"checkpoint": sign(key, cluster=settings.cluster, cluster_id=settings.cluster_id, time=iso(now_ms()),
                                    records=records, root=root.hex()), "proofs": proofs}
 
@@ -112,7 +116,7 @@ class EvidenceApi:
             await trio.lowlevel.checkpoint()
             users.append({"user": user, "account": account_of(self._machine, user, now_ms()),
                           **readers.get(user, NOTHING), **reads.get(user, NEVER)})
-        return {"folder": folder, "users": users}
+        return {"folder": folder, "users": users, **removal(self._machine.audit.removed, call.query)}
 
     async def _syslog(self, _: Call) -> Any:
         await self._epoch.barrier()

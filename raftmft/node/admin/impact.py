@@ -19,7 +19,7 @@ from raftmft.core.identity.credentials.bans import parse_network
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.identity.users import UserRow
 from raftmft.core.members.registry import MemberRow
-from raftmft.core.options import OPTIONS
+from raftmft.core.options import DELETE_AFTER_KEY, OPTIONS
 from raftmft.core.outcome import Code
 from raftmft.core.retention.commands import RetentionSet
 from raftmft.core.retention.enforcement.policies import OFF
@@ -32,11 +32,12 @@ from raftmft.node.admin.retention import POLICY_TERMS, TREE
 from raftmft.node.admin.share_links import LINK_ID, visible_link
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest, Rejected
-from raftmft.node.impact import access, cluster, data, pull_jobs, retention
+from raftmft.node.impact import access, cluster, data, history, pull_jobs, retention
 from raftmft.node.impact.report import SHAPE, Amount, Impact
 from raftmft.node.impact.view import read_view
 from raftmft.node.members.status import Facts
 from raftmft.node.resources.common.spelling import tidy_path
+from raftmft.node.resources.options import respelt
 from raftmft.node.state import ReplicatedState
 from raftmft.text.addresses import network_text
 
@@ -248,7 +249,8 @@ class ImpactApi:
 
     async def _hold_release(self, call: Call) -> Impact:
         await self._epoch.barrier(timed=True)
-        return await self._scan(retention.hold_release, call.query["name"], self._machine.now_ms)
+        return await self._scan(retention.hold_release, call.query["name"], self._machine.now_ms,
+                                self._machine.audit_expiry.period_s)
 
     async def _restore(self, call: Call) -> Impact:
         if not call.query.get("overwrite"):
@@ -273,7 +275,13 @@ class ImpactApi:
         return cluster.member_removal(facts, _member(facts, owners[0] if owners else which), self._stored(), True)
 
     async def _config_set(self, call: Call) -> Impact:
-        """`replicas` is the only option that deletes data. An invalid value is refused when it is set."""
+        """Only two options delete data. An invalid value is refused when it is set."""
+        if call.query["key"] == DELETE_AFTER_KEY:
+            await self._epoch.barrier(timed=True)
+            with suppress(ValueError):
+                period_s = OPTIONS[DELETE_AFTER_KEY].parse(respelt(DELETE_AFTER_KEY, call.query.get("value") or "0"))
+                return await self._scan(history.period_change, period_s, self._machine.audit_expiry.period_s,
+                                        self._machine.now_ms)
         if call.query["key"] == "replicas":
             with suppress(ValueError):
                 value = call.query.get("value") or str(self._machine.settings.first_replicas)

@@ -72,7 +72,7 @@ class ReportsApi:
 
     async def _receipt(self, call: Call) -> Any:
         if (transfer := await self._transfers.get(call.path["id"])) is None:
-            raise no_such_transfer(call.path["id"])
+            raise no_such_transfer(call.path["id"], self._machine.audit.removed)
         _check_success(transfer)
         computed = await self._compute_digest(transfer)
         timeline, key = await self._transfers.timeline(transfer.id), await self._key(call.actor)

@@ -5,8 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 from raftmft.core.audit.formats import iso
+from raftmft.core.audit.removed import Removed
 from raftmft.core.outcome import Code
 from raftmft.node.admin.api import V1, Call, Operation
+from raftmft.node.admin.audit import REMOVED, removal
 from raftmft.node.admin.fields import Field, limit_field
 from raftmft.node.errors import BadRequest, Rejected
 from raftmft.node.state import ReplicatedState
@@ -31,7 +33,8 @@ TRANSFER = {"id": str, "kind": str, "time": str, "user": str, "name": str, "path
             "link": (int, None)}
 STEP = {"time": str, "index": int, "step": str, "text": str, "state": str, "user": str, "location": str,
         "address": str, "client": str, "rule": str, "event": (int, None), "transfer": (str, None)}
-_COMPLETENESS = {"indexing": ({"done": int, "total": int, "error": str}, None), "warnings": [str]}
+_COMPLETENESS = {"indexing": ({"done": int, "total": int, "error": str}, None), "warnings": [str],
+                 "indexed_since": (str, None), **REMOVED}
 ID = Field("id", "text", "the transfer's id", most=64)
 _FILTERS = (
     Field("user", "text", "only transfers of this user"),
@@ -48,8 +51,11 @@ _FILTERS = (
 )
 
 
-def no_such_transfer(transfer_id: str) -> Rejected:
+def no_such_transfer(transfer_id: str, removed: Removed) -> Rejected:
     """Returns the error for an id that names no transfer."""
+    if (parsed := parse_id(transfer_id)) and removed.affects(parsed[0] - 1):
+        return Rejected(Code.NOT_FOUND, f"there is no transfer {transfer_id}: {removed.notice}; look in an older "
+                                        "export or backup")
     return Rejected(Code.NOT_FOUND, f"there is no transfer {clipped(transfer_id, 64)}; see raftmft transfer list")
 
 
@@ -77,13 +83,16 @@ class TransfersApi:
         page = await self._transfers.page(TransferQuery(**query))
         members = self._member_names()
         return {"transfers": [_row(transfer, members) for transfer in page.transfers], "next": page.next,
-                **_completeness(page.completeness)}
+                **_completeness(page.completeness), **removal(self._machine.audit.removed, query)}
 
     async def _show(self, call: Call) -> Any:
         if (timeline := await self._transfers.timeline(call.path["id"])) is None:
-            raise no_such_transfer(call.path["id"])
+            raise no_such_transfer(call.path["id"], self._machine.audit.removed)
+        # A download's timeline lacks the upload if that was removed.
+        removed = self._machine.audit.removed if timeline.steps[0].step == "downloaded" else Removed()
         return {**_row(timeline.transfer, self._member_names()), "locations": timeline.locations, "more": timeline.more,
-                "timeline": [_step(step) for step in timeline.steps], **_completeness(timeline.completeness)}
+                "timeline": [_step(step) for step in timeline.steps], **_completeness(timeline.completeness),
+                **removal(removed, {})}
 
     def _member_names(self) -> dict[str, str]:
         return {member.id: member.name for member in self._machine.members.list()}
@@ -100,5 +109,6 @@ def _step(step: Step) -> dict[str, Any]:
 
 
 def _completeness(completeness: Completeness) -> dict[str, Any]:
-    progress = completeness.indexing
-    return {"indexing": progress._asdict() if progress else None, "warnings": list(completeness.warnings)}
+    progress, since_ms = completeness.indexing, completeness.indexed_since_ms
+    return {"indexing": progress._asdict() if progress else None, "warnings": list(completeness.warnings),
+            "indexed_since": None if since_ms is None else iso(since_ms)}

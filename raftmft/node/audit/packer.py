@@ -45,7 +45,7 @@ class Packer:
         self._contents, self._leads = contents, leads
         self._due_at = math.inf
         """The number of records at which the next pack is due."""
-        self._due = trio.Event()
+        self._due, self._packing = trio.Event(), trio.Lock()
         state.subscribe(self._applied)
         state.subscribe(lambda *_: self._due.set(), _CHANGES)
         state.on_installed(lambda: self._due.set())
@@ -81,8 +81,16 @@ class Packer:
         def drafted(audit: AuditLog) -> Draft | None:
             return draft(audit, keep) if audit.count >= _due_at(audit.packed()[0], keep) else None
 
-        if (pack := await self._reader.read(drafted)) is None:
-            return
+        await self.pack(drafted)
+
+    async def pack(self, drafted: Callable[[AuditLog], Draft | None]) -> bool:
+        """Stores the pack that `drafted` builds in a thread, and returns whether there was one."""
+        async with self._packing:
+            if (pack := await self._reader.read(drafted)) is not None:
+                await self._store(pack)
+        return pack is not None
+
+    async def _store(self, pack: Draft) -> None:
         with trio.move_on_after(STORE_LIMIT_S):
             await self._contents.store(_once(pack.data), lambda content, _, placement: self._epoch.value(
                 AuditPack(pack.records, pack.head, pack.root, pack.bloom, content, placement)), encrypts=False)

@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 import trio
 
+from raftmft.node.audit.expirer import Expirer
 from raftmft.node.audit.packer import Packer
 from raftmft.node.audit.reading import AuditReader, Fetch
 from raftmft.node.audit.syslog import Sender
@@ -16,7 +17,7 @@ from raftmft.node.state import ReplicatedState
 
 
 class AuditService:
-    """Runs the packer and the syslog sender, and provides `reader` to the admin API.
+    """Runs the packer, the expirer and the syslog sender, and provides `reader` to the admin API.
 
     The background tasks have their own reader and threads, so that long queries cannot delay them.
     """
@@ -25,6 +26,7 @@ class AuditService:
                  leads: Callable[[], bool]) -> None:
         self.reader, own = AuditReader(state.machine.path, fetch), AuditReader(state.machine.path, fetch)
         self._packer = Packer(state, epoch, own, contents, leads)
+        self._expirer = Expirer(state, epoch, own, self._packer, leads)
         self._sender = Sender(state, epoch, own, vault, leads)
 
     async def run(self) -> None:
@@ -32,3 +34,4 @@ class AuditService:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._packer.run)
             nursery.start_soon(self._sender.run)
+            nursery.start_soon(self._expirer.run)

@@ -81,7 +81,7 @@ STRIDE = 37
 ASK_LIMIT_S = 10.0
 SLICE = 256
 """The number of chunks that are condemned or dropped before yielding to other tasks."""
-_FREES_NOTHING = (c.ArchiveEnded, c.CopyKept,
+_FREES_NOTHING = (c.AuditTick, c.ArchiveEnded, c.CopyKept,
                   c.NoOp, c.Login, c.LoginRefused, c.OpenRead, c.RecordOpens, c.Mkdir, c.TotpTry, RetentionTick,
                   SyslogSent, c.SetStat, c.BackupBegin, c.BackupAssign, c.ClientLogin, c.ProtocolLoginRefused,
                   c.ShareLinkCreate, c.ShareLinkDownload, c.ShareLinkDelivered, c.ShareLinkTry, c.ShareLinkTried,

@@ -6,7 +6,9 @@ from raftmft.core.features import not_yet
 from raftmft.core.identity.access.fields import OPTION, Change
 from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY
 from raftmft.core.identity.staging import MAX_CHANGES, TOO_MANY
-from raftmft.core.options import OPTIONS
+from raftmft.core.options import DELETE_AFTER_KEY, OPTIONS
+from raftmft.core.retention.audit_expiry import is_shorter
+from raftmft.core.retention.enforcement.policies import period_text
 from raftmft.node.documents import access, connections, expectations, pull_jobs, retention, rules, tenants
 from raftmft.node.documents.plan import Phase, Plan, about
 from raftmft.node.resources.document import LEFT_OUT, SECTIONS
@@ -49,6 +51,9 @@ def _plan_options(plan: Plan) -> None:
             continue
         if (needed := OPTIONS[key].level_of(text)) > plan.stored.level:
             raise ValueError(f"option {key}: {not_yet(needed, plan.stored.level)}")
+        if key == DELETE_AFTER_KEY and is_shorter(int(text or 0), int(stored.get(key, 0))):
+            raise ValueError(f"option {key}: only two keepers can set or shorten this period; have both run raftmft "
+                             f"config set {key} {period_text(int(text))} first")
         plan.add(Phase.LAST_OPTIONS if key == ALGORITHMS_KEY else Phase.OPTIONS,
                  Change("set", OPTION, key, {"value": text}))
         before, after = (OPTIONS[key].shown(one) or "its default" for one in (stored.get(key, ""), text))

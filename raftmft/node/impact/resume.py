@@ -16,7 +16,7 @@ from raftmft.node.impact.report import Amount, Impact, some_of
 from raftmft.node.impact.view import StateView
 from raftmft.node.members.paused import time_text
 from raftmft.node.rules.scheduler import due_run
-from raftmft.text.amounts import size_text
+from raftmft.text.amounts import duration_text, size_text
 from raftmft.text.display import counted
 
 Counts = Mapping[str, Unreferenced | None]
@@ -48,6 +48,9 @@ def complete(impact: Impact, machine: Machine, pause: Pause, counts: Counts, dro
                             f"({some_of(overdue)}). Files that arrived after the backup are reported as missed.")
     add_resumed_jobs(impact, machine.pulls.jobs())
     _add_syslog(impact, machine, pause)
+    if period_s := machine.audit_expiry.period_s:
+        impact.warnings.append(f"Deletes audit records that are older than {duration_text(period_s)}. First repeat any "
+                               "legal hold or longer period that was set since the backup.")
     impact.warnings += [f"Takes over the backup target {target.name} ({target.settings.location}): this cluster will "
                         "write to it and prune it, and the old cluster will be refused."
                         for target in machine.backups.targets()]

@@ -9,6 +9,7 @@ from raftmft.core.retention.commands import RetentionSet
 from raftmft.core.retention.enforcement.policies import FOREVER_S, MAX_GAP_MS, Policy
 from raftmft.core.retention.forecast import forecast
 from raftmft.core.state import Refuse
+from raftmft.node.impact import history
 from raftmft.node.impact.report import Amount, Impact
 from raftmft.node.impact.view import StateView
 from raftmft.text.amounts import duration_text, size_text
@@ -39,7 +40,7 @@ def policy_change(view: StateView, command: RetentionSet, now_ms: int) -> Impact
     return impact
 
 
-def hold_release(view: StateView, name: str, now_ms: int) -> Impact:
+def hold_release(view: StateView, name: str, now_ms: int, audit_period_s: int = 0) -> Impact:
     """Previews what expires once a legal hold is released. Raises Refuse if it does not exist."""
     found = view.rows("SELECT id, tree, path FROM holds WHERE name = ?", name, level=FIFTH)
     if not found:
@@ -61,6 +62,7 @@ def hold_release(view: StateView, name: str, now_ms: int) -> Impact:
                                 + (f" {_what_is_kept(policy)}" if due.number else ""))
     if policy.holds == 1:  # any hold stops all purging in its tree
         impact.lose("trash", _purged(view, policy, clock_ms), "The policy then purges")
+    history.add_due(impact, view, audit_period_s, now_ms)
     return impact
 
 

@@ -89,7 +89,8 @@ class Stopped:
                 return Survivor(
                     settings.cluster, settings.cluster_id, me, tuple(row for row in rows if row.id != me.id), standing,
                     len(machine.users.list()), files, size, settings.key, settings.sealed_host_key,
-                    settings.sealed_ca_key, settings.sealed_vault, machine.audit.packed()[0])
+                    settings.sealed_ca_key, settings.sealed_vault,
+                    machine.audit.packed()[0] - machine.audit.removed.records)
             finally:
                 machine.close()
         finally:

@@ -16,6 +16,8 @@ from starlette.responses import Response, StreamingResponse
 
 from raftmft.core.audit.formats import BOM, csv_text, json_line
 from raftmft.core.audit.log import CSV_COLUMNS
+from raftmft.core.audit.removed import OVERTAKEN
+from raftmft.errors import RaftmftError
 from raftmft.node.admin.api import ADMIN, V1, Call, Operation
 from raftmft.node.resources.yaml_file import export_text
 from raftmft.raft.snapshots import frame_of
@@ -49,6 +51,8 @@ class Downloads:
             while records := [record for record in page["records"] if record["index"] <= through]:
                 yield "".join(json_line(record) + "\n" for record in records)
                 page = await self._ask(call, "GET", "/audit/chain", limit=PAGE, after=records[-1]["index"])
+                if page["removed"]:
+                    raise RaftmftError(OVERTAKEN)
 
         first = await self._ask(call, "GET", "/audit/chain", limit=PAGE)
         return _file("audit.jsonl", "application/jsonl", lines(first, first["through"]))

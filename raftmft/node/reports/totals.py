@@ -11,6 +11,8 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
+import trio
+
 from raftmft.core.expectations.records import Miss
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import GROUP, USER
@@ -45,16 +47,19 @@ async def report_of(machine: Machine, transfers: Transfers, period: Period, *, u
     Raises Rejected for a request that cannot succeed, and another RaftmftError if the numbers would be incomplete.
     """
     totals = await transfers.read(lambda db: _totals(db, period, user))
+    if (removed := machine.audit.removed).affects(since_ms=period.since_ms):
+        raise Rejected(Code.NOT_FOUND, f"{removed.notice}, so this report would be incomplete; choose a later period")
     misses: dict[str, list[Miss]] = {}
     for miss in machine.expectations.misses(user=user, since_ms=period.since_ms, until_ms=period.until_ms):
         if miss.file or miss.names:  # the others report an outage of the cluster, which is not the partner's miss
             misses.setdefault(miss.user, []).append(miss)
     users = _partners(machine, (totals.keys() | misses.keys()) - {""}, user, group)
+    partners = await trio.to_thread.run_sync(
+        lambda: [_partner(name, period, totals.get(name, ()), misses.get(name, ())) for name in users])
     return {"cluster": machine.settings.cluster, "period": period.kind, "zone": period.zone.key,
             "first_day": str(period.days[0].date), "last_day": str(period.days[-1].date),
             "since": period.local(period.since_ms), "until": period.local(period.until_ms),
-            "complete": period.is_complete,
-            "partners": [_partner(name, period, totals.get(name, ()), misses.get(name, ())) for name in users]}
+            "complete": period.is_complete, "partners": partners}
 
 
 def _partners(machine: Machine, active: set[str], user: str | None, group: str | None) -> list[str]:

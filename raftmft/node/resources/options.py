@@ -9,6 +9,7 @@ from typing import Annotated, Any
 from pydantic import Field, PlainValidator, WithJsonSchema, create_model
 
 from raftmft.core.options import (
+    DELETE_AFTER_KEY,
     ENCRYPTION_KEY,
     FTP_ACTIVE_KEY,
     FTP_CAS_KEY,
@@ -38,6 +39,8 @@ def respelt(key: str, text: str) -> str:
     with suppress(ValueError):
         if key in _SWITCHES:
             return ON if spelling.flag_of(text) else OFF
+        if key == DELETE_AFTER_KEY and text.lower() in (OFF, "forever"):
+            return "0"
         if key in OPTIONS and key.endswith("_s") and not text.isdigit():
             return str(duration_of(text))
     return text

@@ -21,6 +21,7 @@ from itertools import product
 from typing import NamedTuple
 from zlib import crc32
 
+from raftmft.node.transfers.database import start_of
 from raftmft.node.transfers.globs import Glob
 from raftmft.node.transfers.model import FAILED, KINDS, RESULTS, TransferQuery, folder_of
 
@@ -45,19 +46,14 @@ class Block(NamedTuple):
     text: str
 
 
-def update(db: sqlite3.Connection, records: int, changed: Iterable[int]) -> None:
-    """Stores the blocks that are complete in an index of this many records, and are new or have a changed transfer."""
-    db.executemany("DELETE FROM blocks WHERE field IN (0, 1) AND block = ?",
-                   {(no // BLOCK_RECORDS,) for no in changed})
-    complete = (records + 1) // BLOCK_RECORDS
-    if db.execute("SELECT count(*) FROM blocks WHERE field = 0").fetchone() == (complete,):
-        return
-    stored = {number for number, in db.execute("SELECT block FROM blocks WHERE field = 0")}
-    for number in range(complete):
-        if number not in stored:
+def update(db: sqlite3.Connection, before: int, records: int, changed: Iterable[int]) -> None:
+    """Stores the complete blocks that are new or have a changed transfer, after a batch from `before` to `records`."""
+    first, complete = start_of(db).records // BLOCK_RECORDS, (records + 1) // BLOCK_RECORDS
+    for number in sorted({*range((before + 1) // BLOCK_RECORDS, complete), *(no // BLOCK_RECORDS for no in changed)}):
+        if first <= number < complete:
             entries = _entries(db, number)
             for field in (NAMES, PATHS):
-                db.execute("INSERT INTO blocks VALUES (?,?,?,?,?,?)", (field, number, *_build(entries, field)))
+                db.execute("REPLACE INTO blocks VALUES (?,?,?,?,?,?)", (field, number, *_build(entries, field)))
 
 
 class BlockSearch:

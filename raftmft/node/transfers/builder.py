@@ -4,22 +4,28 @@ from __future__ import annotations
 
 import json
 import sqlite3
-from collections.abc import Sequence
-from contextlib import closing
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
 from raftmft.core.audit.log import AuditLog
-from raftmft.core.audit.packs import MAX_RECORDS, Pack, PackUnreadable, ReadChunk
+from raftmft.core.audit.packs import MAX_RECORDS, Pack, PackUnreadable, ReadChunk, listed
 from raftmft.core.machine.database import open_reader
+from raftmft.core.options import TEMPORARY_KEY
+from raftmft.core.settings import Settings
 from raftmft.core.sqlite_errors import read_failure
+from raftmft.core.state import State
 from raftmft.node.transfers import blocks, terms
-from raftmft.node.transfers.database import Position, Unusable, boot_id, position_of
+from raftmft.node.transfers.database import Position, Start, Unusable, boot_id, position_of, start_of
 from raftmft.node.transfers.indexing.indexer import Indexer
 from raftmft.node.transfers.indexing.writer import Record
 from raftmft.text.display import counted
 
 OTHER_LOG = "it was derived from another audit log"
+OVERTAKEN = "retention has removed all of its records"
+MIN_SAVING = 4
+"""An index of the newest records is built only if the log has this many times as many."""
 Fields = Sequence[Any]
 
 
@@ -32,6 +38,37 @@ class Builder:
 
     def __init__(self, db: sqlite3.Connection, state_path: str | Path, read: ReadChunk) -> None:
         self._db, self._state_path, self._read = db, str(state_path), read
+
+    def set_start(self, newest: int) -> Start:
+        """Makes an empty index begin about `newest` records before the end of the log, and any other after the removed
+        records. Returns the start.
+        """
+        db = self._db
+        position, start = position_of(db), start_of(db)
+        with self._state() as state:
+            audit = AuditLog(state)
+            removed = audit.removed
+            wanted, head, settings = Start(*removed[:3]), removed.head, removed.carried
+            if not position.records and audit.count - removed.records >= MIN_SAVING * newest:
+                for pack in listed(state, "start + records <= ?", audit.count - newest, limit=1, backward=True):
+                    wanted, head = Start(pack.start + pack.records, pack.last, pack.last_ms), pack.head
+                    settings = _current_settings(state)
+        if wanted.records <= start.records:
+            return start
+        if 0 < position.records < wanted.records:
+            raise Unusable(OVERTAKEN)
+        with db:
+            db.execute("BEGIN IMMEDIATE")
+            db.execute("UPDATE start SET count = ?, idx = ?, time = ?", wanted)
+            db.execute("DELETE FROM gaps WHERE start < ?", (wanted.records,))
+            db.execute("DELETE FROM skipped WHERE idx <= ?", (wanted.raft_index,))
+            if not position.records:
+                db.execute("UPDATE position SET count = ?, idx = ?, head = ?", (*wanted[:2], head))
+                db.execute("UPDATE pruning SET count = ?", (wanted.records,))
+                indexer = Indexer(db)
+                indexer.assume(settings)
+                indexer.save()
+        return wanted
 
     def check(self) -> Position:
         """Checks that the index was derived from this log, and returns its position."""
@@ -59,7 +96,7 @@ class Builder:
                 indexer.add(records)
                 terms.add(db, records)
             if position != began:
-                blocks.update(db, position.records, indexer.save())
+                blocks.update(db, began.records, position.records, indexer.save())
                 db.execute("UPDATE position SET count = ?, idx = ?, head = ?, boot = ?", (*position, boot_id()))
             db.execute("COMMIT")
         finally:
@@ -67,19 +104,28 @@ class Builder:
                 db.execute("ROLLBACK")
         return position, position.records == total
 
-    def _next(self, position: Position) -> tuple[list[Record], Position, int]:
-        """Returns the records that follow a position, the position after them, and the number of records in the log."""
+    @contextmanager
+    def _state(self) -> Iterator[sqlite3.Connection]:
         try:
             with closing(open_reader(self._state_path)) as state:
                 state.execute("BEGIN")
-                audit = AuditLog(state, self._read)
-                total = audit.count
-                packs = audit.packs("start + records > ?", position.records, limit=1)
-                rows = [] if packs else _unpacked(audit, position)
+                yield state
+        except Unusable:
+            raise
         except sqlite3.Error as error:
-            if isinstance(error, Unusable):
-                raise
             raise read_failure(error, "the audit log") from None
+
+    def _next(self, position: Position) -> tuple[list[Record], Position, int]:
+        """Returns the records that follow a position, the position after them, and the number of records in the log."""
+        with self._state() as state:
+            audit = AuditLog(state, self._read)
+            total = audit.count
+            if position.records < audit.removed.records:
+                raise Unusable(OVERTAKEN)
+            packs = audit.packs("version >= ? AND start + records > ?", position.raft_index, position.records, limit=1)
+            if packs and packs[0].start > position.records:
+                raise Unusable(OTHER_LOG)
+            rows = [] if packs else _unpacked(audit, position)
         if packs:
             pack = packs[0]
             try:
@@ -110,6 +156,13 @@ def warnings_of(db: sqlite3.Connection) -> list[str]:
         warnings.append(f"transfers may be missing, because audit records of {counted(entries, 'entry', 'entries')} "
                         f"cannot be interpreted; see raftmft audit query --after {first - 1}")
     return warnings
+
+
+def _current_settings(state: sqlite3.Connection) -> list[str]:
+    """Returns the settings for `Indexer.assume`. They may be newer than the start, which the last pass corrects."""
+    settings = Settings(State(state))
+    names = settings.get(f"config.{TEMPORARY_KEY}", "")
+    return [f"feature level {settings.level}", *[f"config set {TEMPORARY_KEY}={names}"] * bool(names)]
 
 
 def _packed(audit: AuditLog, pack: Pack, position: Position) -> list[tuple[Fields, bytes]]:

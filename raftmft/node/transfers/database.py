@@ -12,7 +12,7 @@ from __future__ import annotations
 import os
 import sqlite3
 from bisect import bisect_left
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import quote
@@ -23,7 +23,7 @@ from raftmft.errors import RaftmftError
 from raftmft.node.transfers.indexing.indexer import NONSENSE
 
 APPLICATION_ID = int.from_bytes(b"rmTi", "big")
-FORMAT = 7
+FORMAT = 8
 """Increase this with every change to the tables or to how records are interpreted. The index is then rebuilt."""
 BUSY_LIMIT_S = 10.0
 FAILURES = (sqlite3.Error, RaftmftError, OSError, *NONSENSE)
@@ -32,6 +32,9 @@ _SUFFIXES = ("", "-wal", "-shm")
 _TABLES = (
     # `count` records are indexed. The last has the Raft index `idx` and the hash `head`. `state` is the indexer's.
     "CREATE TABLE position (count INTEGER, idx INTEGER, head BLOB, state TEXT, boot TEXT)",
+    "CREATE TABLE start (count INTEGER, idx INTEGER, time INTEGER)",
+    # pruning.py. `number` is the table that is being pruned, or NULL between passes.
+    "CREATE TABLE pruning (count INTEGER, idx INTEGER, key INTEGER, number INTEGER, cursor TEXT)",
     # The packs that could not be read, and whose records are missing.
     "CREATE TABLE gaps (start INTEGER PRIMARY KEY, first INTEGER, last INTEGER, records INTEGER)",
     # The Raft indexes of the records that could not be interpreted.
@@ -47,9 +50,11 @@ _TABLES = (
         reason TEXT, detail TEXT, times INTEGER, delivery TEXT DEFAULT '', origin TEXT, last_idx INTEGER,
         merged INTEGER, took_records INTEGER, took_ms INTEGER)""",
     "CREATE INDEX downloads ON transfers (upload, idx) WHERE upload IS NOT NULL",
-    # `protocol` is NULL for SFTP. `link` is the share link whose visitor had the session.
+    # `protocol` is NULL for SFTP. `link` is the share link whose visitor had the session. `used_idx` is the Raft index
+    # of the last transfer or step that refers to the row.
     """CREATE TABLE sessions (
-        id INTEGER PRIMARY KEY, address TEXT, member TEXT, client TEXT, protocol TEXT, link INTEGER)""",
+        id INTEGER PRIMARY KEY, address TEXT, member TEXT, client TEXT, protocol TEXT, link INTEGER,
+        used_idx INTEGER)""",
     # What happened to the file of the transfer `owner`. indexing/steps.py explains `what`.
     """CREATE TABLE steps (
         owner INTEGER, no INTEGER, what TEXT, idx INTEGER, time INTEGER, user TEXT, session INTEGER, location TEXT,
@@ -91,6 +96,14 @@ class Position(NamedTuple):
     records: int = 0
     raft_index: int = 0
     head: bytes = GENESIS
+
+
+class Start(NamedTuple):
+    """The number of records before those that the index covers, and the Raft index and time of the last of them."""
+
+    records: int = 0
+    raft_index: int = 0
+    time_ms: int = 0
 
 
 def is_damage(error: BaseException) -> bool:
@@ -140,6 +153,16 @@ def discard(path: Path) -> None:
         Path(f"{path}{suffix}").unlink(missing_ok=True)
 
 
+def replace(source: Path, path: Path) -> None:
+    """Makes `source` the index at `path`. Neither may have a writer. Raises sqlite3.Error or OSError."""
+    with closing(open_writer(source)) as db:
+        if db.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()[0]:
+            raise OSError(f"{source} is in use")
+    discard(path)
+    source.rename(path)
+    discard(source)
+
+
 def sync(path: Path) -> None:
     """Makes the index durable, so that a power cut after a clean stop cannot damage it. Raises OSError."""
     for suffix in _SUFFIXES[:2]:
@@ -153,6 +176,20 @@ def position_of(db: sqlite3.Connection) -> Position:
     if row is None or tuple(map(type, row)) != (int, int, bytes):
         raise Unusable("its position is damaged")
     return Position(*row)
+
+
+def start_of(db: sqlite3.Connection) -> Start:
+    """Returns where the index begins."""
+    row = db.execute("SELECT * FROM start").fetchone()
+    if row is None or tuple(map(type, row)) != (int, int, int):
+        raise Unusable("its start is damaged")
+    return Start(*row)
+
+
+def first_key(db: sqlite3.Connection) -> int:
+    """Returns the lowest key that may be shown. The start can split a Raft index, whose ordinals are then unknown."""
+    start = start_of(db)
+    return start.records and max(start.records + 1, first_at(db, "idx, ordinal", start.raft_index + 1, 0))
 
 
 def boot_id() -> str:
@@ -180,6 +217,8 @@ def _create(db: sqlite3.Connection) -> None:
     for statement in _TABLES:
         db.execute(statement)
     db.execute("INSERT INTO position VALUES (0, 0, ?, '{}', ?)", (GENESIS, boot_id()))
+    db.execute("INSERT INTO start VALUES (0, 0, 0)")
+    db.execute("INSERT INTO pruning VALUES (0, 0, 0, NULL, 'null')")
     db.execute("COMMIT")
 
 

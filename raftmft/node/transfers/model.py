@@ -60,8 +60,8 @@ class Transfer:
     """An upload or download. `member` is a member id, and `times` counts the failures that share the row.
 
     `record_index` and `record_hash` name the audit record with the result. Only `Transfers.get` provides the hash.
-    `protocol` is empty for a row that sums up the failures of several sessions. `link` is the ID of the share link
-    whose visitor made the transfer; `user` is then the link's owner.
+    `protocol` is empty for a row that sums up the failures of several sessions, and if the index does not cover the
+    login. `link` is the ID of the share link whose visitor made the transfer; `user` is then the link's owner.
     """
 
     id: str
@@ -115,10 +115,14 @@ class Progress(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Completeness:
-    """Why an answer may be incomplete. `indexing` is None if the index has reached the end of the audit log."""
+    """Why an answer may be incomplete. `indexing` is None if the index covers the whole audit log.
+
+    If the index lacks only old records, it has those from `indexed_since_ms` on.
+    """
 
     indexing: Progress | None = None
     warnings: tuple[str, ...] = ()
+    indexed_since_ms: int | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,18 +10,18 @@ from typing import Any
 from raftmft.core.audit.query import END
 from raftmft.core.protocols import SFTP
 from raftmft.node.transfers.blocks import BlockSearch
-from raftmft.node.transfers.database import first_at, position_of
+from raftmft.node.transfers.database import first_at, first_key, position_of
 from raftmft.node.transfers.model import FAILED, Page, Transfer, TransferQuery, folder_of, id_text, parse_id
 
 MAX_MERGES = 8
 _SELECT = """SELECT idx, ordinal, kind, time, user, path, label, size, digest, result, reason, detail, times, delivery,
-    address, client, member, session, last_idx, protocol, link
+    address, client, member, session, last_idx, protocol, link, session > (SELECT s.idx FROM start s)
     FROM transfers LEFT JOIN sessions ON id = session WHERE no = ?"""
 
 
 def matching(db: sqlite3.Connection, query: TransferQuery) -> Iterator[Transfer]:
     """Yields all transfers that match a query, newest first. Its `limit` is ignored."""
-    low = first_at(db, "time", query.since) if query.since else 0
+    low = max(first_key(db), first_at(db, "time", query.since) if query.since else 0)
     high = first_at(db, "time", query.until) if query.until < END else position_of(db).records + 1
     if query.before is not None:
         high = min(high, first_at(db, "idx, ordinal", *(parse_id(query.before) or (0, 0))))
@@ -46,7 +46,10 @@ def key_of(db: sqlite3.Connection, transfer_id: str) -> int | None:
     if row is None or row[:2] != wanted:
         return None
     no: int = row[2]
+    first = first_key(db)
     for _ in range(MAX_MERGES):
+        if no < first:
+            return None
         no = db.execute("SELECT coalesce(merged, no) FROM transfers WHERE no = ?", (no,)).fetchone()[0]
     return no
 
@@ -54,14 +57,16 @@ def key_of(db: sqlite3.Connection, transfer_id: str) -> int | None:
 def transfer_at(db: sqlite3.Connection, no: int) -> Transfer:
     """Returns the transfer with a key, which must exist."""
     (index, ordinal, kind, time, user, path, label, size, digest, result, reason, detail, times, delivery, address,
-     client, member, session, last_index, protocol, link) = db.execute(_SELECT, (no,)).fetchone()
+     client, member, session, last_index, protocol, link, has_login) = db.execute(_SELECT, (no,)).fetchone()
     if result == FAILED:
         delivery = ""  # a rule may have reported the failure, but "done" would suggest that the file was delivered
     session = session if session and session > 0 else None
+    if session and not has_login:
+        client = link = None
     return Transfer(
         id_text(index, ordinal), kind, time, user, path.rpartition("/")[2], path, label or (path and f"/{user}{path}"),
         size, _hex(digest), result, reason or "", detail or "", times or 1, delivery, address or "", client or "",
-        member or "", session, last_index or index, protocol=(protocol or SFTP) if session else "", link=link)
+        member or "", session, last_index or index, protocol=(protocol or SFTP) if has_login else "", link=link)
 
 
 def _hex(digest: Any) -> str | None:

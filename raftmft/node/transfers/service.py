@@ -4,43 +4,39 @@ Indexing must not slow transfers down, and the node has one interpreter lock. Re
 are written. Once enough have accumulated, a child process with a low priority indexes them (child.py). A query indexes
 the small remainder itself, in a thread, so it sees everything that was acknowledged before it.
 
-No failure of the index stops the node. A file that is damaged or does not match the log is deleted and rebuilt. While
-the index is behind for any reason, every answer says so.
+No failure of the index stops the node. A file that is damaged or does not match the log is deleted and rebuilt, newest
+records first (core/audit/DESIGN.md). While the index is behind for any reason, every answer says so.
 """
 
 from __future__ import annotations
 
-import json
 import logging
 import math
-import os
 import sqlite3
-import subprocess
-import sys
+import threading
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TypeVar
 
 import trio
 
 from raftmft.coordination.swim import Disk
-from raftmft.core.audit.commands import AuditPack
+from raftmft.core.audit.commands import AuditExpire, AuditPack
 from raftmft.core.audit.log import AuditLog
 from raftmft.core.audit.packs import PackUnreadable
 from raftmft.core.audit.query import AuditQuery
 from raftmft.core.identity.commands import Logout
 from raftmft.core.sqlite_errors import log_sql_error
 from raftmft.errors import RaftmftError
-from raftmft.interpreter import python_command
 from raftmft.logs.lines import fields
 from raftmft.node.audit.reading import AuditReader
 from raftmft.node.state import ReplicatedState
-from raftmft.node.transfers import database, search
+from raftmft.node.transfers import database, process, pruning, search
 from raftmft.node.transfers.builder import Builder, warnings_of
-from raftmft.node.transfers.database import FAILURES, Position, Unusable, is_damage
+from raftmft.node.transfers.database import FAILURES, Position, Start, Unusable, is_damage
 from raftmft.node.transfers.model import Completeness, Page, Progress, Timeline, Transfer, TransferQuery
 from raftmft.node.transfers.terms import PackFilter
 from raftmft.node.transfers.timeline import timeline_of
@@ -52,6 +48,9 @@ BACKGROUND_RECORDS = 8192
 """The backlog at which the child process is started."""
 MAX_QUERY_BACKLOG = 16_384
 """The largest backlog that a query indexes itself."""
+FIRST_PASS_RECORDS, PASS_FACTOR = 8192, 16
+"""A rebuild first indexes this many of the newest records, and then this many times as many in each further pass."""
+BARRIER_AGAIN_S = 1.0
 WAIT_S, READ_WAIT_S = 2.0, 15.0
 """How long a query, and `read`, wait for the child process to reduce a larger backlog."""
 MAX_BACKLOG_IN_RESERVE = 65_536
@@ -59,10 +58,11 @@ MAX_CATCH_UP_S = 8.0
 LINGER_S = 30.0
 """How long the child process waits for more work, so that a busy node does not start one for each batch."""
 AGAIN_S, GAPS_AGAIN_S = 10.0, 60.0
-MAX_EXIT_S = 5.0
+MAX_SYNC_S = 5.0
 MAX_THREADS = 2
 MAX_GAPS_TRIED = 8
 NO_SPACE = "this node's disk is full"
+_REBUILT = "the transfer index will be rebuilt from the audit log: %s"
 
 
 class Indexing(RaftmftError):
@@ -86,14 +86,22 @@ class Transfers:
         self._path, self._machine, self._barrier, self._audit = path, state.machine, barrier, audit
         self._disk, self._is_witness, self._had_crashed = disk, is_witness, had_crashed
         self._done: int | None = None
-        """The number of indexed records, or None until the file has been checked against the log."""
+        """The number of the last indexed record, or None until the file has been checked against the log."""
         self._problem = ""
         self._generation = 0
         """Counts the times that the file was deleted."""
         self._gaps_due, self._gaps_tried_s = False, -math.inf
         self._writing, self._threads = trio.Lock(), trio.CapacityLimiter(MAX_THREADS)
         self._due, self._advanced, self._child_work = trio.Event(), trio.Event(), trio.CancelScope()
+        self._start = Start()
+        self._next_path, self._next_done, self._next_problem = Path(f"{path}.next"), 0, ""
+        """The file of a rebuild's next pass, the number of records in it, and why it does not advance."""
+        self._replacing = threading.Lock()
+        """Keeps a reader from opening one file with the write-ahead log of another."""
+        self._start_due = trio.Event()
         state.subscribe(self._applied, (AuditPack, Logout))
+        state.subscribe(lambda *_: self._start_due.set(), (AuditExpire,))
+        state.on_installed(lambda: self._start_due.set())
 
     # --- queries -------------------------------------------------------------------------------------------------
     async def page(self, query: TransferQuery) -> Page:
@@ -133,7 +141,13 @@ class Transfers:
 
         search.py has functions for such a connection, and `builder.warnings_of` says whether records are missing.
         """
+        deadline_s = trio.current_time() + READ_WAIT_S
         result, completeness = await self._query(work, READ_WAIT_S)
+        if completeness.indexed_since_ms is not None:
+            with trio.move_on_at(deadline_s):
+                while self._is_partial() and not self._next_problem:
+                    await self._advanced.wait()
+            result, completeness = await self._query(work, WAIT_S)
         if completeness.indexing:
             raise Indexing(completeness)
         return result
@@ -145,15 +159,19 @@ class Transfers:
             known = None
             if self._done:
                 try:
-                    known = PackFilter(stack.enter_context(closing(database.open_reader(self._path))))
+                    known = PackFilter(stack.enter_context(self._reader()))
                 except FAILURES as error:
                     log_sql_error(error, "the transfer index")
             yield known
 
+    def _reader(self) -> closing[sqlite3.Connection]:
+        with self._replacing:
+            return closing(database.open_reader(self._path))
+
     async def _query(self, work: Callable[[sqlite3.Connection], T], wait_s: float) -> tuple[T, Completeness]:
-        def run() -> tuple[T, Position, list[str]]:
-            with closing(database.open_reader(self._path)) as db:
-                return work(db), database.position_of(db), warnings_of(db)
+        def run() -> tuple[T, Start, Position, list[str]]:
+            with self._reader() as db:
+                return work(db), database.start_of(db), database.position_of(db), warnings_of(db)
 
         await self._barrier()
         total = self._machine.audit_archive.records
@@ -161,7 +179,7 @@ class Transfers:
             await self._catch_up(total, wait_s)
             generation = self._generation
             try:
-                result, position, warnings = await trio.to_thread.run_sync(run, limiter=self._threads)
+                result, start, position, warnings = await trio.to_thread.run_sync(run, limiter=self._threads)
                 break
             except sqlite3.Error as error:
                 if is_damage(error) and generation == self._generation:
@@ -176,16 +194,19 @@ class Transfers:
         if warnings and trio.current_time() - self._gaps_tried_s >= GAPS_AGAIN_S:
             self._gaps_due, self._gaps_tried_s = True, trio.current_time()
             self._due.set()
-        if position.records >= total:
+        removed, is_current = self._machine.audit.removed.records, position.records >= total
+        if is_current and start.records <= removed:
             return result, Completeness(None, tuple(warnings))
-        if self._problem:
-            warnings.append(f"the transfer index cannot be updated: {self._problem}")
-        return result, Completeness(Progress(position.records, total, self._problem), tuple(warnings))
+        if problem := self._problem or self._next_problem:
+            warnings.append(f"the transfer index cannot be updated: {problem}")
+        done = max(position.records - max(start.records, removed), self._next_done)
+        return result, Completeness(Progress(done, max(done, total - removed), problem), tuple(warnings),
+                                    start.time_ms + 1 if is_current else None)
 
     # --- indexing in a thread ----------------------------------------------------------------------------------------
     async def _catch_up(self, total: int, wait_s: float) -> None:
         """Tries to index the first `total` records."""
-        if self._done is None or not self._path.exists():
+        if self._done is None or not self._path.exists() or self._start.records < self._machine.audit.removed.records:
             await self._in_thread(0)
         if total - (self._done or 0) > MAX_QUERY_BACKLOG:
             self._due.set()
@@ -204,37 +225,52 @@ class Transfers:
                     self._report(self._done, NO_SPACE)
                     return
                 try:
-                    done = await trio.to_thread.run_sync(self._index, total)
+                    self._start, done = await trio.to_thread.run_sync(self._index, total)
+                    if self._is_partial():
+                        self._start_due.set()
                     self._report(done, "" if total or self._done is None else self._problem)
                     return
                 except FAILURES as error:
                     if not await self._failed(error):
                         return
 
-    def _index(self, total: int) -> int:
-        def read(chunk_id: bytes) -> bytes | bytearray:
-            return trio.from_thread.run(self._audit.chunk, chunk_id)
+    def _builder(self, db: sqlite3.Connection) -> Builder:
+        return Builder(db, self._machine.path, lambda chunk_id: trio.from_thread.run(self._audit.chunk, chunk_id))
 
+    def _check_boot(self) -> None:
+        """After a crash, deletes the files that a power cut may have damaged."""
+        for path in filter(Path.exists, (self._path, self._next_path) if self._had_crashed else ()):
+            try:
+                with closing(database.open_writer(path)) as db:
+                    if db.execute("SELECT boot FROM position").fetchone() != (database.boot_id(),):
+                        raise Unusable("the host may have lost power while it was written")
+            except sqlite3.Error as error:
+                if not is_damage(error):
+                    raise
+                log.warning(_REBUILT, error, extra=fields(file=path))
+                database.discard(path)
+        self._had_crashed = False
+
+    def _index(self, total: int) -> tuple[Start, int]:
         deadline_s = time.monotonic() + MAX_CATCH_UP_S
+        self._check_boot()
         with closing(database.open_writer(self._path)) as db:
-            builder = Builder(db, self._machine.path, read)
-            if self._had_crashed and db.execute("SELECT boot FROM position").fetchone() != (database.boot_id(),):
-                raise Unusable("the host may have lost power while it was written")
-            self._had_crashed = False
+            builder = self._builder(db)
+            start = builder.set_start(FIRST_PASS_RECORDS)
             done = (builder.check() if self._done is None else database.position_of(db)).records
             while 0 < total - done <= MAX_QUERY_BACKLOG and time.monotonic() < deadline_s:
                 position, is_at_end = builder.add_batch(1)
                 done = position.records
                 if is_at_end:
                     break
-            return done
+            return start, done
 
     async def _failed(self, error: BaseException) -> bool:
         """Deletes the file if it is unusable, and returns whether it did. The caller holds `_writing`."""
         if not is_damage(error):
             self._report(self._done, database.problem_of(error))
             return False
-        log.warning("the transfer index will be rebuilt from the audit log: %s", error, extra=fields(file=self._path))
+        log.warning(_REBUILT, error, extra=fields(file=self._path))
         self._generation += 1
         self._report(None, "")
         try:
@@ -253,20 +289,35 @@ class Transfers:
 
     # --- indexing in the background ----------------------------------------------------------------------------------
     async def run(self) -> None:
-        """Indexes large backlogs until cancelled."""
+        """Indexes large backlogs, completes a rebuild and prunes, until cancelled."""
         try:
-            if self._path.exists():
-                await self._in_thread(0)
-            self._applied()
-            while True:
-                await self._due.wait()
-                self._due = trio.Event()
-                await self._try_gaps()
-                if self._backlog() >= BACKGROUND_RECORDS:
-                    await self._index_backlog()
+            async with self._writing:
+                with suppress(*FAILURES):  # `_index` tries again, and reports it
+                    await trio.to_thread.run_sync(self._check_boot)
+            await self._wait_for_replay()
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._follow_start)
+                await self._follow_end()
         finally:
-            with trio.move_on_after(MAX_EXIT_S, shield=True), suppress(OSError):
-                await trio.to_thread.run_sync(database.sync, self._path, abandon_on_cancel=True)
+            with trio.move_on_after(MAX_SYNC_S, shield=True), suppress(OSError):
+                for path in (self._path, self._next_path):
+                    await trio.to_thread.run_sync(database.sync, path, abandon_on_cancel=True)
+
+    async def _wait_for_replay(self) -> None:
+        """After a crash, the index may be ahead of the state, and would be mistaken for that of another log."""
+        while self._path.exists() or self._next_path.exists():
+            with suppress(RaftmftError):
+                return await self._barrier()
+            await trio.sleep(BARRIER_AGAIN_S)
+
+    async def _follow_end(self) -> None:
+        self._applied()
+        while True:
+            await self._due.wait()
+            self._due = trio.Event()
+            await self._try_gaps()
+            if self._backlog() >= BACKGROUND_RECORDS:
+                await self._index_backlog()
 
     def _backlog(self) -> int:
         return self._machine.audit_archive.records - (self._done or 0)
@@ -275,6 +326,10 @@ class Transfers:
         """A disk that takes no more content still has a reserve. A little of it is used to show the refused uploads."""
         disk = self._disk()
         return disk.has_space or (disk is not Disk.STUCK and self._backlog() <= MAX_BACKLOG_IN_RESERVE)
+
+    def _check_space(self) -> None:
+        if not self._has_space():
+            raise RaftmftError(NO_SPACE)
 
     def _applied(self, *_: object) -> None:
         if self._backlog() >= BACKGROUND_RECORDS and not self._is_witness():
@@ -295,68 +350,29 @@ class Transfers:
 
     async def _run_child(self) -> None:
         """Runs a child process until it has had no work for LINGER_S, or a query has taken over."""
-        if not self._has_space():
-            raise RaftmftError(NO_SPACE)
-        process = await trio.lowlevel.open_process(
-            python_command("-m", "raftmft.node.transfers.child", str(self._path), self._machine.path),
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-            env={**os.environ, "PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path))})
-        assert process.stdin is not None and process.stdout is not None
-        try:
+        self._check_space()
+        async with process.started(self._path, self._machine.path) as child:
             while self._backlog() >= BACKGROUND_RECORDS and self._done is not None:
                 with trio.CancelScope() as self._child_work:
                     async with self._writing:
-                        await self._serve_child(process.stdin, process.stdout)
+                        self._report(self._done, "")
+                        await process.catch_up(child, self._audit.chunk, lambda done: self._report(done, ""),
+                                               self._check_space)
                 if self._child_work.cancelled_caught:
                     break
                 self._due = trio.Event()
                 with trio.move_on_after(LINGER_S):
                     await self._due.wait()
             self._applied()
-        finally:
-            process.kill()
-            with trio.move_on_after(MAX_EXIT_S, shield=True):
-                await process.stdin.aclose()
-                await process.stdout.aclose()
-                await process.wait()
-
-    async def _serve_child(self, requests: trio.abc.SendStream, answers: trio.abc.ReceiveStream) -> None:
-        self._report(self._done, "")
-        await requests.send_all(b"\n")
-        received = b""
-        while True:
-            while b"\n" not in received:
-                if not (data := await answers.receive_some()):
-                    raise RaftmftError("the indexing process has ended unexpectedly")
-                received += data
-            line, _, received = received.partition(b"\n")
-            message: dict[str, Any] = json.loads(line)
-            if "error" in message:
-                raise (Unusable if message["is_damage"] else RaftmftError)(message["error"])
-            if "done" in message:
-                self._report(message["done"], "")
-            if message.get("is_at_end"):
-                return
-            if not self._has_space():
-                raise RaftmftError(NO_SPACE)
-            if "chunk" in message:
-                await requests.send_all(await self._pack_message(bytes.fromhex(message["chunk"])))
-
-    async def _pack_message(self, chunk_id: bytes) -> bytes:
-        try:
-            data = await self._audit.chunk(chunk_id)
-        except (RaftmftError, OSError):
-            return b"-1\n"
-        return b"%d\n%b" % (len(data), bytes(data))
 
     async def _try_gaps(self) -> None:
         """Rebuilds the index if a pack that it has skipped can be read now, since later rows depend on its records."""
         def is_any_readable(audit: AuditLog) -> bool:
-            with closing(database.open_reader(self._path)) as db:
+            with self._reader() as db:
                 starts = db.execute("SELECT start FROM gaps ORDER BY random() LIMIT ?", (MAX_GAPS_TRIED,)).fetchall()
             for start, in starts:
                 with suppress(PackUnreadable):
-                    return bool(audit.lines_of(audit.packs("start = ?", start)[0]))
+                    return any(map(audit.lines_of, audit.packs("start = ?", start)))
             return False
 
         if not self._gaps_due:
@@ -368,3 +384,81 @@ class Transfers:
                     await self._failed(Unusable("audit records that it lacks can be read again"))
         except FAILURES as error:
             log_sql_error(error, "the transfer index")
+
+    # --- the start of the index --------------------------------------------------------------------------------------
+    def _is_partial(self) -> bool:
+        return self._start.records > self._machine.audit.removed.records
+
+    async def _follow_start(self) -> None:
+        """Extends or prunes the index until it begins where the log does."""
+        while True:
+            self._start_due = trio.Event()
+            try:
+                if self._path.exists():
+                    await self._move_start()
+            except (*FAILURES, trio.BrokenResourceError) as error:
+                if self._next_problem != (problem := database.problem_of(error)):
+                    log.warning("the transfer index cannot be updated: %s", problem, extra=fields(file=self._path))
+                self._next_problem = problem
+                await trio.sleep(AGAIN_S)
+                continue
+            self._next_problem = ""
+            await self._start_due.wait()
+
+    async def _move_start(self) -> None:
+        if self._done is None or self._start.records < self._machine.audit.removed.records:
+            await self._in_thread(0)
+            if self._problem:
+                raise RaftmftError(self._problem)
+        while self._is_partial():
+            await self._next_pass()
+        await trio.to_thread.run_sync(database.discard, self._next_path)
+        while self._start.records:
+            began_s = trio.current_time()
+            async with self._writing:
+                try:
+                    if not await trio.to_thread.run_sync(self._prune):
+                        return
+                except FAILURES as error:
+                    await self._failed(error)
+                    raise
+            await trio.sleep(min(trio.current_time() - began_s, AGAIN_S))
+
+    def _prune(self) -> bool:
+        with closing(database.open_writer(self._path)) as db:
+            return pruning.step(db)
+
+    async def _next_pass(self) -> None:
+        """Builds an index that begins earlier, or continues to, and replaces the current one with it."""
+        def prepare(newest: int) -> Start:
+            with closing(database.open_writer(self._next_path)) as db:
+                return self._builder(db).set_start(newest)
+
+        def check_space() -> None:
+            if not self._disk().has_space:
+                raise RaftmftError(NO_SPACE)
+
+        def advanced(done: int) -> None:
+            self._next_done = done - start.records
+
+        def install() -> None:
+            with self._replacing:
+                database.replace(self._next_path, self._path)
+
+        check_space()
+        try:
+            covered = max(FIRST_PASS_RECORDS, self._machine.audit_archive.records - self._start.records)
+            start = await trio.to_thread.run_sync(prepare, PASS_FACTOR * covered)
+            self._next_problem = ""
+            async with process.started(self._next_path, self._machine.path) as child:
+                await process.catch_up(child, self._audit.chunk, advanced, check_space)
+        except FAILURES as error:
+            if is_damage(error):
+                await trio.to_thread.run_sync(database.discard, self._next_path)
+            raise
+        async with self._writing:
+            self._generation += 1
+            self._done, self._next_done = None, 0
+            await trio.to_thread.run_sync(install)
+            self._start = start
+        await self._in_thread(0)

@@ -15,7 +15,7 @@ from zlib import crc32
 from raftmft.core.audit.packs import MAX_RECORDS, Pack
 from raftmft.core.audit.query import AuditQuery
 from raftmft.core.sqlite_errors import log_sql_error
-from raftmft.node.transfers.database import FAILURES, Unusable, position_of
+from raftmft.node.transfers.database import FAILURES, Unusable, position_of, start_of
 from raftmft.node.transfers.indexing.writer import Record
 
 _USER = "\x01"
@@ -38,17 +38,23 @@ def add(db: sqlite3.Connection, records: Sequence[Record]) -> None:
         db.execute("INSERT OR REPLACE INTO terms VALUES (?,?,?)", (segment, crc32(text, segment), text))
 
 
+def first_whole_segment(start: int) -> int:
+    """Returns the first segment that has none of the log's first `start` records."""
+    return -(-start // MAX_RECORDS)
+
+
 class PackFilter:
     """Decides whether a pack may have records that match a query. The index must be that of the pack's log."""
 
     def __init__(self, db: sqlite3.Connection) -> None:
         self._db, self._indexed = db, position_of(db).records
+        self._first = first_whole_segment(start_of(db).records)
         self._gaps = {start // MAX_RECORDS for start, in db.execute("SELECT start FROM gaps")}
 
     def may_match(self, pack: Pack, wanted: AuditQuery) -> bool:
         """Returns False only if no record of the pack matches."""
         segment, required = pack.start // MAX_RECORDS, _required(wanted)
-        if not required or pack.start + pack.records > self._indexed or segment in self._gaps:
+        if not required or pack.start + pack.records > self._indexed or segment in self._gaps or segment < self._first:
             return True
         try:
             terms = _stored(self._db, segment)

@@ -6,6 +6,7 @@ import sqlite3
 from typing import NamedTuple
 
 from raftmft.core.audit.query import END
+from raftmft.node.transfers.database import first_key
 from raftmft.node.transfers.indexing.places import Move, next_move
 from raftmft.node.transfers.indexing.steps import ARRIVES, LEAVES, STEP_KINDS
 from raftmft.node.transfers.model import DOWNLOAD, FAILED, OK, Step, Timeline, Transfer, id_text
@@ -39,7 +40,7 @@ class _Stored(NamedTuple):
 def timeline_of(db: sqlite3.Connection, no: int) -> Timeline:
     """Returns the timeline of the transfer with a key. A download has the timeline of the upload that it read."""
     (upload,) = db.execute("SELECT upload FROM transfers WHERE no = ?", (no,)).fetchone()
-    owner = upload or no
+    owner = upload if upload and upload >= first_key(db) else no
     first = transfer_at(db, owner)
     origin, index = db.execute("SELECT origin, idx FROM transfers WHERE no = ?", (owner,)).fetchone()
     was_held = db.execute("SELECT 1 FROM steps WHERE owner = ?1 AND no = ?1 AND what = 'held'", (owner,)).fetchone()

@@ -23,6 +23,9 @@ export const RETENTION = {
     impact: "retention-set?path&write_once_s" }),
   retentionRemove: admin("DELETE /retention?path={path}", "retention remove {path}", { confirm: "path", ...byKeepers,
     impact: "retention-remove?path" }),
+  auditRetention: admin("PUT /config/{key}", "config set {key} {delete_after}", {
+    fields: [needed("delete_after", "", { sentAs: "value" })], confirm: "cluster", ...byKeepers,
+    impact: "config-set?key&value={delete_after}" }),
   keepersSet: admin("PUT /retention/keepers", "retention keepers", {
     fields: [needed("keepers", "{}", picker("keepers", { multiple: true }))], ...byKeepers }),
   requestCancel: admin("DELETE /retention/requests/{id}", "retention cancel {id}"),

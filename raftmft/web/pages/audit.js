@@ -26,7 +26,8 @@ async function search(wanted, before, tell, signal) {
   for (let top; ; ) {
     const step = await ask("GET", "/audit/search", { query: { ...wanted, before, limit: PAGE_ROWS - records.length } });
     [records, before] = [[...records, ...step.records], step.next];
-    if (before === null || records.length >= PAGE_ROWS || signal.aborted) return { records, next: before };
+    if (before === null) return { records, next: null, removed: step.removed };
+    if (records.length >= PAGE_ROWS || signal.aborted) return { records, next: before };
     top ??= before;
     tell({ records, part: 1 - before / top });
   }
@@ -43,7 +44,8 @@ export function Audit({ query }) {
   const { user, kind, text: contains } = query;
   const wanted = { user, kind, contains, ...timeRange(query) };
   const state = useLoaded(queryText(query), (tell, signal) => search(wanted, query.before, tell, signal));
-  const show = ({ records, next, part }) => html`
+  const show = ({ records, next, part, removed }) => html`
+    ${removed && html`<p class="notice">${T.historyRemoved(removed)}</p>`}
     ${part !== undefined && html`<p><label>${T.searching} <progress value=${part} /></label></p>`}
     ${(records.length > 0 || part === undefined) && html`
       <${Table} label=${T.pages.audit} rows=${records} sort=${!next && !query.before && part === undefined}

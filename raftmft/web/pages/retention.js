@@ -1,10 +1,11 @@
 // The Retention page: policies, versions and trash, legal holds, keepers and their requests.
 
+import { useAnswer } from "../api.js";
 import { size } from "../format.js";
 import { Picker } from "../forms/controls.js";
 import { html } from "../preact.js";
 import { T } from "../texts.js";
-import { buttons, emptyState, Filter, href, List, pageActions, section, when } from "../widgets.js";
+import { buttons, emptyState, Filter, href, List, Loaded, pageActions, section, when } from "../widgets.js";
 import { Trash, Versions } from "./kept.js";
 
 const UNITS = [[86400, "d"], [3600, "h"], [60, "m"], [1, "s"]];
@@ -13,6 +14,15 @@ const since = (time) => when(time);
 function period(seconds) {
   const [unit, word] = UNITS.find(([length]) => seconds % length === 0);
   return seconds ? `${seconds / unit}${word}` : T.unknown;
+}
+
+export const HISTORY_OPTION = "audit.delete_after_s";
+
+function History() {
+  const show = ({ delete_after_s, delay, removed }) => html`
+    <p>${T.historyKept(delete_after_s && period(delete_after_s))} ${removed && T.historyRemoved(removed)}</p>
+    ${delay && html`<p class="notice warn">${T.historyDelayed(delay)}</p>`}`;
+  return html`<${Loaded} state=${useAnswer("/audit/retention")} show=${show} words="audit retention" />`;
 }
 
 export const Retention = ({ query: { path } }) => html`
@@ -28,6 +38,8 @@ export const Retention = ({ query: { path } }) => html`
   <${Filter}><${Picker} key=${path} name="path" of="places" label=${T.findKept} hint=${null} value=${path} /><//>
   ${path && html`<h3>${T.labels.trash_s}</h3><${Trash} path=${path} />`}
   ${path?.split("/").filter(Boolean).length > 1 && html`<h3>${T.labels.versions}</h3><${Versions} path=${path} />`}
+  ${section(T.history, buttons(["auditRetention"], { key: HISTORY_OPTION }))}
+  <${History} />
   ${section(T.labels.holds, buttons(["holdAdd"]))}
   <${List} path="/holds" of="holds" label=${T.labels.holds} words="hold list" pageBy="hold"
     select=${{ key: ({ name }) => name, actions: ["holdRelease"] }} empty=${emptyState(...T.empty.holds)} columns=${{

@@ -6,6 +6,7 @@ import { sentence, T } from "../texts.js";
 import {
   badge, buttons, code, command, emptyState, href, link, List, Loaded, pageActions, Table, text, when,
 } from "../widgets.js";
+import { HISTORY_OPTION } from "./retention.js";
 
 export const Options = () => html`
   <${List} path="/config" of="options" label=${T.pages.options} words="config list" primary=${["option"]} columns=${{
@@ -15,7 +16,9 @@ export const Options = () => html`
         : text(value)),
     default: null,
     help: sentence,
-    actions: (_, option) => buttons([option.kind !== "certificates" && "optionSet"], option, option.key),
+    actions: (_, option) => buttons(
+      [option.key === HISTORY_OPTION ? "auditRetention" : option.kind !== "certificates" && "optionSet"],
+      option, option.key),
   }} />
   <h2>${T.logo}</h2>
   ${buttons(["logoSet", "logoRemove"])}`;

@@ -42,11 +42,12 @@ const toneOf = ({ result, delivery }) =>
   (result === "failed" || delivery === "failed" ? "bad" : delivery === "retrying" && "warn");
 
 /** Says why an answer may be incomplete. */
-const completeness = ({ indexing, warnings }) => html`
+const completeness = ({ indexing, indexed_since: since, warnings, removed, next }) => html`
+  ${removed && !next && html`<p class="notice">${T.historyRemoved(removed)}</p>`}
   ${indexing && html`
     <div class="notice">
-      <p>${WORDS.indexing(indexing)}</p>
-      <progress max=${indexing.total} value=${indexing.done} aria-label=${WORDS.indexing(indexing)} />
+      <p>${WORDS.indexing(indexing, since)}</p>
+      <progress max=${indexing.total} value=${indexing.done} aria-label=${WORDS.indexing(indexing, since)} />
     </div>`}
   ${indexing?.error && errorNotice(WORDS.indexingFailed(indexing.error))}
   ${warnings.map((line) => html`<p class="notice warn">${text(sentence(line))}</p>`)}`;

@@ -1,6 +1,6 @@
 // The text of the pages for daily work: Transfers, Events and Pending files, and of what needs attention.
 
-import { number } from "../format.js";
+import { number, time } from "../format.js";
 import { action, counted } from "../phrases.js";
 
 const CURRENT_ACTIONS = "Completed actions are not repeated, and the rule's current actions are used.";
@@ -51,8 +51,9 @@ export const OVERVIEW = {
     noneIndexed: ["No transfers are indexed yet", "They appear here while the node reads the audit log."],
     unnamed: "(no name)", namePlaceholder: "Text, or *.csv", anyFailure: "failed or undelivered",
     times: (count) => `${number(count)} times`,
-    indexing: ({ done, total }) => `This node has indexed ${number(done)} of ${counted(total, "audit record")}, so `
-      + "recent transfers and steps may be missing.",
+    indexing: ({ done, total }, since) => `This node has indexed ${number(done)} of ${counted(total, "audit record")}, `
+      + `so ${since ? `transfers and details from before ${time(since)}` : "recent transfers and steps"} may be `
+      + "missing.",
     indexingFailed: (error) => `The transfer index of this node cannot be updated: ${error}`,
     failed: { upload: "The upload failed", download: "The download failed" },
     nowhere: "no longer stored", timeline: "Timeline",

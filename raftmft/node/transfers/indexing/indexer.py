@@ -70,6 +70,11 @@ class Indexer:
             except NONSENSE:  # otherwise, one unexpected record would stop the index for ever
                 self._writer.db.execute("INSERT OR IGNORE INTO skipped VALUES (?)", (record.idx,))
 
+    def assume(self, targets: Iterable[str]) -> None:
+        """Takes the settings from the targets of `admin` records that precede the start of the index."""
+        for match in filter(None, map(_ADMIN.fullmatch, targets)):
+            self._set(match)
+
     def save(self) -> set[int]:
         """Stores what is only in memory, before the caller commits. Returns the keys of the transfers that were
         changed, or were added out of order.
@@ -105,15 +110,20 @@ class Indexer:
         if (match := _ADMIN.fullmatch(record.target or "")) is None:
             return
         writer = self._writer
-        if match["level"]:
-            writer.state.level = int(match["level"])
-        elif match["tree"] == "user":
+        if match["tree"] == "user":
             self._changes.tree_removed(record, f"/{match['name']}")
             writer.mounts.forget(match["name"])
             writer.db.execute("DELETE FROM partials WHERE user = ?", (match["name"],))
         elif match["tree"]:
             self._changes.tree_removed(record, f"/:{match['name']}")
         else:
+            self._set(match)
+
+    def _set(self, match: re.Match[str]) -> None:
+        writer = self._writer
+        if match["level"]:
+            writer.state.level = int(match["level"])
+        elif match["names"] is not None:
             with suppress(ValueError):
                 writer.temporary_names = TemporaryNames.parse(match["names"])
                 writer.state.temporary_names = match["names"]

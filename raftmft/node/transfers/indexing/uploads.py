@@ -76,7 +76,8 @@ class Uploads:
 
     def pulled(self, record: Record) -> None:
         """Handles `pull`, whose entry has already published, held or refused the file."""
-        row = self._db.execute("SELECT no FROM transfers WHERE idx = ? AND ordinal = 1", (record.idx,)).fetchone()
+        row = self._db.execute("SELECT no FROM (SELECT no, idx, ordinal FROM transfers ORDER BY no DESC LIMIT ?) WHERE "
+                               "idx = ? AND ordinal = 1", (self._writer.state.ordinal, record.idx)).fetchone()
         if row is None and record.outcome == "ok" and (there := self._places.current(record.location)) is not None:
             row = (there.upload,)  # it has replaced an empty file, and continues that upload
         if row is not None and (origin := PullOrigin.parse(record.target or "")) is not None:

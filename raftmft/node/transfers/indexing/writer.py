@@ -83,6 +83,7 @@ class Writer:
     def __init__(self, db: sqlite3.Connection) -> None:
         self.db = db
         self.changed: set[int] = set()
+        self._last_uses: dict[int, int] = {}
         self.state = State(**json.loads(db.execute("SELECT state FROM position").fetchone()[0]))
         self.places, self.sessions, self.mounts = Places(db, self.state.last_directory), Sessions(db), Mounts(db)
         self.temporary_names = TemporaryNames.parse(self.state.temporary_names)
@@ -91,6 +92,7 @@ class Writer:
         """Stores the state after a batch whose last record has this time."""
         self.state.last_directory = self.places.last_directory
         self.sessions.save(time)
+        self.db.executemany("UPDATE sessions SET used_idx = max(used_idx, ?2) WHERE id = ?1", self._last_uses.items())
         self.db.execute("UPDATE position SET state = ?", (json.dumps(vars(self.state)),))
 
     def session(self, record: Record) -> Session:
@@ -156,8 +158,10 @@ class Writer:
         number, session = record.session or -record.no, self.session(record)
         if not session.is_stored:
             session.is_stored = True
-            self.db.execute("INSERT OR IGNORE INTO sessions VALUES (?,?,?,?,NULL,?)",
+            self.db.execute("INSERT OR IGNORE INTO sessions VALUES (?,?,?,?,NULL,?,0)",
                             (number, record.address, record.member, session.client, session.link))
+        if record.idx > self._last_uses.get(number, 0):
+            self._last_uses[number] = record.idx
         return number
 
     # --- steps ---------------------------------------------------------------------------------------------------
