@@ -82,10 +82,10 @@ class Expecting(Ruled):
     def misses(self):
         """The day of the month and the state of each miss, oldest first."""
         return [f"{datetime.fromtimestamp(miss.deadline_ms / 1000, UTC):%d} {miss.state}"
-                for miss in self.machine.expectations.misses()[::-1]]
+                for miss in self.machine.expectations.history.page()[::-1]]
 
     def last_miss(self):
-        return self.machine.expectations.misses()[0]
+        return self.machine.expectations.history.page()[0]
 
     def assert_replays(self):
         """Another member, which applies the log in large batches, reaches the same state."""

@@ -50,7 +50,7 @@ async def test_the_commit_time_decides_and_not_the_time_of_the_check(x):
     x.now_ms += 1
     x.upload("f/b")
     await x.at("01 09:00")
-    assert [(miss.name, miss.state, miss.resolved_ms) for miss in x.machine.expectations.misses()] == [
+    assert [(miss.name, miss.state, miss.resolved_ms) for miss in x.machine.expectations.history.page()] == [
         ("b", "resolved", moment("01 06:00") + 1)]
 
 
@@ -79,8 +79,8 @@ async def test_deadlines_continue_after_a_clock_was_a_year_ahead(x):
     await x.at("01 12:00")
     await x.send("02 05:00", "f/a")
     await x.send("03 07:00", "f/b")
-    assert [miss.state for miss in x.machine.expectations.misses(since_ms=moment("02 00:00"),
-                                                                 until_ms=moment("09 00:00"))] == ["resolved"]
+    assert [miss.state for miss in x.machine.expectations.history.page(since_ms=moment("02 00:00"),
+                                                                       until_ms=moment("09 00:00"))] == ["resolved"]
 
 
 @pytest.mark.parametrize("days", [("2027-03-27", "2027-03-28", "2027-03-29"),
@@ -106,7 +106,7 @@ async def test_after_a_long_outage_the_latest_deadlines_are_checked_and_one_miss
     x.now_ms = moment("30 05:00")
     x.upload("f/a")
     await x.at("31 12:00")
-    first, summary, *latest = x.machine.expectations.misses()[::-1]
+    first, summary, *latest = x.machine.expectations.history.page()[::-1]
     assert first.deadline_ms == moment("01 06:00") and len(latest) == MAX_CAUGHT_UP - 1
     assert moment("30 06:00") not in [miss.deadline_ms for miss in latest]
     assert summary.text.startswith("20 deadlines from 2027-03-02 06:00 UTC to 2027-03-21 06:00 UTC could not be")
@@ -277,7 +277,7 @@ async def test_an_empty_file_counts_unless_its_sender_continues(x):
     x.ok(c.EndUpload(x.ann, touched, keep=False))
     await x.at("01 06:00:01")
     await x.at("01 06:00:04")
-    assert [miss.name for miss in x.machine.expectations.misses()] == ["filled"]
+    assert [miss.name for miss in x.machine.expectations.history.page()] == ["filled"]
     x.publish(x.ann, filled)
     assert x.misses() == ["01 resolved"]
 
@@ -350,7 +350,7 @@ async def test_an_uncollected_file_is_followed_and_only_its_uploader_can_withdra
     x.ok(c.Remove(x.bob, path("f/e/taken")))
     x.ok(report())
     await x.at("01 01:01")
-    assert [miss.text for miss in x.machine.expectations.misses()][::-1] == [
+    assert [miss.text for miss in x.machine.expectations.history.page()][::-1] == [
         "/:g/archived from ann was not collected within 1 hour",
         "/:f/deleted from ann was not collected within 1 hour, and has been deleted",
         "/:f/overwritten from ann was not collected within 1 hour"]

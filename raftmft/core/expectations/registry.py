@@ -10,7 +10,7 @@ from raftmft.core.expectations.arrivals import Arrivals
 from raftmft.core.expectations.collection import Collection
 from raftmft.core.expectations.commands import ExpectationSet, ExpectationsTick
 from raftmft.core.expectations.deadlines import Deadlines
-from raftmft.core.expectations.misses import END, LAST_MISS, Misses
+from raftmft.core.expectations.misses import LAST_MISS, Misses
 from raftmft.core.expectations.records import MAX_COUNT, OPEN, Expectation, Miss, Period, Terms
 from raftmft.core.expectations.store import ExpectationStore, Watch
 from raftmft.core.fs.namespace import Namespace
@@ -54,10 +54,6 @@ class Expectations:
     def total_count(self) -> int:
         """Returns the number of misses that the cluster has ever reported."""
         return int(self._settings.get(LAST_MISS, 0))
-
-    def misses(self, *, user: str | None = None, since_ms: int = 0, until_ms: int = END) -> list[Miss]:
-        """Returns the stored misses whose deadlines are from `since_ms` to before `until_ms`, newest first."""
-        return self.history.page(user=user, since_ms=since_ms, until_ms=until_ms)
 
     def forget(self) -> None:
         """Clears what is cached about the expectations."""

@@ -9,15 +9,19 @@ from __future__ import annotations
 import sqlite3
 from collections import Counter
 from collections.abc import Iterable
+from contextlib import closing
 from typing import Any, NamedTuple
 
 import trio
 
+from raftmft.core.command import TENTH
 from raftmft.core.expectations.records import Miss
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import GROUP, USER
+from raftmft.core.machine.database import open_reader
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
+from raftmft.core.sqlite_errors import read_failure
 from raftmft.errors import RaftmftError
 from raftmft.node.errors import Rejected
 from raftmft.node.reports.formats import COUNTS, Report
@@ -49,10 +53,8 @@ async def report_of(machine: Machine, transfers: Transfers, period: Period, *, u
     totals = await transfers.read(lambda db: _totals(db, period, user))
     if (removed := machine.audit.removed).affects(since_ms=period.since_ms):
         raise Rejected(Code.NOT_FOUND, f"{removed.notice}, so this report would be incomplete; choose a later period")
-    misses: dict[str, list[Miss]] = {}
-    for miss in machine.expectations.misses(user=user, since_ms=period.since_ms, until_ms=period.until_ms):
-        if miss.file or miss.names:  # the others report an outage of the cluster, which is not the partner's miss
-            misses.setdefault(miss.user, []).append(miss)
+    has_misses = machine.settings.level >= TENTH
+    misses = await trio.to_thread.run_sync(_misses, machine.path, period, user) if has_misses else {}
     users = _partners(machine, (totals.keys() | misses.keys()) - {""}, user, group)
     partners = await trio.to_thread.run_sync(
         lambda: [_partner(name, period, totals.get(name, ()), misses.get(name, ())) for name in users])
@@ -60,6 +62,21 @@ async def report_of(machine: Machine, transfers: Transfers, period: Period, *, u
             "first_day": str(period.days[0].date), "last_day": str(period.days[-1].date),
             "since": period.local(period.since_ms), "until": period.local(period.until_ms),
             "complete": period.is_complete, "partners": partners}
+
+
+def _misses(state_path: str, period: Period, user: str | None) -> dict[str, list[Miss]]:
+    where, values = ("", ()) if user is None else ("AND user = ?", (user,))
+    misses: dict[str, list[Miss]] = {}
+    try:
+        with closing(open_reader(state_path)) as db:
+            rows = db.execute(f"SELECT * FROM misses WHERE deadline_ms >= ? AND deadline_ms < ? {where}",
+                              (period.since_ms, period.until_ms, *values)).fetchall()
+    except sqlite3.Error as error:
+        raise read_failure(error, "the state") from None
+    for miss in map(Miss._make, rows):
+        if miss.file or miss.names:  # the others report an outage of the cluster, which is not the partner's miss
+            misses.setdefault(miss.user, []).append(miss)
+    return misses
 
 
 def _partners(machine: Machine, active: set[str], user: str | None, group: str | None) -> list[str]:
