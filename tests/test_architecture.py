@@ -29,7 +29,7 @@ ALLOWED: dict[str, tuple[set[str], set[str]]] = {
     "outbound": ({"core"}, {"asyncssh", "blake3", "botocore", "cryptography", "requests", "urllib3"}),
     "repository": ({"core", "store", "outbound", "wire"},
                    {"blake3", "cryptography", "msgpack", "asyncssh"}),
-    "raft": ({"core", "wire", "logs", "wakeups", "polling"}, {"pysyncobj", "trio", "msgpack"}),
+    "raft": ({"core", "wire", "logs", "wakeups", "polling"}, {"pysyncobj", "trio", "msgpack", "blake3"}),
     "cluster": (STORAGE | {"wakeups", "polling"}, {"trio", "cryptography", "blake3", "msgpack"}),
     "node": (STORAGE | {"raft", "cluster", "wakeups", "polling", "traces", "outbound", "repository"},
              {"trio", "starlette", "hypercorn", "h11", "argon2", "msgpack", "blake3", "cryptography",

@@ -31,7 +31,7 @@ from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
 from raftmft.node.offline.bootstrap import FirstMember, make_cluster
 from raftmft.node.state import close_state, open_state
-from raftmft.raft import segment, snapshots
+from raftmft.raft import checkpoint, segment, snapshots
 from raftmft.raft.configuration import Configuration
 from raftmft.raft.journal import Journal
 from raftmft.raft.snapshots import SnapshotFolder
@@ -52,6 +52,8 @@ KNOWN = {
     "seed.json": b'{\n "raftmft": "seed",\n "format": ',
     "raft/journal.*": segment.MAGIC,
     "raft/snapshot.*": snapshots.MAGIC,
+    "raft/checkpoint/state.db": b"SQLite format 3\0",
+    "raft/checkpoint/*": checkpoint.MAGIC,
     "state/state.db": b"SQLite format 3\0",
     "state/clean": datadir.CLEAN_MAGIC,
     "chunks/*.seg": format.SEGMENT_MAGIC,
@@ -97,9 +99,9 @@ def template(tmp_path_factory: pytest.TempPathFactory) -> Path:
     journal = Journal(str(data_dir.journal))
     journal.add(b"\x01", 1, 0)
     held = SnapshotFolder(str(data_dir.snapshots))
-    state = open_state(data_dir, journal, held)
+    state, _ = open_state(data_dir, journal, held)
     journal.close()
-    state.copy_to(str(data_dir.state) + ".copy")
+    state.machine.copy_to(str(data_dir.state) + ".copy")
     held.make(str(data_dir.state) + ".copy", 1, 0, Configuration(("a",)).encode())
     Path(str(data_dir.state) + ".copy").unlink()
     close_state(state, data_dir)
@@ -161,6 +163,7 @@ def assert_refused(done: subprocess.CompletedProcess[str], path: Path, known: in
     ("seed.json", datadir.SEED_FORMAT, (b'"format": ', b"")),
     ("raft/journal.*", segment.VERSION, (16, "<I")),
     ("raft/snapshot.*", snapshots.VERSION, (16, "<I")),
+    ("raft/checkpoint/record", checkpoint.VERSION, (16, "<I")),
     ("state/state.db", database.FORMAT_VERSION, (60, ">I")),
     ("state/clean", datadir.CLEAN_FORMAT, (datadir.CLEAN_MAGIC + b"0" * (datadir.CLEAN_DIGITS - 1), b"")),
     ("chunks/*.seg", format.VERSION, (8, ">I")),
@@ -177,6 +180,9 @@ def test_a_node_refuses_a_file_of_another_version_and_changes_nothing(
     elif name == "chunks/*.seg":
         head = path.read_bytes()
         path.write_bytes(head[:28] + zlib.crc32(head[:28]).to_bytes(4, "big") + head[32:])
+    elif name == "raft/checkpoint/record":
+        data = path.read_bytes()
+        path.write_bytes(data[:20] + zlib.crc32(data[:20] + data[24:]).to_bytes(4, "little") + data[24:])
     elif name == "state/state.db":
         member.leave_clean_mark()
     before = snapshot(member.path)

@@ -120,11 +120,10 @@ class ScriptedNode(Node):
         return {}
 
     async def do_snapshot(self) -> dict[str, Any]:
-        """Takes a snapshot."""
+        """Saves a checkpoint."""
         begun = time.monotonic()
-        made = await self.snapshotter.make()
-        assert made is not None
-        return {"seconds": time.monotonic() - begun, "begun": begun, "mb": made.size_bytes / 1e6, "index": made.index}
+        await self.snapshotter.save()
+        return {"seconds": time.monotonic() - begun, "begun": begun}
 
     async def do_publish(self, proposers: int, pause_s: float, chunks: int = 1) -> list[tuple[float, float]]:
         """Publishes files in a loop until `do_hush` is called. Returns (end time, duration) of each Publish.

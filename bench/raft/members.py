@@ -41,7 +41,7 @@ class Member:
         self.data_dir = DataDir(path)
         self.seed = self.data_dir.read_seed()
         journal, snapshots = Journal(str(self.data_dir.journal)), SnapshotFolder(str(self.data_dir.snapshots))
-        self.state = open_state(self.data_dir, journal, snapshots)
+        self.state, _ = open_state(self.data_dir, journal, snapshots)
         replica = Replica(self.seed.me, [m.id for m in self.seed.members], journal, self.state)
         files, members = self.data_dir.certificates, self.seed.members
         me = LocalIdentity(self.seed.me, self.seed.cluster_id, server_context(files), client_context(files))

@@ -1,11 +1,11 @@
-"""Measures commit latency while a large state is snapshotted or installed, and the startup time of a node.
+"""Measures commit latency while a large state is saved or installed, and the startup time of a node.
 
 Three real nodes run on loopback, with a state that was filled with files before they started. Proposers take the place
 of clients: each begins an upload, publishes it and pauses. The latency is that of Publish. The rows are:
 
-  quiet          no snapshot is taken
-  one snapshot   the leader takes a snapshot
-  all snapshots  all three take one at the same time, which is common because they count the same entries
+  quiet          no checkpoint is saved
+  one snapshot   the leader saves a checkpoint
+  all snapshots  all three save one at the same time, which is common because they count the same entries
   start          the time until a node serves, after a clean stop and after SIGKILL with a log to replay
   long           continuous commits, until several times the retained log size has been written
   install        a follower that has fallen too far behind receives a snapshot
@@ -196,7 +196,7 @@ class Bench:
         took = self._end_load(self.nodes)
         if makers:
             more |= {"snapshot_s": round(max(snapshot["seconds"] for snapshot in done), 1),
-                    "snapshot_mb": round(done[0]["mb"]), "wal_mb": round(max(look["wal_mb"] for look in looks)),
+                    "wal_mb": round(max(look["wal_mb"] for look in looks)),
                     "peak_mb": round(max(look["peak_mb"] for look in looks))}
         self.report(kind, **figures(took, begun, ended), **more)
         if makers:

@@ -17,7 +17,7 @@ from raftmft.cli.output import print_json, progress, size_text
 from raftmft.core.audit.formats import iso
 from raftmft.core.sqlite_version import require_sqlite
 from raftmft.errors import ConfigError, RaftmftError
-from raftmft.raft.snapshots import MAX_BACKUP_BLOCKS, SnapshotFolder, SnapshotWriter, digest, read_header
+from raftmft.raft.snapshots import SnapshotFolder, SnapshotWriter, digest, read_header
 from raftmft.text.display import counted
 from raftmft.wire.frames import FrameError
 
@@ -76,11 +76,11 @@ def fetch(client: Client, made: dict[str, Any], target: Path, tell: Callable[[st
     wrong = RaftmftError("the node sent a different backup than it announced; try again")
     try:
         header = base64.b64decode(made["header"], validate=True)
-        wanted = read_header(header, MAX_BACKUP_BLOCKS)
+        wanted = read_header(header)
         if digest(header).hex() != made["root"]:
             raise wrong
         folder = SnapshotFolder(f"{target}.part")
-        with SnapshotWriter(folder, wanted.index, MAX_BACKUP_BLOCKS) as writer:
+        with SnapshotWriter(folder, wanted.index) as writer:
             for number, (_, block_id) in enumerate(wanted.blocks):
                 data = base64.b64decode(client.get("/api/v1/backups/block", root=made["root"], number=number)["data"],
                                         validate=True)

@@ -63,9 +63,10 @@ def restore(file: str | None, source: str | None, locate: Callable[[str], Locati
     client needs it, and copies the rest in the background. 'raftmft status' shows the progress. Hosts that join in the
     meantime must be able to read LOCATION too.
 
-    FILE is the result of 'raftmft backup create', or a member's raft/snapshot.* file. Give either --key-export with
-    --passphrase-file, or --new-host-key. FILE contains no file content. Content that no member stores is reported as
-    missing by 'raftmft status' and 'raftmft file show', and cannot be read until it is uploaded again.
+    FILE is the result of 'raftmft backup create', or a member's raft/checkpoint directory or raft/snapshot.NUMBER file.
+    Give either --key-export with --passphrase-file, or --new-host-key. FILE contains no file content. Content that no
+    member stores is reported as missing by 'raftmft status' and 'raftmft file show', and cannot be read until it is
+    uploaded again.
 
     Users, file names, options, bans, admin tokens and the audit log are restored. Members, sessions and uploads in
     progress are not. Other hosts can join as usual. The new cluster is paused until you run 'raftmft resume'.
@@ -125,7 +126,7 @@ def _from_file(file: str, made: DataDir, settings: Settings, key_export: str | N
     if key_export is not None and passphrase_file is not None:
         keys = read_export(Path(key_export), passphrase(passphrase_file)).keys
     check_host(settings, made)
-    with open(file, "rb") as backup, progress("restoring"), made.made():
+    with backups.open_backup(Path(file)) as backup, progress("restoring"), made.made():
         return backups.restore(backup, made, settings, keys, incomplete_audit=incomplete_audit)
 
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import logging
 import time
+from contextlib import closing
 from functools import partial
 
 import trio
@@ -41,6 +42,14 @@ class Node(Components):
 
     async def run(self) -> None:
         """Serves until `stop` is set, and returns after a clean shutdown. Raises the error of a failed component."""
+        with closing(self.checkpointer):
+            await self._run_components()
+        self.board.close()
+        self.storage.close()
+        close_state(self.state, self.data_dir, journal_is_whole=self.replica.journal.closed_whole)
+        log.info("stopped cleanly")
+
+    async def _run_components(self) -> None:
         async with trio.open_nursery() as nursery:
             for part in (self.local_chunks.run, self.links.run, self.pool.run, self.replicator.run, self.driver.run,
                          self.snapshotter.run,
@@ -59,10 +68,6 @@ class Node(Components):
             await self.stop.wait()
             await self._drain()
             nursery.cancel_scope.cancel()
-        self.board.close()
-        self.storage.close()
-        close_state(self.state, self.data_dir, journal_is_whole=self.replica.journal.closed_whole)
-        log.info("stopped cleanly")
 
     async def _abandon_disk_wait(self) -> None:
         """Ends the wait for a full disk when the node stops, for whatever reason."""

@@ -150,6 +150,7 @@ from raftmft.node.workers.evictions import Evictions
 from raftmft.node.workers.settings import WorkerSettings
 from raftmft.node.workers.workers import Worker, Workers
 from raftmft.polling import Poller
+from raftmft.raft.checkpointer import Checkpointer
 from raftmft.raft.driver import RaftDriver
 from raftmft.raft.replica import Replica
 from raftmft.raft.snapshots import SnapshotFolder
@@ -198,7 +199,7 @@ class Components:
         journal = open_journal(self.data_dir)
         self.snapshots = SnapshotFolder(str(self.data_dir.snapshots))
         self.snapshots.drop_beyond(journal.last_index)
-        self.state = open_state(self.data_dir, journal, self.snapshots)
+        self.state, self._checkpoint = open_state(self.data_dir, journal, self.snapshots)
         founders = [m.id for m in self.seed.members] if self.seed.founder else []
         self.full_disk = FullDiskWait(self.data_dir.path, lambda: self.driver.has_failed)
         journal.await_space = self.full_disk.wait
@@ -280,10 +281,11 @@ class Components:
         self.state.subscribe(self._applied, (*CONTENT_COMMANDS, ConfigSet, Arrange, PlanStep, *RESTORE_COMMANDS))
         self.deduplicator = Deduplicator(self.me, self.links, self.local_chunks, self.fetcher.read, self.state)
         self.forwarding = Forwarding(self.me, self.pool.chain, lambda member: self.view.member(member) is not None)
-        self.bulk = BulkServer(self.local_chunks, on_damaged=self.repairer.damaged, other=self._part_of_snapshot,
+        self.checkpointer = Checkpointer(self.driver, self.state, self.data_dir.state, self._checkpoint,
+                                         self.logged.sync)
+        self.snapshotter = Snapshotter(self.driver, self.snapshots, self.checkpointer, self.pool.get)
+        self.bulk = BulkServer(self.local_chunks, on_damaged=self.repairer.damaged, other=self.snapshotter.find,
                                shares=self.deduplicator.shares, forwarding=self.forwarding)
-        self.snapshotter = Snapshotter(self.driver, self.snapshots, self.state, str(self.data_dir.state),
-                                       self.pool.get, self.logged.sync)
         self.prefaces = PrefaceGuard(placeholder_key, self.me)
         self.keys = ClusterKeys(
             self.ring, self.seed, self.state, self.links,
@@ -484,9 +486,6 @@ class Components:
         self.driver.peer_disconnected(member)
         self.outages.link_down(member)
         self.pool.cut_off(member)  # Otherwise, pending requests would wait for a stopped process.
-
-    async def _part_of_snapshot(self, wanted: bytes) -> bytes | None:
-        return await trio.to_thread.run_sync(self.snapshots.find, wanted)
 
     def _is_dead(self, member: str) -> bool:
         return self.view.states().get(member, "dead") == "dead" and not self.links.hears(member)

@@ -1,7 +1,7 @@
 """Opens and closes the state machine, and notifies the node's components of applied entries.
 
-The SQLite file is written without fsync (core/machine/database.py). After an unclean stop, it is therefore discarded
-and rebuilt from the newest snapshot and the journal.
+After a clean stop, the SQLite file is complete, and the checkpoint is brought up to date from it. After any other stop,
+the file returns to the checkpoint, and the journal's later entries are applied again (raft/DESIGN.md).
 """
 
 from __future__ import annotations
@@ -13,6 +13,8 @@ from pathlib import Path
 
 from raftmft.cluster.certificates import write_file
 from raftmft.core.command import Command
+from raftmft.core.features import THIRTEENTH
+from raftmft.core.machine import database
 from raftmft.core.machine.database import check_format
 from raftmft.core.machine.state_machine import Entry, Machine, discard
 from raftmft.core.manifest import Manifest
@@ -21,8 +23,10 @@ from raftmft.errors import CorruptFile, ProgramTooOld, PromisesLost
 from raftmft.logs.lines import fields
 from raftmft.node.host.damaged_files import set_aside
 from raftmft.node.host.datadir import DAMAGED, STARTED, DataDir
+from raftmft.raft.checkpoint import Checkpoint
 from raftmft.raft.journal import Journal
-from raftmft.raft.snapshots import Snapshot, SnapshotFolder
+from raftmft.raft.snapshots import GUARD, Snapshot, SnapshotFolder
+from raftmft.raft.state_file import roll_back
 from raftmft.wire.commands import decode_outcome, encode_outcome
 
 log = logging.getLogger(__name__)
@@ -54,9 +58,14 @@ class ReplicatedState:
                 subscriber([entries[at] for at in wanted], [outcomes[at] for at in wanted])
         return outcomes
 
-    def copy_to(self, path: str) -> int:
-        """See Machine.copy_to."""
-        return self.machine.copy_to(path)
+    @property
+    def needs_snapshot_files(self) -> bool:
+        """Whether the feature level still admits releases that have no checkpoints."""
+        return self.machine.settings.level < THIRTEENTH
+
+    def stop_flushing(self) -> None:
+        """See Machine.stop_flushing."""
+        self.machine.stop_flushing()
 
     def check(self, path: str) -> None:
         """See Machine.check."""
@@ -97,36 +106,71 @@ def open_journal(data_dir: DataDir) -> Journal:
     return Journal(str(data_dir.journal), was_closed=data_dir.was_clean())
 
 
-def open_state(data_dir: DataDir, journal: Journal, snapshots: SnapshotFolder) -> ReplicatedState:
-    """Opens the state of the last clean stop, or otherwise the newest valid snapshot, or otherwise an empty state.
+def open_state(data_dir: DataDir, journal: Journal, snapshots: SnapshotFolder) -> tuple[ReplicatedState, Checkpoint]:
+    """Opens the state that `prepare_state` leaves. The caller brings it up to date from the journal."""
+    checkpoint = prepare_state(data_dir, journal, snapshots)
+    data_dir.take_clean_mark()
+    state = ReplicatedState(Machine(str(data_dir.state), encode_outcome=encode_outcome, decode_outcome=decode_outcome))
+    if not data_dir.started_mark.exists():
+        write_file(data_dir.started_mark, STARTED)  # From now on, a missing journal means that it was lost.
+    return state, checkpoint
 
-    The caller brings the state up to date from the journal. Raises CorruptFile or ConfigError if the state, its marker
-    or a snapshot is from another version, and ProgramTooOld if the feature level is too high. These files are then left
-    unchanged.
+
+def prepare_state(data_dir: DataDir, journal: Journal, snapshots: SnapshotFolder) -> Checkpoint:
+    """Makes the state file and its checkpoint equal. It can be interrupted at any point.
+
+    The source is the state of a clean stop, the checkpoint, a snapshot file or an empty state, in this order. Raises
+    PromisesLost if the journal continues none of them. Raises CorruptFile or ConfigError if a file is from another
+    version, and ProgramTooOld if the feature level is too high.
     """
     path = str(data_dir.state)
     set_aside(data_dir.damaged, *map(Path, snapshots.unread))
-    whole = not data_dir.state.exists() or not data_dir.was_clean() or data_dir.state_is_whole()
-    if data_dir.clean_mark.exists() and data_dir.state.exists() and whole:
-        check_format(path)  # Before the marker is removed, or the next start would discard the file.
-    if not data_dir.take_clean_mark() or not data_dir.state.exists() or not whole:
-        if not whole:
-            log.error("%s is damaged; rebuilding the state from the journal. The damaged file is kept in %s unless it "
-                      "is too large", path, set_aside(data_dir.damaged, data_dir.state), extra=fields(file=path))
-        elif data_dir.state.exists():
-            log.warning("the last stop was not clean; rebuilding the state from the journal")
-        elif snapshots.held and data_dir.started_mark.exists():  # A restored member starts without the file.
-            log.warning("%s is missing; rebuilding the state from the journal", path)
+    for leftover in ("incoming", "copy", "old"):  # the last two are from earlier releases
+        Path(f"{path}.{leftover}").unlink(missing_ok=True)
+    checkpoint = Checkpoint(data_dir.checkpoint)
+    if data_dir.was_clean() and data_dir.state.exists() and data_dir.state_is_whole():
+        check_format(path)
+        checkpoint.load()
+        if os.path.exists(path + "-wal"):
+            database.settle(path)
+            data_dir.leave_clean_mark()
+    elif (restored := _restore_checkpoint(data_dir, journal)) is not None:
+        check_format(path)
+        return restored
+    elif not _restore_newest(path, journal, snapshots):
+        if journal.base_index > 0:
+            raise PromisesLost(f"{journal.path} begins after entry {journal.base_index}, but the state's checkpoint is "
+                               "lost or damaged, and no intact snapshot covers the gap")
         discard(path)
-        restore_newest(path, journal, snapshots)
-    state = ReplicatedState(Machine(path, encode_outcome=encode_outcome, decode_outcome=decode_outcome))
-    if not data_dir.started_mark.exists():
-        write_file(data_dir.started_mark, STARTED)  # From now on, a missing journal means that it was lost.
-    return state
+        database.open_state(path).close()
+    database.settle(path)
+    checkpoint.forget_changes()
+    checkpoint.copy_from(data_dir.state)
+    if checkpoint.incoming().load():  # a stop has interrupted the end of an installation
+        checkpoint.incoming().delete()
+    return checkpoint
 
 
-def restore_newest(path: str, journal: Journal, snapshots: SnapshotFolder) -> None:
-    """Creates the state file `path` from the newest valid snapshot that the journal continues, if there is one.
+def _restore_checkpoint(data_dir: DataDir, journal: Journal) -> Checkpoint | None:
+    path = data_dir.state
+    if not path.exists():
+        if data_dir.started_mark.exists():  # A new or restored member starts without the file.
+            log.warning("%s is missing; rebuilding the state from the journal", path)
+    elif data_dir.was_clean():
+        log.error("%s is damaged; rebuilding the state from the journal. The damaged file is kept in %s unless it "
+                  "is too large", path, set_aside(data_dir.damaged, path), extra=fields(file=path))
+    else:
+        log.warning("the last stop was not clean; rebuilding the state from the journal")
+    data_dir.take_clean_mark()
+    checkpoint = roll_back(path, data_dir.checkpoint, journal.base_index)
+    if checkpoint is not None:
+        log.info("restored the state from the checkpoint at index %d", checkpoint.index,
+                 extra=fields(index=checkpoint.index))
+    return checkpoint
+
+
+def _restore_newest(path: str, journal: Journal, snapshots: SnapshotFolder) -> bool:
+    """Replaces the state file with the newest valid snapshot that the journal continues. Returns whether there is one.
 
     Newer snapshots that are damaged are removed, so that they are not offered to other members. If no snapshot is
     valid, all of them are kept.
@@ -138,6 +182,7 @@ def restore_newest(path: str, journal: Journal, snapshots: SnapshotFolder) -> No
         try:
             snapshots.restore(snapshot, path + ".new")
             check_format(path + ".new")
+            discard(path)
             os.rename(path + ".new", path)
         except ProgramTooOld:
             os.unlink(path + ".new")
@@ -151,7 +196,8 @@ def restore_newest(path: str, journal: Journal, snapshots: SnapshotFolder) -> No
             for other in damaged:
                 set_aside(Path(path).parents[1] / DAMAGED, Path(snapshots.name(other)))
                 snapshots.drop(other)
-            return
+            return True
+    return False
 
 
 def close_state(state: ReplicatedState, data_dir: DataDir, *, journal_is_whole: bool = True) -> None:
@@ -162,3 +208,4 @@ def close_state(state: ReplicatedState, data_dir: DataDir, *, journal_is_whole: 
     state.machine.close()
     if journal_is_whole:
         data_dir.leave_clean_mark()
+        Path(f"{data_dir.snapshots}{GUARD}").unlink(missing_ok=True)  # earlier releases now see the feature level

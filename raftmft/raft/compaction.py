@@ -1,6 +1,7 @@
 """Decides when a snapshot is due and how much log it replaces, and restarts the log after an installed snapshot.
 
-This module is part of the replica and is synchronous. snapshotter.py creates, sends and fetches the snapshots.
+This module is part of the replica and is synchronous. Here, a snapshot is any durable state that can be sent to a
+follower: a checkpoint or a snapshot file. snapshotter.py creates, sends and fetches them.
 """
 
 from __future__ import annotations
@@ -19,8 +20,8 @@ SNAPSHOT_ENTRIES = 100_000
 SNAPSHOT_BYTES = 64 << 20
 """A snapshot is due after this much new log, which limits how much has to be replayed at startup."""
 STATE_STEP_BYTES = 64 << 20
-"""SNAPSHOT_BYTES applies once for each full step of the state's size. A snapshot takes time in proportion to the state,
-so with a fixed interval, the cost of each small upload would grow with the number of files.
+"""With snapshot files, SNAPSHOT_BYTES applies once for each full step of the state's size, because each of them copies
+the whole state.
 """
 KEEP_BYTES = 128 << 20
 """How much log is kept for lagging followers even though a snapshot covers it."""
@@ -29,7 +30,7 @@ DISK_SHARE = 32
 
 
 class SnapshotPoint(Protocol):
-    """The properties of a snapshot (snapshots.py) that compaction needs."""
+    """The properties of a snapshot (snapshots.py, streaming.py) that compaction needs."""
 
     @property
     def index(self) -> int:
@@ -48,8 +49,8 @@ class SnapshotPoint(Protocol):
         """The root hash, by which followers request the snapshot."""
 
     @property
-    def raw_bytes(self) -> int:
-        """The size of the state in the snapshot, before compression."""
+    def copied_bytes(self) -> int:
+        """How much is copied for each snapshot of this kind, even if little has changed."""
 
 
 class StateMachine(Protocol):
@@ -100,6 +101,11 @@ class Compaction:
         """The leader and the snapshot that it offers, if it has compacted entries that this member needs."""
         return self._engine.offered
 
+    @property
+    def is_base_durable(self) -> bool:
+        """False from `install` until the restarted journal is on disk."""
+        return self._journal.durable_index >= self._journal.base_index
+
     def is_due(self) -> bool:
         """Whether a snapshot is due, given how much was applied since the last one or since startup."""
         new = self._machine.applied - max(self.latest_index, self._journal.base_index)
@@ -114,8 +120,11 @@ class Compaction:
     def made(self, snapshot: SnapshotPoint) -> None:
         """Records a new snapshot, which must be durable and verified, and compacts the log.
 
-        The log after the previous snapshot is kept, in case the new snapshot is damaged later.
+        The log after the previous snapshot is kept, for a follower that has just fetched that one, and in case a new
+        snapshot file is damaged later.
         """
+        if snapshot.index == self.latest_index:
+            self._offer(snapshot)  # it has replaced the other, whose bytes may differ
         if snapshot.index <= self.latest_index:
             return
         self._indexes = [*self._indexes[-1:], snapshot.index]
@@ -140,5 +149,5 @@ class Compaction:
         return True
 
     def _offer(self, snapshot: SnapshotPoint) -> None:
-        self._state_bytes = snapshot.raw_bytes
+        self._state_bytes = snapshot.copied_bytes
         self._engine.offer = SnapshotOffer(0, snapshot.index, snapshot.term, snapshot.root)

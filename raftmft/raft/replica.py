@@ -132,6 +132,7 @@ class Replica:
         self._uncommitted_bytes = 0
         self._apply_count = 64
         self._apply_to = 0  # the end of the committed log at the last tick
+        self._is_apply_paused = False
         self._more_commands = False
         self._persisting_since = 0.0
         self._wanted: tuple[Collection[str], Collection[str]] | None = None
@@ -212,10 +213,14 @@ class Replica:
         """
         engine = self.engine
         applied, commit = engine.applied(), engine.commit_index()
-        if commit <= applied or self.journal.durable_index <= applied:
+        if commit <= applied or self.journal.durable_index <= applied or self._is_apply_paused:
             return False
         return (applied < self._apply_to or applied < engine.urgent_index or self.reads.is_behind
                 or self.lease.is_held or self.table.awaits_any(commit))
+
+    def pause_apply(self, is_paused: bool) -> None:
+        """Keeps `is_apply_due` false, or ends that. Entries are still replicated and committed meanwhile."""
+        self._is_apply_paused = is_paused
 
     def propose(self, proposal: Proposal) -> None:
         """Queues a proposal for the next tick. Raises NotApplied if the queue is full."""

@@ -24,9 +24,10 @@ from typing import BinaryIO
 
 import msgpack
 
-from raftmft.errors import CorruptFile, RaftmftError
+from raftmft.errors import CorruptFile
 from raftmft.logs.lines import fields
 from raftmft.raft.deflate import Deflater
+from raftmft.raft.disk import OsDisk
 from raftmft.wire.frames import FrameError, unpack
 
 logger = logging.getLogger(__name__)
@@ -37,10 +38,9 @@ LIKELY_VERSIONS = range(1, 100)
 """A version number outside this range is treated as damage rather than as a later format."""
 BLOCK_BYTES = 960 << 10
 """The size before compression. Even an incompressible block stays below the limit of one bulk message."""
-MAX_BLOCKS = 28_000
-"""Keeps the header within one bulk message. It allows 26 GB of state."""
-MAX_BACKUP_BLOCKS = 100_000_000
-"""A backup is never sent as a message, so its header only has to fit the footer's 32-bit length: 100 TB of blocks."""
+MAX_BLOCKS = 100_000_000
+"""The header has to fit the footer's 32-bit length, which allows 100 TB of blocks."""
+GUARD = ".guard"
 KEPT = 2
 SYNC_BYTES = 8 << 20
 """The file is synced in steps of this size, because the journal's syncs, and thus commits, queue behind each step."""
@@ -52,10 +52,6 @@ _ID_BYTES = 32
 _MAX_HEADER_BASE_BYTES = 1 << 20
 """The maximum size of a header without its list of blocks."""
 _PERSON = b"raftmft snapshot"
-
-
-class SnapshotTooLarge(RaftmftError):
-    """The state is too large for a snapshot."""
 
 
 def digest(data: bytes | bytearray) -> bytes:
@@ -85,19 +81,24 @@ class Snapshot:
         return digest(self.header())
 
     @property
+    def copied_bytes(self) -> int:
+        """See SnapshotPoint."""
+        return self.raw_bytes
+
+    @property
     def size_bytes(self) -> int:
         """The total size of the compressed blocks."""
         return sum(size for size, _ in self.blocks)
 
 
-def read_header(data: bytes | bytearray, max_blocks: int = MAX_BLOCKS) -> Snapshot:
+def read_header(data: bytes | bytearray) -> Snapshot:
     """Decodes a header. Raises FrameError for anything that `Snapshot.header` does not produce."""
     value = unpack(bytes(data), len(data))
     if type(value) is not list or [type(item) for item in value] != [int, int, bytes, int, bytes, bytes]:
         raise FrameError("a malformed snapshot header")
     index, term, configuration, raw_bytes, sizes, ids = value
     count = len(sizes) // 4
-    if not 0 < count <= max_blocks or len(sizes) != 4 * count or len(ids) != _ID_BYTES * count:
+    if not 0 < count <= MAX_BLOCKS or len(sizes) != 4 * count or len(ids) != _ID_BYTES * count:
         raise FrameError("a snapshot header with too many or no blocks")
     blocks = tuple((int.from_bytes(sizes[4 * n : 4 * n + 4], "little"), ids[_ID_BYTES * n : _ID_BYTES * (n + 1)])
                    for n in range(count))
@@ -119,7 +120,7 @@ class SnapshotFolder:
         """The paths of the files that are damaged or unreadable."""
         folder, start = os.path.split(path)
         for name in sorted(os.listdir(folder or ".")):
-            if not name.startswith(start + "."):
+            if not name.startswith(start + ".") or name.endswith(GUARD):
                 continue
             full = os.path.join(folder, name)
             if name.endswith(".new"):
@@ -140,18 +141,22 @@ class SnapshotFolder:
         """Returns the path of the snapshot's file."""
         return f"{self.path}.{snapshot.index:016d}"
 
+    def exclude_earlier_releases(self) -> None:
+        """Writes what looks like a snapshot of a later format, so that releases without checkpoints refuse to start.
+
+        After a crash, they would discard the state and find no snapshot to rebuild it from. Call it in a thread.
+        """
+        OsDisk().create(self.path + GUARD, _HEAD.pack(MAGIC, VERSION + 1)).close()
+
     def make(self, state: str, index: int, term: int, configuration: bytes,
              between: Callable[[], object] = lambda: None) -> Snapshot:
         """Creates a durable snapshot of the file `state`, whose last applied entry is `index`. Call it in a thread.
 
-        Raises OSError, SnapshotTooLarge, or any exception from `between`, which is called before each block. An
+        Raises OSError or any exception from `between`, which is called before each block. An
         unfinished snapshot leaves no file.
         """
         with open(state, "rb") as source:
             size = os.fstat(source.fileno()).st_size
-            if size > MAX_BLOCKS * BLOCK_BYTES:
-                raise SnapshotTooLarge(f"the state is {size >> 30} GiB, but a snapshot is limited to "
-                                       f"{MAX_BLOCKS * BLOCK_BYTES >> 30} GiB: export and cut the audit log")
             with SnapshotWriter(self, index) as writer, Deflater() as deflate:
                 while raw := source.read(BLOCK_BYTES):
                     between()
@@ -193,7 +198,7 @@ class SnapshotFolder:
             self._remove(snapshot)
 
     def drop(self, snapshot: Snapshot) -> None:
-        """Deletes a snapshot that was found to be damaged."""
+        """Deletes a snapshot that is damaged or obsolete."""
         self.held.remove(snapshot)
         self._remove(snapshot)
 
@@ -212,9 +217,8 @@ class SnapshotFolder:
 class SnapshotWriter:
     """A context manager that writes one snapshot. It leaves no file unless `finish` completes."""
 
-    def __init__(self, folder: SnapshotFolder, index: int, max_blocks: int = MAX_BLOCKS) -> None:
+    def __init__(self, folder: SnapshotFolder, index: int) -> None:
         self._folder, self._index = folder, index
-        self._max_blocks = max_blocks
         self._path = f"{folder.path}.{index:016d}.new"
         self._blocks: list[tuple[int, bytes]] = []
         self._file: BinaryIO | None = None
@@ -256,7 +260,7 @@ class SnapshotWriter:
         for size, block in self._blocks:
             if digest(file.read(size)) != block:
                 raise CorruptFile(f"{self._path} reads back differently than it was written: check this disk")
-        if read_file(self._path, self._max_blocks) != snapshot:
+        if read_file(self._path) != snapshot:
             raise CorruptFile(f"{self._path} reads back differently than it was written: check this disk")
         os.rename(self._path, self._folder.name(snapshot))
         folder = os.open(os.path.dirname(os.path.abspath(self._path)), os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
@@ -272,7 +276,7 @@ class SnapshotWriter:
 
 def frame_of(header: bytes) -> tuple[bytes, bytes]:
     """Returns the bytes before and after the blocks in the backup file that has this header."""
-    return _HEAD.pack(MAGIC, VERSION), _tail(header, _HEAD.size + read_header(header, MAX_BACKUP_BLOCKS).size_bytes)
+    return _HEAD.pack(MAGIC, VERSION), _tail(header, _HEAD.size + read_header(header).size_bytes)
 
 
 def file_bytes(snapshot: Snapshot, header: bytes) -> int:
@@ -309,13 +313,13 @@ def blocks_of(source: BinaryIO, name: str, snapshot: Snapshot) -> Iterator[bytes
         yield data
 
 
-def read_file(path: str, max_blocks: int = MAX_BLOCKS) -> Snapshot:
+def read_file(path: str) -> Snapshot:
     """Reads a snapshot file's header. Raises FrameError if it is damaged, or CorruptFile for another format version."""
     with open(path, "rb") as file:
-        return read_open(file, path, max_blocks)
+        return read_open(file, path)
 
 
-def read_open(file: BinaryIO, path: str, max_blocks: int = MAX_BLOCKS) -> Snapshot:
+def read_open(file: BinaryIO, path: str) -> Snapshot:
     """Like `read_file`, but reads an open file."""
     file.seek(0)
     head = file.read(_HEAD.size)
@@ -333,14 +337,14 @@ def read_open(file: BinaryIO, path: str, max_blocks: int = MAX_BLOCKS) -> Snapsh
     file.seek(size - _FOOTER.size)
     footer = file.read(_FOOTER.size)
     offset, length, header_crc, crc = _FOOTER.unpack(footer)
-    max_length = _MAX_HEADER_BASE_BYTES + (4 + _ID_BYTES) * max_blocks
+    max_length = _MAX_HEADER_BASE_BYTES + (4 + _ID_BYTES) * MAX_BLOCKS
     if crc != zlib.crc32(footer[:16]) or offset + length + _FOOTER.size != size or length > max_length:
         raise FrameError("its footer fails its checksum")
     file.seek(offset)
     header = file.read(length)
     if zlib.crc32(header) != header_crc:
         raise FrameError("its header fails its checksum")
-    snapshot = read_header(header, max_blocks)
+    snapshot = read_header(header)
     if _HEAD.size + snapshot.size_bytes != offset:
         raise FrameError("the size of its blocks does not match its header")
     return snapshot

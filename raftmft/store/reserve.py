@@ -12,7 +12,7 @@ from __future__ import annotations
 DISK_SHARE = 16
 """A segment is at most the disk's size divided by this number, because compaction needs free space for one segment."""
 STATE_ROOM_BYTES = 1 << 30
-"""Space for the log (at most about 200 MiB), two snapshots, and the copy of the state for the next snapshot."""
+"""Space for the log (at most about 200 MiB), the growth of the state and its checkpoint, and a snapshot."""
 FLOOR_BYTES = 64 << 20
 """Space for writes that cannot wait: applying journal entries to the state, and writing marker files and keys."""
 FLOOR_SHARE = 64

@@ -29,11 +29,12 @@ COMMIT_EVERY_S = 300
 _SHUTDOWN, _NO_LOG_FLUSH = 0x8004587D, struct.pack("I", 2)  # EXT4_IOC_SHUTDOWN, EXT4_GOING_FLAGS_NOLOGFLUSH
 
 SMALL_SNAPSHOTS = """
-from raftmft.raft import compaction, journal, snapshots, snapshotter
+from raftmft.raft import checkpointer, compaction, journal, snapshotter, state_file, streaming
 compaction.SNAPSHOT_ENTRIES, compaction.KEEP_BYTES, journal.SEGMENT_BYTES = 60, 0, 8192
-snapshotter.LOOK_EVERY_S, snapshots.BLOCK_BYTES = 0.01, 16384
+snapshotter.LOOK_EVERY_S = checkpointer.LOOK_EVERY_S = 0.01
+state_file.FLUSH_FRAMES, state_file.CHECKED_BYTES, streaming.PART_BLOCKS = 100, 0, 1
 """
-"""For `bent`: snapshots are made all the time, and the log before them is dropped."""
+"""For `bent`: checkpoints are saved all the time, the log before them is dropped, and a start trusts `changes`."""
 
 SWEEPING = """
 from raftmft.node.chunks import cpu_throttle, reclaimer, sweep

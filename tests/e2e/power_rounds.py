@@ -25,6 +25,7 @@ from typing import Any
 
 from blake3 import blake3
 
+from raftmft.raft import segment
 from tests import tiers
 from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.power import SMALL_SNAPSHOTS, SWEEPING, PoweredCluster, forgetting, why_not
@@ -38,8 +39,8 @@ MOST_OPERATIONS, MOST_SNAPSHOTS, MOST_SWEEPS = tiers.scaled((80, 1, 2), (200, 3,
 """Upper limits of the random numbers of these that a round waits for before the cut."""
 WITHIN_S = 0.03
 """The cut comes at a random moment of this length after the awaited thing happened."""
-SPARE_ENTRIES = 150
-"""Log is dropped by whole segments, and shortly after its snapshot was made: this is more than what that may leave."""
+SPARE_ENTRIES = 50
+"""More than a member's log may extend beyond the commit index."""
 
 Tree = dict[str, str | None]
 """Path -> content digest, or None for a directory."""
@@ -275,9 +276,9 @@ def while_a_snapshot_is_made(rounds: Rounds, rng: random.Random) -> None:
 def _catches_a_snapshot(folders: list[Path]) -> bool:
     """Looks far more often than `wait_for` does: an unfinished snapshot exists for milliseconds."""
     for _ in range(200):
-        if any(any(folder.glob("snapshot*.new")) for folder in folders):
+        if any((folder / "checkpoint" / "record.new").exists() for folder in folders):
             return True
-        time.sleep(0.002)
+        time.sleep(0.0005)
     return False
 
 
@@ -295,7 +296,7 @@ def while_one_is_installed(rounds: Rounds, rng: random.Random) -> None:
     def have_dropped() -> bool:
         # It may have served every client, or have been its door: somebody must go on writing.
         cluster.sftp(serving, more, check=False)
-        return all(_oldest(folder) > end + SPARE_ENTRIES for folder in others)
+        return all(_log_base(folder) > end + SPARE_ENTRIES for folder in others)
 
     wait_for("the others to drop what it lacks", have_dropped, 90)
     fetched = cluster.log(away).count("fetching its snapshot")
@@ -319,17 +320,21 @@ def _has_more(cluster: PoweredCluster, text: str, before: list[int]) -> bool:
     return any(cluster.log(name).count(text) > count for name, count in zip(cluster.names, before, strict=True))
 
 
-def _snapshots(folder: Path) -> list[int]:
-    return sorted(int(name.split(".")[1]) for name in os.listdir(folder)
-                  if name.startswith("snapshot.") and not name.endswith(".new"))
+def _newest(folder: Path) -> bytes:
+    try:
+        return (folder / "checkpoint" / "record").read_bytes()
+    except FileNotFoundError:  # a snapshot is being installed
+        return b""
 
 
-def _newest(folder: Path) -> int:
-    return max(_snapshots(folder), default=0)
-
-
-def _oldest(folder: Path) -> int:
-    return min(_snapshots(folder), default=0)
+def _log_base(folder: Path) -> int:
+    """Returns the index after which a running member's log begins, or 0 if it is being compacted."""
+    try:
+        data = min(folder.glob("journal.*[0-9]")).read_bytes()
+    except FileNotFoundError:
+        return 0
+    records = segment.batch_at(memoryview(data), segment.read_head("", data), segment.HEAD_SIZE, segment.HEAD_SIZE)
+    return segment.pair(next(iter(segment.split(records)))[1])[0]
 
 
 def main() -> int:
@@ -342,7 +347,7 @@ def main() -> int:
     parser.add_argument("--kill", action="store_true", help="kill all nodes, and leave their disks the power")
     parser.add_argument("--sweeping", action="store_true", help="only rounds in which space is reclaimed")
     parser.add_argument("--forget", default="", metavar="PART", help="sync no file whose path has this in it, to see "
-                        "that it is caught: /raft/journal, /chunks/, /raft/snapshot")
+                        "that it is caught: /raft/journal, /chunks/, /raft/checkpoint")
     options = parser.parse_args()
     if reason := why_not():
         parser.error(reason)

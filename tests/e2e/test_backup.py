@@ -92,7 +92,7 @@ def test_a_backup_becomes_a_cluster_of_another_size(hosts: Hosts, tmp_path: Path
     assert get(second, "kept") == b"uploaded again"
     wait_for("all to be well", lambda: hosts.json(second, "status")["verdict"] == "ok")
     # A member's own snapshot does as well as a backup.
-    (snapshot,) = (b.data_dir / "raft").glob("snapshot.*")
+    (snapshot,) = (b.data_dir / "raft").glob("snapshot.*[0-9]")
     shutil.copy(snapshot, tmp_path / "from-a-disk")
     assert json.loads(hosts.run("backup", "verify", str(tmp_path / "from-a-disk"), "-o", "json").stdout)["ok"]
 

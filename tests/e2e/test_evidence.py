@@ -31,7 +31,7 @@ def test_packs_follow_members_and_backups(hosts: Hosts, tmp_path: Path) -> None:
         return json.loads(hosts.run("backup", "verify", str(snapshot()), "-o", "json").stdout)["audit_missing"]
 
     def snapshot() -> Path:
-        return max((a.data_dir / "raft").glob("snapshot.*"))
+        return max((a.data_dir / "raft").glob("snapshot.*[0-9]"))
 
     a, backup = ready(hosts.init("a", "--name", "a")), tmp_path / "backup"
     for name in ("key", "checkpoint"):
@@ -57,7 +57,7 @@ def test_packs_follow_members_and_backups(hosts: Hosts, tmp_path: Path) -> None:
     assert hosts.json(whole, *verify)["ok"]
 
     assert "--incomplete-audit" in refused(restore("part", snapshot()))
-    part = hosts._made("part", restore("part", snapshot(), "--incomplete-audit"))
+    part = hosts._made("part", restore("part", a.data_dir / "raft/checkpoint", "--incomplete-audit"))
     hosts.start(part)
     wait_for("the loss to be told", lambda: b"records of index" in run(part, "audit", "verify").stderr, 60)
     create = "backup", "create", "--out", str(tmp_path / "later")

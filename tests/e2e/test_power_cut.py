@@ -61,10 +61,10 @@ def test_nor_while_copies_are_deleted_and_their_space_is_reclaimed(begin: Begin)
 
 
 @pytest.mark.parametrize("part", ["/raft/journal", pytest.param("/chunks/", marks=pytest.mark.soak),
-                                  pytest.param("/raft/snapshot", marks=pytest.mark.soak)])
+                                  pytest.param("/raft/checkpoint", marks=pytest.mark.soak)])
 def test_a_node_that_forgets_to_sync_one_kind_of_file_is_caught(begin: Begin, part: str) -> None:
-    rounds = begin(forgetting(part) + (SMALL_SNAPSHOTS if "snapshot" in part else ""))
+    rounds = begin(forgetting(part) + (SMALL_SNAPSHOTS if "checkpoint" in part else ""))
     for _ in range(5):  # what was written a moment ago may have reached the disk by itself
-        if rounds.run(1, while_a_snapshot_is_made if "snapshot" in part else None).lost:
+        if rounds.run(1, while_a_snapshot_is_made if "checkpoint" in part else None).lost:
             return
     raise AssertionError("syncs were left out, and nothing was ever lost")

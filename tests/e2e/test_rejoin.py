@@ -9,6 +9,7 @@ import json
 import os
 import random
 import re
+import shutil
 import signal
 import time
 import urllib.request
@@ -44,12 +45,13 @@ def flip(file: Path, dice: random.Random) -> None:
 
 
 def drop_log(host: Host) -> None:
-    """The log of a stopped member begins behind its only snapshot, as after long use."""
+    """The log of a stopped member begins behind its only snapshot, and it has lost its checkpoint."""
     data_dir = DataDir(host.data_dir)
     snapshot, journal = SnapshotFolder(str(data_dir.snapshots)).latest, Journal(str(data_dir.journal))
     assert snapshot is not None
     journal.reset_to(snapshot.index, snapshot.term, snapshot.configuration)
     journal.close()
+    shutil.rmtree(data_dir.checkpoint)
 
 
 def metric(host: Host, name: str) -> float:

@@ -8,13 +8,15 @@ from __future__ import annotations
 
 import os
 import signal
+import sqlite3
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from tests import tiers
 from tests.e2e.harness import Cluster, wait_for
-from tests.e2e.hosts import Host, Hosts
+from tests.e2e.hosts import Hosts
 from tests.e2e.test_recover import get, put, three
 from tests.e2e.timeouts import STEADY_LEADER
 
@@ -71,7 +73,7 @@ def test_the_log_is_dropped_and_nobody_loses_anything(cluster: Cluster, tmp_path
     cluster.restart(*cluster.names)
     cluster.settle()
     for name in cluster.names:
-        assert "restored the state from the snapshot at index" in log_of(cluster, name)
+        assert "restored the state from the checkpoint at index" in log_of(cluster, name)
         assert names_seen(cluster, name) == wanted
         assert b"later" in cluster.run("user", "list", node=name).stdout
         cluster.run("audit", "verify", node=name)
@@ -79,41 +81,37 @@ def test_the_log_is_dropped_and_nobody_loses_anything(cluster: Cluster, tmp_path
     assert len(names_seen(cluster, serving)) == count + 3
 
 
-def snapshots(host: Host) -> list[Path]:
-    return sorted((host.data_dir / "raft").glob("snapshot.*[0-9]"))
-
-
 def damage(file: Path) -> None:
-    data = bytearray(file.read_bytes())
-    data[len(data) // 3] ^= 0x40
-    file.write_bytes(data)
+    """Changes a page that the node neither reads nor writes."""
+    with closing(sqlite3.connect(f"file:{file}?immutable=1", uri=True)) as db:
+        (page,) = db.execute("SELECT rootpage FROM sqlite_master WHERE name = 'audit_blooms'").fetchone()
+    with file.open("r+b") as opened:
+        opened.seek(page * 4096 - 100)
+        opened.write(b"damage")
 
 
-@pytest.mark.timings({"raft.compaction.SNAPSHOT_ENTRIES": 60})
-def test_damaged_snapshots(hosts: Hosts) -> None:
+@pytest.mark.timings({"raft.compaction.SNAPSHOT_ENTRIES": 60, "raft.checkpointer.VERIFY_EVERY_S": 0.2,
+                      "raft.state_file.CHECKED_BYTES": 0})
+def test_a_damaged_state_and_a_damaged_checkpoint(hosts: Hosts) -> None:
     a, b, c = three(hosts)
     put(a, "kept", b"z" * 1_000_000)
+    state, checkpoint = c.data_dir / "state/state.db", c.data_dir / "raft/checkpoint/state.db"
 
-    def made(count: int) -> bool:
-        put(a, f"more{count}", b"more")
-        log = {file.name for file in (c.data_dir / "raft").glob("journal.*[0-9]")}
-        return len(snapshots(c)) == 2 and not log & first
+    def is_compacted(count: int) -> bool:
+        put(a, f"more{count}", os.urandom(4000))
+        return not first.exists()
 
-    first = {file.name for file in (c.data_dir / "raft").glob("journal.*[0-9]")}
-    wait_for("two snapshots and a log that begins behind them", lambda count=iter(range(10_000)): made(next(count)),
-             120)
-    hosts.end(c, signal.SIGKILL)
-    *_, newer = snapshots(c)
-    damage(newer)
-    damaged = newer.read_bytes()
-    hosts.start(c)  # the older one and the log behind it are enough, and the damaged one is offered to nobody
+    first = min((c.data_dir / "raft").glob("journal.*[0-9]"))
+    wait_for("a compacted log", lambda count=iter(range(10_000)): is_compacted(next(count)), 120)
+    damage(state)
+    assert c.process is not None and c.process.wait(60) == 1
+    assert "fails its checksum" in c.log.read_text().splitlines()[-1]
+    hosts.start(c)
     hosts.wait_ready(c)
-    assert "trying the previous one" in c.log.read_text()
-    assert not newer.exists() or newer.read_bytes() != damaged  # a sound one of the same entry may be there already
-    assert get(c, "kept") == b"z" * 1_000_000
+    assert get(c, "kept") == b"z" * 1_000_000 and b"damage\0" not in state.read_bytes()
     hosts.end(c, signal.SIGKILL)
-    for file in snapshots(c):
-        damage(file)
+    state.unlink()
+    damage(checkpoint)
     hosts.end(b)
     with (c.data_dir / "raftmft.toml").open("a") as settings:
         settings.write("heal = false\n")

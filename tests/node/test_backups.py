@@ -21,7 +21,7 @@ from raftmft.node.admin.fields import from_query
 from raftmft.node.offline.backups import examine
 from raftmft.raft import snapshots
 from raftmft.raft.configuration import Configuration
-from raftmft.wire.frames import MAX_FRAME, FrameError
+from raftmft.wire.frames import MAX_FRAME
 
 BACKUPS = "/api/v1/backups"
 
@@ -114,17 +114,15 @@ async def test_a_cluster_at_an_old_feature_level_logs_the_backup(tmp_path, caplo
     assert "through the admin socket, by local administrator" in caplog.text
 
 
-def test_a_backup_has_more_blocks_than_a_snapshot_may(tmp_path):
-    node = Node(tmp_path, pack_count=snapshots.MAX_BLOCKS + 2000)  # the header passes 1 MiB
+def test_a_backup_has_more_blocks_than_one_message_can_list(tmp_path):
+    node = Node(tmp_path, pack_count=30_000)  # the header passes 1 MiB
     made = trio.run(node.client().do, "POST", BACKUPS)
     download(node, made, tmp_path / "backup")
     with open(tmp_path / "backup", "rb") as source:
         assert examine(source, tmp_path / "scratch").root == made["root"]
 
 
-def test_only_the_header_of_a_backup_may_exceed_a_message():
+def test_the_header_of_a_backup_may_exceed_a_message():
     snapshot = snapshots.Snapshot(1, 1, b"", 1, ((1, bytes(32)),) * (MAX_FRAME // 32 + 1))
     header = snapshot.header()
     assert snapshots.frame_of(header)[1].startswith(header)
-    with pytest.raises(FrameError, match="too many"):
-        snapshots.read_header(header)

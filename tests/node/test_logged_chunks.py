@@ -13,23 +13,23 @@ from blake3 import blake3
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.core import commands as c
 from raftmft.core.features import EIGHTH
-from raftmft.core.machine.state_machine import discard
 from raftmft.core.manifest import Manifest
 from raftmft.core.members.placement import StorageMember, ranking
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks import logged
 from raftmft.node.chunks.confirmation import Confirmation
 from raftmft.node.chunks.logged import LoggedChunks
-from raftmft.node.state import ReplicatedState, restore_newest
+from raftmft.node.state import ReplicatedState, open_state
 from raftmft.raft import compaction, journal
+from raftmft.raft.checkpointer import Checkpointer
 from raftmft.raft.driver import RaftDriver
 from raftmft.raft.replica import Replica
 from raftmft.raft.snapshots import SnapshotFolder
 from raftmft.raft.snapshotter import Snapshotter
 from raftmft.store.errors import StoreBroken, StoreFull
 from raftmft.store.format import Location
-from tests.core.machine_world import BOOTSTRAP, MEMBERS, open_machine
-from tests.raft.cluster import QUICK
+from tests.core.machine_world import BOOTSTRAP, MEMBERS
+from tests.raft.cluster import QUICK, data_dir_in, quick_disk  # noqa: F401
 
 ME = "id-n1"
 OTHERS = [StorageMember(name, 100) for name in "abcd"]
@@ -39,6 +39,7 @@ OTHERS = [StorageMember(name, 100) for name in "abcd"]
 def short_log(monkeypatch):
     monkeypatch.setattr(compaction, "KEEP_BYTES", 0)
     monkeypatch.setattr(journal, "SEGMENT_BYTES", 2048)
+    monkeypatch.setattr(ReplicatedState, "needs_snapshot_files", False)
 
 
 class Store:
@@ -78,27 +79,29 @@ class Member:
     async def running(self):
         """Starts as after a power failure."""
         del self.store.chunks[self.store.synced :]
-        path, self.journal = str(self.folder / "state.db"), journal.Journal(str(self.folder / "journal"))
-        snapshots = SnapshotFolder(str(self.folder / "snapshots"))
-        discard(path)
-        restore_newest(path, self.journal, snapshots)
-        self.state = ReplicatedState(open_machine(path))
+        data_dir = data_dir_in(self.folder)
+        self.journal, snapshots = journal.Journal(str(data_dir.journal)), SnapshotFolder(str(data_dir.snapshots))
+        self.state, checkpoint = open_state(data_dir, self.journal, snapshots)
         replica = Replica(ME, [ME], self.journal, self.state, timing=QUICK, snapshots=snapshots.held)
         self.driver, self.chunks = RaftDriver(replica, lambda *_: False), LocalChunks(self.store)
         self.logged = LoggedChunks(self.state, replica, self.store, self.chunks,
                                    lambda chunk_id: ME in ranking(chunk_id, self.storing)[:3])
-        self.snapshotter = Snapshotter(self.driver, snapshots, self.state, path, None, self.logged.sync)
+        checkpointer = Checkpointer(self.driver, self.state, data_dir.state, checkpoint, self.logged.sync)
+        self.snapshotter = Snapshotter(self.driver, snapshots, checkpointer, None)
         self.confirmation = Confirmation(ME, self.logged, lambda: self.state.applied, lambda: (1, self.storing, 3),
                                          self._markers, self._takers, self._ensure)
-        async with trio.open_nursery() as nursery:
-            await nursery.start(self.chunks.run)
-            await nursery.start(self.driver.run)
-            await self.ok(c.NoOp())
-            if not self.session:
-                await self._log_in()
-            yield self
-            nursery.cancel_scope.cancel()
-        self.state.machine.abandon()
+        try:
+            async with trio.open_nursery() as nursery:
+                await nursery.start(self.chunks.run)
+                await nursery.start(self.driver.run)
+                await self.ok(c.NoOp())
+                if not self.session:
+                    await self._log_in()
+                yield self
+                nursery.cancel_scope.cancel()
+        finally:
+            checkpointer.close()
+            self.state.machine.abandon()
 
     async def _markers(self, _):
         return self.markers
@@ -142,7 +145,7 @@ class Member:
         """Drops as much of the log as is allowed."""
         for _ in range(3):
             await self.ok(c.NoOp(bytes(3000)))
-            assert await self.snapshotter.make()
+            await self.snapshotter.save()
 
     async def confirm(self):
         await self.confirmation.confirm(self.state.applied)
@@ -247,7 +250,6 @@ async def test_a_failed_write_stops_the_member_and_the_chunk_is_stored_at_its_ne
             owner.store.is_broken = True
             await owner.put(b"a", b"content")
             await owner.compact()
-    owner.state.machine.abandon()
     owner.store.is_broken = False
     async with owner.running():
         assert [data for _, data in owner.store.chunks] == [b"content"]

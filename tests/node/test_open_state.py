@@ -60,8 +60,7 @@ def test_a_snapshot_from_which_the_state_is_made_again(tmp_path: Path) -> None:
     for _ in range(2):
         with pytest.raises(ProgramTooOld, match=LINE):
             open_state(data_dir, JOURNAL, snapshots)  # type: ignore[arg-type]
-        left = files(data_dir)
-        assert left == {name: before[name] for name in before if name != str(data_dir.state)}
+        assert files(data_dir) == before
 
 
 def test_a_state_with_flipped_bits_is_made_again(tmp_path: Path) -> None:
@@ -79,11 +78,11 @@ def test_a_state_with_flipped_bits_is_made_again(tmp_path: Path) -> None:
     whole = data_dir.state.read_bytes()
     assert whole.count(b"ann") >= 1
     data_dir.state.write_bytes(whole.replace(b"ann", b"anm"))
-    state = open_state(data_dir, JOURNAL, snapshots)  # type: ignore[arg-type]
+    state, _ = open_state(data_dir, JOURNAL, snapshots)  # type: ignore[arg-type]
     assert [user.name for user in state.machine.users.list()] == ["ann"]
     assert len(list(data_dir.damaged.iterdir())) == 1
     close_state(state, data_dir)
-    state = open_state(data_dir, JOURNAL, snapshots)  # type: ignore[arg-type]
+    state, _ = open_state(data_dir, JOURNAL, snapshots)  # type: ignore[arg-type]
     assert len(list(data_dir.damaged.iterdir())) == 1, "nothing is wrong with this one"
     close_state(state, data_dir, journal_is_whole=False)
     assert not data_dir.clean_mark.exists()

@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack
 from pathlib import Path
 from random import Random
 
 import pytest
 import trio
 
-from raftmft.errors import CorruptFile
+from raftmft.core.machine import database
+from raftmft.core.machine.state_machine import Entry
+from raftmft.core.outcome import Outcome
+from raftmft.node.host.datadir import DataDir
+from raftmft.node.state import prepare_state
+from raftmft.raft.checkpointer import Checkpointer
 from raftmft.raft.disk import Disk
 from raftmft.raft.driver import RaftDriver
 from raftmft.raft.journal import Journal
@@ -29,6 +34,50 @@ def quick_disk(monkeypatch: pytest.MonkeyPatch) -> None:
     """A busy disk takes longer for a vote than QUICK for an election, and no power is cut here: syncs end at once."""
     for name in ("fsync", "fdatasync"):
         monkeypatch.setattr(os, name, lambda fd: None)
+
+
+def data_dir_in(folder: Path) -> DataDir:
+    data_dir = DataDir(folder)
+    for path in (data_dir.state, data_dir.journal):
+        path.parent.mkdir(parents=True, exist_ok=True)
+    return data_dir
+
+
+class StoredMachine:
+    """Keeps a MemoryMachine in a real state file."""
+
+    def __init__(self, memory: MemoryMachine, path: Path, needs_snapshot_files: bool) -> None:
+        self._memory, self._path, self.needs_snapshot_files = memory, str(path), needs_snapshot_files
+        self._open()
+
+    def _open(self) -> None:
+        self.db = database.open_state(self._path)
+        for (saved,) in self.db.execute("SELECT value FROM settings WHERE key = 'memory'"):
+            self._memory.take(saved)
+
+    @property
+    def applied(self) -> int:
+        return self._memory.applied
+
+    def apply_batch(self, entries: Sequence[Entry]) -> list[Outcome]:
+        outcomes = self._memory.apply_batch(entries)
+        self.db.execute("BEGIN IMMEDIATE")
+        self.db.execute("REPLACE INTO settings VALUES ('memory', ?)", (self._memory.save(),))
+        self.db.execute("UPDATE clock SET applied = ?", (self.applied,))
+        self.db.execute("COMMIT")
+        return outcomes
+
+    def stop_flushing(self) -> None:
+        self.db.execute("PRAGMA wal_autocheckpoint=0")
+
+    def check(self, path: str) -> None:
+        database.check_format(path)
+
+    def load(self, path: str) -> None:
+        self.db.close()
+        database.discard(self._path)
+        os.rename(path, self._path)
+        self._open()
 
 
 class Host:
@@ -59,21 +108,24 @@ class Host:
         cluster = self.cluster
         self.machine = MemoryMachine()
         journal = Journal(str(self.path), disk=disk)
-        folder = self.folder = SnapshotFolder(self.snapshots_path)
-        for snapshot in reversed(folder.held):
-            with suppress(CorruptFile):
-                folder.restore(snapshot, str(self.path) + "-state")
-                self.machine.load(str(self.path) + "-state")
-                break
-        self.began_with = self.machine.applied
-        try:
-            replica = Replica(self.name, cluster.names, journal, self.machine, timing=QUICK,
+        with ExitStack() as files, ExitStack() as on_failure:
+            on_failure.callback(journal.close)
+            machine, folder = self.machine, SnapshotFolder(self.snapshots_path)
+            if cluster.snapshots:
+                self.data_dir = data_dir_in(cluster.directory / self.name)
+                checkpoint = prepare_state(self.data_dir, journal, folder)
+                machine = StoredMachine(self.machine, self.data_dir.state, cluster.snapshots == "files")
+                files.callback(lambda: machine.db.close())
+            self.began_with = machine.applied
+            replica = Replica(self.name, cluster.names, journal, machine, timing=QUICK,
                               rng=Random(cluster.rng.random()), snapshots=folder.held)
-        except BaseException:
-            journal.close()
-            raise
-        self.driver = RaftDriver(replica, lambda member, body: cluster.send(self.name, member, body))
-        self.snapshotter = Snapshotter(self.driver, folder, self.machine, str(self.path) + "-state", cluster.fetch)
+            self.driver = RaftDriver(replica, lambda member, body: cluster.send(self.name, member, body))
+            if cluster.snapshots:
+                self.checkpointer = Checkpointer(self.driver, machine, self.data_dir.state, checkpoint)
+                files.callback(self.checkpointer.close)
+                self.snapshotter = Snapshotter(self.driver, folder, self.checkpointer, cluster.fetch)
+            self._files = files.pop_all()
+            on_failure.pop_all()
         self._scope, self._ended = trio.CancelScope(), trio.Event()
         await cluster.nursery.start(self._run)
         for other in cluster.hosts.values():
@@ -85,9 +137,10 @@ class Host:
         assert self.driver is not None
         driver = self.driver
         try:
-            with self._scope:
+            with self._files, self._scope:
                 async with trio.open_nursery() as nursery:
-                    nursery.start_soon(self.snapshotter.run)
+                    if self.cluster.snapshots:
+                        nursery.start_soon(self.snapshotter.run)
                     await driver.run(task_status=task_status)
                     nursery.cancel_scope.cancel()
         except Exception as error:
@@ -110,7 +163,9 @@ class Host:
 
 
 class LiveCluster:
-    def __init__(self, nursery: trio.Nursery, directory: Path, size: int = 3) -> None:
+    def __init__(self, nursery: trio.Nursery, directory: Path, size: int = 3, snapshots: str = "") -> None:
+        self.snapshots = snapshots
+        """Their kind: "files" or "streams". Without any, the state is only in memory."""
         self.nursery, self.directory = nursery, directory
         self.names = [f"n{i}" for i in range(size)]
         self.hosts = {name: Host(self, name) for name in self.names}
@@ -131,7 +186,7 @@ class LiveCluster:
     async def fetch(self, member: str, wanted: bytes) -> bytes | None:
         """A part of a member's snapshots, as the bulk links give it."""
         await trio.lowlevel.checkpoint()
-        return self.spoil(member, wanted, self.hosts[member].folder.find(wanted))
+        return self.spoil(member, wanted, await self.hosts[member].snapshotter.find(wanted))
 
     def send(self, source: str, target: str, body: bytes) -> bool:
         driver = self.hosts[target].driver

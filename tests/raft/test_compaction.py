@@ -4,7 +4,9 @@ lost.
 
 from __future__ import annotations
 
+import errno
 import json
+import shutil
 import subprocess
 import sys
 import threading
@@ -18,11 +20,11 @@ import trio.testing
 
 from raftmft.core.commands import CommandId, Envelope, NoOp
 from raftmft.errors import CorruptFile, ProgramTooOld
-from raftmft.raft import compaction, journal, snapshots, snapshotter
+from raftmft.raft import checkpointer, compaction, journal, snapshots, snapshotter, state_file, streaming
+from raftmft.raft.checkpoint import Checkpoint, StateFailed
 from raftmft.raft.deflate import Deflater
 from raftmft.raft.snapshots import SnapshotFolder
-from tests.raft.cluster import Host, LiveCluster, quick_disk, until  # noqa: F401
-from tests.sim.machine import MemoryMachine
+from tests.raft.cluster import Host, LiveCluster, StoredMachine, quick_disk, until  # noqa: F401
 from tests.sim.steady import steady_clock  # noqa: F401
 
 
@@ -35,11 +37,17 @@ def small(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(journal, "MEMORY_BYTES", 4000)
     monkeypatch.setattr(snapshotter, "LOOK_EVERY_S", 0.02)
     monkeypatch.setattr(snapshotter, "FETCH_AGAIN_S", 0.05)
+    monkeypatch.setattr(checkpointer, "LOOK_EVERY_S", 0.02)
+    monkeypatch.setattr(state_file, "FLUSH_FRAMES", 50)
 
 
 @pytest.fixture
-def cluster(tmp_path: Path, nursery: trio.Nursery) -> LiveCluster:
-    return LiveCluster(nursery, tmp_path)
+def cluster(request: pytest.FixtureRequest, tmp_path: Path, nursery: trio.Nursery) -> LiveCluster:
+    return LiveCluster(nursery, tmp_path, snapshots=getattr(request, "param", "streams"))
+
+
+with_files = pytest.mark.parametrize("cluster", ["files"], indirect=True)
+with_both = pytest.mark.parametrize("cluster", ["files", "streams"], indirect=True)
 
 
 async def fill(host: Host, first: int, count: int) -> None:
@@ -62,6 +70,7 @@ def numbers(host: Host) -> list[int]:
     return [int(payload) for payload in host.machine.payloads]
 
 
+@with_files
 async def test_too_old_a_program_stops_at_a_snapshot_and_keeps_what_it_has(
         cluster: LiveCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     with trio.fail_after(60):
@@ -74,10 +83,10 @@ async def test_too_old_a_program_stops_at_a_snapshot_and_keeps_what_it_has(
         end = await fill_until_compacted(leader, end, others)
         kept = sorted(cluster.directory.glob(f"{away.name}*"))
 
-        def too_old(machine: MemoryMachine, path: str) -> None:
+        def too_old(machine: StoredMachine, path: str) -> None:
             raise ProgramTooOld("level 2")
 
-        monkeypatch.setattr(MemoryMachine, "check", too_old)
+        monkeypatch.setattr(StoredMachine, "check", too_old)
         await away.start()
         await away.ended()
         assert isinstance(away.error, ProgramTooOld)
@@ -88,6 +97,7 @@ async def test_too_old_a_program_stops_at_a_snapshot_and_keeps_what_it_has(
         await cluster.stop()
 
 
+@with_both
 async def test_a_follower_that_was_away_too_long_is_given_the_state(cluster: LiveCluster) -> None:
     with trio.fail_after(60):
         await cluster.start()
@@ -118,7 +128,7 @@ async def test_a_follower_that_was_away_too_long_is_given_the_state(cluster: Liv
 def test_a_large_state_is_copied_after_about_as_much_log_as_it_has_bytes(
         state_mib: int, disk_mib: int, due_mib: int) -> None:
     log = Mock(base_index=0, bytes_written=0)
-    schedule = compaction.Compaction(Mock(), log, Mock(applied=2), [Mock(index=1, raw_bytes=state_mib << 20)])
+    schedule = compaction.Compaction(Mock(), log, Mock(applied=2), [Mock(index=1, copied_bytes=state_mib << 20)])
     schedule.fit(disk_mib << 20)
     log.bytes_written = (due_mib << 20) - 1
     assert not schedule.is_due()
@@ -156,6 +166,7 @@ async def test_the_log_and_its_part_in_memory_stay_bounded_however_long_commits_
         await cluster.stop()
 
 
+@with_files
 async def test_a_snapshot_in_the_making_does_not_hold_up_the_end(
         cluster: LiveCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     calls, go_on = [], threading.Event()
@@ -194,13 +205,15 @@ def test_stock_pysyncobj_loses_its_log_and_its_state_to_snapshots() -> None:
     assert stock["a damaged dump is swallowed, and the node leads"]
 
 
-async def test_a_member_whose_state_is_lost_begins_with_its_snapshot(cluster: LiveCluster) -> None:
+async def test_a_member_whose_state_is_lost_begins_with_its_checkpoint(cluster: LiveCluster) -> None:
     with trio.fail_after(60):
         await cluster.start()
         leader = await cluster.leader()
         hosts = list(cluster.hosts.values())
         next_ = await fill_until_compacted(leader, 1, hosts)
         await cluster.stop()
+        for host in hosts:
+            host.data_dir.state.unlink()
         await cluster.start()
         assert all(host.machine.applied >= host.base_index > 0 for host in hosts)
         leader = await cluster.leader()
@@ -210,6 +223,7 @@ async def test_a_member_whose_state_is_lost_begins_with_its_snapshot(cluster: Li
         await cluster.stop()
 
 
+@with_files
 async def test_of_two_snapshots_the_older_one_stands_in_for_a_damaged_one(cluster: LiveCluster) -> None:
     with trio.fail_after(60):
         await cluster.start()
@@ -221,15 +235,18 @@ async def test_of_two_snapshots_the_older_one_stands_in_for_a_damaged_one(cluste
         content = bytearray(Path(folder.name(newest)).read_bytes())
         content[30] ^= 1
         Path(folder.name(newest)).write_bytes(content)
+        shutil.rmtree(leader.data_dir.checkpoint)
         await leader.start()
         assert leader.began_with == older.index
         await leader.stop()
         for file in cluster.directory.glob(f"{Path(leader.snapshots_path).name}.*"):  # it may have made another
             file.write_bytes(file.read_bytes()[:-9])
+        shutil.rmtree(leader.data_dir.checkpoint)
         with pytest.raises(CorruptFile, match="no intact snapshot covers the gap"):
             await leader.start()
 
 
+@with_both
 async def test_a_snapshot_that_is_not_given_is_asked_for_again(cluster: LiveCluster) -> None:
     with trio.fail_after(60):
         await cluster.start()
@@ -250,3 +267,88 @@ async def test_a_snapshot_that_is_not_given_is_asked_for_again(cluster: LiveClus
         await until(lambda: numbers(away) == list(range(1, next_)))
         assert len(refusals) == 2
         await cluster.stop()
+
+
+async def left_behind(cluster: LiveCluster) -> tuple[Host, Host, int]:
+    """Returns the leader, a stopped member that needs a snapshot, and the next number."""
+    await cluster.start()
+    leader = await cluster.leader()
+    away = next(host for host in cluster.hosts.values() if host is not leader)
+    await away.stop()
+    end = await fill_until_compacted(leader, 1, [leader])
+    await leader.snapshotter.save()
+    return leader, away, end
+
+
+async def test_a_stream_resumes_after_damage_on_either_side(
+        cluster: LiveCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(streaming, "PART_BLOCKS", 1)
+    monkeypatch.setattr(streaming, "SUMS_PER_PART", 2)
+    monkeypatch.setattr("raftmft.raft.snapshot_fetch.PARTS_AHEAD", 1)
+    leader, away, end = await left_behind(cluster)
+    stream, asked = leader.snapshotter._stream, []
+    first, second, *_ = stream.block_parts
+    with leader.checkpointer.checkpoint.path.open("r+b") as file:
+        file.seek(-10, 2)
+        file.write(b"damage")
+
+    def spoil(member: str, wanted: bytes, data: bytes | None) -> bytes | None:
+        asked.append(part := stream.part_of(wanted))
+        return zlib.compress(bytes(64 << 10)) if part in (0, second) and asked.count(part) == 1 else data
+
+    cluster.spoil = spoil
+    await away.start()
+    await until(lambda: numbers(away) == list(range(1, end)))
+    assert (asked.count(first), asked.count(second)) == (1, 2) and asked.count(stream.block_parts[-1]) > 1
+    await cluster.stop()
+
+
+@pytest.mark.parametrize(("step", "is_installed"), [("raftmft.raft.state_file.StateFile.stop_listing", False),
+                                                    ("raftmft.raft.checkpoint.Checkpoint.replace", True)])
+async def test_an_interrupted_installation_leaves_the_state_that_the_journal_continues(
+        cluster: LiveCluster, monkeypatch: pytest.MonkeyPatch, step: str, is_installed: bool) -> None:
+    _, away, end = await left_behind(cluster)
+    with monkeypatch.context() as failing:
+        failing.setattr(step, Mock(side_effect=OSError(errno.EIO, "failed")))
+        await away.start()
+        await away.ended()
+    assert isinstance(away.error, StateFailed)
+    await away.start()
+    assert bool(away.began_with) == is_installed
+    await until(lambda: numbers(away) == list(range(1, end)))
+    await cluster.stop()
+
+
+async def test_the_log_is_kept_while_the_disk_has_no_space_for_a_checkpoint(
+        nursery: trio.Nursery, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(snapshotter, "AGAIN_S", 0.02)
+    cluster = LiveCluster(nursery, tmp_path, 1, "streams")
+    await cluster.start()
+    host = await cluster.leader()
+    with monkeypatch.context() as full:
+        full.setattr(Checkpoint, "_write_record", write := Mock(side_effect=OSError(errno.ENOSPC, "full")))
+        await fill(host, 1, 100)
+        await until(lambda: write.call_count > 2)
+        assert host.base_index == 0
+    end = await fill_until_compacted(host, 101, [host])
+    await host.stop()
+    await host.start()
+    await until(lambda: numbers(host) == list(range(1, end)))
+    await cluster.stop()
+
+
+async def test_a_pinned_checkpoint_stays_unchanged_while_the_wal_is_recycled(
+        nursery: trio.Nursery, tmp_path: Path) -> None:
+    cluster = LiveCluster(nursery, tmp_path, 1, "streams")
+    await cluster.start()
+    host = await cluster.leader()
+    await fill(host, 1, 5)
+    async with host.snapshotter.pinned() as pinned:
+        assert pinned.index == host.machine.applied
+        before, heads = pinned.path.read_bytes(), set()
+        while len(heads) < 4:  # each restart changes the head
+            await fill(host, len(numbers(host)) + 1, 10)
+            heads.add(Path(f"{host.data_dir.state}-wal").read_bytes()[:32])
+            await trio.sleep(checkpointer.LOOK_EVERY_S)
+        assert pinned.path.read_bytes() == before
+    await cluster.stop()

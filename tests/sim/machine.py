@@ -7,8 +7,6 @@ from __future__ import annotations
 
 import pickle
 from collections.abc import Callable, Sequence
-from pathlib import Path
-from threading import Lock
 from typing import Protocol
 
 from raftmft.core import commands as c
@@ -34,13 +32,11 @@ class MemoryMachine:
         self.epochs: dict[str, tuple[int, bytes]] = {}
         self.fail: Exception | None = None
         self._on_entry = on_entry
-        self._lock = Lock()  # a copy is made in a thread, as of one moment
 
     def apply_batch(self, entries: Sequence[Entry]) -> list[Outcome]:
         if self.fail:
             raise self.fail
-        with self._lock:
-            return [self._apply(entry) for entry in entries]
+        return [self._apply(entry) for entry in entries]
 
     def _apply(self, entry: Entry) -> Outcome:
         assert entry.index > self.applied, "applied twice"
@@ -75,27 +71,12 @@ class MemoryMachine:
 
     def save(self) -> bytes:
         """The whole state as bytes."""
-        with self._lock:
-            state = {name: value for name, value in self.__dict__.items() if name not in ("_on_entry", "_lock")}
-            return pickle.dumps(state)  # a test's own bytes, which no network or disk had in hand
+        state = {name: value for name, value in self.__dict__.items() if name != "_on_entry"}
+        return pickle.dumps(state)  # a test's own bytes, which no network or disk had in hand
 
     def take(self, data: bytes) -> None:
         """Becomes what `save` gave."""
         self.__dict__.update(pickle.loads(data))
-
-    def copy_to(self, path: str) -> int:
-        """As the real machine's."""
-        data = self.save()
-        Path(path).write_bytes(data)
-        return int(pickle.loads(data)["applied"])
-
-    def check(self, path: str) -> None:
-        """There is nothing that it would not know."""
-
-    def load(self, path: str) -> None:
-        """As the real machine's."""
-        self.take(Path(path).read_bytes())
-        Path(path).unlink()
 
 
 class State(Protocol):

@@ -30,7 +30,7 @@ class SimSnapshot:
         return hashlib.blake2b(repr((self.index, self.term)).encode() + self.data, digest_size=32).digest()
 
     @property
-    def raw_bytes(self) -> int:
+    def copied_bytes(self) -> int:
         """The size of the state."""
         return len(self.data)
 
@@ -85,7 +85,7 @@ class Snapshots:
         replica = self.member.replica
         assert replica is not None
         self.busy = False
-        self._adopt(made)
+        self._adopt(made, is_checkpoint=made.index % 2 == 0)  # the others are snapshot files
         replica.compaction.made(made)
         self.member.cluster.coverage["snapshots"] += 1
 
@@ -108,5 +108,7 @@ class Snapshots:
             cluster.note(f"{member.name} installs the snapshot of entry {snapshot.index}")
             member.wake()
 
-    def _adopt(self, snapshot: SimSnapshot) -> None:
-        self.held = [*(other for other in self.held if other.index < snapshot.index), snapshot][-KEPT:]
+    def _adopt(self, snapshot: SimSnapshot, is_checkpoint: bool = False) -> None:
+        """A checkpoint replaces the previous one. An installation needs both until the journal is synced."""
+        kept = 1 if is_checkpoint else KEPT
+        self.held = [*(other for other in self.held if other.index < snapshot.index), snapshot][-kept:]

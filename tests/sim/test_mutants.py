@@ -16,6 +16,7 @@ MUST_BE_THERE = {
     "unverified_tail", "uncontested_rollback", "stale_command", "noterm", "norollback", "noprevote",
     "skip_read_round", "read_before_own_entry", "join_read_round",
     "lease_survives_leader", "lease_from_answer", "commit_without_holder",
+    "log_compacted_before_sync", "state_not_synced", "checkpoint_not_synced", "flush_before_listing",
     "log_dropped_before_stored", "snapshot_before_sync", "content_stored_twice", "content_applied_twice"}
 
 

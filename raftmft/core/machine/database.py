@@ -1,7 +1,8 @@
 """Opens, copies, discards and digests the SQLite file of the replicated state. Each domain declares its own tables.
 
-Only `Machine.apply_batch` changes the file, with one transaction per batch. The file is a cache of the Raft journal. It
-is written with synchronous=OFF and rebuilt from the journal after an unclean stop, so no commit waits for the disk.
+Only `Machine.apply_batch` changes the file, with one transaction per batch. It is written with synchronous=OFF, so no
+commit waits for the disk. Checkpoints make it durable (raft/checkpoint.py), and it returns to the last one after an
+unclean stop.
 
 The journal mode is WAL rather than MEMORY for two reasons. A process that is killed during a commit leaves an intact
 database, and a second connection can pin a consistent view for copies, digests and long queries while further batches
@@ -13,7 +14,7 @@ from __future__ import annotations
 import hashlib
 import os
 import sqlite3
-from contextlib import closing
+from contextlib import closing, suppress
 
 from raftmft.core import features
 from raftmft.core.features import FIRST, LEVEL, Features
@@ -128,8 +129,7 @@ def check_format(path: str, known: Features | None = None) -> None:
 def close_synced(db: sqlite3.Connection, path: str) -> None:
     """Closes the writing connection and syncs the files, so that everything committed survives a power failure.
 
-    This is the only time that the database is synced. Raises OSError if a sync fails; the file must then not be
-    trusted.
+    Raises OSError if a sync fails; the file must then not be trusted.
     """
     db.close()  # checkpoints and removes the WAL, unless a reader is still open
     for name in (path, path + "-wal"):
@@ -138,13 +138,41 @@ def close_synced(db: sqlite3.Connection, path: str) -> None:
     _fsync(os.path.dirname(os.path.abspath(path)))
 
 
+def settle(path: str) -> None:
+    """Puts a closed state into WAL mode with an empty WAL, so that the file is complete and opening it changes nothing.
+
+    Raises CorruptFile or RaftmftError.
+    """
+    try:
+        with closing(sqlite3.connect(path, isolation_level=None)) as db:
+            db.execute("PRAGMA journal_mode=WAL")
+            if db.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()[0]:
+                raise RaftmftError(f"{path} is locked; stop any other program that uses it, and try again")
+    except sqlite3.DatabaseError as error:
+        raise _open_failure(path, error) from None
+
+
+def index_of(path: str) -> int:
+    """Returns the Raft index of a state that is not in use, ignoring any WAL. Raises CorruptFile or RaftmftError."""
+    try:
+        with closing(sqlite3.connect(f"file:{_uri_path(path)}?mode=ro&immutable=1", uri=True)) as db:
+            return int(db.execute("SELECT applied FROM clock").fetchone()[0])
+    except sqlite3.DatabaseError as error:
+        raise _open_failure(path, error) from None
+
+
 def discard(path: str) -> None:
-    """Removes the database and its side files, if they exist. The state can be rebuilt from the journal."""
-    for suffix in ("", "-wal", "-shm", "-journal"):
-        try:
+    """Removes the database and its side files, if they exist."""
+    with suppress(FileNotFoundError):
+        os.remove(path)
+    discard_side_files(path)
+
+
+def discard_side_files(path: str) -> None:
+    """Removes the WAL and the other files that SQLite would apply to the database."""
+    for suffix in ("-wal", "-shm", "-journal"):
+        with suppress(FileNotFoundError):
             os.remove(path + suffix)
-        except FileNotFoundError:
-            continue
 
 
 def digest(db: sqlite3.Connection, known: Features | None = None) -> str:

@@ -250,6 +250,10 @@ class Machine:
         """
         return database.copy(self.path, path)
 
+    def stop_flushing(self) -> None:
+        """Leaves it to the caller to copy the WAL into the file (raft/state_file.py), until the next `load`."""
+        self._db.execute("PRAGMA wal_autocheckpoint=0")
+
     def check(self, path: str) -> None:
         """Raises CorruptFile or ProgramTooOld if `load` would refuse the file's contents. Changes nothing."""
         database.check_format(path, self._known)

@@ -34,7 +34,7 @@ from raftmft.node.doctor.key_export import backup_file_warning
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
 from raftmft.node.state import ReplicatedState
-from raftmft.raft.snapshots import HEAD_BYTES, MAX_BACKUP_BLOCKS, Snapshot, SnapshotFolder, digest, file_bytes
+from raftmft.raft.snapshots import HEAD_BYTES, MAX_BLOCKS, Snapshot, SnapshotFolder, digest, file_bytes
 from raftmft.raft.snapshotter import Snapshotter
 
 log = logging.getLogger(__name__)
@@ -67,7 +67,7 @@ class BackupsApi:
     def operations(self) -> list[Operation]:
         """Returns the operations."""
         root = Field("root", "text", "the value of `root` in the response that created the backup", required=True)
-        number = Field("number", "whole", "the block's number, starting at 0", required=True, high=MAX_BACKUP_BLOCKS)
+        number = Field("number", "whole", "the block's number, starting at 0", required=True, high=MAX_BLOCKS)
         incomplete = Field("incomplete_audit", "flag", "omit packed audit records that cannot be read")
         return [
             Operation("POST", f"{V1}/backups", "Create a backup of the replicated state and return its header",
@@ -80,9 +80,10 @@ class BackupsApi:
     async def _create(self, call: Call) -> Any:
         await self._epoch.barrier()
         earlier = await self._reader.read(lambda audit: audit.packs())  # retention may remove some during the snapshot
-        state = await self._snapshotter.make()
-        if state is None:
-            raise RaftmftError("cannot create a snapshot of the state; see the node's log")
+        try:
+            state = await self._snapshotter.make()
+        except OSError as error:
+            raise RaftmftError(f"cannot create a snapshot of the state ({error}); check the node's disk") from None
         offsets = tuple(accumulate((size for size, _ in state.blocks[:-1]), initial=HEAD_BYTES))
         fd = os.open(self._folder.name(state), os.O_RDONLY | os.O_CLOEXEC)
         try:

@@ -30,7 +30,7 @@ GAUGES = {
     "raft_commit_index": "The highest Raft index that this node knows to be committed",
     "raft_applied_index": "The highest Raft index that this node has applied to its state",
     "raft_log_bytes": "Size of the Raft log on this node's disk",
-    "raft_snapshot_index": "The Raft index of this node's latest snapshot, or 0 if it has none",
+    "raft_snapshot_index": "The Raft index of this node's latest state checkpoint or snapshot, or 0 if it has none",
     "raft_is_leader": "1 if this node is the Raft leader, otherwise 0",
     "has_quorum": "1 if this node is in contact with a quorum; at 0 it serves no clients",
     "reads_leased": "1 if the option reads.mode is leased, otherwise 0",

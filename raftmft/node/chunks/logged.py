@@ -4,7 +4,7 @@ When an inline upload is acknowledged, its chunk is durable in the journals of a
 store. Two rules ensure that it never exists only in a log entry that is about to be dropped:
 
 1. An owner appends the chunk to its store when it applies the entry, without syncing. It syncs the store before it
-   writes or installs a snapshot. After a crash, the entries since the snapshot are applied again, and append it again.
+   saves or installs a checkpoint. After a crash, the entries since then are applied again, and append it again.
 2. On any other member, and on an owner that cannot write to its store, the chunk is *unconfirmed*. The journal is not
    compacted beyond the entry until a write quorum stores the chunk (confirmation.py). Meanwhile, this member reads it
    from its journal if necessary, because the owners may not have applied the entry yet.

@@ -3,7 +3,7 @@
     raftmft.toml   the settings of this host
     seed.json      the cluster id and the initial members; secrets in it are sealed
     keys/          ca.crt, node.crt, node.key, cluster.key (directory 0700, keys 0600)
-    raft/          journal.* (the Raft log, term and vote), snapshot.*
+    raft/          journal.* (the Raft log, term and vote), checkpoint/, snapshot.*
     state/         the state machine's SQLite file, and the transfer index
     chunks/        segments
     damaged/       damaged files that were replaced (host/damaged_files.py)
@@ -118,6 +118,11 @@ class DataDir:
     def snapshots(self) -> Path:
         """The path prefix of the snapshots."""
         return self.path / "raft" / "snapshot"
+
+    @property
+    def checkpoint(self) -> Path:
+        """The directory of the state's checkpoint (raft/checkpoint.py)."""
+        return self.path / "raft" / "checkpoint"
 
     @property
     def state(self) -> Path:

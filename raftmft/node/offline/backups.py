@@ -6,11 +6,14 @@ blocks of the state. A member's own snapshot (raft/snapshot.* in its data direct
 
 from __future__ import annotations
 
+import io
 import os
 import secrets
+import shutil
 import sqlite3
+import tempfile
 from collections.abc import Callable, Container, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any, BinaryIO
@@ -45,10 +48,10 @@ from raftmft.node.keys.sshkeys import join_keys, make_host_keys
 from raftmft.node.keys.vault import AUTHORITY_KEY, HOST_KEY, resealed
 from raftmft.node.offline.bootstrap import write_member
 from raftmft.node.offline.restored_journal import begin_journal
+from raftmft.raft.checkpoint import Checkpoint
 from raftmft.raft.configuration import Configuration
 from raftmft.raft.snapshots import (
     HEAD_BYTES,
-    MAX_BACKUP_BLOCKS,
     Snapshot,
     SnapshotFolder,
     SnapshotWriter,
@@ -56,6 +59,7 @@ from raftmft.raft.snapshots import (
     read_open,
     unpack_to,
 )
+from raftmft.raft.state_file import roll_back
 from raftmft.store.disk import SegmentStore
 from raftmft.wire.frames import FrameError
 
@@ -126,6 +130,28 @@ class _Blocks:
         return self._source.read(size)
 
 
+def open_backup(path: Path) -> BinaryIO:
+    """Opens a backup file. The checkpoint directory of a stopped member is converted into one under TMPDIR.
+
+    Raises CorruptFile or OSError.
+    """
+    if not path.is_dir():
+        return open(path, "rb")
+    if not Checkpoint(path).sums_path.exists():
+        raise CorruptFile(f"{path} is a directory; give a backup file, or a member's raft/checkpoint directory")
+    with tempfile.TemporaryDirectory(prefix="raftmft-") as scratch:
+        state = Path(scratch, "state.db")
+        with suppress(OSError):  # It is needed only for blocks that the checkpoint lacks.
+            shutil.copyfile(DataDir(path.resolve().parent.parent).state, state)
+        checkpoint = roll_back(state, shutil.copytree(path, Path(scratch, "checkpoint")), base_index=1)
+        if checkpoint is None:
+            raise CorruptFile(f"{path} is empty or damaged; use another member's checkpoint, or a backup")
+        folder = SnapshotFolder(f"{scratch}/snapshot")
+        file = io.FileIO(folder.name(folder.make(str(state), checkpoint.index, 1, b"")))
+    file.name = str(path)
+    return io.BufferedReader(file)
+
+
 def examine(source: BinaryIO, scratch: Path) -> Backup:
     """Verifies an open backup: the hash of each block, the structure of the database and the audit log's hash chain.
 
@@ -150,7 +176,7 @@ def verify_state(path: str, state: Path, origin: Origin, packs_present: Containe
 
 def _header(source: BinaryIO) -> Snapshot:
     try:
-        return read_open(source, source.name, MAX_BACKUP_BLOCKS)
+        return read_open(source, source.name)
     except FrameError as error:
         raise CorruptFile(f"{source.name} is not a valid backup: {error}; use another backup") from None
 

@@ -1,7 +1,7 @@
 """Implements `raftmft recover`: examines a stopped member, and makes it the only member of its cluster.
 
 The data directory is locked meanwhile. To examine the state, the whole log is applied to a copy. The member's own state
-is not changed, and catches up when the node starts.
+is only repaired, as at a start, and catches up when the node starts.
 """
 
 from __future__ import annotations
@@ -20,15 +20,15 @@ from pathlib import Path
 from raftmft.cluster.certificates import CLUSTER_KEY_SIZE, SealBroken, expires_at, seal, unseal
 from raftmft.cluster.keyring import KeyRing, RingKey, name_of
 from raftmft.core.commands import Envelope, MemberSpec, Refound
-from raftmft.core.machine.database import check_format
 from raftmft.core.machine.state_machine import Machine, discard
 from raftmft.core.members.registry import MemberRow
-from raftmft.errors import ConfigError
+from raftmft.errors import ConfigError, CorruptFile, PromisesLost
 from raftmft.node.host.datadir import DataDir, Seed
 from raftmft.node.host.owner import as_owner
 from raftmft.node.keys.vault import AUTHORITY_KEY, HOST_KEY, resealed
-from raftmft.node.state import restore_newest
+from raftmft.node.state import prepare_state
 from raftmft.raft import offline
+from raftmft.raft.checkpoint import Checkpoint
 from raftmft.raft.journal import Journal
 from raftmft.raft.offline import Standing
 from raftmft.raft.snapshots import SnapshotFolder
@@ -98,13 +98,14 @@ class Stopped:
 
     def _copy_state(self, path: str) -> None:
         discard(path)
-        if self.data_dir.clean_mark.exists() and self.data_dir.state.exists():
-            check_format(str(self.data_dir.state))
-            shutil.copyfile(self.data_dir.state, path)
-        else:
-            snapshots = SnapshotFolder(str(self.data_dir.snapshots))
-            snapshots.drop_beyond(self._journal.last_index)  # as the node does at its start
-            restore_newest(path, self._journal, snapshots)
+        snapshots = SnapshotFolder(str(self.data_dir.snapshots))
+        snapshots.drop_beyond(self._journal.last_index)  # as the node does at its start
+        Checkpoint(self.data_dir.checkpoint).forget_changes()  # so that every block is verified
+        try:
+            prepare_state(self.data_dir, self._journal, snapshots)
+        except PromisesLost as damage:
+            raise CorruptFile(f"{damage.what}; recover another survivor, or restore a backup") from None
+        shutil.copyfile(self.data_dir.state, path)
 
     def check_key(self, exported: Sequence[RingKey] = ()) -> None:
         """Raises ConfigError unless this member can decrypt the cluster's secrets.

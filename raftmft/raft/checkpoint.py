@@ -1,0 +1,370 @@
+"""The checkpoint: a second copy of the state's SQLite file at one Raft index, with a hash for each block.
+
+    state.db  the copy
+    sums      head, BLAKE3-256 of each block
+    record    head, crc32, index (u64), size (u64), BLAKE3-256 of all sums, (block number (u32), new sum)*
+    changes   head, crc32, block number (u32)*: the only blocks in which the state file may differ from the copy
+    head    = MAGIC(16) version(u32);  integers are little-endian
+
+`record` and `changes` are replaced atomically, and the other two are updated in place. An update takes effect when its
+record is written. At any moment, each block therefore matches its sum in the copy, in the state file, or in both, and
+`reconcile` recovers from crashes and from damage in the same way. Everything here blocks, and may raise OSError.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import shutil
+import struct
+import zlib
+from collections.abc import Callable, Collection, Iterable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from blake3 import blake3
+
+from raftmft.core.machine.database import index_of
+from raftmft.errors import CorruptFile, RaftmftError
+from raftmft.raft.disk import OsDisk
+from raftmft.raft.journal import NO_ROOM
+from raftmft.raft.snapshots import SYNC_BYTES
+
+MAGIC, VERSION = b"raftmft-checkpnt", 1
+BLOCK_BYTES = 64 << 10
+"""The same as in backup repositories, which use the sums as the ids of the state's blocks."""
+WRITE_BYTES = 4096
+"""A block is compared in parts of this size, and only those that differ are written."""
+SUM_BYTES = 32
+_HEAD = MAGIC + struct.pack("<I", VERSION)
+SUMS_OFFSET = len(_HEAD)
+_RECORD = struct.Struct("<QQ32s")
+_NEW_SUM = struct.Struct("<I32s")
+
+
+class StateFailed(RaftmftError):
+    """The state file is damaged, or the content of its disk is unknown. The node must stop."""
+
+
+class Checkpoint:
+    """The checkpoint in `folder`. It is empty until `load`, `copy_from` or `seal` is called."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.index = self.size_bytes = 0
+        self.sums = bytearray()
+        self.root = b""
+        """The hash of `sums`."""
+        self.unfinished: set[int] = set()
+        """The blocks of an update that may not have reached the copy."""
+
+    @property
+    def path(self) -> Path:
+        """The copy. SQLite must open it with `immutable=1`."""
+        return self.folder / "state.db"
+
+    @property
+    def sums_path(self) -> Path:
+        """The file that contains `sums` at SUMS_OFFSET."""
+        return self.folder / "sums"
+
+    @property
+    def blocks(self) -> range:
+        """The numbers of all blocks."""
+        return blocks_in(self.size_bytes)
+
+    def incoming(self) -> Checkpoint:
+        """Returns the empty checkpoint into which another member's state is fetched."""
+        return Checkpoint(self.folder.with_name(self.folder.name + ".incoming"))
+
+    def matches(self, block: int, data: bytes) -> bool:
+        """Returns whether `data` is the content of this block."""
+        return blake3(data).digest() == self.sums[block * SUM_BYTES : (block + 1) * SUM_BYTES]
+
+    def read(self, fd: int, block: int) -> bytes:
+        """Returns a block of the copy or the state file, unverified. An unreadable block is returned empty."""
+        try:
+            return os.pread(fd, min(BLOCK_BYTES, self.size_bytes - block * BLOCK_BYTES), block * BLOCK_BYTES)
+        except OSError as error:
+            if error.errno != errno.EIO:
+                raise
+            return b""
+
+    # --- recovery ----------------------------------------------------------------------------------------------------
+    def load(self) -> bool:
+        """Reads the size and the sums, and returns whether they are valid. Raises CorruptFile for another format.
+
+        If either the record or the sums are damaged, the copy is hashed and compared with the other.
+        """
+        record, root = _read_checked(self.folder / "record"), b""
+        stored = bytearray(_content(self.sums_path)[SUMS_OFFSET:])
+        if record is not None:
+            self.index, size_bytes, root = _RECORD.unpack_from(record)
+            self.sums = stored
+            self._change(size_bytes, dict(_NEW_SUM.iter_unpack(record[_RECORD.size :])))
+            if self.root == root:
+                return True
+        if (root or stored) and self.path.exists():
+            self.hash_copy()
+            if self.root == (root or blake3(stored).digest()):
+                self.seal(index_of(str(self.path)))
+                return True
+        self._change(0, {})
+        return False
+
+    def reconcile(self, state: Path, blocks: Iterable[int]) -> bool:
+        """Durably makes these blocks, and unfinished ones, match their sums in the copy and in the closed file `state`.
+
+        Returns False, with both unchanged, if a block is intact in neither.
+        """
+        with opened(state) as live, opened(self.path) as copy:
+            to_live, to_copy = [], []
+            for block in sorted({*blocks, *self.unfinished}):
+                if block not in self.blocks:
+                    continue
+                ours, theirs = self.read(copy, block), self.read(live, block)
+                if not self.matches(block, ours):
+                    if not self.matches(block, theirs):
+                        return False
+                    to_copy.append(block)
+                elif ours != theirs:
+                    to_live.append(block)
+            self.transfer(copy, live, to_live)
+            self.transfer(live, copy, to_copy)
+        self._finish()
+        return True
+
+    def changes(self) -> list[int] | None:
+        """Returns the blocks in which the state file may differ, or None if it may differ anywhere."""
+        data = _read_checked(self.folder / "changes")
+        return None if data is None else list(struct.unpack(f"<{len(data) // 4}I", data))
+
+    def list_changes(self, blocks: Collection[int]) -> None:
+        """Durably replaces the result of `changes`."""
+        _write_checked(self.folder / "changes", struct.pack(f"<{len(blocks)}I", *blocks))
+
+    def forget_changes(self) -> None:
+        """Durably records that the state file may differ anywhere."""
+        self._remove("changes")
+
+    # --- writing -----------------------------------------------------------------------------------------------------
+    def update(self, live: int, index: int, blocks: Iterable[int]) -> None:
+        """Advances to the content of the state file `live`, which has grown or changed only in `blocks`.
+
+        The file must not change meanwhile. If the disk is full, this raises OSError and the previous checkpoint remains
+        valid. After any other error, the node must stop.
+        """
+        size_bytes = os.fstat(live).st_size
+        kept = min(size_bytes, self.size_bytes) // BLOCK_BYTES
+        changed = [*sorted(block for block in blocks if block < kept), *blocks_in(size_bytes)[kept:]]
+        sync(live, self.folder)
+        new_sums = {block: _sum_of(live, block) for block in changed}
+        after = Checkpoint(self.folder)
+        after.index, after.sums = index, self.sums.copy()
+        after._change(size_bytes, new_sums)
+        with opened(self.path) as copy:
+            if size_bytes > self.size_bytes:
+                os.posix_fallocate(copy, self.size_bytes, size_bytes - self.size_bytes)
+            record = _content(self.folder / "record")
+            try:
+                after._write_record(new_sums)
+            except OSError as error:
+                if error.errno in NO_ROOM and _content(self.folder / "record") == record:
+                    raise
+                raise disk_failure(self.folder, error) from error
+            self.index = index
+            self._change(size_bytes, new_sums)
+            try:
+                self.transfer(live, copy, changed)
+                self._finish()
+            except OSError as error:
+                raise disk_failure(self.folder, error) from error
+
+    def copy_from(self, state: Path) -> None:
+        """Becomes a copy of the closed file `state`, writing only what differs. This is not atomic, so the caller must
+        be able to repeat it after a crash.
+        """
+        self.folder.mkdir(mode=0o700, exist_ok=True)
+        with opened(state) as live, opened(self.path) as copy:
+            sync(live, state)
+            sync_folder(state.parent)
+            before = self.sums if os.fstat(copy).st_size == self.size_bytes else b""
+            self._hash(live)
+            self._remove("record", "sums")
+            self.transfer(live, copy, (
+                block for block in self.blocks if block in self.unfinished
+                or not before.startswith(self.sums[block * SUM_BYTES : (block + 1) * SUM_BYTES], block * SUM_BYTES)))
+        self.seal(index_of(str(state)))
+
+    def unseal(self) -> None:
+        """Invalidates the checkpoint, so that the caller can write the copy. Its blocks are kept."""
+        self.folder.mkdir(mode=0o700, exist_ok=True)
+        self._remove("record", "sums")
+
+    def hash_copy(self) -> None:
+        """Takes the size and the sums from the copy."""
+        with opened(self.path) as copy:
+            self._hash(copy)
+
+    def seal(self, index: int) -> None:
+        """Makes the checkpoint valid and durable, once the copy matches `size_bytes` and `sums`."""
+        with opened(self.path) as copy:
+            os.ftruncate(copy, self.size_bytes)
+            sync(copy, self.path)
+        self.index = index
+        self._change(self.size_bytes, {})
+        OsDisk().create(str(self.sums_path), _HEAD + self.sums).close()
+        self._write_record({})
+        sync_folder(self.folder.parent)
+
+    def replace(self, old: Checkpoint) -> None:
+        """Deletes `old`, and moves this checkpoint to its place."""
+        old.delete()
+        self.folder = self.folder.rename(old.folder)
+        sync_folder(self.folder.parent)
+
+    def delete(self) -> None:
+        """Deletes the files, if there are any."""
+        if self.folder.exists():
+            self._remove("record", "sums")
+            shutil.rmtree(self.folder)
+
+    def transfer(self, source: int, target: int, blocks: Iterable[int],
+                 between: Callable[[], object] = lambda: None) -> None:
+        """Copies blocks, and leaves `target` synced and with the checkpoint's size. Calls `between` for each block."""
+        unsynced_bytes = 0
+        for block in blocks:
+            between()
+            data = self.read(source, block)
+            if not self.matches(block, data):
+                raise OSError(errno.EIO, f"block {block} of the state changed while it was copied")
+            unsynced_bytes += _patch(target, block * BLOCK_BYTES, self.read(target, block), data)
+            if unsynced_bytes >= SYNC_BYTES:
+                sync(target, self.folder)
+                unsynced_bytes = 0
+        os.ftruncate(target, self.size_bytes)
+        sync(target, self.folder)
+
+    def _hash(self, fd: int) -> None:
+        self.size_bytes, self.sums = os.fstat(fd).st_size, bytearray()
+        for block in self.blocks:
+            self.sums += _sum_of(fd, block)
+        self.root = blake3(self.sums).digest()
+
+    def _change(self, size_bytes: int, new_sums: dict[int, bytes]) -> None:
+        self.size_bytes, self.unfinished = size_bytes, set(new_sums)
+        length = len(self.blocks) * SUM_BYTES
+        del self.sums[length:]
+        self.sums += bytes(length - len(self.sums))
+        for block, new_sum in new_sums.items():
+            self.sums[block * SUM_BYTES : (block + 1) * SUM_BYTES] = new_sum
+        self.root = blake3(self.sums).digest()
+
+    def _finish(self) -> None:
+        """Completes an update whose blocks are durable in the copy."""
+        if self.unfinished:
+            with opened(self.sums_path) as fd:
+                _patch(fd, 0, _content(self.sums_path), _HEAD + self.sums)
+                sync(fd, self.sums_path)
+            self.unfinished = set()
+            try:
+                self._write_record({})
+            except OSError as error:
+                if error.errno not in NO_ROOM:  # the longer record is valid too
+                    raise
+
+    def _write_record(self, new_sums: dict[int, bytes]) -> None:
+        listed = b"".join(_NEW_SUM.pack(*pair) for pair in new_sums.items())
+        _write_checked(self.folder / "record", _RECORD.pack(self.index, self.size_bytes, self.root) + listed)
+
+    def _remove(self, *names: str) -> None:
+        present = [path for name in names if (path := self.folder / name).exists()]
+        for path in present:
+            path.unlink()
+        if present:
+            sync_folder(self.folder)
+
+
+def blocks_in(size_bytes: int) -> range:
+    """Returns the block numbers of a file of this size."""
+    return range(-(-size_bytes // BLOCK_BYTES))
+
+
+@contextmanager
+def opened(path: Path) -> Iterator[int]:
+    """Opens or creates a file. Never use it on an open database: closing any descriptor releases SQLite's locks."""
+    fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    try:
+        yield fd
+    finally:
+        os.close(fd)
+
+
+def write_at(fd: int, offset: int, data: bytes) -> None:
+    """Writes all of `data`."""
+    done = 0
+    while done < len(data):
+        done += os.pwrite(fd, data[done:], offset + done)
+
+
+def sync(fd: int, name: Path) -> None:
+    """Syncs a file. Raises StateFailed, because a second attempt could succeed without writing anything."""
+    try:
+        os.fsync(fd)
+    except OSError as error:
+        raise disk_failure(name, error) from error
+
+
+def sync_folder(path: Path) -> None:
+    """Makes the entries of a directory durable."""
+    fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        sync(fd, path)
+    finally:
+        os.close(fd)
+
+
+def disk_failure(name: Path, error: Exception) -> StateFailed:
+    """Returns the error that stops the node after a failed write."""
+    return StateFailed(f"{name} cannot be written ({error}): repair the disk, then start the node")
+
+
+def _sum_of(fd: int, block: int) -> bytes:
+    return blake3(os.pread(fd, BLOCK_BYTES, block * BLOCK_BYTES)).digest()
+
+
+def _patch(fd: int, offset: int, old: bytes, new: bytes) -> int:
+    """Writes the parts of `new` that differ from `old`, and returns their size."""
+    parts = range(0, len(new), WRITE_BYTES)
+    differing = [at for at in parts if not old.startswith(new[at : at + WRITE_BYTES], at)]
+    if len(differing) == len(parts):
+        write_at(fd, offset, new)
+    else:
+        for at in differing:
+            write_at(fd, offset + at, new[at : at + WRITE_BYTES])
+    return len(differing) * WRITE_BYTES
+
+
+def _content(path: Path) -> bytes:
+    try:
+        return path.read_bytes()
+    except OSError as error:
+        if error.errno not in (errno.ENOENT, errno.EIO):
+            raise
+        return b""
+
+
+def _write_checked(path: Path, body: bytes) -> None:
+    OsDisk().create(str(path), _HEAD + struct.pack("<I", zlib.crc32(_HEAD + body)) + body).close()
+
+
+def _read_checked(path: Path) -> bytes | None:
+    """Returns the body of a file, or None if the file is missing or damaged."""
+    data = _content(path)
+    head, crc, body = data[: len(_HEAD)], data[len(_HEAD) : len(_HEAD) + 4], data[len(_HEAD) + 4 :]
+    if not head.startswith(MAGIC) or crc != struct.pack("<I", zlib.crc32(head + body)):
+        return None
+    if head != _HEAD:
+        raise CorruptFile(f"{path} has checkpoint format {int.from_bytes(head[len(MAGIC) :], 'little')}, but this "
+                          f"version supports only format {VERSION}; run the release that wrote it")
+    return body

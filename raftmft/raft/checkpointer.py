@@ -1,0 +1,227 @@
+"""Schedules the work on the state file: flushing its WAL, saving checkpoints, and verifying blocks.
+
+All of it runs in a thread, one step at a time. The WAL can restart only when it is flushed completely, which never
+happens under constant writes. So most of it is flushed first, and `apply` then pauses for the rest.
+"""
+
+from __future__ import annotations
+
+import errno
+import logging
+import random
+import sqlite3
+from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
+from pathlib import Path
+from typing import Protocol, TypeVar
+
+import trio
+
+from raftmft.core.sqlite_errors import Cause, cause_of, describe
+from raftmft.errors import RaftmftError
+from raftmft.raft import state_file
+from raftmft.raft.checkpoint import Checkpoint, StateFailed, disk_failure
+from raftmft.raft.compaction import SnapshotPoint
+from raftmft.raft.driver import RaftDriver
+from raftmft.raft.journal import NO_ROOM
+from raftmft.raft.state_file import StateFile
+from raftmft.wakeups import beat
+
+logger = logging.getLogger(__name__)
+T = TypeVar("T")
+
+LOOK_EVERY_S = 0.25
+PATIENCE_S, MAX_PATIENCE_S = 0.01, 0.5
+"""How long a flush waits for readers: normally, and when the WAL is large or a checkpoint keeps failing."""
+WARN_EVERY_S = 60.0
+MAX_AGE_S = 3600.0
+"""Changed pages have no checksum, so they are saved after this time even if the log is short."""
+MAX_CHANGED_BLOCKS = 16_384
+"""Limits the duration of a checkpoint, during which the WAL grows."""
+VERIFY_EVERY_S, VERIFY_ALL_S, MIN_VERIFIED_BLOCKS = 10.0, 86_400.0, 16
+_RESET_POLL_S = 0.01
+_TEMPORARY = (*NO_ROOM, errno.EMFILE, errno.ENFILE)
+
+
+class StoredMachine(Protocol):
+    """The part of the state (node/state.py) that checkpoints and snapshots need."""
+
+    @property
+    def applied(self) -> int:
+        """The index of the last applied entry."""
+
+    @property
+    def needs_snapshot_files(self) -> bool:
+        """Whether a release without checkpoints may still run, on another member or on this data directory."""
+
+    def stop_flushing(self) -> None:
+        """Turns off SQLite's automatic flushes of the WAL, until the next `load`."""
+
+    def check(self, path: str) -> None:
+        """Raises ProgramTooOld if this program does not support the copy's feature level. Changes nothing."""
+
+    def load(self, path: str) -> None:
+        """Replaces the current state with the copy at `path`, by moving the file."""
+
+
+class Postponed(RaftmftError):
+    """A step has failed without harm, for example on a full disk, and can be repeated."""
+
+
+class Checkpointer:
+    """Maintains the state file at `path`. Create it before any entry is applied, and `close` it before the machine.
+
+    `sync_effects` makes durable whatever the applied entries have written outside the state. It is awaited before a
+    checkpoint is saved or installed, because the entries before a checkpoint are never applied again.
+    """
+
+    def __init__(self, driver: RaftDriver, machine: StoredMachine, path: Path, checkpoint: Checkpoint,
+                 sync_effects: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint) -> None:
+        self.machine, self.path = machine, path
+        self._driver, self._sync_effects = driver, sync_effects
+        self._file = self._track(checkpoint)
+        self._lock, self._threads = trio.Lock(), trio.CapacityLimiter(1)
+        self._failure: StateFailed | None = None
+        self._suspects: set[int] = set()
+        self._cursor = random.choice(checkpoint.blocks)  # so that frequent restarts do not leave the end unverified
+        self._saved_at = self._verified_at = trio.current_time()
+        self._warned_at = float("-inf")
+
+    @property
+    def checkpoint(self) -> Checkpoint:
+        """The checkpoint, which `save` changes and `install` replaces."""
+        return self._file.checkpoint
+
+    @property
+    def is_listing(self) -> bool:
+        """See StateFile."""
+        return self._file.is_listing
+
+    def is_due(self) -> bool:
+        """Whether the file needs a checkpoint, regardless of the length of the log."""
+        is_old = trio.current_time() - self._saved_at >= MAX_AGE_S and self.machine.applied > self.checkpoint.index
+        return is_old or self._file.is_copy_damaged or len(self._file.changed) >= MAX_CHANGED_BLOCKS
+
+    def suspect(self, blocks: Iterable[int]) -> None:
+        """Has these blocks verified and repaired soon."""
+        self._suspects.update(blocks)
+
+    def close(self) -> None:
+        """See StateFile.close. Unless the stop is then marked as clean, the next start verifies the whole state."""
+        self._file.close()
+
+    async def run(self) -> None:
+        """Flushes and verifies until it is cancelled. Raises StateFailed, also if another caller has met it."""
+        seen = self.machine.applied
+        while self._failure is None:
+            try:
+                if seen != self.machine.applied:
+                    seen = self.machine.applied
+                    if self._file.is_flush_due():
+                        await self._flush()
+                if self._suspects or trio.current_time() - self._verified_at >= VERIFY_EVERY_S:
+                    await self._verify()
+            except Postponed as error:
+                self._warn(str(error))
+            await beat(LOOK_EVERY_S)
+        raise self._failure
+
+    async def start_listing(self) -> None:
+        """See StateFile. Raises Postponed or StateFailed."""
+        async with self._lock:
+            await self._step(self._file.start_listing)
+
+    async def save(self) -> None:
+        """Makes everything that is applied durable. It waits for older read transactions. Raises RaftmftError.
+
+        If it is cancelled, the checkpoint is unchanged.
+        """
+        began, patience_s = trio.current_time(), PATIENCE_S
+        while True:
+            async with self._lock:
+                if await self._drain(patience_s):
+                    await self._sync_effects()
+                    await self._step(self._file.save)
+                    self._saved_at = trio.current_time()
+                    return
+            if trio.current_time() - began >= WARN_EVERY_S:
+                self._warn("a long read of the state delays its checkpoint")
+            patience_s = min(2 * patience_s, MAX_PATIENCE_S)
+            await trio.sleep(2 * patience_s)
+
+    async def install(self, point: SnapshotPoint, incoming: Checkpoint, copy: Path) -> bool:
+        """Replaces the checkpoint with `incoming`, and the state with its synced `copy`, unless they are obsolete.
+
+        If this is cancelled, the next start chooses the checkpoint that the journal continues.
+        """
+        def load() -> None:
+            self.machine.load(str(copy))
+            self._file = self._track(incoming)
+
+        async with self._lock:
+            old = self._file
+            await self._sync_effects()
+            await self._step(old.stop_listing)
+            if not self._driver.alter(lambda replica: replica.install(point, load)):
+                return False
+            with trio.CancelScope(shield=True):
+                await self._step(old.close)  # its descriptors have deferred the slow deletion of the old files
+            while not self._driver.compaction.is_base_durable:
+                await trio.sleep(_RESET_POLL_S)
+            try:
+                await self._step(partial(incoming.replace, old.checkpoint))
+            except Postponed as error:
+                raise disk_failure(self.path, error) from error
+        return True
+
+    def _track(self, checkpoint: Checkpoint) -> StateFile:
+        self.machine.stop_flushing()
+        return StateFile(self.path, checkpoint)
+
+    async def _flush(self) -> None:
+        async with self._lock:
+            is_large = self._file.wal_bytes > state_file.LARGE_WAL_BYTES
+            if not await self._drain(MAX_PATIENCE_S if is_large else PATIENCE_S) and is_large:
+                self._warn(f"a long read of the state has let its WAL grow to {self._file.wal_bytes >> 20} MiB")
+
+    async def _drain(self, patience_s: float) -> bool:
+        for _ in range(2):  # the second pass takes what was written during the first, and so shortens the pause
+            if not await self._step(partial(self._file.flush, patience_s)):
+                return False
+        self._driver.alter(lambda replica: replica.pause_apply(True))
+        try:
+            return await self._step(partial(self._file.drain, patience_s))
+        finally:
+            self._driver.alter(lambda replica: replica.pause_apply(False))
+
+    async def _verify(self) -> None:
+        async with self._lock:
+            total = len(self.checkpoint.blocks)
+            count = MIN_VERIFIED_BLOCKS + int(total * VERIFY_EVERY_S / VERIFY_ALL_S)
+            blocks = self._suspects | {(self._cursor + step) % total for step in range(count)}
+            self._suspects, self._verified_at = set(), trio.current_time()
+            self._cursor += count
+            await self._step(partial(self._file.scrub, blocks))
+
+    async def _step(self, work: Callable[[], T]) -> T:
+        """Runs `work` in a thread, which cancellation waits for. Raises Postponed or StateFailed."""
+        if self._failure is None:
+            try:
+                return await trio.to_thread.run_sync(work, limiter=self._threads)
+            except StateFailed as error:
+                self._failure = error
+            except OSError as error:
+                if isinstance(error, BlockingIOError) or error.errno in _TEMPORARY:
+                    raise Postponed(f"{self.path} cannot be saved now ({error})") from error
+                self._failure = disk_failure(self.path, error)
+            except sqlite3.Error as error:
+                text = describe(error, str(self.path), if_damaged="restart the node, which repairs it")
+                if cause_of(error) in (Cause.FULL, Cause.LOCK):
+                    raise Postponed(text) from error
+                self._failure = StateFailed(text)
+        raise self._failure
+
+    def _warn(self, text: str) -> None:
+        if trio.current_time() - self._warned_at >= WARN_EVERY_S:
+            self._warned_at = trio.current_time()
+            logger.warning("%s", text)

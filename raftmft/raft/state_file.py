@@ -1,0 +1,273 @@
+"""Controls every write to the open state file, and so knows in which pages it differs from its checkpoint.
+
+SQLite commits to its write-ahead log (WAL), and changes the file itself only when it *flushes* the WAL. (SQLite calls
+that a checkpoint.) It never flushes beyond the oldest read transaction. This module always keeps one open, the *fence*,
+and moves it only after it has durably listed the blocks that the WAL's frames will overwrite. After a crash, those
+blocks are restored from the checkpoint and the WAL is deleted, so it does not matter what a power failure leaves of it.
+
+The format of the WAL: https://www.sqlite.org/fileformat2.html#the_write_ahead_log
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import sqlite3
+import struct
+import time
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
+
+from raftmft.core.machine.database import FORMAT_VERSION, discard_side_files, open_reader
+from raftmft.logs.lines import fields
+from raftmft.raft.checkpoint import BLOCK_BYTES, Checkpoint, StateFailed, blocks_in, opened, sync, sync_folder
+
+logger = logging.getLogger(__name__)
+
+FLUSH_FRAMES = 2000
+"""The WAL is flushed when it has this many pages, which is 8 MiB."""
+LARGE_WAL_BYTES = 64 << 20
+"""A WAL file that has grown beyond this is truncated instead of reused."""
+CHECKED_BYTES = 16 << 20
+"""This much of the file is verified after every crash, so a small state is verified completely."""
+_WAL_HEAD_BYTES, _WAL_SALT_OFFSET = 32, 16
+_FRAME_HEAD_BYTES, _FRAME_SALT_OFFSET = 24, 8
+_SALT_BYTES = 8
+_FRAMES_PER_READ = 256
+_READER_POLL_S = 0.002
+
+
+class StateFile:
+    """The state file at `path`, which must equal `checkpoint`, with an empty WAL and no automatic flushes.
+
+    Except for the constructor and `is_flush_due`, the methods block, and must be called by one thread at a time. They
+    raise StateFailed, OSError or sqlite3.Error.
+    """
+
+    def __init__(self, path: Path, checkpoint: Checkpoint) -> None:
+        self.path, self.checkpoint = path, checkpoint
+        self.changed: dict[int, int] = {}
+        """For each block that has changed since the checkpoint, a bit mask of its changed pages."""
+        self.is_listing = False
+        """Whether the changed blocks are also listed on disk."""
+        self.is_copy_damaged = False
+        """Whether the checkpoint has damage that only the next checkpoint can repair."""
+        self.wal_bytes = 0
+        """The used size of the WAL at the last flush."""
+        self._salt, self._scanned = b"", 0
+        self._fence, self._next_fence = open_reader(str(path)), open_reader(str(path))
+        _begin(self._fence)
+        self._page_bytes: int = self._fence.execute("PRAGMA page_size").fetchone()[0]
+        self._frame_bytes = _FRAME_HEAD_BYTES + self._page_bytes
+        self._fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+        self._wal = os.open(f"{path}-wal", os.O_RDONLY | os.O_CLOEXEC)
+        assert not os.fstat(self._wal).st_size, "the state was written before its changes were tracked"
+        self._db = sqlite3.connect(path, isolation_level=None, check_same_thread=False)
+        self._db.execute("PRAGMA synchronous=OFF")
+        _touch(self._db)
+
+    def start_listing(self) -> None:
+        """Lists the changed blocks on disk from now on, so that a start after a crash need not compare all blocks."""
+        sync(self._wal, self.path)  # see `roll_back`
+        sync_folder(self.path.parent)
+        self.checkpoint.list_changes(self.changed)
+        self.is_listing = True
+
+    def stop_listing(self) -> None:
+        """Makes the next start compare all blocks."""
+        self.checkpoint.forget_changes()
+        self.is_listing = False
+
+    def close(self) -> None:
+        """Removes the fence. This releases SQLite's locks, so the file must not be used much longer."""
+        with suppress(OSError, StateFailed):  # `roll_back` also notices a flush by the missing WAL
+            self.stop_listing()
+        # The last connection flushes and deletes the WAL unless it is read-only, and the name may be a new file's now.
+        self._db.close()
+        self._fence.close()
+        self._next_fence.close()
+        os.close(self._wal)
+        os.close(self._fd)
+
+    # --- the WAL -----------------------------------------------------------------------------------------------------
+    def is_flush_due(self) -> bool:
+        """Whether the WAL has more than FLUSH_FRAMES. Frames from before its last restart have another salt."""
+        offset = _WAL_HEAD_BYTES + FLUSH_FRAMES * self._frame_bytes + _FRAME_SALT_OFFSET
+        salt = os.pread(self._wal, _SALT_BYTES, offset)
+        return bool(salt) and salt == self._read_salt()
+
+    def flush(self, patience_s: float) -> bool:
+        """Flushes what is committed now, while the writer continues. Returns False if a reader prevents that."""
+        salt, frames = self._measure()
+        deadline = time.monotonic() + patience_s
+        while self._advance() < frames and self._read_salt() == salt:
+            if time.monotonic() >= deadline:
+                return False
+            time.sleep(_READER_POLL_S)
+        return True
+
+    def drain(self, patience_s: float) -> bool:
+        """Flushes the whole WAL and lets it restart. The writer must pause meanwhile.
+
+        Returns whether the file now contains the whole state. It then stays unchanged until the next flush.
+        """
+        # A transaction that begins after a complete flush does not use the WAL, so the fence moves once more.
+        if not self.flush(patience_s) or self._advance() != self._measure()[1]:
+            return False
+        is_large = os.fstat(self._wal).st_size > LARGE_WAL_BYTES
+        self._db.execute(f"PRAGMA busy_timeout={round(patience_s * 1000)}").fetchall()
+        self._db.execute(f"PRAGMA wal_checkpoint({'TRUNCATE' if is_large else 'RESTART'})").fetchall()
+        if is_large:
+            _touch(self._db)
+        return True
+
+    def _advance(self) -> int:
+        """Moves the fence to the last commit and flushes up to it. Returns how many frames are flushed."""
+        try:
+            _begin(self._next_fence)
+            salt, frames = self._measure()
+            first = self._scanned if salt == self._salt else 0
+            self._note(self._pages_in(first, frames))
+            self._salt, self._scanned = salt, max(first, frames)
+            self.wal_bytes = frames * self._frame_bytes
+            self._fence, self._next_fence = self._next_fence, self._fence
+        finally:
+            self._next_fence.rollback()
+        return _flush(self._db)[1]
+
+    def _measure(self) -> tuple[bytes, int]:
+        """Returns the salt and the number of committed frames. The WAL restarts at most once behind the same fence."""
+        while True:
+            salt, frames = self._read_salt(), _flush(self._db)[0]
+            if salt == self._read_salt():
+                return salt, frames
+
+    def _read_salt(self) -> bytes:
+        return os.pread(self._wal, _SALT_BYTES, _WAL_SALT_OFFSET)
+
+    def _pages_in(self, first: int, end: int) -> set[int]:
+        """Returns the numbers of the pages in these frames. Frames count from 0, and pages from 1."""
+        pages: set[int] = set()
+        for start in range(first, end, _FRAMES_PER_READ):
+            count = min(_FRAMES_PER_READ, end - start)
+            data = os.pread(self._wal, count * self._frame_bytes, _WAL_HEAD_BYTES + start * self._frame_bytes)
+            if len(data) < count * self._frame_bytes:
+                raise self._damage("its WAL is truncated")
+            pages.update([page for (page,) in struct.iter_unpack(f">I{self._frame_bytes - 4}x", data)])
+        return pages
+
+    def _note(self, pages: Iterable[int]) -> None:
+        """Records that these pages are about to be overwritten. Those beyond the checkpoint's end need no record."""
+        per_block, end = BLOCK_BYTES // self._page_bytes, self.checkpoint.size_bytes // self._page_bytes
+        masks: dict[int, int] = {}
+        for page in pages:
+            if 0 < page <= end:
+                block, bit = divmod(page - 1, per_block)
+                known = self.changed.get(block, 0)
+                if not known >> bit & 1:
+                    masks[block] = masks.get(block, known) | 1 << bit
+        self.verify(masks)  # a new page inherits the damage of the old one, and this is the last chance to see it
+        if self.is_listing and not masks.keys() <= self.changed.keys():
+            self.checkpoint.list_changes(self.changed.keys() | masks.keys())
+        self.changed.update(masks)
+
+    # --- the checkpoint ----------------------------------------------------------------------------------------------
+    def save(self) -> None:
+        """Makes the file's content the checkpoint. Call it after a successful `drain`, before any other flush."""
+        checkpoint = self.checkpoint
+        if not checkpoint.path.exists() or checkpoint.path.stat().st_size < checkpoint.size_bytes:
+            self.verify(checkpoint.blocks)
+        self.verify({*self.changed, checkpoint.blocks[-1]})
+        ((index,),) = self._fence.execute("SELECT applied FROM clock").fetchall()
+        checkpoint.update(self._fd, index, self.changed)
+        self.changed, self.is_copy_damaged = {}, False
+
+    def verify(self, blocks: Iterable[int]) -> None:
+        """Checks blocks in both files, and repairs the checkpoint. Raises StateFailed if the state file is damaged."""
+        checkpoint, repairable = self.checkpoint, []
+        with opened(checkpoint.path) as copy:
+            for block in sorted(blocks):
+                saved, live = checkpoint.read(copy, block), checkpoint.read(self._fd, block)
+                mask = self.changed.get(block, 0)
+                if mask:
+                    live = self._reverted(live, saved, mask)
+                is_saved = checkpoint.matches(block, saved)
+                if is_saved and live == saved:
+                    continue
+                if is_saved or not (mask or checkpoint.matches(block, live)):
+                    raise self._damage(f"block {block} fails its checksum")
+                if not repairable and not self.is_copy_damaged:
+                    logger.error("%s is damaged in block %d; repairing it from the state. Check this disk",
+                                 checkpoint.path, block, extra=fields(file=checkpoint.path))
+                if mask:
+                    self.is_copy_damaged = True
+                else:
+                    repairable.append(block)
+            if repairable:
+                checkpoint.transfer(self._fd, copy, repairable)
+
+    def scrub(self, blocks: Iterable[int]) -> None:
+        """Like `verify`, but reads the checkpoint from the disk instead of the page cache."""
+        present = [block for block in blocks if block in self.checkpoint.blocks]
+        with opened(self.checkpoint.path) as copy:
+            for block in present:
+                os.posix_fadvise(copy, block * BLOCK_BYTES, BLOCK_BYTES, os.POSIX_FADV_DONTNEED)
+        self.verify(present)
+
+    def _reverted(self, live: bytes, saved: bytes, mask: int) -> bytes:
+        size = self._page_bytes
+        return b"".join([(saved if mask >> bit & 1 else live)[bit * size : (bit + 1) * size]
+                         for bit in range(BLOCK_BYTES // size)])
+
+    def _damage(self, what: str) -> StateFailed:
+        return StateFailed(f"{self.path} is damaged ({what}); check the disk and restart the node, which repairs the "
+                           "file from its checkpoint")
+
+
+def roll_back(path: Path, folder: Path, base_index: int) -> Checkpoint | None:
+    """Returns the closed state file to the checkpoint in `folder`, whatever a crash or damage has left of the file.
+
+    Returns None if there is no intact checkpoint that a journal which begins after `base_index` continues.
+    """
+    checkpoint = Checkpoint(folder)
+    incoming = checkpoint.incoming()
+    if incoming.load() and incoming.index == base_index:  # the journal was restarted for it
+        incoming.replace(checkpoint)
+    if not checkpoint.load() or checkpoint.index < base_index:
+        return None
+    changes = checkpoint.changes()
+    # The node never leaves an empty WAL. Another program that opened the file has flushed it, past the listed blocks.
+    was_opened = not _size(Path(f"{path}-wal"))
+    if changes is None or was_opened or min(_size(path), _size(checkpoint.path)) < checkpoint.size_bytes:
+        blocks: Iterable[int] = checkpoint.blocks
+    else:
+        blocks = [*changes, *blocks_in(CHECKED_BYTES)]
+    checkpoint.forget_changes()
+    if not checkpoint.reconcile(path, blocks):
+        logger.error("%s is damaged and cannot be repaired", checkpoint.path, extra=fields(file=checkpoint.path))
+        return None
+    discard_side_files(str(path))
+    return checkpoint
+
+
+def _size(path: Path) -> int:
+    return path.stat().st_size if path.exists() else 0
+
+
+def _begin(reader: sqlite3.Connection) -> None:
+    reader.execute("BEGIN")
+    reader.execute("SELECT applied FROM clock").fetchall()
+
+
+def _touch(db: sqlite3.Connection) -> None:
+    """Writes a frame that changes nothing, so that the WAL is not empty."""
+    db.execute(f"PRAGMA user_version={FORMAT_VERSION}")
+
+
+def _flush(db: sqlite3.Connection) -> tuple[int, int]:
+    """Flushes as far as the readers allow. Returns the numbers of committed and of flushed frames."""
+    ((_, frames, flushed),) = db.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
+    if frames < 0:
+        raise BlockingIOError("another connection has locked the WAL")
+    return frames, flushed
