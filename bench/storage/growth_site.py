@@ -101,7 +101,7 @@ class Site:
         self.cluster.about["nodes"].append(
             {"name": name, "data_dir": str(folder / name), "admin": f"http://127.0.0.1:{port}"})
         self.start(name)
-        self.wait("its copies", lambda: self.metric("chunk_bytes", name) >= self.metric("file_bytes"))
+        self.wait("its copies", lambda: self.metric("chunk_bytes", name) >= self.metric("chunk_bytes") > 0)
 
     def wait_quiet(self) -> None:
         """Waits until the background work of the first node is over."""
