@@ -30,7 +30,7 @@ T = TypeVar("T")
 MAX_THREADS = 4
 CANCEL_CHECK_STEPS = 1_000_000
 """The number of SQLite instructions between two checks for cancellation. Each check has to wait for the GIL."""
-_threads = trio.lowlevel.RunVar[trio.CapacityLimiter]("state view threads")
+_threads = trio.lowlevel.RunVar[trio.CapacityLimiter | None]("state view threads", None)
 
 
 class StateView:
@@ -97,6 +97,6 @@ async def read_view(path: str, work: Callable[[StateView], T]) -> T:
             trio.from_thread.check_cancelled()
             raise read_failure(error, "the state") from None
 
-    if _threads.get(None) is None:
+    if _threads.get() is None:
         _threads.set(trio.CapacityLimiter(MAX_THREADS))
     return await trio.to_thread.run_sync(run, limiter=_threads.get())
