@@ -170,8 +170,8 @@ class PendingFiles:
         """Before a user is removed, records the uploader of their files that have been pending since before level 7."""
         if self._settings.level >= SEVENTH:
             for number, parent, name in self._rows(
-                    "SELECT id, parent, name FROM held JOIN inodes USING (id) WHERE uploader = '' AND gid = ? "
-                    "AND parent IN (SELECT id FROM inodes)", uid):
+                    "SELECT id, parent, name FROM held CROSS JOIN inodes USING (id) WHERE uploader = '' AND gid = ? "
+                    "AND EXISTS (SELECT 1 FROM inodes WHERE id = held.parent)", uid):
                 self.record_uploader(number, user, parent, name)
 
     def add_inode(self, tree: int, maker: int, mode: int, content: Manifest, digest: str) -> int:
