@@ -17,6 +17,8 @@ from raftmft.cli.yaml_file import MAX_FILE_BYTES, export_text, json_text, read_d
 from raftmft.text.display import counted, one_line
 
 LIMIT_S = 180.0
+ITEM_LIMIT_S = 0.05
+"""The additional time for each item of a file, because many kinds of item need a log entry of their own."""
 OLD_NODE = ("rules, retention policies, second factors, certificate authorities, bans and more: this node runs an "
             "older version; export from an upgraded node")
 
@@ -105,8 +107,10 @@ def _directory_of(file: IO[bytes]) -> Path:
 
 
 def _send(client: Client, body: dict[str, Any], *, dry_run: bool) -> Any:
+    items = sum(len(section) for section in body["document"].values() if isinstance(section, dict))
     with progress("checking" if dry_run else "applying"):
-        return client.call("POST", "/api/v1/apply", {**body, "dry_run": dry_run}, timeout_s=LIMIT_S)
+        return client.call("POST", "/api/v1/apply", {**body, "dry_run": dry_run},
+                           timeout_s=LIMIT_S + ITEM_LIMIT_S * items)
 
 
 def _confirm(preview: dict[str, Any]) -> None:

@@ -17,6 +17,7 @@ from dataclasses import asdict, dataclass, replace
 from typing import Any
 
 from raftmft.core.command import Handlers
+from raftmft.core.lookups import scope_of
 from raftmft.core.members.commands import ClusterPause, ClusterResume
 from raftmft.core.outcome import Code
 from raftmft.core.retention.management import Retention
@@ -107,9 +108,10 @@ class RestorePause:
     def _drop_events(self, pause: Pause, actor: str) -> int:
         """Drops up to AT_ONCE waiting events of the backup, and skips the scheduled runs from before the restore."""
         events = self._rules.events
-        for rule in self._rules.registry.on(SCHEDULE):
-            subject = f"{SCHEDULE} {rule.version}"
-            events.set_mark(rule.name, subject, max(pause.since_ms, events.mark(rule.name, subject)))
+        self._state.db.execute(
+            f"INSERT INTO rule_marks SELECT name, '{SCHEDULE} ' || version, ?1 FROM rules WHERE ?1 > 0 AND name IN "
+            "(SELECT value FROM json_each(?2)) ON CONFLICT (rule, subject) DO UPDATE SET mark = ?1 WHERE mark < ?1",
+            (pause.since_ms, json.dumps(self._rules.registry.lookup.names(scope_of(SCHEDULE)), ensure_ascii=False)))
         rows = self._state.db.execute("SELECT id FROM events WHERE state = 'waiting' AND id <= ? ORDER BY id LIMIT ?",
                                       (pause.last_event, AT_ONCE)).fetchall()
         events.retry(EventRetry(tuple(number for number, in rows), drop=True, actor=actor))

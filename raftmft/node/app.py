@@ -109,6 +109,7 @@ class Node(Components):
             nursery.start_soon(self.link_visitors.run)
             nursery.start_soon(self.outages.run)
             nursery.start_soon(self.directory_monitor.run)
+            nursery.start_soon(self.configuration_monitor.run)
             nursery.start_soon(self.symlink_monitor.run)
             nursery.start_soon(self.restoring.run)
             nursery.start_soon(end_revoked_sessions, self.logins.directories, self.workers)

@@ -54,6 +54,7 @@ from raftmft.core.outcome import Outcome
 from raftmft.errors import PromisesLost, RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.admin.tls import AdminTls
+from raftmft.node.attention.configuration import ConfigurationMonitor
 from raftmft.node.attention.directories import DirectoryMonitor
 from raftmft.node.attention.outages import Outages
 from raftmft.node.attention.symlinks import SymlinkMonitor
@@ -339,6 +340,7 @@ class Components:
         self.directory_monitor = DirectoryMonitor(self.logins.directories, self.outages,
                                                   lambda: self.state.machine.settings.is_paused)
         self.state.subscribe(self.directory_monitor.configuration_changed, (Arrange, PlanStep))
+        self.configuration_monitor = ConfigurationMonitor(self.state, self.settings)
         self.symlink_monitor = SymlinkMonitor(self.state, self.epoch)
         self.files = Files(self.state, self.epoch, self.chunks, self.reads, self.inspection_runner)
         self.bandwidth = Bandwidth(self.me, self.links, self.driver,

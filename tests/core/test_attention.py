@@ -10,6 +10,7 @@ from raftmft.core.command import Verdict
 from raftmft.core.inspection.commands import HeldDecide, HeldVerdict, ScreenedPublish
 from raftmft.core.rules import backlog
 from raftmft.core.rules.commands import EventRetry, EventStep
+from raftmft.node.attention.configuration import Problems
 from raftmft.node.attention.entries import LOST_SHOWN_MS, OVERDUE_MS, attention
 from raftmft.node.attention.outages import Outages
 from raftmft.node.members.status import BrokenRule
@@ -24,7 +25,8 @@ def outages():
 def entries(r, outages):
     """Returns the entries by kind, as they are this much later."""
     return lambda after_ms=0, broken=(): {
-        entry.kind: entry for entry in attention(r.machine, outages, broken, r.now_ms + after_ms)}
+        entry.kind: entry
+        for entry in attention(r.machine, outages, Problems(broken, [], {}), r.now_ms + after_ms)}
 
 
 def fail(r, number, delay_ms=0):

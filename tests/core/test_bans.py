@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given
@@ -95,7 +96,7 @@ def test_a_ban_ends_by_the_states_time_and_is_swept(booted: World) -> None:
     until = booted.now_ms + HOUR_MS
     booted.ok(c.BanAdd("192.0.2.7", until))
     booted.ok(c.BanAdd("192.0.2.8"))
-    assert booted.machine.bans.list()[0] == BanRow("192.0.2.7/32", until, "", "", booted.now_ms)
+    assert list(booted.machine.bans.active())[0] == BanRow("192.0.2.7/32", until, "", "", booted.now_ms)
     booted.now_ms = until - 1
     assert booted.refused(login("192.0.2.7:1")) == Code.PERMISSION
     booted.now_ms = until
@@ -103,7 +104,7 @@ def test_a_ban_ends_by_the_states_time_and_is_swept(booted: World) -> None:
     booted.now_ms += SWEEP_EVERY_MS
     booted.ok(c.NoOp())
     assert booted.machine._db.execute("SELECT network FROM bans").fetchall() == [("192.0.2.8/32",)]
-    assert [ban.network for ban in booted.machine.bans.list()] == ["192.0.2.8/32"]
+    assert [ban.network for ban in booted.machine.bans.active()] == ["192.0.2.8/32"]
     assert booted.machine.bans.match(parse_host("192.0.2.7"), 0) is None, "kept in memory"
 
 
@@ -120,7 +121,7 @@ def test_a_sweep_removes_a_bounded_number_at_once(booted: World, monkeypatch: py
 def test_a_second_ban_of_a_network_replaces_the_first(booted: World) -> None:
     booted.ok(c.BanAdd("192.0.2.7", booted.now_ms + 5, "one"))
     booted.ok(c.BanAdd("::ffff:192.0.2.7", 0, "two"))
-    (ban,) = booted.machine.bans.list()
+    (ban,) = list(booted.machine.bans.active())
     assert (ban.network, ban.until_ms, ban.reason) == ("192.0.2.7/32", 0, "two")
 
 
@@ -128,7 +129,7 @@ def test_bans_that_make_no_sense_or_are_too_many_are_refused(booted: World, monk
     for until in (-1, 1, booted.now_ms, bans.MAX_UNTIL_MS + 1, (1 << 63) - 1):
         assert booted.refused(c.BanAdd("192.0.2.7", until)) == Code.INVALID
     booted.ok(c.BanAdd("192.0.2.6", bans.MAX_UNTIL_MS))
-    monkeypatch.setattr(bans, "MAX_BANS", 1)
+    monkeypatch.setattr(bans, "MAX_BANS_BELOW_13", 1)
     assert booted.refused(c.BanAdd("192.0.2.7")) == Code.LIMIT
     booted.ok(c.BanAdd("192.0.2.6"))  # the one that stands may be changed
 
@@ -156,6 +157,6 @@ def test_looking_up_is_the_same_as_trying_every_ban(drawn, address, near) -> Non
     networks = {parse_network(str(network)) for network in networks}
     for network in networks:
         state.db.execute("INSERT INTO bans VALUES (?, 0, '', '', 0)", (str(network),))
-    found = bans.Bans(state, None).match(address, 1)  # type: ignore[arg-type]
+    found = bans.Bans(state, SimpleNamespace(level=12 + near % 2), None).match(address, 1)
     assert (found is not None) == any(covers(network, address) for network in networks)
     state.db.close()

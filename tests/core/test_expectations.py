@@ -10,7 +10,8 @@ from raftmft.core.expectations import deadlines, misses
 from raftmft.core.outcome import Code
 from raftmft.node.admin.api import V1
 from raftmft.node.expectations.scheduler import MAX_CAUGHT_UP
-from raftmft.node.impact.access import rule_warnings
+from raftmft.node.impact.access import dependents
+from raftmft.node.impact.view import StateView
 
 
 @pytest.fixture
@@ -305,7 +306,7 @@ async def test_a_rules_delivery_arrives_but_its_copy_of_an_arrival_does_not(x):
 
 async def test_an_expectation_outlives_its_user_and_folder_and_says_so(x):
     await x.expect(user="ann")
-    assert rule_warnings(x.machine, "user", "ann", "") == [
+    assert dependents(StateView(x.machine._db), "user", "ann", False) == [
         "Expectation e names user ann; without that user, it misses every deadline."]
     x.do("remove user ann", force=True)
     await x.at("01 06:01")

@@ -71,18 +71,18 @@ def test_delays_grow_and_then_a_ban_comes_that_nothing_makes_longer(w):
     assert [guess(w, 1) for _ in range(8)] == [0, 0, 250, 500, 1000, 2000, 4000, 4000]
     assert (guess(w, 0, "bob"), guess(w, 0, "ann", THERE), guess(w, 0, "bob", THERE)) == (4000, 4000, 0)
     guess(w, 12, "root")
-    (ban,) = w.machine.bans.list()
+    (ban,) = list(w.machine.bans.active())
     assert ban.until_ms == w.now_ms + 600_000 and w.machine.sessions.count() == 2
     w.now_ms += 1000
     guess(w, 50)
-    assert w.refused(login(w)) == Code.PERMISSION and w.machine.bans.list() == [ban]
+    assert w.refused(login(w)) == Code.PERMISSION and list(w.machine.bans.active()) == [ban]
     w.ok(login(w, address=THERE))
     w.now_ms = ban.until_ms
     w.ok(login(w))
     guess(w, 20)
-    assert w.machine.bans.list()[0].until_ms == w.now_ms + 1_200_000
+    assert list(w.machine.bans.active())[0].until_ms == w.now_ms + 1_200_000
     w.ok(c.ConfigSet("guess.always", "192.0.2.0/24"))
-    assert guess(w, 50) == 0 and not w.machine.bans.list()
+    assert guess(w, 50) == 0 and not list(w.machine.bans.active())
 
 
 def test_a_login_forgives_only_its_own_mistakes(w):
@@ -96,7 +96,7 @@ def test_an_ipv6_network_is_one_guesser_and_the_table_is_bounded(w, monkeypatch)
     monkeypatch.setattr(brute_force, "MAX_ROWS", 5)
     for number in range(20):
         guess(w, 1, address=f"[2001:db8::{number}]:1")
-    assert [ban.network for ban in w.machine.bans.list()] == ["2001:db8::/64"]
+    assert [ban.network for ban in w.machine.bans.active()] == ["2001:db8::/64"]
     for number in range(20):
         w.now_ms += 1
         guess(w, 1, address=f"192.0.2.{number}:1")
@@ -106,7 +106,7 @@ def test_an_ipv6_network_is_one_guesser_and_the_table_is_bounded(w, monkeypatch)
 def test_an_upgraded_cluster_bans_nobody_unasked(world):
     world.user()
     world.rise()
-    assert guess(world, 99) == 0 and not world.machine.bans.list()
+    assert guess(world, 99) == 0 and not list(world.machine.bans.active())
 
 
 def test_a_manager_has_only_users_that_are_in_no_other_group(w):

@@ -4,6 +4,7 @@ from contextlib import closing
 from types import SimpleNamespace
 
 import pytest
+import trio
 from machine_world import World
 from retention_world import ONE, TWO
 from rules_world import Ruled
@@ -35,7 +36,7 @@ class Restored(Ruled):
         pause = self.machine.pause.current()
         with open_view(self.machine.path) as view:
             impact = resume.stored_effects(view, pause, drop_events, self.now_ms)
-        resume.complete(impact, self.machine, pause, counts, drop_events, self.now_ms)
+        trio.run(resume.complete, impact, self.machine, pause, counts, drop_events, self.now_ms)
         return impact
 
     def told(self, *arguments, **options):

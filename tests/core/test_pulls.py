@@ -327,7 +327,7 @@ def test_a_restored_cluster_cancels_its_runs_and_starts_none(w):
 def test_a_job_needs_its_connection(w):
     assert w.refused(c.PullJobSet("other", 0, replace(SETTINGS, connection="none").encode())) == Code.NOT_FOUND
     assert w.refused(c.PullJobSet("other", 0, "[]")) == Code.INVALID
-    assert [one.name for one in w.machine.connections.references()["bank"]] == ["in"]
+    assert [one.name for one in w.machine.connections.references("bank")] == ["in"]
 
 
 @pytest.mark.parametrize(("field", "changes"), [

@@ -296,7 +296,7 @@ def test_guesses_are_limited_for_the_link_and_lead_to_a_ban(w):
         w.ok(c.ShareLinkTry(link))
         w.ok(c.ShareLinkTried(link, "id-n1", HERE, is_correct))
     assert w.refused(c.ShareLinkTry(link)) == Code.LIMIT
-    assert [ban.network for ban in w.machine.bans.list()] == ["198.51.100.1/32"]
+    assert [ban.network for ban in w.machine.bans.active()] == ["198.51.100.1/32"]
     w.now_ms += unlocking.GUESS_EVERY_MS
     w.ok(c.ShareLinkTry(link))
     assert w.refused(c.ShareLinkTry(link)) == Code.LIMIT

@@ -117,7 +117,7 @@ async def test_wrong_passwords_get_the_address_banned(tmp_path: Path, nursery: t
     nursery.start_soon(node.logins.run)
     for _ in range(2):
         await node.sign_in(password="wrong")
-    while not node.machine.bans.list():
+    while not list(node.machine.bans.active()):
         await trio.sleep(0.01)
     assert await node.sign_in() == ("permission", "this address is banned")
 

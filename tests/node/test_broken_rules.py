@@ -10,8 +10,9 @@ from raftmft.core.features import SEVENTH, SIXTH
 from raftmft.core.identity.access.fields import MAX_TEXT, Change, encode
 from raftmft.core.identity.commands import Arrange
 from raftmft.node.admin.rules import RulesApi
+from raftmft.node.attention.configuration import ConfigurationMonitor
 from raftmft.node.keys.vault import Vault
-from raftmft.node.rules.problems import MAX_PROBLEMS, RuleChecker
+from raftmft.node.rules.problems import MAX_PROBLEMS
 from raftmft.node.rules.references import rules_naming
 
 RULES = "/api/v1/rules"
@@ -41,7 +42,7 @@ async def add(w, **fields):
 
 
 def broken(w):
-    return [(rule.problems, rule.affects_inspection) for rule in RuleChecker(w.machine, HOST).broken_rules()]
+    return [(rule.problems, rule.affects_inspection) for rule in ConfigurationMonitor(w.state, HOST).problems().rules]
 
 
 def records(w):

@@ -46,6 +46,7 @@ NOT_CONFIGURATION = {
     "symlinks", "symlink_scan", "digest_cursors",
     "restored_trees", "backup_jobs", "content_stamps", "histories", "past_inodes", "past_names",
     "share_link_downloads", "share_link_codes", "share_link_mail",
+    "lookups", "rule_totals",
     "connection_uses", "resumable", "overwrites", "expectation_progress", "arrivals", "uncollected", "misses",
 }
 """Tables of stored files, of work in progress, and of the members' own bookkeeping."""
@@ -256,7 +257,7 @@ async def test_pruning_touches_only_the_sections_of_the_file(cluster: Cluster) -
         "remove ban 192.0.2.0/24", "remove folder in", "remove folder old", "remove retention of /:in",
         "remove rule scan", "remove user-ca ca"]
     assert "remove rule scan: uploads are published without its inspection, including pending files" in done["losses"]
-    assert [ban.network for ban in cluster.machine.bans.list()] == ["198.51.100.1/32"]
+    assert [ban.network for ban in cluster.machine.bans.active()] == ["198.51.100.1/32"]
 
 
 async def test_pruning_names_the_rule_that_it_breaks(cluster: Cluster) -> None:

@@ -124,7 +124,7 @@ async def test_export_and_apply(tmp_path):
     assert await second.export() == exported and (await first.apply_file(exported))["changes"] == []
     result = await first.apply_file("folders: {}\nexpectations: {pickup: {folder: inbox, collect_s: 4h}}", prune=True)
     assert "remove folder inbox: expectation pickup names it; without it, it sees no new files" in result["losses"]
-    assert first.machine.expectations.store.names() == ["pickup"]
+    assert list(first.machine.expectations.store.names()) == ["pickup"]
 
 
 async def test_everything_needs_feature_level_10(tmp_path):

@@ -6,9 +6,9 @@ import pytest
 import trio
 
 from raftmft.core import commands as c
-from raftmft.core.features import SEVENTH, SIXTH
+from raftmft.core.features import SEVENTH, SIXTH, THIRTEENTH
 from raftmft.core.fs import tree_removal
-from raftmft.core.identity import plans
+from raftmft.core.identity import plans, staging
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.identity.commands import Arrange, PlanStep
 from raftmft.core.manifest import Manifest
@@ -74,6 +74,20 @@ async def test_no_entry_makes_more_than_its_share_and_a_short_list_is_one_entry(
     assert [type(command) for command in w.commands] == [Arrange]
 
 
+@pytest.mark.parametrize("w", [THIRTEENTH], indirect=True)
+@pytest.mark.parametrize("part_bytes", [100, 500])
+async def test_a_long_plan_is_unpacked_as_it_advances_and_its_parts_do_not_expire(w, monkeypatch, part_bytes):
+    def between():
+        assert len(w.rows("SELECT * FROM plan_steps")) <= 1
+        w.machine._staging.sweep()
+
+    monkeypatch.setattr(proposing, "PART_BYTES", part_bytes)
+    monkeypatch.setattr(staging, "KEPT_MS", -1)
+    w.between = between
+    await w.run(USERS)
+    assert len(w.users()) == 40 and not w.rows("SELECT * FROM staged")
+
+
 async def test_commands_are_steps_too(w):
     await w.run([Change("add", "folder", "f", {}), RetentionSet("/:f", trash_s=60), RuleSet("a", RULE, 0),
                  RuleSet("b", RULE, 0), USERS[0], c.UserTotp("u00", b"\x00sealed"), c.BanAdd("192.0.2.0/24")])
@@ -96,6 +110,7 @@ async def test_a_dry_run_changes_nothing(w):
     assert w.commands == []
 
 
+@pytest.mark.parametrize("w", [SEVENTH, THIRTEENTH], indirect=True)
 async def test_a_concurrent_change_stops_the_plan_and_says_how_far_it_came(w):
     w.between = lambda: w.apply(c.UserAdd("u25"))
     with pytest.raises(Rejected, match="u25 exists already.*concurrent change.*stopped in step 3 of 4"):

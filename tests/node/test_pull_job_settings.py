@@ -16,6 +16,7 @@ from raftmft.core.pulls.runs import Report
 from raftmft.node.admin.api import V1, Caller
 from raftmft.node.admin.collectors import measure_jobs
 from raftmft.node.admin.metrics import JOB_COUNTERS, JOB_GAUGES
+from raftmft.node.attention.configuration import ConfigurationMonitor
 from raftmft.node.attention.entries import attention
 from raftmft.node.impact.pull_jobs import add_resumed_jobs
 from raftmft.node.impact.report import Impact
@@ -54,9 +55,14 @@ def run(cluster: Cluster, *, takes: bytes = b"", error: str = "", failed: str = 
     cluster.ok(c.PullEnd(number, 1, error, report.encode(), retry))
 
 
+def monitor(cluster: Cluster) -> ConfigurationMonitor:
+    return ConfigurationMonitor(cluster.state, None, lambda: NOW_MS)
+
+
 def problems(cluster: Cluster) -> dict[str, str]:
     outages = SimpleNamespace(of=lambda _: {})
-    return {entry.kind: entry.text for entry in attention(cluster.machine, outages, [], NOW_MS)}
+    return {entry.kind: entry.text
+            for entry in attention(cluster.machine, outages, monitor(cluster).problems(), NOW_MS)}
 
 
 @pytest.mark.parametrize("given, field, value", [
@@ -230,7 +236,7 @@ async def test_a_job_needs_attention_once_it_keeps_failing_has_failed_files_or_i
         assert problems(cluster) == {}
         run(cluster, error="no route")
     assert problems(cluster) == {"failing-jobs": "The job in failed in its last run: no route"}
-    values = measure_jobs(cluster.machine)["in"]
+    values = dict(measure_jobs(monitor(cluster).jobs()))["in"]
     assert values.keys() == (JOB_GAUGES | JOB_COUNTERS).keys()
     assert (values["pull_job_failing"], values["pull_job_failures"]) == (1, 3)
 
@@ -240,7 +246,7 @@ async def test_a_job_needs_attention_once_it_keeps_failing_has_failed_files_or_i
     await cluster.do("PATCH", "/users/ann", read_only=True)
     assert "read-only" in problems(cluster)["broken-jobs"]
     await cluster.do("PATCH", "/jobs/in", enabled=False)
-    assert problems(cluster) == {} and not measure_jobs(cluster.machine)["in"]["pull_job_failing"]
+    assert problems(cluster) == {} and not dict(measure_jobs(monitor(cluster).jobs()))["in"]["pull_job_failing"]
 
 
 @pytest.mark.parametrize("is_retried", [False, True])

@@ -177,7 +177,7 @@ def configuration_of(cluster: Cluster) -> dict[str, Any]:
         "connections": {one.name: (one.spec, secrets_of(one, vault)) for one in machine.connections.all()},
         "policies": {one.path: one.terms for one in machine.retention.policies.all() if one.terms != OFF},
         "authorities": [(row.name, row.line, row.revoked) for row in machine.user_cas.list()],
-        "bans": [(ban.network, ban.until_ms, ban.reason) for ban in machine.bans.list()],
+        "bans": [(ban.network, ban.until_ms, ban.reason) for ban in machine.bans.active()],
         "user provider": of_users and of_users._replace(
             since=0, sealed_secret=vault.open(USER_CLIENT_SECRET, of_users.sealed_secret)),
         "provider": provider and provider._replace(since=0, sealed_secret=vault.open(CLIENT_SECRET,

@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
-from raftmft.core.command import TWELFTH, Handlers
+from raftmft.core.command import THIRTEENTH, TWELFTH, Handlers
 from raftmft.core.connections import rule_references
 from raftmft.core.connections.commands import ConnectionSet, ConnectionUsed
 from raftmft.core.connections.store import Connection, ConnectionStore, Reference, leads_elsewhere, missing
 from raftmft.core.identity.access.fields import MAX_TEXT
+from raftmft.core.lookups import Lookup, scope_of
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.core.rules.commands import EventAttempt, RuleSet
@@ -22,7 +23,7 @@ from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context
 from raftmft.text.display import clipped
 
-MAX_CONNECTIONS = 5000
+MAX_CONNECTIONS, MAX_CONNECTIONS_BELOW_13 = 100_000, 5000
 MAX_ERROR_CHARS = 500
 MAX_NAMED_REFERENCES = 5
 MAX_VALUE_CHARS = 1000
@@ -35,22 +36,18 @@ class Connections(ConnectionStore):
     def __init__(self, context: Context) -> None:
         super().__init__(context.state, context.settings)
         self._audit = context.audit
-        self._finders: list[Callable[[], Iterable[Reference]]] = [
-            partial(rule_references.of_rules, self), partial(rule_references.of_waiting_events, self)]
+        self.lookup = Lookup(context.state, context.settings, "push", partial(rule_references.indexed_versions, self))
+        self.jobs_using: Callable[[str], list[str]] = lambda name: []
+        """Returns the sorted names of the pull jobs that need a connection."""
         self.on_redirect: Callable[[str], None] = lambda name: None
         """Called with the name of a connection that gets another server, user or directory."""
         self.handlers: Handlers = {ConnectionSet: self._set, ConnectionUsed: self._used}
 
-    def add_references(self, find: Callable[[], Iterable[Reference]]) -> None:
-        """Lets a higher domain prevent the removal of the connections that `find` returns, in a deterministic order."""
-        self._finders.append(find)
-
-    def references(self) -> dict[str, list[Reference]]:
-        """Returns what needs each connection, by its name. A connection that nothing needs is omitted."""
-        found: dict[str, list[Reference]] = {}
-        for reference in dict.fromkeys(one for find in self._finders for one in find()):
-            found.setdefault(reference.connection, []).append(reference)
-        return found
+    def references(self, name: str) -> list[Reference]:
+        """Returns what needs a connection."""
+        versions = list(map(int, self.lookup.names(scope_of(name))))
+        return [*rule_references.of_versions(self, name, versions),
+                *(Reference(name, "job", job) for job in self.jobs_using(name))]
 
     def require(self, name: str) -> Connection:
         """Returns a connection. Raises Refuse if it does not exist."""
@@ -70,6 +67,7 @@ class Connections(ConnectionStore):
             if command.spec and self._settings.level >= TWELFTH:
                 for name in rule_references.connections_of(json.loads(command.spec)):
                     self.require(name)
+                self.lookup.put(str(self._state.index), rule_references.keys_of(command.spec))
             return value
 
         def noted(command: EventAttempt) -> dict[str, Any]:
@@ -96,6 +94,7 @@ class Connections(ConnectionStore):
 
     def _set(self, command: ConnectionSet) -> dict[str, Any]:
         name = command.name
+        limit = MAX_CONNECTIONS if self._settings.level >= THIRTEENTH else MAX_CONNECTIONS_BELOW_13
         before = self.require(name) if command.version or not command.spec else self.get(name)
         if before is not None and before.version != command.version:
             raise (Refuse(Code.CONFLICT, f"the connection {name} was changed concurrently; try again")
@@ -104,8 +103,8 @@ class Connections(ConnectionStore):
             self._remove(before, command.actor)
         elif user_name_problem(name) is not None:
             raise Refuse(Code.BAD_NAME, f"a connection's name must have {NAME_RULE}")
-        elif before is None and self.rows("SELECT count(*) FROM connections")[0][0] >= MAX_CONNECTIONS:
-            raise Refuse(Code.LIMIT, f"there are already {MAX_CONNECTIONS} connections; remove some")
+        elif before is None and self.rows("SELECT count(*) FROM connections")[0][0] >= limit:
+            raise Refuse(Code.LIMIT, f"there are already {limit} connections; remove some")
         else:
             self._audit.admin(_audit_text(command, before), actor=command.actor)
             self._state.db.execute("INSERT OR REPLACE INTO connections VALUES (?,?,?,?,?)",
@@ -116,7 +115,7 @@ class Connections(ConnectionStore):
         return {}
 
     def _remove(self, connection: Connection, actor: str) -> None:
-        if references := self.references().get(connection.name):
+        if references := self.references(connection.name):
             raise Refuse(Code.CONFLICT, in_use(connection.name, references))
         self._state.db.execute("DELETE FROM connections WHERE name = ?", (connection.name,))
         self._audit.admin(clipped(f"connection remove {connection.name}: {connection.url}", MAX_TEXT), actor=actor)

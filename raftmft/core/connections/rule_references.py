@@ -9,6 +9,7 @@ from contextlib import suppress
 from typing import Any
 
 from raftmft.core.connections.store import ConnectionStore, Reference
+from raftmft.core.lookups import Key, key_of
 
 RULE, WAITING_EVENTS = "rule", "waiting events of rule"
 _OPTION = "connection="
@@ -28,21 +29,36 @@ def connections_of(spec: Mapping[str, Any]) -> list[str]:
     return sorted(set(map(connection_of, spec["actions"])) - {""})
 
 
-def of_rules(store: ConnectionStore) -> Iterator[Reference]:
-    """Yields the references of the rules, also of disabled ones."""
-    for rule, spec in store.rows(
-            f"SELECT name, spec FROM rules JOIN rule_specs USING (version) WHERE {_NAMES_ONE} ORDER BY name"):
-        for name in connections_of(json.loads(spec)):
-            yield Reference(name, RULE, rule)
+def keys_of(spec: str) -> list[Key]:
+    """Returns the keys (core/lookups.py) of one version of a rule, which are the connections that it names."""
+    return list(map(key_of, connections_of(json.loads(spec)))) if f" {_OPTION}" in spec else []
 
 
-def of_waiting_events(store: ConnectionStore, *, with_current: bool = False) -> Iterator[Reference]:
-    """Yields the references of the earlier versions of rules that waiting events still follow, and optionally those of
-    the current versions. A failed event needs none, because a retry follows the version that is current then.
+def indexed_versions(store: ConnectionStore) -> Iterator[tuple[str, list[Key]]]:
+    """Yields the stored versions of rules that may name a connection, with their keys."""
+    for version, spec in store.rows(f"SELECT version, spec FROM rule_specs WHERE {_NAMES_ONE}"):
+        yield str(version), keys_of(spec)
+
+
+def of_versions(store: ConnectionStore, connection: str, versions: list[int]) -> list[Reference]:
+    """Returns the rules that have one of these versions, also disabled ones, and then the waiting events that follow
+    an earlier one. A failed event needs none, because a retry follows the version that is current then.
     """
-    versions = "1" if with_current else "version NOT IN (SELECT version FROM rules)"
-    for rule, spec in store.rows(
-            "SELECT (SELECT rule FROM events INDEXED BY events_by_version WHERE version = s.version AND "
-            f"state = 'waiting' LIMIT 1), spec FROM rule_specs s WHERE {versions} AND {_NAMES_ONE} ORDER BY version"):
-        for name in connections_of(json.loads(spec)) if rule is not None else ():
-            yield Reference(name, WAITING_EVENTS, rule)
+    current = dict(store.rows("SELECT version, name FROM rules WHERE version IN (SELECT value FROM json_each(?))",
+                              json.dumps(versions)) if versions else ())
+    waiting = [_waiting_rule(store, version) for version in sorted(versions) if version not in current]
+    return [*(Reference(connection, RULE, rule) for rule in sorted(current.values())),
+            *(Reference(connection, WAITING_EVENTS, rule) for rule in dict.fromkeys(waiting) if rule)]
+
+
+def of_waiting_events(store: ConnectionStore) -> Iterator[Reference]:
+    """Yields the references of all waiting events. This scans all rules, so call it in a thread."""
+    for version, spec in store.rows(f"SELECT version, spec FROM rule_specs WHERE {_NAMES_ONE} ORDER BY version"):
+        if rule := _waiting_rule(store, version):
+            yield from (Reference(name, WAITING_EVENTS, rule) for name in connections_of(json.loads(spec)))
+
+
+def _waiting_rule(store: ConnectionStore, version: int) -> str:
+    rows = store.rows("SELECT rule FROM events INDEXED BY events_by_version WHERE version = ? AND state = 'waiting' "
+                      "LIMIT 1", version)
+    return str(rows[0][0]) if rows else ""

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from raftmft.core.command import TWELFTH
+from raftmft.core.paging import names_in
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
 from raftmft.text.display import clipped
@@ -63,9 +65,9 @@ class ConnectionStore:
         """Returns all connections, sorted by name."""
         return [_connection(*row) for row in self.rows("SELECT * FROM connections ORDER BY name")]
 
-    def names(self) -> list[str]:
-        """Returns the names of all connections, sorted."""
-        return [name for name, in self.rows("SELECT name FROM connections ORDER BY name")]
+    def names(self) -> Iterator[str]:
+        """Yields the names of all connections, sorted. The caller may pause between them."""
+        return names_in(self.rows, "connections")
 
     def get(self, name: str) -> Connection | None:
         """Returns a connection, or None if it does not exist."""

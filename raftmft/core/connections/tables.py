@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import TWELFTH
+from raftmft.core.command import THIRTEENTH, TWELFTH
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_12 = (
@@ -15,4 +15,11 @@ _LEVEL_12 = (
         error TEXT NOT NULL) WITHOUT ROWID""",
 )
 
-LAYOUTS = {TWELFTH: Layout(_LEVEL_12, [Table("connections", "name"), Table("connection_uses", "name")])}
+_LEVEL_13 = (
+    # See rule_references.py.
+    "CREATE TRIGGER rule_spec_deleted AFTER DELETE ON rule_specs "
+    "BEGIN DELETE FROM lookups WHERE name = CAST(old.version AS TEXT) AND +kind = 'push'; END",
+)
+
+LAYOUTS = {TWELFTH: Layout(_LEVEL_12, [Table("connections", "name"), Table("connection_uses", "name")]),
+           THIRTEENTH: Layout(_LEVEL_13)}

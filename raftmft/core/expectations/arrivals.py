@@ -126,9 +126,7 @@ class Arrivals:
 
     def _directory_moved(self, user: str, before: str, after: str, directory: int) -> None:
         self._collection.directory_moved(before, after)
-        watches = [watch for (sender, folder), group in self._store.watches.items() if sender in ("", user)
-                   for watch in group.watches if not watch.terms.covers(before)
-                   and (watch.terms.covers(after) or folder.startswith(f"{after}/"))]
+        watches = self._store.entered(user, before, after)
         files = sorted(self._uploads.files_below(directory)) if watches else []
         for (_, inode, below, size, digest), watch in islice(product(files, watches), MAX_MOVED_MATCHES):
             if watch.selects(after + below, user) and not self._fresh.is_temporary(name_of(below)):

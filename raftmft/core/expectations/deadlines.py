@@ -15,6 +15,7 @@ late or could be early for the next deadline:
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any
 
 from raftmft.core.command import Handlers
@@ -32,6 +33,7 @@ from raftmft.core.expectations.records import (
     has_name,
 )
 from raftmft.core.expectations.store import ExpectationStore, Watch
+from raftmft.core.paging import paged
 from raftmft.core.rules.uploads import PROVISIONAL_MS
 from raftmft.core.state import State
 from raftmft.text.amounts import duration_text
@@ -53,17 +55,21 @@ class Deadlines:
         self._state, self._store, self._misses = state, store, misses
         self.handlers: Handlers = {ExpectationDue: self._due}
 
-    def passed(self, now_ms: int) -> list[str]:
-        """Returns the expectations whose current deadline can be decided, the earliest deadline first."""
-        return [name for name, deadline_ms in self._store.rows(
-            "SELECT name, deadline_ms FROM expectation_progress WHERE deadline_ms > 0 AND deadline_ms < ? "
-            "ORDER BY deadline_ms", now_ms) if self._is_decidable(name, deadline_ms, now_ms)]
+    def passed(self, now_ms: int) -> Iterator[str]:
+        """Yields the expectations whose current deadline can be decided, the earliest deadline first."""
+        deadline_ms = 0
+        while rows := self._store.rows("SELECT deadline_ms FROM expectation_progress WHERE deadline_ms > ? AND "
+                                       "deadline_ms < ? ORDER BY deadline_ms LIMIT 1", deadline_ms, now_ms):
+            deadline_ms = rows[0][0]
+            for name, in paged(self._store.rows, "SELECT name FROM expectation_progress WHERE name > ? AND "
+                                                 "deadline_ms = ? ORDER BY name", deadline_ms):
+                if self._is_decidable(name, deadline_ms, now_ms):
+                    yield name
 
-    def ahead_of(self, moment_ms: int) -> list[str]:
-        """Returns the expectations with deadlines that were last set or decided after a moment."""
-        return [name for name, in self._store.rows(
-            "SELECT name FROM expectations JOIN expectation_progress USING (name) WHERE deadline_ms > 0 AND "
-            "max(since_ms, checked_ms) > ? ORDER BY name", moment_ms)]
+    def last_changes(self) -> Iterator[tuple[str, int]]:
+        """Yields each expectation with the time at which it was last set or decided, or 0 if it has no deadline."""
+        return paged(self._store.rows, "SELECT name, (deadline_ms > 0) * max(since_ms, checked_ms) FROM expectations "
+                                       "CROSS JOIN expectation_progress USING (name) WHERE name > ? ORDER BY name")
 
     def has_ready_uploads(self, now_ms: int) -> bool:
         """Returns whether a provisional upload is waiting for ExpectationsTick."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from raftmft.core.command import Handlers
+from raftmft.core.command import THIRTEENTH, Handlers
 from raftmft.core.expectations.arrivals import Arrivals
 from raftmft.core.expectations.collection import Collection
 from raftmft.core.expectations.commands import ExpectationSet, ExpectationsTick
@@ -22,7 +22,7 @@ from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context, combine
 from raftmft.text.display import clipped
 
-MAX_EXPECTATIONS = 5000
+MAX_EXPECTATIONS, MAX_EXPECTATIONS_BELOW_13 = 100_000, 5000
 MAX_PERIOD_S = 366 * 86_400
 MAX_STEP_BACK_MS = 86_400_000
 """If the clock is set back by more than this, deadlines continue from the new time instead of waiting for the old."""
@@ -39,7 +39,7 @@ class Expectations:
         self.deadlines = Deadlines(context.state, store, self.history)
         self.collection = Collection(context.state, store, self.history)
         self._arrivals = Arrivals(context.state, namespace, rules, store, self.deadlines, self.collection)
-        self._triggers.find_observer = lambda: self._arrivals if store.watches else None
+        self._triggers.find_observer = lambda: self._arrivals if store.is_any_enabled else None
         self.handlers: Handlers = {**combine(self.history, self.deadlines),
                                    ExpectationSet: self._set, ExpectationsTick: self._tick}
 
@@ -71,6 +71,7 @@ class Expectations:
 
     def _set(self, command: ExpectationSet) -> dict[str, Any]:
         name, before = command.name, self.store.get(command.name)
+        limit = MAX_EXPECTATIONS if self._settings.level >= THIRTEENTH else MAX_EXPECTATIONS_BELOW_13
         if before is None and (command.version or not command.spec):
             raise Refuse(Code.NOT_FOUND, missing(name))
         if before is not None and before.version != command.version:
@@ -79,11 +80,12 @@ class Expectations:
         if not command.spec:
             for table in ("expectations", "expectation_progress", "arrivals", "uncollected", "misses"):
                 self._state.db.execute(f"DELETE FROM {table} WHERE name = ?", (name,))
+            self.store.lookup.put(name)
             self._audit.admin(f"expect remove {name}", actor=command.actor)
         elif user_name_problem(name) is not None:
             raise Refuse(Code.BAD_NAME, f"an expectation's name must have {NAME_RULE}")
-        elif before is None and self.store.rows("SELECT count(*) FROM expectations")[0][0] >= MAX_EXPECTATIONS:
-            raise Refuse(Code.LIMIT, f"there are already {MAX_EXPECTATIONS} expectations; remove some")
+        elif before is None and self.store.rows("SELECT count(*) FROM expectations")[0][0] >= limit:
+            raise Refuse(Code.LIMIT, f"there are already {limit} expectations; remove some")
         else:
             self._write(command, before)
         self.forget()
@@ -91,6 +93,7 @@ class Expectations:
 
     def _write(self, command: ExpectationSet, before: Expectation | None) -> None:
         state, name, (spec, terms) = self._state, command.name, _parsed(command.spec)
+        self.store.index(name, terms)
         has_deadlines = terms.enabled and not terms.collect_s
         period = Period(command.opens_ms, command.deadline_ms, command.names, command.label) if (
             has_deadlines) else Period()

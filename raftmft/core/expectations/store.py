@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Iterator
-from functools import cached_property
+from functools import cached_property, lru_cache
 from typing import Any, NamedTuple
 
 from raftmft.core.command import TENTH
 from raftmft.core.expectations.records import Expectation, Progress, Terms, name_of
-from raftmft.core.identity.access.patterns import Patterns, compiled
+from raftmft.core.identity.access.patterns import Patterns, compiled, literal_prefixes
+from raftmft.core.lookups import MAX_KEYS, Key, Lookup, key_of, scope_of
+from raftmft.core.outcome import Code
+from raftmft.core.paging import names_in
 from raftmft.core.settings import Settings
-from raftmft.core.state import State
+from raftmft.core.state import Refuse, State
 
-_WILDCARD = re.compile(rb"[*?\[]")
+MAX_ALIKE = 5000
+"""The most expectations with the same key (core/lookups.py), because one upload is matched against all of them."""
+_ENABLED = "enabled"
 
 
 class Watch(NamedTuple):
@@ -23,41 +27,16 @@ class Watch(NamedTuple):
     name: str
     terms: Terms
     patterns: Patterns
+    prefixes: tuple[bytes, ...]
 
     @classmethod
     def of(cls, name: str, terms: Terms) -> Watch:
         """Compiles the patterns of an expectation."""
-        return cls(name, terms, compiled(terms.names_of_any_date))
+        return cls(name, terms, compiled(terms.names_of_any_date), literal_prefixes(terms.names_of_any_date))
 
     def selects(self, location: str, user: str) -> bool:
         """Returns whether a file has the expectation's folder, sender and name. The size is not checked."""
         return self.terms.user in ("", user) and self.terms.covers(location) and self.patterns.fits(name_of(location))
-
-
-class WatchGroup:
-    """The watches of one sender and folder. They are indexed by the literal beginnings of their patterns, so that a
-    folder with a pattern for each of a thousand partners does not try all of them on every upload.
-    """
-
-    def __init__(self) -> None:
-        self.watches: list[Watch] = []
-        self._by_prefix: dict[bytes, list[Watch]] = {}
-        self._lengths: set[int] = set()
-
-    def add(self, watch: Watch) -> None:
-        """Adds a watch."""
-        self.watches.append(watch)
-        allowed = [one for one in watch.terms.names_of_any_date.encode().lower().split(b",") if one[:1] != b"!"]
-        for prefix in {_WILDCARD.split(one)[0] for one in allowed or [b""]}:
-            self._by_prefix.setdefault(prefix, []).append(watch)
-            self._lengths.add(len(prefix))
-
-    def fitting(self, name: bytes) -> list[Watch]:
-        """Returns the watches whose patterns match a file's name, sorted by their own names."""
-        lowered = name.lower()
-        candidates = {watch.name: watch for length in self._lengths
-                      for watch in self._by_prefix.get(lowered[:length], ())}
-        return [watch for _, watch in sorted(candidates.items()) if watch.patterns.fits(name)]
 
 
 class ExpectationStore:
@@ -65,6 +44,9 @@ class ExpectationStore:
 
     def __init__(self, state: State, settings: Settings) -> None:
         self._state, self._settings = state, settings
+        self.lookup = Lookup(state, settings, "expectation", lambda: (
+            (one.name, _keys(one.terms)) for one in self.all()))
+        self._watch = lru_cache(MAX_ALIKE + MAX_ALIKE // 10)(self._read_watch)
 
     def rows(self, query: str, *values: Any) -> list[Any]:
         """Runs a query on the tables of this package. Returns no rows if they do not exist yet."""
@@ -74,9 +56,9 @@ class ExpectationStore:
         """Returns all expectations, sorted by name."""
         return [expectation_of(row) for row in self.rows("SELECT * FROM expectations ORDER BY name")]
 
-    def names(self) -> list[str]:
-        """Returns the names of all expectations, sorted."""
-        return [name for name, in self.rows("SELECT name FROM expectations ORDER BY name")]
+    def names(self) -> Iterator[str]:
+        """Yields the names of all expectations, sorted. The caller may pause between them."""
+        return names_in(self.rows, "expectations")
 
     def get(self, name: str) -> Expectation | None:
         """Returns an expectation, or None if it does not exist."""
@@ -87,28 +69,50 @@ class ExpectationStore:
         return Progress(*self.rows("SELECT * FROM expectation_progress WHERE name = ?", name)[0])
 
     @cached_property
-    def watches(self) -> dict[tuple[str, str], WatchGroup]:
-        """The enabled expectations by (sender, folder), so that an upload is matched only against its own."""
-        found: dict[tuple[str, str], WatchGroup] = {}
-        for name, _, _, _, terms in self.all():
-            if terms.enabled:
-                found.setdefault((terms.user, terms.folder), WatchGroup()).add(Watch.of(name, terms))
-        return found
+    def is_any_enabled(self) -> bool:
+        """Whether an expectation is enabled."""
+        return bool(self.rows("SELECT 1 FROM expectations LIMIT 1") and self.lookup.first(scope_of(_ENABLED)))
 
     def selecting(self, location: str, user: str) -> Iterator[Watch]:
         """Yields the enabled expectations that select a file of this sender, whatever its size."""
-        folder, name = location, name_of(location)
-        while folder:
-            folder = folder.rpartition("/")[0]
-            for sender in dict.fromkeys((user, "")):
-                if (group := self.watches.get((sender, folder))) is not None:
-                    yield from group.fitting(name)
+        name = name_of(location)
+        lowered = name.lower()
+        for scope in _scopes_above(location, user):
+            for watch in map(self._watch, sorted(set(self.lookup.matching(scope, lowered)))):
+                if lowered.startswith(watch.prefixes) and watch.patterns.fits(name):
+                    yield watch
+
+    def entered(self, user: str, before: str, after: str) -> list[Watch]:
+        """Returns the expectations whose folder a directory enters, or brings along, when a user moves it.
+
+        Those with the same sender and folder are adjacent, and such groups are in the order of their first names.
+        """
+        scopes = set(_scopes_above(f"{after}/", user))
+        for sender in {user, ""}:
+            scopes.update(self.lookup.scopes_below(scope_of(sender, f"{after}/")))
+        scopes.difference_update(_scopes_above(f"{before}/", user))
+        return [self._watch(name) for names in sorted(map(self.lookup.names, scopes)) for name in names]
 
     def forget(self) -> None:
-        """Clears the cache of `watches`."""
-        vars(self).pop("watches", None)
+        """Clears the caches."""
+        vars(self).pop("is_any_enabled", None)
+        self._watch.cache_clear()
+        self.lookup.forget()
+
+    def _read_watch(self, name: str) -> Watch:
+        expectation = self.get(name)
+        assert expectation is not None, "the index contains only stored expectations"
+        return Watch.of(name, expectation.terms)
 
     # --- apply ---------------------------------------------------------------------------------------------------
+    def index(self, name: str, terms: Terms) -> None:
+        """Replaces the keys of an expectation. Raises Refuse(LIMIT)."""
+        keys = _keys(terms)
+        self.lookup.put(name, keys)
+        if self.lookup.is_crowded(keys[1:], MAX_ALIKE):
+            raise Refuse(Code.LIMIT, f"{MAX_ALIKE} other expectations are already checked for the same uploads; limit "
+                                     "this one to a user, a subdirectory, or names with a fixed beginning")
+
     def update(self, name: str, **columns: int | str) -> None:
         """Sets fields of an expectation's progress."""
         self._state.db.execute(f"UPDATE expectation_progress SET {'=?, '.join(columns)}=? WHERE name = ?",
@@ -124,3 +128,17 @@ def expectation_of(row: tuple[str, int, int, str]) -> Expectation:
     """Converts a row of the table `expectations`."""
     spec = json.loads(row[3])
     return Expectation(*row[:3], spec, Terms.of(spec))
+
+
+def _keys(terms: Terms) -> list[Key]:
+    if not terms.enabled:
+        return []
+    scope, prefixes = scope_of(terms.user, terms.folder), literal_prefixes(terms.names_of_any_date)
+    return [key_of(_ENABLED), *((scope, prefix) for prefix in (prefixes if len(prefixes) <= MAX_KEYS else [b""]))]
+
+
+def _scopes_above(location: str, user: str) -> Iterator[bytes]:
+    while location:
+        location = location.rpartition("/")[0]
+        for sender in dict.fromkeys((user, "")):
+            yield scope_of(sender, location)

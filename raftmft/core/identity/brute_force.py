@@ -14,7 +14,7 @@ from typing import Any
 from raftmft.core.command import Handlers
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.commands import Guessed
-from raftmft.core.identity.credentials.bans import MAX_BANS, Bans, covers, parse_host, parse_network
+from raftmft.core.identity.credentials.bans import Bans, covers, parse_host, parse_network
 from raftmft.core.identity.credentials.commands import BanAdd, BanRemove
 from raftmft.core.machine.commands import ConfigSet
 from raftmft.core.options import ALWAYS_KEY, BAN_AFTER_KEY, BAN_KEY, WINDOW_KEY, Options
@@ -24,6 +24,7 @@ from raftmft.text.display import clipped
 ACTOR = "cluster:guessing"
 FREE_ATTEMPTS, FIRST_DELAY_MS, MAX_DOUBLINGS = 3, 250, 4
 MAX_BAN_MS = REMEMBERED_MS = 86_400_000
+MAX_AUTOMATIC_BANS = 5000
 MAX_ROWS = 50_000
 """The maximum number of rows in each table. The rows that would expire first are evicted."""
 
@@ -76,9 +77,11 @@ class BruteForceProtection:
         """Applies ConfigSet. If it changes the exempt networks, automatic bans that overlap them are lifted."""
         value = self._options.set(command)
         if command.key == ALWAYS_KEY:
-            for ban in self._bans.list():
-                if ban.actor == ACTOR and any(map(parse_network(ban.network).overlaps, self._options.get(ALWAYS_KEY))):
-                    self._bans.remove(BanRemove(ban.network, command.actor))
+            for network, in self._state.db.execute(
+                    "SELECT network FROM bans WHERE actor = ? AND (until_ms = 0 OR until_ms > ?) ORDER BY network",
+                    (ACTOR, self._state.now_ms)).fetchall():
+                if any(map(parse_network(network).overlaps, self._options.get(ALWAYS_KEY))):
+                    self._bans.remove(BanRemove(network, command.actor))
         return value
 
     def sweep(self) -> bool:
@@ -102,8 +105,10 @@ class BruteForceProtection:
 
     def _ban(self, network: str, count: int) -> None:
         db = self._state.db
-        if db.execute("SELECT count(*) FROM bans").fetchone()[0] >= MAX_BANS // 2:
+        if db.execute("SELECT count(*) FROM bans").fetchone()[0] >= self._bans.limit // 2:
             return  # the other half is reserved for manual bans; the delays still apply
+        if self._rows("SELECT count(*) FROM bans WHERE actor = ?", ACTOR)[0][0] >= MAX_AUTOMATIC_BANS:
+            return
         before = sum(bans for bans, in self._rows("SELECT bans FROM offenders WHERE network = ?", network))
         until_ms = self._state.now_ms + min(1000 * self._options.get(BAN_KEY) << min(before, 20), MAX_BAN_MS)
         self._bans.add(BanAdd(network, until_ms, f"{count} wrong attempts to log in", ACTOR))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from raftmft.core.command import ELEVENTH, FIRST, FOURTH, NINTH, SEVENTH, TENTH, TWELFTH, Command, command
+from raftmft.core.command import ELEVENTH, FIRST, FOURTH, NINTH, SEVENTH, TENTH, THIRTEENTH, TWELFTH, Command, command
 
 
 @command(10, FIRST)
@@ -210,6 +210,19 @@ class PlanStart(Command):
     plan: str
     parts: int
     rest: bytes
+    actor: str = ""
+
+
+@command(375, THIRTEENTH)
+class PlanStartStaged(Command):
+    """Like PlanStart, for `steps` lines that each end with a line break and are all in the `parts` staged as `plan`.
+
+    It reads none of them, so its work does not depend on the length of the plan. Value: {}.
+    """
+
+    plan: str
+    parts: int
+    steps: int
     actor: str = ""
 
 

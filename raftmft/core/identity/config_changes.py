@@ -72,7 +72,9 @@ class ConfigChanges:
                 about = f"{clipped(f'{change.kind} {change.name}')}: " if named or len(changes) > 1 else ""
                 raise type(refusal)(refusal.rejection.code, f"{about}{refusal}") from None
             finally:
-                self._namespace.profiles.forget()
+                # A later change may fail, and undo this one after its profile was read again.
+                is_one_user = change.kind == USER and len(changes) == 1
+                self._namespace.profiles.forget(change.name if is_one_user else None)
         return self._ended
 
     def names_removed(self, change: Change) -> int:
@@ -113,7 +115,7 @@ class ConfigChanges:
         if user is None or user.credential != command.credential:
             raise Refuse(Code.STALE_CREDENTIAL, "the user's password or keys changed meanwhile; log in again")
         self._set(USER, user.name, {"password_hash": command.password_hash, "must_change_password": False})
-        self._namespace.profiles.forget()
+        self._namespace.profiles.forget(user.name)
         self._audit.record("admin", user=user.name, target=f"user set {user.name}: password, at login",
                            address=clipped(command.address))
         return {"credential": user.credential + 1}
@@ -197,6 +199,8 @@ class ConfigChanges:
             non_default = {field: value for field, value in terms.items() if value != DEFAULTS[kind].get(field)}
             db.execute("INSERT OR REPLACE INTO terms VALUES (?,?,?)",
                        (kind, name, json.dumps(non_default, sort_keys=True)))
+        if kind == GROUP:
+            self._managers.index(name)
 
     def _set_groups(self, user: str, groups: list[str]) -> None:
         self._state.db.execute("DELETE FROM memberships WHERE user = ?", (user,))
@@ -239,6 +243,8 @@ class ConfigChanges:
             db.execute("DELETE FROM memberships WHERE of_group = ?", (name,))
         for table in ("grants", "terms"):
             db.execute(f"DELETE FROM {table} WHERE kind = ? AND name = ?", (kind, name))
+        if kind == GROUP:
+            self._managers.index(name)
         self._audit.admin(f"{kind} remove {name}", actor=actor)
 
 

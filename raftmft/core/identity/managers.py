@@ -6,6 +6,7 @@ no direct grants. Otherwise, the manager could gain access to other folders by s
 
 from __future__ import annotations
 
+import json
 from typing import Any
 
 from raftmft.core.command import ELEVENTH, Handler
@@ -14,7 +15,9 @@ from raftmft.core.identity.access.fields import GROUP, USER, Change
 from raftmft.core.identity.access.permissions import session_of
 from raftmft.core.identity.admins.tokens import MANAGER
 from raftmft.core.identity.commands import SessionKill
+from raftmft.core.lookups import Key, Lookup, key_of, scope_of
 from raftmft.core.outcome import Code
+from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
 
 _ACTORS = (("admin:", "admins", ""), ("admin token ", "admin_tokens", "token:"))
@@ -24,8 +27,9 @@ _ACTORS = (("admin:", "admins", ""), ("admin token ", "admin_tokens", "token:"))
 class Managers:
     """Restricts commands according to the actor that they name."""
 
-    def __init__(self, state: State, catalog: Catalog) -> None:
+    def __init__(self, state: State, settings: Settings, catalog: Catalog) -> None:
         self._state, self._catalog = state, catalog
+        self.lookup = Lookup(state, settings, GROUP, self._indexed)
 
     def part_of(self, actor: str) -> set[str] | None:
         """Returns a manager's groups, or None if the actor has another role. A removed actor gets an empty set."""
@@ -34,8 +38,7 @@ class Managers:
                 name = actor.removeprefix(prefix)
                 for role, in self._catalog.rows(f"SELECT (SELECT role FROM {table} WHERE name = ?)", name):
                     if role in (MANAGER, None):
-                        return {group for group in self._catalog.names(GROUP)
-                                if role and called + name in self._catalog.terms(GROUP, group).get("managers", ())}
+                        return self._groups_of(called + name) if role else set()
         return None
 
     def has(self, part: set[str] | None, user: str) -> bool:
@@ -66,6 +69,20 @@ class Managers:
         if (verb == "add" or "groups" in fields) and not _within(part, fields.get("groups", [])):
             raise Refuse(Code.PERMISSION, "a manager's users are in its groups, and in no others: give some of "
                                           f"{', '.join(sorted(part)) or 'yours, once a group names you'}")
+
+    def index(self, group: str) -> None:
+        """Updates the index after a group was changed or removed."""
+        if self.lookup.is_replicated:
+            self.lookup.put(group, map(key_of, self._catalog.terms(GROUP, group).get("managers", ())))
+
+    def _groups_of(self, manager: str) -> set[str]:
+        if self.lookup.is_replicated:
+            return set(self.lookup.names(scope_of(manager)))
+        return {group for group, keys in self._indexed() if key_of(manager) in keys}
+
+    def _indexed(self) -> list[tuple[str, list[Key]]]:
+        rows = self._catalog.rows("SELECT name, fields FROM terms WHERE kind = ? AND instr(fields, 'managers')", GROUP)
+        return [(group, list(map(key_of, json.loads(fields).get("managers", ())))) for group, fields in rows]
 
     def _require(self, part: set[str], user: str) -> None:
         if not self.has(part, user):

@@ -5,7 +5,7 @@ tree, is therefore split into steps of bounded work, and other entries can run b
 all-or-nothing:
 
 - The proposing node first rehearses the whole plan on a copy of the configuration (rehearsal.py).
-- PlanStart stores all steps in the replicated state. If the proposing node then fails, the leader finishes them.
+- All steps are in the replicated state when the plan starts. If the proposing node fails, the leader finishes them.
 - Only one plan is in progress at a time.
 
 A step can still be rejected because of a concurrent change by someone else. The plan then stops, because later steps
@@ -27,12 +27,12 @@ from typing import Any
 
 from raftmft.core.audit.commands import SyslogSet
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import SEVENTH, Command, Handlers
+from raftmft.core.command import SEVENTH, THIRTEENTH, Command, Handlers
 from raftmft.core.connections.commands import ConnectionSet
 from raftmft.core.expectations.commands import ExpectationSet
 from raftmft.core.identity.access.fields import Change
 from raftmft.core.identity.admins.commands import ProviderSet
-from raftmft.core.identity.commands import PlanStart, PlanStep
+from raftmft.core.identity.commands import PlanStart, PlanStartStaged, PlanStep, Stage
 from raftmft.core.identity.config_changes import ConfigChanges
 from raftmft.core.identity.credentials.commands import (
     BanAdd,
@@ -52,7 +52,7 @@ from raftmft.core.state import Refuse, State
 from raftmft.core.web_accounts.commands import UserProviderSet
 
 CHANGES, COMMANDS, EMPTY = "changes", "commands", "empty"
-MAX_STEP_COST = 200
+MAX_STEP_COST = 100
 """The maximum cost of one step. A small change costs 1, which is about a quarter of a millisecond."""
 BYTES_PER_COST, NAMES_PER_COST = 500, 25
 STOPPED = ". Because of this concurrent change, only a part was done: "
@@ -107,7 +107,7 @@ class Plans:
                  handlers: Handlers, audit: AuditWriter) -> None:
         self._state, self._settings, self._staging, self._config_changes = state, settings, staging, config_changes
         self._handlers, self._audit = handlers, audit
-        self.handlers: Handlers = {PlanStart: self.start, PlanStep: self.step}
+        self.handlers: Handlers = {PlanStart: self.start, PlanStartStaged: self.start, PlanStep: self.step}
 
     def in_progress(self) -> str | None:
         """Returns the plan that has steps left, if there is one."""
@@ -116,14 +116,19 @@ class Plans:
         row = self._state.db.execute("SELECT plan FROM plans WHERE done < steps AND code = ''").fetchone()
         return None if row is None else str(row[0])
 
-    def start(self, command: PlanStart) -> dict[str, Any]:
+    def start(self, command: PlanStart | PlanStartStaged) -> dict[str, Any]:
         """Stores the plan's steps without applying any."""
         if self.in_progress() is not None:
             raise Refuse(Code.BUSY, "another large change is in progress, and none was made; try again")
-        lines = self._staging.join(command.plan, command.parts, command.rest).split(b"\n")
-        self._state.db.executemany("INSERT INTO plan_steps VALUES (?,?)", enumerate(lines))
+        if isinstance(command, PlanStartStaged):
+            self._staging.require(command.plan, command.parts)
+            steps = command.steps
+        else:
+            lines = self._staging.join(command.plan, command.parts, command.rest).split(b"\n")
+            self._state.db.executemany("INSERT INTO plan_steps VALUES (?,?)", enumerate(lines))
+            steps = len(lines)
         self._state.db.execute("INSERT INTO plans VALUES (?,?,?,0,0,'','',?)",
-                               (command.plan, command.actor, len(lines), self._state.now_ms))
+                               (command.plan, command.actor, steps, self._state.now_ms))
         return {}
 
     def step(self, command: PlanStep) -> dict[str, Any]:
@@ -141,8 +146,7 @@ class Plans:
         try:
             if command.give_up:
                 raise Refuse(Code.INTERNAL, "a step failed with an internal error; see the nodes' logs")
-            is_done, sessions = self._apply(db.execute("SELECT data FROM plan_steps WHERE step = ?",
-                                                       (done,)).fetchone()[0], actor, steps > 1)
+            is_done, sessions = self._apply(self._line(command.plan, done), actor, steps > 1)
         except Refuse as refusal:
             raise self._stopping(command.plan, actor, refusal, done, steps, entries > 0) from None
         db.execute("DELETE FROM plan_steps WHERE step < ?", (done + is_done,))
@@ -155,6 +159,14 @@ class Plans:
         self._state.db.execute("DELETE FROM plans WHERE (done = steps OR code != '') AND touched_ms < ?",
                                (self._state.now_ms - KEPT_MS,))
         return False
+
+    def _line(self, plan: str, step: int) -> bytes:
+        db = self._state.db
+        if row := db.execute("SELECT data FROM plan_steps WHERE step = ?", (step,)).fetchone():
+            return bytes(row[0])
+        lines = self._staging.take_lines(plan)
+        db.executemany("INSERT INTO plan_steps VALUES (?,?)", enumerate(lines, step))
+        return lines[0]
 
     def _apply(self, line: bytes, actor: str, is_one_of_many: bool) -> tuple[bool, list[int]]:
         kind, items = json.loads(line)
@@ -178,6 +190,8 @@ class Plans:
             self._state.db.execute("DELETE FROM plan_steps")
             self._state.db.execute("UPDATE plans SET code = ?, error = ?, touched_ms = ? WHERE plan = ?",
                                    (str(code), str(refusal), self._state.now_ms, plan))
+            if self._settings.level >= THIRTEENTH:
+                self._staging.stage(Stage(plan))
             self._audit.admin(f"changes stopped in step {done + 1} of {steps}: {cause}", actor=actor)
 
         code = cause.rejection.code

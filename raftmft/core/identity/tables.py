@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import ELEVENTH, FIRST, FOURTH, NINTH, SEVENTH, TENTH, THIRD
+from raftmft.core.command import ELEVENTH, FIRST, FOURTH, NINTH, SEVENTH, TENTH, THIRD, THIRTEENTH
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_1 = (
@@ -118,6 +118,29 @@ _API_KEYS = (
         UNIQUE (uid, name))""",
 )
 
+BAN_PREFIX_LENGTH = "CAST(substr(network, instr(network, '/') + 1) AS INTEGER)"
+_BAN_INDEXES = (
+    f"CREATE INDEX bans_by_length ON bans ({BAN_PREFIX_LENGTH})",
+    "CREATE INDEX bans_by_expiry ON bans (until_ms)",
+    "CREATE INDEX bans_by_actor ON bans (actor)",
+)
+
+# The sums over all homes and folders are in `clock`, because every commit writes that page anyway.
+_TOTALS = (
+    *(statement for column in ("files", "file_bytes", "partial_bytes") for statement in (
+        f"ALTER TABLE clock ADD COLUMN {column} INTEGER NOT NULL DEFAULT 0",
+        f"UPDATE clock SET {column} = (SELECT coalesce(sum({column}), 0) FROM users) + "
+        f"(SELECT coalesce(sum({column}), 0) FROM folders)")),
+    *(statement for table in ("users", "folders") for statement in (
+        f"""CREATE TRIGGER {table}_counted AFTER UPDATE OF files, file_bytes, partial_bytes ON {table} BEGIN
+            UPDATE clock SET files = files + new.files - old.files,
+            file_bytes = file_bytes + new.file_bytes - old.file_bytes,
+            partial_bytes = partial_bytes + new.partial_bytes - old.partial_bytes; END""",
+        f"""CREATE TRIGGER {table}_uncounted AFTER DELETE ON {table} BEGIN
+            UPDATE clock SET files = files - old.files, file_bytes = file_bytes - old.file_bytes,
+            partial_bytes = partial_bytes - old.partial_bytes; END""")),
+)
+
 LAYOUTS = {
     FIRST: Layout(_LEVEL_1, [
         Table("host_keys", "line", 3), Table("bans", "network", 4), Table("admin_tokens", "name", 5),
@@ -135,4 +158,5 @@ LAYOUTS = {
     ELEVENTH: Layout((*_LEVEL_11, *_API_KEYS), [
         Table("api_keys", "id"),
         Table("ended_sessions", "number")]),
+    THIRTEENTH: Layout((*_BAN_INDEXES, *_TOTALS)),
 }

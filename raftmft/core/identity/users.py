@@ -6,6 +6,7 @@ the enabled flag changes. A login that was verified against an older number is r
 
 from __future__ import annotations
 
+import sqlite3
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
@@ -96,15 +97,9 @@ class Users:
         row = self._state.db.execute(f"SELECT {_COLUMNS} FROM users WHERE name = ?", (name,)).fetchone()
         return None if row is None else _user(row)
 
-    def list(self, *, contains: str = "", after: str = "", limit: int = -1, sort: str = "",
-             offset: int = 0) -> list[UserRow]:
-        """Returns the users whose name includes `contains`, or a page of them, ordered by name or by a key of ORDERS.
-        """
-        has_logins = self._namespace.profiles.catalog.level >= TENTH
-        order = order_by(sort, ORDERS if has_logins else {**ORDERS, "last_login": "NULL"}, "name")
-        return [_user(row) for row in self._state.db.execute(
-            f"SELECT {_COLUMNS} FROM users WHERE name > ? AND instr(lower(name), lower(?)) {order} LIMIT ? OFFSET ?",
-            (after, contains, limit, offset))]
+    def list(self) -> list[UserRow]:
+        """Returns all users, ordered by name."""
+        return [_user(row) for row in self._state.db.execute(f"SELECT {_COLUMNS} FROM users ORDER BY name")]
 
     def keys(self, name: str) -> KeyRows:
         """Returns the user's public keys, or an empty list for an unknown user."""
@@ -182,7 +177,7 @@ class Users:
         profiles.catalog.rows("DELETE FROM memberships WHERE user = ?", user.name)
         for table in ("terms", "grants"):
             profiles.catalog.rows(f"DELETE FROM {table} WHERE kind = ? AND name = ?", USER, user.name)
-        profiles.forget()
+        profiles.forget(user.name)
         self._audit.admin(f"user remove {user.name}", actor=command.actor)
         return {"sessions": sessions}
 
@@ -258,6 +253,18 @@ class Users:
 
     def _bump(self, uid: int) -> None:
         self._state.db.execute("UPDATE users SET credential = credential + 1 WHERE uid = ?", (uid,))
+
+
+def search_users(db: sqlite3.Connection, level: int, *, contains: str = "", after: str = "", limit: int = -1,
+                 sort: str = "", offset: int = 0) -> list[str]:
+    """Returns the names that include `contains`, or a page of them, ordered by name or by a key of ORDERS.
+
+    This may read all users, so call it in a thread.
+    """
+    order = order_by(sort, ORDERS if level >= TENTH else {**ORDERS, "last_login": "NULL"}, "name")
+    return [name for name, in db.execute(
+        f"SELECT name FROM users WHERE name > ? AND instr(lower(name), lower(?)) {order} LIMIT ? OFFSET ?",
+        (after, contains, limit, offset))]
 
 
 def _user(row: tuple[Any, ...]) -> UserRow:

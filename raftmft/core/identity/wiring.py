@@ -45,12 +45,12 @@ class IdentityDomain:
         self.admin_tokens = AdminTokens(state, settings, audit)
         self.admins = Admins(state, settings, audit)
         self.sign_ins = SignIns(state, settings, options, self.admins, audit)
-        self.managers = Managers(state, profiles.catalog)
+        self.managers = Managers(state, settings, profiles.catalog)
 
         self.host_keys = HostKeys(state, settings, lambda: options.get(ALGORITHMS_KEY), audit)
         self.user_cas = UserCas(state, audit)
         self.totp = Totp(state, settings, audit)
-        self.bans = Bans(state, audit)
+        self.bans = Bans(state, settings, audit)
         self.brute_force = BruteForceProtection(state, profiles.catalog, options, self.bans)
 
         self.sessions = Sessions(state, fs.uploads, fs.opens, fs.failures, self.bans, self.totp, profiles, options,
@@ -58,7 +58,7 @@ class IdentityDomain:
         self.users = Users(state, fs.namespace, fs.partials, self.sessions, audit)
         self.api_keys = ApiKeys(state, settings, self.sessions, audit)
         self.users.forget_api_keys = self.api_keys.forget_user
-        self.staging = Staging(state)
+        self.staging = Staging(state, settings)
         self.config_changes = ConfigChanges(state, fs.namespace, self.users, self.managers, self.staging,
                                             fs.tree_removal, options, self.brute_force.set_option, audit)
         self.plans = Plans(state, settings, self.staging, self.config_changes, dispatch, audit)

@@ -47,7 +47,7 @@ class Scope:
     @property
     def is_on(self) -> bool:
         """Whether any inspection rule is enabled."""
-        return bool(self._registry.on(INSPECT))
+        return self._registry.has(INSPECT)
 
     def of_upload(self, principal: Principal, upload: Upload, content: Manifest, digest: str) -> Case:
         """Returns the case of an upload. The content will be visible under all names of the file, so the rules for each
@@ -75,7 +75,8 @@ class Scope:
                          for resolved in (source, target))
         rules = self._gained(source.kind, before, after)
         if source.kind == DIRECTORY and source.tree != target.tree:
-            among = [rule for rule in self._registry.on(INSPECT) if not self._registry.unmet(for_any_file(rule), after)]
+            among = [rule for rule in self._registry.candidates(INSPECT, after, any_name=True)
+                     if not self._registry.unmet(for_any_file(rule), after)]
             for _, name, kind, size in self.below(source.inode) if among else ():
                 own = {"name": text_of(name), "size": size}
                 if rules := self._gained(kind, before | own, after | own, among):
@@ -110,7 +111,7 @@ class Scope:
         return [rule for rule in self._matching(after, among=among) if self._registry.unmet(rule, before)]
 
     def _matching(self, facts: Facts, *ignored: str, among: Sequence[Rule] = ()) -> list[Rule]:
-        return [rule for rule in among or self._registry.on(INSPECT)
+        return [rule for rule in among or self._registry.candidates(INSPECT, facts, any_name="names" in ignored)
                 if not self._registry.unmet(rule._replace(spec=rule.spec | dict.fromkeys(ignored)), facts)]
 
     def _facts(self, principal: Principal, path: str, size: int, label: str | None = None) -> Facts:

@@ -24,6 +24,7 @@ from raftmft.core.identity.access.rights import LIST, READ, WRITE
 from raftmft.core.names import path_text
 from raftmft.core.options import LINK_DAYS_KEY
 from raftmft.core.outcome import Code
+from raftmft.core.paging import PAGE_ROWS
 from raftmft.core.protocols import HTTPS
 from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context
@@ -99,10 +100,11 @@ class ShareLinkRecords:
         return next(self.select("token_hash = ?", token_hash), None)
 
     def active(self, now_ms: int, user: str | None = None, after: int = 0) -> Iterator[ShareLink]:
-        """Yields the unexpired links of one user or of all, oldest first. Do not await while iterating."""
-        links = (self.select("id > ? ORDER BY id", after) if user is None
-                 else self.select("name = ? AND id > ? ORDER BY id", user, after))
-        return (link for link in links if link.expires_ms > now_ms)
+        """Yields the unexpired links of one user or of all, oldest first. The caller may pause between them."""
+        condition, values = ("1", ()) if user is None else ("name = ?", (user,))
+        while links := list(self.select(f"{condition} AND id > ? ORDER BY id LIMIT {PAGE_ROWS}", *values, after)):
+            yield from (link for link in links if link.expires_ms > now_ms)
+            after = links[-1].id
 
     def select(self, condition: str, *values: Any) -> Iterator[ShareLink]:
         """Yields the links that match an SQL condition."""

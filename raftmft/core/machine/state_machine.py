@@ -162,7 +162,7 @@ class Machine:
         handlers |= actions.handlers
         handlers |= rules.with_move_budget(handlers)
         handlers |= identity.with_subdirectories(handlers, self.retention.trash_store)
-        self.inline_uploads = InlineUploads(context, fs, handlers[Publish], lambda: bool(rules.registry.all),
+        self.inline_uploads = InlineUploads(context, fs, handlers[Publish], lambda: rules.registry.exist,
                                             inspection.verdicts.scope.may_apply, lambda: bool(rules.triggers.observer))
         handlers |= self.inline_uploads.handlers
         self.share_links = ShareLinksDomain(context, fs, identity, handlers)
@@ -176,6 +176,8 @@ class Machine:
         handlers |= combine(Preconditions(state, fs.namespace, fs.uploads, handlers), self.user_trash,
                             Archives(state, fs.namespace, audit))
 
+        members.upgrade.lookups = [rules.registry.lookup, self.expectations.store.lookup, self.connections.lookup,
+                                   self.pulls.lookup, identity.managers.lookup]
         self.descriptions = Descriptions(state, fs.namespace, fs.partials)
         self.namespace = fs.namespace
         self.browser = fs.browser
@@ -290,6 +292,7 @@ class Machine:
         self.references = HomeContent(self._db)
         self.profiles.forget()
         self.rules.forget()
+        self.connections.lookup.forget()
         self.expectations.forget()
         self._forget()
 

@@ -20,10 +20,15 @@ _LEVEL_13 = (
     # See row_slices.py. The key columns have no type, because each row contains a key of another table.
     """CREATE TABLE digest_cursors (
         name TEXT PRIMARY KEY, row_count INTEGER NOT NULL, key1, key2, key3, key4) WITHOUT ROWID""",
+    # See core/lookups.py.
+    """CREATE TABLE lookups (
+        kind TEXT NOT NULL, scope BLOB NOT NULL, prefix BLOB NOT NULL, name TEXT NOT NULL,
+        PRIMARY KEY (kind, scope, prefix, name)) WITHOUT ROWID""",
+    "CREATE INDEX lookups_by_name ON lookups (name, kind)",
 )
 
 LAYOUTS = {
     FIRST: Layout(_LEVEL_1, [
         Table("clock", "one", 1), Table("settings", "key", 2), Table("outcomes", "member, seq", 9)]),
-    THIRTEENTH: Layout(_LEVEL_13, [Table("digest_cursors", "name")]),
+    THIRTEENTH: Layout(_LEVEL_13, [Table("digest_cursors", "name"), Table("lookups", "kind, scope, prefix, name")]),
 }

@@ -9,6 +9,7 @@ from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers
 from raftmft.core.features import Features
 from raftmft.core.fs.namespace import Namespace
+from raftmft.core.lookups import Lookup
 from raftmft.core.members.commands import FeatureRaise
 from raftmft.core.members.registry import Members
 from raftmft.core.options import Options
@@ -25,6 +26,8 @@ class FeatureUpgrade:
                  namespace: Namespace, audit: AuditWriter) -> None:
         self._state, self._settings, self._members = state, settings, members
         self._known, self._options, self._namespace, self._audit = known, options, namespace, audit
+        self.lookups: list[Lookup] = []
+        """The indexes that are filled when the level reaches 13."""
         self.handlers: Handlers = {FeatureRaise: self.raise_level}
 
     def raise_level(self, command: FeatureRaise) -> dict[str, Any]:
@@ -49,6 +52,10 @@ class FeatureUpgrade:
                 self._state.db.execute(statement)
         self._settings.raise_level(wanted)
         self._options.forget()  # a new level may change the defaults
+        for lookup in self.lookups:
+            lookup.forget()
+            if present < features.THIRTEENTH <= wanted:
+                lookup.fill()
         self._namespace.directories.scan()  # in a large cluster, the periodic cleanup continues these scans
         self._namespace.symlinks.scan()
         self._audit.admin(f"feature level {wanted}")

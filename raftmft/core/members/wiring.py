@@ -27,6 +27,6 @@ class MembersDomain:
         self.admission = Admission(state, self.registry, self.certificates, audit)
         recovery = ClusterRecovery(state, settings, self.registry, audit)
         rejoin = MemberRejoin(state, settings, self.registry, self.certificates, audit)
-        upgrade = FeatureUpgrade(state, settings, self.registry, known, options, fs.namespace, audit)
+        self.upgrade = FeatureUpgrade(state, settings, self.registry, known, options, fs.namespace, audit)
         self.handlers = combine(self.certificates, self.registry, self.writers, self.admission, recovery, rejoin,
-                                upgrade, KeyExports(settings, audit))
+                                self.upgrade, KeyExports(settings, audit))

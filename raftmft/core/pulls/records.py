@@ -78,14 +78,13 @@ class FileRecords:
 
     def sweep(self) -> bool:
         """Deletes some records of removed jobs. Returns True if there may be more."""
-        job = 0
-        while rows := self._store.rows("SELECT job FROM pull_files WHERE job > ? ORDER BY job LIMIT 1", job):
-            job = rows[0][0]
-            if not self._store.rows("SELECT 1 FROM pull_jobs WHERE id = ?", job):
-                self._store.rows("DELETE FROM pull_files WHERE job = ?1 AND key IN (SELECT key FROM pull_files "
-                                 "WHERE job = ?1 ORDER BY key LIMIT ?2)", job, DELETE_AT_ONCE)
-                return True
-        return False
+        if not (job := self._store.removed_job()):
+            return False
+        deleted = self._state.db.execute("DELETE FROM pull_files WHERE job = ?1 AND key IN (SELECT key FROM pull_files "
+                                         "WHERE job = ?1 ORDER BY key LIMIT ?2)", (job, DELETE_AT_ONCE)).rowcount
+        if deleted < DELETE_AT_ONCE:
+            self._store.lookup.put(str(job))
+        return True
 
     def _note(self, command: PullNote) -> dict[str, Any]:
         job, _ = self._store.current(command.run, command.attempt)

@@ -6,12 +6,10 @@ owner that is still running can store nothing more.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import Any
 
-from raftmft.core.command import Handlers
+from raftmft.core.command import THIRTEENTH, Handlers
 from raftmft.core.connections.registry import Connections
-from raftmft.core.connections.store import Reference
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.sessions import Sessions
 from raftmft.core.members.registry import Members
@@ -32,12 +30,14 @@ from raftmft.core.pulls.jobs import MOVE, NAME, NAME_RULE, InvalidSetting, Job, 
 from raftmft.core.pulls.locations import has_other_target, location_of, location_problem
 from raftmft.core.pulls.records import FileRecords
 from raftmft.core.pulls.runs import CANCELLED, DONE, FAILED, MAX_LINE_CHARS, RUNNING, Report, Run
-from raftmft.core.pulls.store import AT_PATH, PullStore
+from raftmft.core.pulls.store import AT_PATH, REMOVED_JOB, PullStore, connection_key
 from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context
 from raftmft.text.display import clipped, counted
 
-MAX_JOBS = 1000
+MAX_JOBS, MAX_JOBS_BELOW_13 = 100_000, 1000
+MAX_JOBS_PER_CONNECTION = 1000
+"""The jobs of one connection may share remote files, so the removal of a file visits all of them."""
 MAX_ENDED_RUNS = 50
 """The length of each job's history."""
 MAX_ATTEMPTS = 20
@@ -58,16 +58,13 @@ class PullJobs:
         self._state, self._settings, self._audit = context.state, context.settings, context.audit
         self._store, self._records, self._members, self._sessions = store, records, members, sessions
         self._connections, self._profiles = connections, profiles
-        connections.add_references(self._references)
+        connections.jobs_using = lambda connection: [job.name for job in store.using(connection)]
         connections.on_redirect = self._redirected
         self.handlers: Handlers = {
             PullJobSet: self._set, PullJobRemove: self._remove, PullForget: self._forget, PullBegin: self._begin,
             PullAssign: self._assign, PullEnd: self._end, PullCancel: self._cancel, PullLogin: self._login}
 
     # --- jobs ------------------------------------------------------------------------------------
-    def _references(self) -> Iterator[Reference]:
-        return (Reference(job.settings.connection, "job", job.name) for job in self._store.jobs())
-
     def _redirected(self, connection: str) -> None:
         """What was read from one server must neither be continued from another, nor justify a removal there."""
         why = "the job's connection was changed"
@@ -84,12 +81,20 @@ class PullJobs:
             return self._change(self._store.require(command.name), settings, command)
         self._check_new(command.name)
         number = self._settings.get(LAST_JOB, 0) + 1
+        self._index(number, settings)
         self._settings.put(LAST_JOB, number)
         self._store.rows("INSERT INTO pull_jobs (id, name, version, settings, uid, added_ms, due_ms, location) "
                          "VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?6, ?7)", number, command.name, self._state.index,
                          settings.encode(), self._uid_of(settings.user), self._state.now_ms,
                          command.location or self._location_of(settings))
         return {}
+
+    def _index(self, job: int, settings: JobSettings) -> None:
+        keys = [connection_key(settings.connection)]
+        self._store.lookup.put(str(job), keys)
+        if self._store.lookup.is_crowded(keys, MAX_JOBS_PER_CONNECTION):
+            raise Refuse(Code.LIMIT, f"a connection can have at most {MAX_JOBS_PER_CONNECTION} jobs; add another "
+                                     "connection to the same server")
 
     def _checked(self, text: str) -> JobSettings:
         try:
@@ -107,8 +112,9 @@ class PullJobs:
             raise Refuse(Code.INVALID, NAME_RULE)
         if self._store.job(name) is not None:
             raise Refuse(Code.EXISTS, f"the job {name} exists; change it with raftmft job set")
-        if self._store.rows("SELECT count(*) FROM pull_jobs")[0][0] >= MAX_JOBS:
-            raise Refuse(Code.LIMIT, f"a cluster can have at most {MAX_JOBS} jobs; remove one first")
+        limit = MAX_JOBS if self._settings.level >= THIRTEENTH else MAX_JOBS_BELOW_13
+        if self._store.rows("SELECT count(*) FROM pull_jobs")[0][0] >= limit:
+            raise Refuse(Code.LIMIT, f"a cluster can have at most {limit} jobs; remove one first")
 
     def _uid_of(self, user: str) -> int:
         if not (rows := self._store.rows("SELECT uid FROM users WHERE name = ?", user)):
@@ -122,6 +128,7 @@ class PullJobs:
         old = job.settings
         if job.version != command.base:
             raise Refuse(Code.CONFLICT, f"the job {job.name} was changed meanwhile; try again")
+        self._index(job.id, settings)
         uid = self._uid_of(settings.user) if command.binds_user or settings.user != old.user else job.uid
         location = command.location or job.location
         if not command.location and has_other_target(old, settings):
@@ -143,6 +150,7 @@ class PullJobs:
         self._records.abandon(job, self._store.partials(job), "the job was removed")
         self._store.rows("DELETE FROM pull_runs WHERE job = ?", job.id)
         self._store.rows("DELETE FROM pull_jobs WHERE id = ?", job.id)
+        self._store.lookup.put(str(job.id), [REMOVED_JOB])
         self._records.sweep()
         self._audit.admin(f"job remove {job.name}", actor=command.actor)
         return {}
@@ -166,9 +174,10 @@ class PullJobs:
     # --- runs ------------------------------------------------------------------------------------
     def restored(self) -> None:
         """Cancels the runs that a restored state contains, and notes that its records are older than the restore."""
-        for job in self._store.jobs():
-            self._cancel_run(job, "the cluster was restored")
-            self._update(job, restored_ms=self._state.now_ms, retry_ms=0)
+        for name, in self._store.rows("SELECT name FROM pull_jobs WHERE id IN (SELECT job FROM pull_runs WHERE "
+                                      "ended_ms = 0) ORDER BY name"):
+            self._cancel_run(self._store.require(name), "the cluster was restored")
+        self._store.rows("UPDATE pull_jobs SET restored_ms = ?, retry_ms = 0", self._state.now_ms)
 
     def _begin(self, command: PullBegin) -> Value:
         state, job = self._state, self._store.require(command.job)

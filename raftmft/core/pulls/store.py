@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import json
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 from raftmft.core.command import TWELFTH
 from raftmft.core.identity.access.fields import moment_ms
+from raftmft.core.lookups import Key, Lookup, key_of
 from raftmft.core.outcome import Code
+from raftmft.core.paging import names_in
 from raftmft.core.pulls import jobs, runs
 from raftmft.core.pulls.files import HELD, REMOVED, TAKEN, FileRecord
 from raftmft.core.pulls.jobs import Job, no_job
@@ -16,6 +20,8 @@ from raftmft.core.state import Refuse, State
 
 AT_PATH = "pull_files INDEXED BY pull_files_by_path WHERE job = ? AND path = ?"
 """SQLite would otherwise prefer the primary key, and read all records of the job."""
+REMOVED_JOB = key_of("removed")
+"""The key (core/lookups.py) of a job that no longer exists, and whose records have not all been deleted yet."""
 _LAST = 1 << 62
 
 
@@ -24,6 +30,7 @@ class PullStore:
 
     def __init__(self, state: State, settings: Settings) -> None:
         self._state, self._settings = state, settings
+        self.lookup = Lookup(state, settings, "job", self._indexed)
 
     def rows(self, sql: str, *values: object) -> list[tuple[Any, ...]]:
         """Runs a statement, unless the tables do not exist yet."""
@@ -33,6 +40,10 @@ class PullStore:
     def jobs(self) -> list[Job]:
         """Returns all jobs, by name."""
         return self._jobs("1 ORDER BY name")
+
+    def names(self) -> Iterator[str]:
+        """Yields the names of all jobs, sorted. The caller may pause between them."""
+        return names_in(self.rows, "pull_jobs")
 
     def job(self, name: str) -> Job | None:
         """Returns the job with this name, or None."""
@@ -50,11 +61,28 @@ class PullStore:
 
     def using(self, connection: str) -> list[Job]:
         """Returns the jobs that use a connection, by name."""
-        return self._jobs("json_extract(settings, '$.connection') = ? ORDER BY name", connection)
+        if not self.lookup.is_replicated:
+            return self._jobs("json_extract(settings, '$.connection') = ? ORDER BY name", connection)
+        return self._jobs("id IN (SELECT value FROM json_each(?)) ORDER BY name",
+                          json.dumps(list(map(int, self.lookup.names(connection_key(connection)[0])))))
 
-    def schedule_times(self) -> list[tuple[int, ...]]:
-        """Returns the id of each job, followed by values of which one changes whenever its next run does."""
-        return self.rows("SELECT id, version, due_ms, retry_ms FROM pull_jobs")
+    def of_users(self, users: Iterable[str]) -> list[Job]:
+        """Returns the jobs of these users, by name. This scans all jobs, so call it in a thread."""
+        return self._jobs("json_extract(settings, '$.user') IN (SELECT value FROM json_each(?)) ORDER BY name",
+                          json.dumps(list(users)))
+
+    def changed_since(self, version: int) -> Iterator[tuple[int, str]]:
+        """Yields the version and name of each job that was set after this Raft index, oldest first."""
+        while rows := self.rows("SELECT version, name FROM pull_jobs WHERE version = "
+                                "(SELECT min(version) FROM pull_jobs WHERE version > ?)", version):
+            yield from rows
+            version = rows[0][0]
+
+    def removed_job(self) -> int:
+        """Returns the id of a removed job that may still have records, or 0."""
+        if self.lookup.is_replicated:
+            return int(self.lookup.first(REMOVED_JOB[0]) or 0)
+        return next(self._removed_jobs(), 0)
 
     def user_problem(self, job: Job, now_ms: int) -> str:
         """Returns why the job cannot store files as its user, or "" if it can."""
@@ -73,6 +101,17 @@ class PullStore:
             return f"the account of {user} has expired; extend it, or disable the job"
         return ""
 
+    def _removed_jobs(self) -> Iterator[int]:
+        job = 0
+        while rows := self.rows("SELECT job FROM pull_files WHERE job > ? ORDER BY job LIMIT 1", job):
+            job = rows[0][0]
+            if not self.rows("SELECT 1 FROM pull_jobs WHERE id = ?", job):
+                yield job
+
+    def _indexed(self) -> list[tuple[str, list[Key]]]:
+        return [*((str(job.id), [connection_key(job.settings.connection)]) for job in self.jobs()),
+                *((str(job), [REMOVED_JOB]) for job in self._removed_jobs())]
+
     def _jobs(self, condition: str, *values: object) -> list[Job]:
         return [Job.of(row) for row in self.rows(f"SELECT {jobs.COLUMNS} FROM pull_jobs WHERE {condition}", *values)]
 
@@ -85,9 +124,9 @@ class PullStore:
         """Returns the run with this id, or None if it is unknown or has been forgotten."""
         return next(iter(self._runs("id = ?", run)), None)
 
-    def running(self) -> list[Run]:
+    def running(self, limit: int = -1) -> list[Run]:
         """Returns the unfinished runs of all jobs."""
-        return self._runs("ended_ms = 0 ORDER BY job")
+        return self._runs("ended_ms = 0 ORDER BY job LIMIT ?", limit)
 
     def assignments(self) -> list[Assignment]:
         """Returns who performs the unfinished runs."""
@@ -151,3 +190,8 @@ class PullStore:
 
     def _files(self, condition: str, *values: object) -> list[FileRecord]:
         return list(map(FileRecord._make, self.rows(f"SELECT * FROM pull_files WHERE {condition}", *values)))
+
+
+def connection_key(connection: str) -> Key:
+    """Returns the key of the jobs that use a connection."""
+    return key_of("connection", connection)

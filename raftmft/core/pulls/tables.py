@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import TWELFTH
+from raftmft.core.command import THIRTEENTH, TWELFTH
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_12 = (
@@ -48,4 +48,6 @@ _LEVEL_12 = (
 )
 
 LAYOUTS = {TWELFTH: Layout(_LEVEL_12, [Table("pull_jobs", "id"), Table("pull_runs", "id"),
-                                       Table("pull_files", "job, key")])}
+                                       Table("pull_files", "job, key")]),
+           THIRTEENTH: Layout(["CREATE INDEX pull_jobs_by_version ON pull_jobs (version)",
+                               "CREATE INDEX pull_runs_by_end ON pull_runs (ended_ms)"])}

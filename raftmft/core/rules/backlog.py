@@ -46,7 +46,7 @@ class Backlog:
         rows = self._state.db.execute(
             "SELECT rule, attempts, error, json_extract(facts, '$.time') < ? FROM events INDEXED BY events_by_state "
             "WHERE state = 'waiting' ORDER BY id LIMIT ?",
-            (before_ms, MAX_EVENTS_EXAMINED + 1)).fetchall() if self._rules.all else []
+            (before_ms, MAX_EVENTS_EXAMINED + 1)).fetchall() if self._rules.exist else []
         may_be_more = len(rows) > MAX_EVENTS_EXAMINED
         retrying, overdue = Delayed(may_be_more), Delayed(may_be_more)
         for rule, its_attempts, error, is_old in rows[:MAX_EVENTS_EXAMINED]:
@@ -58,4 +58,4 @@ class Backlog:
         return retrying, overdue
 
     def _counts(self, query: str, *values: int) -> dict[str, int]:
-        return dict(self._state.db.execute(query, values)) if self._rules.all else {}
+        return dict(self._state.db.execute(query, values)) if self._rules.exist else {}

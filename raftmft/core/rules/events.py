@@ -10,7 +10,7 @@ which later steps can work on instead of the event's own file.
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any, NamedTuple
 
 from raftmft.core.audit.log import AuditWriter
@@ -137,6 +137,14 @@ class Events:
                                             "AND member > ? ORDER BY member LIMIT 1", found[-1:]).fetchone():
             found += row
         return found[1:]
+
+    def waiting_rules(self, member: str) -> Iterator[str]:
+        """Yields the rules of which a member owns waiting events. The caller may pause between them."""
+        rule = ""
+        while self._registry.exist and (row := self._state.db.execute(
+                "SELECT rule FROM events INDEXED BY events_due WHERE state = 'waiting' AND member = ? AND rule > ? "
+                "ORDER BY rule LIMIT 1", (member, rule)).fetchone()):
+            yield (rule := row[0])
 
     def mark(self, rule: str, subject: str) -> int:
         """Returns the last mark that was stored for this rule and subject, or 0 if there is none."""
@@ -285,7 +293,7 @@ class Events:
         """Deletes the oldest finished events in excess of MAX_DONE, and the deferred events of uploads that have ended.
         Returns True if there may be more to delete.
         """
-        if not self._registry.all:
+        if not self._registry.exist:
             return False
         self._state.db.execute("DELETE FROM unclosed WHERE upload NOT IN (SELECT id FROM uploads)")
         return AT_ONCE == self._state.db.execute(
@@ -320,5 +328,5 @@ class Events:
                                (*more.values(), rule))
 
     def _select(self, where: str, *values: Any) -> list[Event]:
-        rows = self._state.db.execute(f"SELECT * FROM events WHERE {where}", values) if self._registry.all else ()
+        rows = self._state.db.execute(f"SELECT * FROM events WHERE {where}", values) if self._registry.exist else ()
         return [Event(*(*row[:3], json.loads(row[3]), *row[4:])) for row in rows]

@@ -70,7 +70,8 @@ class MoveBudget:
         if source.tree != target.tree:
             facts = self._registry.facts(user=principal.user, address=principal.address, path=path_text(target.path))
             facts |= self._registry.protocol_facts(principal.session)
-            rules = [rule for trigger in (UPLOAD, INSPECT) for rule in self._registry.on(trigger)
+            rules = [rule for trigger in (UPLOAD, INSPECT)
+                     for rule in self._registry.candidates(trigger, facts, any_name=True)
                      if not self._registry.unmet(for_any_file(rule), facts)]
             lists += [rule.spec["names"] for rule in rules if rule.spec["names"]]
             is_kept = (policy := self._namespace.gate.policies.get(source.tree)) is not None and policy.trash_ms > 0

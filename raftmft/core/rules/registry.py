@@ -8,26 +8,37 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
-from functools import cached_property
-from typing import Any, NamedTuple
+from contextlib import suppress
+from functools import cache, cached_property
+from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import ELEVENTH, FIFTH, SEVENTH, Handlers
+from raftmft.core.command import ELEVENTH, SEVENTH, THIRTEENTH, Handlers
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.patterns import name_fits
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.identity.credentials.key_restrictions import admits, parse_sources
 from raftmft.core.identity.session_protocols import protocol_of
+from raftmft.core.lookups import Key, Lookup, key_of, scope_of
 from raftmft.core.names import NAME_RULE, bytes_of, user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.core.rules.changes import audit_records
 from raftmft.core.rules.commands import RuleSet
+from raftmft.core.rules.store import Rule as Rule
+from raftmft.core.rules.store import RuleStore, condition_keys, triggers_of
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
-MAX_RULES = 1000
+MAX_RULES, MAX_RULES_BELOW_13 = 100_000, 1000
+MAX_ALIKE = 1000
+"""The most rules with the same key, because one operation is matched against all of them."""
+SPECS_EXAMINED = 16
+"""How many stored definitions each change of a rule examines, to delete those that are no longer needed."""
+_SPEC_CURSOR = "rule_spec_cursor"
+_UNUSED_SPEC = ("NOT EXISTS (SELECT 1 FROM rules WHERE version = rule_specs.version) AND "
+                "NOT EXISTS (SELECT 1 FROM events WHERE version = rule_specs.version)")
 READ_HERE: dict[str, Any] = {"on": [], "enabled": True, "users": [], "groups": [], "folders": [], "names": "",
                              "min_bytes": 0, "max_bytes": 0, "networks": "", "actions": []}
 COUNTS = ("waiting", "failed", "done", "missed", "loops")
@@ -37,39 +48,51 @@ were not created because the rule itself had caused them.
 Facts = dict[str, Any]
 
 
-class Rule(NamedTuple):
-    """A rule. `version` is the Raft index at which it was last set, and `since_ms` is the time of that change."""
-
-    name: str
-    version: int
-    since_ms: int
-    spec: dict[str, Any]
-
-
 class RuleRegistry:
-    """Stores and matches the rules. They are cached in memory, because most audit records are matched against them."""
+    """Stores and matches the rules."""
 
     def __init__(self, state: State, settings: Settings, profiles: Profiles, audit: AuditWriter) -> None:
         self._settings = settings
         self._state, self._profiles, self._rows, self._audit = state, profiles, profiles.catalog.rows, audit
+        self.all = RuleStore(profiles.catalog)
+        self.lookup = Lookup(state, settings, "rule", lambda: (
+            (rule.name, _keys(rule.spec)) for rule in self.all.values()))
+        self.has = cache(lambda trigger: self.exist and self.lookup.first(scope_of(trigger)) is not None)
+        """Returns whether an enabled rule has this trigger."""
         self.handlers: Handlers = {RuleSet: self.set}
 
     @cached_property
-    def all(self) -> dict[str, Rule]:
-        """All rules by name. Below feature level 5, there are none."""
-        rows = [] if self._settings.level < FIFTH else self._rows(
-            "SELECT name, version, since_ms, spec FROM rules JOIN rule_specs USING (version) ORDER BY name")
-        return {name: Rule(name, version, since, json.loads(spec)) for name, version, since, spec in rows}
+    def exist(self) -> bool:
+        """Whether there is any rule."""
+        return bool(self.all)
 
     def on(self, trigger: str) -> list[Rule]:
-        """Returns the enabled rules that have this trigger."""
-        if not self.all:
+        """Returns all enabled rules that have this trigger, by name. Where there are facts, use `candidates`."""
+        return [self.all[name] for name in self.lookup.names(scope_of(trigger))] if self.has(trigger) else []
+
+    def candidates(self, trigger: str, facts: Facts, *, any_name: bool = False) -> list[Rule]:
+        """Like `on`, but omits most rules that are for other users, groups, folders or names. Not for schedules."""
+        if not self.has(trigger):
             return []
-        return [rule for rule in self.all.values() if rule.spec["enabled"] and trigger in rule.spec["on"]]
+        file_name = None
+        with suppress(ValueError):  # a clipped name may end within an escape sequence
+            file_name = None if any_name else bytes_of(facts["name"]).lower()
+        senders = [("", ""), ("user", facts["user"]), *[("group", group)
+                                                        for group in self._profiles.groups_of(facts["user"])]]
+        names = {name for sender in senders for folder in {"", facts["folder"]}
+                 for name in self.lookup.matching(scope_of(trigger, *sender, folder), file_name)}
+        return [self.all[name] for name in sorted(names)]
+
+    def marked(self, trigger: str, subject: str) -> list[Rule]:
+        """Like `on`, but may omit the rules that have no mark for a subject."""
+        if not self.lookup.is_replicated:
+            return self.on(trigger)
+        rows = self._rows("SELECT rule FROM rule_marks WHERE subject = ? AND mark != 0 ORDER BY rule", subject)
+        return [self.all[name] for name, in rows if trigger in triggers_of(self.all[name].spec)]
 
     def matching(self, trigger: str, facts: Facts) -> list[Rule]:
         """Returns the enabled rules that have this trigger and whose conditions match the facts."""
-        return [rule for rule in self.on(trigger) if not self.unmet(rule, facts)]
+        return [rule for rule in self.candidates(trigger, facts) if not self.unmet(rule, facts)]
 
     def unmet(self, rule: Rule, facts: Facts) -> str:
         """Returns the name of the first condition that the facts do not match, or "" if all match."""
@@ -113,8 +136,10 @@ class RuleRegistry:
 
     def counts(self, name: str | None = None) -> dict[str, int]:
         """Returns the counters of one rule, or their totals over all rules."""
-        rows = self._rows(f"SELECT {', '.join(COUNTS)} FROM rules WHERE name = coalesce(?, name)",
-                          name) if self.all else []
+        source, values = ("rules", ()) if name is None else ("rules WHERE name = ?", (name,))
+        if name is None and self._settings.level >= THIRTEENTH:
+            source = "rule_totals"
+        rows = self._rows(f"SELECT {', '.join(COUNTS)} FROM {source}", *values) if self.exist else []
         return {count: sum(row[at] for row in rows) for at, count in enumerate(COUNTS)}
 
     def spec_of(self, version: int) -> dict[str, Any]:
@@ -123,11 +148,15 @@ class RuleRegistry:
 
     def forget(self) -> None:
         """Clears the cache of rules."""
-        vars(self).pop("all", None)
+        vars(self).pop("exist", None)
+        self.has.cache_clear()
+        self.all.forget()
+        self.lookup.forget()
 
     def set(self, command: RuleSet) -> dict[str, Any]:
         """Applies RuleSet. A rule with unfinished events cannot be removed, so that no event is lost unnoticed."""
         state, name, before = self._state, command.name, self.all.get(command.name)
+        limit = MAX_RULES if self._settings.level >= THIRTEENTH else MAX_RULES_BELOW_13
         if before is None and (command.version or not command.spec):
             raise Refuse(Code.NOT_FOUND, missing("rule", name))
         if before is not None and before.version != command.version:
@@ -137,18 +166,36 @@ class RuleRegistry:
             self._remove(name)
         elif user_name_problem(name) is not None:
             raise Refuse(Code.BAD_NAME, f"a rule's name has {NAME_RULE}")
-        elif before is None and len(self.all) >= MAX_RULES:
-            raise Refuse(Code.LIMIT, f"there are {MAX_RULES} rules already; remove some")
+        elif before is None and len(self.all) >= limit:
+            raise Refuse(Code.LIMIT, f"there are {limit} rules already; remove some")
         else:
             _check(command.spec, self._settings.level)
+            self._index(name, json.loads(command.spec))
             state.db.execute("INSERT INTO rule_specs VALUES (?,?)", (state.index, command.spec))
             state.db.execute("INSERT INTO rules (name, version, since_ms) VALUES (?1,?2,?3) ON CONFLICT (name) DO "
                              "UPDATE SET version = ?2, since_ms = ?3", (name, state.index, state.stamp_ms))
-        state.db.execute("DELETE FROM rule_specs WHERE version NOT IN (SELECT version FROM rules) AND NOT EXISTS "
-                         "(SELECT 1 FROM events WHERE version = rule_specs.version)")
+        self._delete_unused_specs(command.version)
         self._record(command, before)
         self.forget()
         return {}
+
+    def _index(self, name: str, spec: dict[str, Any]) -> None:
+        self.lookup.put(name, _keys(spec))
+        if self.lookup.is_crowded(condition_keys(spec), MAX_ALIKE):
+            raise Refuse(Code.LIMIT, f"{MAX_ALIKE} other rules are already checked for the same operations; limit "
+                                     "this one to a user, a group, a folder, or names with a fixed beginning")
+
+    def _delete_unused_specs(self, replaced: int) -> None:
+        if self._settings.level < THIRTEENTH:
+            self._rows("DELETE FROM rule_specs WHERE version NOT IN (SELECT version FROM rules) AND NOT EXISTS "
+                       "(SELECT 1 FROM events WHERE version = rule_specs.version)")
+            return
+        versions = [version for version, in self._rows(
+            "SELECT version FROM rule_specs WHERE version > ? ORDER BY version LIMIT ?",
+            self._settings.get(_SPEC_CURSOR, 0), SPECS_EXAMINED)]
+        self._settings.put(_SPEC_CURSOR, versions[-1] if len(versions) == SPECS_EXAMINED else 0)
+        self._state.for_ids(f"DELETE FROM rule_specs WHERE {_UNUSED_SPEC} AND version IN ({{ids}})",
+                            [replaced, *versions])
 
     def _record(self, command: RuleSet, before: Rule | None) -> None:
         if self._settings.level >= SEVENTH:
@@ -165,8 +212,16 @@ class RuleRegistry:
         if left := counts["waiting"] + counts["failed"]:
             raise Refuse(Code.CONFLICT, f"{left} of its events are not done; disable the rule and wait, or first run "
                                         f"raftmft event drop --rule {clipped(name)} --waiting")
-        for table, column in (("rules", "name"), ("rule_marks", "rule"), ("events", "rule")):
-            self._state.db.execute(f"DELETE FROM {table} WHERE {column} = ?", (name,))
+        self._rows("DELETE FROM rules WHERE name = ?", name)
+        self._rows("DELETE FROM rule_marks WHERE rule = ?", name)
+        # Finished events are limited in number, unlike the waiting events of all other rules.
+        finished = " AND state = 'done'" if self._settings.level >= THIRTEENTH else ""
+        self._rows(f"DELETE FROM events WHERE rule = ?{finished}", name)
+        self.lookup.put(name)
+
+
+def _keys(spec: dict[str, Any]) -> list[Key]:
+    return [*map(key_of, triggers_of(spec)), *condition_keys(spec)]
 
 
 def _check(text: str, level: int) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import FIFTH, SEVENTH, SIXTH
+from raftmft.core.command import FIFTH, SEVENTH, SIXTH, THIRTEENTH
 from raftmft.core.layout import Layout, Table
 
 RESULT_POSITION = "max(file_version, 1)"
@@ -63,10 +63,28 @@ _LEVEL_7 = (
     "CREATE INDEX tombstones_by_content ON tombstones (version)",
 )
 
+_LEVEL_13 = (
+    "CREATE INDEX rules_by_version ON rules (version)",
+    "CREATE INDEX rules_with_failures ON rules (failed) WHERE failed > 0",
+    "CREATE INDEX rule_marks_by_subject ON rule_marks (subject, mark)",
+    """CREATE TABLE rule_totals (
+        one INTEGER PRIMARY KEY, waiting INTEGER NOT NULL, failed INTEGER NOT NULL, done INTEGER NOT NULL,
+        missed INTEGER NOT NULL, loops INTEGER NOT NULL)""",
+    "INSERT INTO rule_totals SELECT 1, total(waiting), total(failed), total(done), total(missed), total(loops) "
+    "FROM rules",
+    """CREATE TRIGGER rule_counted AFTER UPDATE ON rules BEGIN UPDATE rule_totals SET
+        waiting = waiting + new.waiting - old.waiting, failed = failed + new.failed - old.failed,
+        done = done + new.done - old.done, missed = missed + new.missed - old.missed,
+        loops = loops + new.loops - old.loops; END""",
+    """CREATE TRIGGER rule_deleted AFTER DELETE ON rules BEGIN UPDATE rule_totals SET
+        done = done - old.done, missed = missed - old.missed, loops = loops - old.loops; END""",
+)
+
 LAYOUTS = {
     FIFTH: Layout(_LEVEL_5, [
         Table("rules", "name", 11), Table("rule_specs", "version", 12), Table("rule_marks", "rule, subject", 13),
         Table("events", "id", 14), Table("unclosed", "upload", 15)]),
     SIXTH: Layout(_LEVEL_6, [Table("tombstones", "uid, parent, name", 2), Table("event_results", "event, step", 4)]),
     SEVENTH: Layout(_LEVEL_7),
+    THIRTEENTH: Layout(_LEVEL_13, [Table("rule_totals", "one")]),
 }

@@ -27,12 +27,14 @@ from raftmft.core.protocols import PULL
 from raftmft.core.rules.commands import Happened
 from raftmft.core.rules.events import Events
 from raftmft.core.rules.registry import Facts, Rule, RuleRegistry
+from raftmft.core.rules.store import SCHEDULE as SCHEDULE
+from raftmft.core.rules.store import triggers_of
 from raftmft.core.rules.uploads import LEVEL_5_SUFFIXES, RENAME, UploadEvents, is_level_5_finish
 from raftmft.core.rules.uploads import UPLOAD as UPLOAD
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
-DOWNLOAD, QUOTA, EXPIRY, MEMBER_DOWN, SCHEDULE = "download", "quota", "expiry", "member-down", "schedule"
+DOWNLOAD, QUOTA, EXPIRY, MEMBER_DOWN = "download", "quota", "expiry", "member-down"
 BACKUP_FAILED, FILE_MISSED, FILE_LATE = "backup-failed", "file-missed", "file-late"
 UPLOAD_FAILED, LINK_USED = "upload-failed", "link-used"
 _OF_RECORD = {"publish": UPLOAD, "read_end": DOWNLOAD, "remove": "delete", "rename": RENAME, "mkdir": "mkdir",
@@ -118,7 +120,7 @@ class Triggers:
 
     def recorded(self, fields: tuple[Any, ...], subject: Subject | None) -> None:
         """Creates the events for a new audit record. The change that it describes has already been applied."""
-        if fields[2] not in _OF_RECORD or not (self._registry.all or self.observer):
+        if fields[2] not in _OF_RECORD or not (self._registry.exist or self.observer):
             return
         record = dict(zip(FIELDS, fields, strict=True))
         trigger, facts = self.read(record)
@@ -146,7 +148,7 @@ class Triggers:
         elif trigger:
             if self.observer and trigger == _OF_RECORD["remove"]:
                 self.observer.deleted(facts)
-            file = self._file(facts, fields[2]) if trigger in WITH_FILE and self._registry.on(trigger) else 0
+            file = self._file(facts, fields[2]) if trigger in WITH_FILE and self._registry.has(trigger) else 0
             self.fire(trigger if file or not facts["before"] else RENAME, facts, file)
 
     def heard_as(self, rule: Rule, trigger: str, facts: Facts) -> tuple[str, str]:
@@ -175,10 +177,10 @@ class Triggers:
         the condition has ended, and creates no event.
         """
         facts = {**self._registry.facts(user=command.user), "detail": clipped(command.detail)}
-        for rule in self._registry.matching(command.trigger, facts):
+        rule = self._registry.all.get(command.rule)
+        if rule and command.trigger in triggers_of(rule.spec) and not self._registry.unmet(rule, facts):
             is_past = command.trigger == SCHEDULE and command.mark <= self._events.mark(rule.name, command.subject)
-            if rule.name == command.rule and not is_past and self._events.set_mark(
-                    rule.name, command.subject, command.mark) and command.mark:
+            if not is_past and self._events.set_mark(rule.name, command.subject, command.mark) and command.mark:
                 self._events.add(rule, command.trigger, facts)
         return {}
 
@@ -192,7 +194,7 @@ class Triggers:
             value = handler(command)
             if not (file := value["file"]):
                 return value
-            fresh = self._fresh.get(file) if self._registry.all else None
+            fresh = self._fresh.get(file) if self._registry.exist else None
             is_own = fresh is not None and not fresh.size and fresh.uid == session_of(self._state, command.session).uid
             withdrawn = self._events.withdraw(file) if is_own else []
             observed = self.observer.reopened(file) if self.observer else None
@@ -207,7 +209,7 @@ class Triggers:
         "told_at_close", which means that the later CLOSE must be committed even if nothing more is written.
         """
         def publish(command: Publish) -> dict[str, Any]:
-            self._synced = command.upload if command.goes_on and (self._registry.on(UPLOAD) or self.observer) else 0
+            self._synced = command.upload if command.goes_on and (self._registry.has(UPLOAD) or self.observer) else 0
             try:
                 return handler(command) | ({"told_at_close": True} if self._synced else {})
             finally:
@@ -217,7 +219,7 @@ class Triggers:
     def ending(self, handler: Handler) -> Handler:
         """Wraps the EndUpload handler. Without `keep`, the command is a CLOSE, and creates any deferred events."""
         def end(command: EndUpload) -> dict[str, Any]:
-            if (self._registry.all or self.observer) and not command.keep and (row := self._state.db.execute(
+            if (self._registry.exist or self.observer) and not command.keep and (row := self._state.db.execute(
                     "SELECT facts, (SELECT id FROM inodes WHERE id = u.file AND version = u.base) FROM unclosed "
                     "JOIN uploads u ON u.id = upload WHERE upload = ?", (command.upload,)).fetchone()):
                 if self._fresh.is_on:
@@ -257,7 +259,7 @@ class Triggers:
         """Creates quota events when the file's tree reaches NEARLY_FULL_PERCENT. They are not repeated until its usage
         has dropped below that mark.
         """
-        if not facts["file"] or not self._registry.on(QUOTA):
+        if not facts["file"] or not self._registry.has(QUOTA):
             return
         catalog, tree = self._namespace.profiles.catalog, facts["file"].split("/")[1]
         kind, name = (FOLDER, tree[1:]) if facts["folder"] else (USER, tree)
@@ -265,7 +267,8 @@ class Triggers:
             return
         (files, size), most_files, most_bytes = catalog.stored(kind, name), terms["max_files"], terms["quota_bytes"]
         percent = max(most_files and 100 * files // most_files, most_bytes and 100 * size // most_bytes)
+        subject = f"{QUOTA} {tree}"
         is_full = percent >= NEARLY_FULL_PERCENT
-        for rule in self._registry.matching(QUOTA, facts) if is_full else self._registry.on(QUOTA):
-            if self._events.set_mark(rule.name, f"{QUOTA} {tree}", int(is_full)) and is_full:
+        for rule in self._registry.matching(QUOTA, facts) if is_full else self._registry.marked(QUOTA, subject):
+            if self._events.set_mark(rule.name, subject, int(is_full)) and is_full:
                 self._events.add(rule, QUOTA, {**facts, "detail": f"the {kind} {name} is {percent} % full"})

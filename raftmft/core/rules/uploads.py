@@ -71,13 +71,13 @@ class UploadEvents:
         """
         only = facts.pop("rules", None)
         is_provisional = not facts["size"] or self._fresh.names.is_provisional(bytes_of(facts["name"]))
-        for rule in self._registry.on(UPLOAD):
+        for rule in self._registry.candidates(UPLOAD, facts):
             if (only is None or rule.name in only) and not self.unmet(rule, facts):
                 self._events.add(rule, UPLOAD, facts, file, PROVISIONAL_MS if is_provisional else 0)
 
     def renamed(self, facts: Facts) -> None:
         """Creates the upload and rename events for a file, directory or link that a client has renamed."""
-        if not self._registry.on(UPLOAD) and not self._registry.on(RENAME):
+        if not self._registry.has(UPLOAD) and not self._registry.has(RENAME):
             return
         try:
             resolved = self._namespace.find(facts["user"], tuple(bytes_of(facts["path"]).split(b"/")[1:]), follow=False)
@@ -98,14 +98,15 @@ class UploadEvents:
     def _file_renamed(self, facts: Facts, before: Facts, file: int) -> set[str]:
         """Creates the upload events for a renamed file. Returns the rules for which the rename is part of an upload."""
         if self.follow_unclosed(facts, file):
-            return {rule.name for rule in self._registry.on(UPLOAD)}
+            return {rule.name for rule in self._registry.candidates(UPLOAD, facts)}
         fresh = self._fresh.get(file)
         is_fresh = fresh is not None and fresh.uid == self._namespace.view(facts["user"]).uid
         withdrawn = set[str]()
         if is_fresh and before["folder"] == facts["folder"] and self._fresh.names.is_provisional(
                 bytes_of(before["name"])):
             withdrawn = {event.rule for event in self._events.withdraw(file)}
-        rules = [rule for rule in self._registry.on(UPLOAD) if self._arrives(rule, before, facts, is_fresh)
+        rules = [rule for rule in self._registry.candidates(UPLOAD, facts)
+                 if self._arrives(rule, before, facts, is_fresh)
                  or (rule.name in withdrawn and not self.unmet(rule, facts))]
         for rule in rules:
             self._events.add(rule, UPLOAD, facts, file)
@@ -127,7 +128,8 @@ class UploadEvents:
         """Creates upload events for the files in a moved directory, in the order in which they were published. Returns
         the rules that got events.
         """
-        rules = [rule for rule in self._registry.on(UPLOAD) if not self._registry.unmet(for_any_file(rule), facts)]
+        rules = [rule for rule in self._registry.candidates(UPLOAD, facts, any_name=True)
+                 if not self._registry.unmet(for_any_file(rule), facts)]
         if not rules:
             return set()
         notified, source, files = set[str](), self._before(facts), []

@@ -13,7 +13,6 @@ a Response, or raises Rejected, BadRequest or RaftmftError, which the client rec
 
 from __future__ import annotations
 
-import json
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
@@ -31,6 +30,7 @@ from raftmft.core.outcome import Code
 from raftmft.errors import NoQuorum, NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.admin.fields import Field, from_body, from_query
+from raftmft.node.admin.large_json import decoded, large_response, without_full_collections
 from raftmft.node.errors import BadRequest, Rejected
 from raftmft.text.wording import reworded
 
@@ -109,6 +109,8 @@ class Operation:
     managers: bool = False
     most_bytes: int = 0
     """The size limit of the request body. 0 means MAX_BODY_BYTES."""
+    is_large: bool = False
+    """Whether the request or the response can be the whole configuration (large_json.py)."""
 
     @property
     def needs(self) -> str:
@@ -148,6 +150,9 @@ def _endpoint(methods: dict[str, Operation]) -> Callable[[Request], Awaitable[Re
             actual = "your role" if caller.ticket else "the token's role"
             return error(403, f"this needs the role {operation.needs}; {actual} is {caller.role}", Code.PERMISSION)
         try:
+            if operation.is_large:
+                with without_full_collections():
+                    return await large_response(await operation.handler(await _checked(operation, request, caller)))
             value = await operation.handler(await _checked(operation, request, caller))
             return value if isinstance(value, Response) else JSONResponse(value)
         except Rejected as refusal:
@@ -189,7 +194,7 @@ async def _json(request: Request, most_bytes: int) -> Any:
     if limit.cancelled_caught:
         raise BadRequest(f"the request body was not received within {BODY_LIMIT_S:.0f} s")
     try:
-        return json.loads(bytes(data)) if data else {}
+        return await decoded(bytes(data)) if data else {}
     except (ValueError, RecursionError):  # UnicodeDecodeError and over-long numbers are ValueErrors
         raise BadRequest("the request body is not valid JSON") from None
 

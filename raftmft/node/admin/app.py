@@ -132,7 +132,7 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
         doctor_operation(node.doctor, machine),
     ]
     metrics = Metrics(lambda: measure(node), node.seed.cluster, node.settings.name, lambda: measure_targets(machine),
-                      lambda: measure_jobs(machine))
+                      lambda: measure_jobs(node.configuration_monitor.jobs()))
     return with_document([_recorded(one, epoch) for one in operations]), [*about.open_routes(), *metrics.open_routes()]
 
 

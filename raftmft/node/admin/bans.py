@@ -9,6 +9,7 @@ from raftmft.core.identity.credentials.bans import BanRow, danger_of, parse_netw
 from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
 from raftmft.node.admin.audit import iso
 from raftmft.node.admin.fields import Field, fields_of, limit_field
+from raftmft.node.admin.large_json import listing
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest
 from raftmft.node.resources.access import Ban
@@ -50,7 +51,7 @@ class BansApi:
 
     async def _list(self, _: Call) -> Any:
         await self._epoch.barrier(timed=True)
-        return {"bans": [_shown(ban) for ban in self._state.machine.bans.list()]}
+        return await listing("bans", self._state.machine.bans.active(), _shown)
 
     async def _add(self, call: Call) -> Any:
         body = call.body

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import shutil
+from collections.abc import Iterator
 from typing import Any
 
 from raftmft.core.machine.state_machine import Machine
@@ -16,14 +17,13 @@ from raftmft.core.protocols import FTPS, HTTPS
 from raftmft.node.admin.context import NodeContext
 from raftmft.node.admin.status import status_of
 from raftmft.node.backup_health import OVERDUE, health_of
-from raftmft.node.expectations import references
 from raftmft.node.host.clock import now_ms
-from raftmft.node.pulls.health import BROKEN, health_of_all
+from raftmft.node.pulls.health import JobSummary
 from raftmft.wire.worker.ftp import BAD_HEADER, BOUNCE, EXHAUSTED, STRANGER, TIMED_OUT
 
 ATTENTION = {"events_retrying": "retrying-events", "events_overdue": "overdue-events", "syslog_failing": "syslog",
              "inspections_stuck": "stuck-inspections", "inspectors_failing": "failing-inspectors",
-             "directories_failing": "directory"}
+             "directories_failing": "directory", "expectations_broken": "broken-expectations"}
 """The metrics whose value is the count of an entry of the status document's `attention`, with that entry's kind."""
 
 
@@ -43,18 +43,15 @@ def measure_targets(machine: Machine) -> dict[str, dict[str, float]]:
         for health in health_of(machine, now_ms())}
 
 
-def measure_jobs(machine: Machine) -> dict[str, dict[str, float]]:
-    """Returns the values of the metrics that each pull job has, by the job's name."""
-    return {
-        health.job.name: {
-            "pull_job_last_success_timestamp_seconds": health.job.succeeded_ms / 1000,
-            "pull_job_last_file_timestamp_seconds": health.job.taken_ms / 1000,
-            "pull_job_enabled": health.job.settings.enabled, "pull_job_running": health.running is not None,
-            "pull_job_failing": health.state == BROKEN or health.keeps_failing,
-            "pull_job_failed_files": health.failed_files if health.job.settings.enabled else 0,
-            "pull_job_failures": health.job.failures, "pull_job_files": health.job.taken_files,
-            "pull_job_bytes": health.job.taken_bytes}
-        for health in health_of_all(machine, now_ms())}
+def measure_jobs(jobs: dict[str, JobSummary]) -> Iterator[tuple[str, dict[str, float]]]:
+    """Yields the name of each pull job, with the values of its metrics."""
+    for name, job in jobs.items():
+        yield name, {
+            "pull_job_last_success_timestamp_seconds": job.succeeded_ms / 1000,
+            "pull_job_last_file_timestamp_seconds": job.taken_ms / 1000,
+            "pull_job_enabled": job.is_enabled, "pull_job_running": job.is_running,
+            "pull_job_failing": bool(job.problem or job.error), "pull_job_failed_files": job.failed_files,
+            "pull_job_failures": job.failures, "pull_job_files": job.taken_files, "pull_job_bytes": job.taken_bytes}
 
 
 def _of_cluster(node: NodeContext) -> dict[str, float]:
@@ -71,7 +68,6 @@ def _of_cluster(node: NodeContext) -> dict[str, float]:
         "rules_broken": len(status["broken_rules"]),
         "inspection_rules_broken": sum(rule["affects_inspection"] for rule in status["broken_rules"]),
         "misses_open": machine.expectations.open_count(), "misses": machine.expectations.total_count(),
-        "expectations_broken": len(references.broken(machine)),
         "files": files, "file_bytes": size, "partial_bytes": status["partial_bytes"],
         "audit_records": machine.audit.count, **_of_recovery(status),
         **{f"events_{name}": count for name, count in machine.rules.counts().items()}}

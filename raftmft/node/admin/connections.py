@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import Any
 
 from raftmft.core.connections.commands import ConnectionSet, ConnectionUsed
-from raftmft.core.connections.store import Connection, Reference, missing
+from raftmft.core.connections.store import Connection, missing
 from raftmft.core.features import TWELFTH, not_yet
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.machine.state_machine import Machine
@@ -18,6 +18,7 @@ from raftmft.node.actions.base import Failed
 from raftmft.node.admin.api import OPERATOR, TOO_OFTEN, V1, Call, Operation
 from raftmft.node.admin.audit import iso
 from raftmft.node.admin.fields import Field, fields_of
+from raftmft.node.admin.large_json import listing
 from raftmft.node.admin.pasted import refuse_file_reference
 from raftmft.node.connections import descriptions, endpoints, specs
 from raftmft.node.connections.problems import problems_of
@@ -66,12 +67,12 @@ class ConnectionsApi:
 
     async def _list(self, _: Call) -> Any:
         await self._epoch.barrier()
-        references = self._machine.connections.references()
-        return {"connections": [self._shown(one, references) for one in self._machine.connections.all()]}
+        store = self._machine.connections
+        return await listing("connections", store.names(), lambda name: (one := store.get(name)) and self._shown(one))
 
     async def _show(self, call: Call) -> Any:
         await self._epoch.barrier()
-        return self._shown(self._known(call.path["name"]), self._machine.connections.references())
+        return self._shown(self._known(call.path["name"]))
 
     async def _set(self, call: Call) -> Any:
         await self._begin(call)
@@ -93,13 +94,13 @@ class ConnectionsApi:
         if sealed is None:
             sealed = await self._vault.seal(specs.SEALED_AS, json.dumps(draft.secrets).encode())
         await self._epoch.value(draft.command(name, before, sealed, call.actor))
-        return self._shown(self._known(name), self._machine.connections.references()) | {"test": None} | warnings
+        return self._shown(self._known(name)) | {"test": None} | warnings
 
     async def _try(self, name: str, draft: specs.Draft, actor: str) -> Any:
         if draft.secrets is None:
             raise BadRequest(f"connection {name}: {specs.NO_SECRETS}")
         report = await self._run_test(name, endpoints.assembled(draft.spec, draft.secrets), actor)
-        shown = self._shown(Connection(name, 0, 0, draft.spec, b""), self._machine.connections.references())
+        shown = self._shown(Connection(name, 0, 0, draft.spec, b""))
         return shown | {"problems": [], "test": report}
 
     async def _test(self, call: Call) -> Any:
@@ -151,12 +152,13 @@ class ConnectionsApi:
             raise Rejected(Code.NOT_FOUND, missing(name))
         return connection
 
-    def _shown(self, connection: Connection, references: dict[str, list[Reference]]) -> dict[str, Any]:
+    def _shown(self, connection: Connection) -> dict[str, Any]:
         server, use = endpoints.assembled(connection.spec, {}), self._machine.connections.last_use(connection.name)
         return {"name": connection.name, "kind": server.kind, "host": server.host, "port": server.port,
                 "protocol": descriptions.protocol_of(server), "trusts": descriptions.trust_of(server),
                 **connection.spec, "version": connection.version,
                 "problems": problems_of(connection, self._machine, self._vault),
-                "used_by": [{"kind": one.kind, "name": one.name} for one in references.get(connection.name, ())],
+                "used_by": [{"kind": one.kind, "name": one.name}
+                            for one in self._machine.connections.references(connection.name)],
                 "last_use": use and {"time": iso(use.time_ms), "purpose": use.purpose, "member": use.member,
                                      "error": use.error}}

@@ -10,6 +10,7 @@ from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.cluster.repairer import Repairer
 from raftmft.node.admin.tls import AdminTls
+from raftmft.node.attention.configuration import ConfigurationMonitor
 from raftmft.node.attention.outages import Outages
 from raftmft.node.attention.symlinks import SymlinkMonitor
 from raftmft.node.audit.service import AuditService
@@ -110,6 +111,7 @@ class NodeContext(Protocol):
     faults: Faults
     doctor: Doctor
     outages: Outages
+    configuration_monitor: ConfigurationMonitor
     symlink_monitor: SymlinkMonitor
     had_crashed: bool
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, TypeVar
 
@@ -12,11 +12,12 @@ from raftmft.core.identity.admins.commands import AdminDid
 from raftmft.core.outcome import Code
 from raftmft.node.admin.api import ADMIN, OPERATOR, V1, Call, Operation
 from raftmft.node.admin.fields import SECRETS, Field
+from raftmft.node.admin.large_json import release
 from raftmft.node.documents import planning
 from raftmft.node.documents.export import export
 from raftmft.node.documents.keyring import DryRunVault, Keyring
 from raftmft.node.documents.left_out import left_out
-from raftmft.node.documents.plan import Plan
+from raftmft.node.documents.plan import Plan, Step
 from raftmft.node.documents.stored import Stored
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest, Rejected
@@ -44,13 +45,13 @@ class DocumentsApi:
         applied = {"changes": [str], "skipped": [str], "warnings": [str], "losses": [str]}
         return [
             Operation("GET", f"{V1}/export", "Export the whole configuration as one document, without secrets",
-                      self._export, role=ADMIN, query=(_HASHES,)),
+                      self._export, role=ADMIN, query=(_HASHES,), is_large=True),
             Operation("GET", f"{V1}/export/left-out", "List the parts of this cluster that an export does not contain",
                       self._left_out, {"left_out": [str]}, ADMIN, query=(_HASHES,)),
             Operation("GET", f"{V1}/apply/schema", "Get the JSON Schema of the configuration document", self._schema),
             Operation("POST", f"{V1}/apply",
                       "Apply a configuration document, either completely or not at all; some sections need the role "
-                      "admin", self._apply, applied, OPERATOR, most_bytes=MAX_DOCUMENT_BYTES, body=(
+                      "admin", self._apply, applied, OPERATOR, most_bytes=MAX_DOCUMENT_BYTES, is_large=True, body=(
                           Field("document", "object", "the configuration, in the format of an export", required=True),
                           SECRETS, Field("dry_run", "flag", "report the changes without applying them"),
                           Field("prune", "flag", "remove resources that the document's sections do not list"),
@@ -76,11 +77,18 @@ class DocumentsApi:
         if reserved and call.caller.role != ADMIN:
             raise Rejected(Code.PERMISSION, f"these sections need the role admin: {', '.join(reserved)}; omit them")
         keyring = Keyring(DryRunVault(self._vault) if dry_run else self._vault)
-        plan = await self._read(lambda stored: planning.fill(Plan(
-            stored, keyring, document, call.body.get("secrets", {}), call.actor, now_ms(), prune,
-            call.body.get("only_new", False))))
-        await run_plan(self._epoch, self._state, plan.steps, call.actor, dry_run=dry_run)
-        return {"changes": plan.changes, "skipped": plan.skipped, "warnings": plan.warnings, "losses": plan.losses}
+
+        def prepare(stored: Stored) -> tuple[list[Step], dict[str, list[str]]]:
+            plan = planning.fill(Plan(stored, keyring, document, call.body.get("secrets", {}), call.actor, now_ms(),
+                                      prune, call.body.get("only_new", False)))
+            release(document)
+            release(vars(stored))
+            return plan.steps, {"changes": plan.changes, "skipped": plan.skipped, "warnings": plan.warnings,
+                                "losses": plan.losses}
+
+        steps, report = await self._read(prepare)
+        await run_plan(self._epoch, self._state, _handed_over(steps), call.actor, dry_run=dry_run)
+        return report
 
     async def _read(self, work: Callable[[Stored], T]) -> T:
         def read() -> T:
@@ -92,3 +100,10 @@ class DocumentsApi:
             return await trio.to_thread.run_sync(read, limiter=self._thread)
         except ValueError as error:
             raise BadRequest(str(error)) from None
+
+
+def _handed_over(steps: list[Step]) -> Iterator[Step]:
+    """Yields the steps and empties the list, so that they do not occupy memory while the plan runs."""
+    steps.reverse()
+    while steps:
+        yield steps.pop()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 from collections.abc import Callable
 from datetime import datetime
 from typing import Any
@@ -23,6 +22,7 @@ from raftmft.core.names import bytes_of
 from raftmft.core.outcome import Code
 from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
 from raftmft.node.admin.fields import Field, fields_of, limit_field
+from raftmft.node.admin.large_json import listing
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest, Rejected
 from raftmft.node.expectations import references
@@ -38,7 +38,6 @@ from raftmft.text.holidays import holidays_in_file, holidays_of
 
 MAX_HOLIDAY_FILE_CHARS = 2 << 20
 MAX_SHOWN_DEADLINES, MAX_SHOWN_FILES = 5, 20
-EXPECTATIONS_PER_TURN = 50
 WAITING, ARRIVED, MISSED, COLLECTED, DISABLED = "waiting", "arrived", "missed", "collected", "disabled"
 
 _BODY = (*fields_of(resources.Expectation),
@@ -96,13 +95,9 @@ class ExpectationsApi:
 
     async def _list(self, _: Call) -> Any:
         await self._epoch.barrier()
-        store, exists, shown = self._expectations.store, functools.cache(self._machine.catalog.has), []
-        for position, name in enumerate(store.names(), 1):
-            if (expectation := store.get(name)) is not None:
-                shown.append(self._shown(expectation, exists))
-            if position % EXPECTATIONS_PER_TURN == 0:
-                await trio.lowlevel.checkpoint()
-        return {"expectations": shown}
+        store, exists = self._expectations.store, self._machine.catalog.has
+        return await listing("expectations", store.names(),
+                             lambda name: (one := store.get(name)) and self._shown(one, exists))
 
     async def _show(self, call: Call) -> Any:
         expectation = await self._known(call.path["name"])

@@ -32,7 +32,7 @@ from raftmft.node.admin.retention import POLICY_TERMS, TREE
 from raftmft.node.admin.share_links import LINK_ID, visible_link
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest, Rejected
-from raftmft.node.impact import access, cluster, data, history, pull_jobs, retention
+from raftmft.node.impact import access, cluster, data, history, retention
 from raftmft.node.impact.report import SHAPE, Amount, Impact
 from raftmft.node.impact.view import read_view
 from raftmft.node.members.status import Facts
@@ -134,14 +134,12 @@ class ImpactApi:
     # --- users, groups and folders -------------------------------------------------------------------------------
     async def _user_remove(self, call: Call) -> Impact:
         name = self._user(call).name
-        return self._with_rules(await self._scan(data.user_removal, name), USER, name, call)
+        return await self._with_rules(await self._scan(data.user_removal, name), USER, name, call)
 
     async def _user_disable(self, call: Call) -> Impact:
         user = self._user(call)
-        impact = await self._scan(access.user_disabling, user.uid)
-        afterwards = pull_jobs.without(self._machine.catalog.show, USER, user.name)
-        impact.warnings += access.job_warnings(self._machine, afterwards, call.actor)
-        return impact
+        is_manager = self._machine.managers.part_of(call.actor) is not None
+        return await self._scan(access.user_disabling, user.name, user.uid, is_manager)
 
     async def _key_remove(self, call: Call) -> Impact:
         return access.key_removal(self._machine, self._user(call).name, call.query["fingerprint"])
@@ -157,14 +155,11 @@ class ImpactApi:
 
     async def _group_remove(self, call: Call) -> Impact:
         name = composed(call.query["name"])
-        return self._with_rules(await self._scan(access.group_removal, name), GROUP, name, call)
+        return await self._with_rules(await self._scan(access.group_removal, name), GROUP, name, call)
 
     async def _member_leave(self, call: Call) -> Impact:
         group = composed(call.query["name"])
-        impact = await self._scan(access.membership_removal, group, self._known_as(USER, call.query[USER]))
-        impact.warnings += [f"Rule {rule.name} applies to group {group}, and may no longer apply to this user."
-                            for rule in self._machine.rules.all.values() if group in rule.spec["groups"]]
-        return impact
+        return await self._scan(access.membership_removal, group, self._known_as(USER, call.query[USER]))
 
     async def _folder_remove(self, call: Call) -> Impact:
         name = composed(call.query["name"])
@@ -172,7 +167,7 @@ class ImpactApi:
             view.fs.namespace.gate.restorable_count(tree)
             for tree, in view.catalog.rows("SELECT id FROM folders WHERE name = ?", name)))
         impact = await self._scan(data.folder_removal, name, call.query.get("force", False), restorable)
-        return self._with_rules(impact, FOLDER, name, call)
+        return await self._with_rules(impact, FOLDER, name, call)
 
     async def _revoke(self, call: Call) -> Impact:
         query = call.query
@@ -204,8 +199,8 @@ class ImpactApi:
     def _known_as(self, kind: str, name: str) -> str:
         return name if self._machine.catalog.has(kind, name) else composed(name)
 
-    def _with_rules(self, impact: Impact, kind: str, name: str, call: Call) -> Impact:
-        impact.warnings[:0] = access.rule_warnings(self._machine, kind, name, call.actor)
+    async def _with_rules(self, impact: Impact, kind: str, name: str, call: Call) -> Impact:
+        impact.warnings[:0] = await access.rule_warnings(self._machine, kind, name, call.actor)
         return impact
 
     # --- rules ---------------------------------------------------------------------------------------------------

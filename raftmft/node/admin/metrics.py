@@ -16,6 +16,7 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from raftmft import __version__
+from raftmft.cluster.walks import Walk
 from raftmft.node import meters
 
 GAUGES = {
@@ -155,7 +156,7 @@ class Metrics:
 
     def __init__(self, values: Callable[[], Mapping[str, float]], cluster: str, member: str,
                  of_targets: Callable[[], Mapping[str, Mapping[str, float]]] = dict,
-                 of_jobs: Callable[[], Mapping[str, Mapping[str, float]]] = dict) -> None:
+                 of_jobs: Callable[[], Iterable[tuple[str, Mapping[str, float]]]] = list) -> None:
         self._values, self._of_targets, self._of_jobs = values, of_targets, of_jobs
         self._build = {"version": __version__, "python": platform.python_version(), "cluster_name": cluster,
                        "member": member}
@@ -164,7 +165,7 @@ class Metrics:
         ProcessCollector(registry=self._registry)
 
     def collect(self) -> Iterable[Metric]:
-        """Yields all metrics of this node."""
+        """Yields all metrics of this node, except those of pull jobs."""
         values = self._values()
         yield InfoMetricFamily("raftmft_build", "Always 1; the labels give the raftmft and Python versions, the "
                                                 "cluster's name and this member's name", value=self._build)
@@ -174,14 +175,25 @@ class Metrics:
         for name, text in COUNTERS.items():
             yield CounterMetricFamily(f"raftmft_{name}", text, value=values[name])
         yield from _labeled("target", TARGET_GAUGES, TARGET_COUNTERS, self._of_targets())
-        yield from _labeled("pull_job", JOB_GAUGES, JOB_COUNTERS, self._of_jobs())  # Prometheus sets the label "job"
 
     def open_routes(self) -> list[Route]:
         """Returns the routes that need no authentication."""
         return [Route("/metrics", self._metrics)]
 
     async def _metrics(self, _: Request) -> Response:
-        return Response(generate_latest(self._registry), headers={"content-type": CONTENT_TYPE_LATEST})
+        text = b"".join([generate_latest(self._registry), *await self._job_families()])
+        return Response(text, headers={"content-type": CONTENT_TYPE_LATEST})
+
+    async def _job_families(self) -> Iterable[bytearray]:
+        """Formats the jobs' metrics in slices, which the library cannot do. The name of a job needs no escaping."""
+        exposed = {name: f"raftmft_{name}{'_total' * (name in JOB_COUNTERS)}" for name in JOB_GAUGES | JOB_COUNTERS}
+        families = {name: bytearray(f"# HELP {exposed[name]} {text}\n# TYPE {exposed[name]} {kind}\n".encode())
+                    for kind, texts in (("gauge", JOB_GAUGES), ("counter", JOB_COUNTERS))
+                    for name, text in texts.items()}
+        async for job, values in Walk().over(self._of_jobs(), 4):
+            for name, family in families.items():  # Prometheus sets the label "job" itself
+                family += f'{exposed[name]}{{pull_job="{job}"}} {float(values[name])}\n'.encode()
+        return families.values()
 
 
 def _labeled(label: str, gauges: Mapping[str, str], counters: Mapping[str, str],

@@ -7,8 +7,6 @@ from __future__ import annotations
 
 from typing import Any
 
-import trio
-
 from raftmft.core.connections.store import missing as no_connection
 from raftmft.core.features import TWELFTH, not_yet
 from raftmft.core.identity.access.catalog import missing
@@ -19,19 +17,19 @@ from raftmft.core.pulls.commands import PullJobRemove, PullJobSet
 from raftmft.core.pulls.jobs import Job, JobSettings, no_job
 from raftmft.node.admin.api import ADMIN, V1, Call, Operation
 from raftmft.node.admin.fields import Field, fields_of
+from raftmft.node.admin.large_json import listing
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest, Rejected
 from raftmft.node.host.clock import now_ms
 from raftmft.node.impact import pull_jobs as impact
+from raftmft.node.impact.job_settings import warnings_of
 from raftmft.node.impact.report import SHAPE
 from raftmft.node.pulls.descriptions import STATUS, Document, progress_of, shown_status
 from raftmft.node.pulls.health import JobHealth
 from raftmft.node.pulls.service import PullService
 from raftmft.node.pulls.targets import current_target, is_retargeted
-from raftmft.node.pulls.warnings import warnings_of
 from raftmft.node.resources.pull_jobs import PullJob, changed, fields_in
 
-JOBS_PER_TURN = 50
 _BODY = fields_of(PullJob)
 JOB = {"name": str, **{name: type(value) for name, value in PullJob.defaults().items()}, "location": str, **STATUS}
 
@@ -67,13 +65,10 @@ class PullJobsApi:
 
     async def _list(self, _: Call) -> Any:
         await self._epoch.barrier()
-        progress = await progress_of(self._service, self._machine.pulls.running())
-        shown = []
-        for position, job in enumerate(self._machine.pulls.jobs(), 1):
-            shown.append(self._shown(job, progress))
-            if position % JOBS_PER_TURN == 0:
-                await trio.lowlevel.checkpoint()
-        return {"jobs": shown}
+        pulls = self._machine.pulls
+        progress = await progress_of(self._service, pulls.running())
+        return await listing("jobs", pulls.names(),
+                             lambda name: (job := pulls.job(name)) and self._shown(job, progress))
 
     async def _show(self, call: Call) -> Any:
         job = await known_job(self._machine, self._epoch, call.path["name"])
@@ -103,7 +98,7 @@ class PullJobsApi:
                                                call.actor, location))
         job = await known_job(machine, self._epoch, name)
         shown = self._shown(job, {})
-        doubts = warnings_of(machine, name, job.settings, current_target(machine, job.settings))
+        doubts = await warnings_of(machine, name, job.settings, current_target(machine, job.settings))
         return shown | {"warnings": [*shown["problems"], *impact.of_change(before, settings), *doubts]}
 
     def _check(self, settings: JobSettings, before: Job | None, *, names_user: bool) -> None:

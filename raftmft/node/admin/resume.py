@@ -46,7 +46,7 @@ class ResumeApi:
         counts = await self._count(only_former=False)
         now_ms = machine.now_ms
         impact = await trio.to_thread.run_sync(self._scan, pause, drop_events, now_ms, limiter=self._threads)
-        resume.complete(impact, machine, pause, counts, drop_events, now_ms)
+        await resume.complete(impact, machine, pause, counts, drop_events, now_ms)
         return impact.document()
 
     def _scan(self, pause: Pause, drop_events: bool, now_ms: int) -> Impact:

@@ -22,6 +22,7 @@ from raftmft.node.actions.files import target_of
 from raftmft.node.admin.api import OPERATOR, TOO_OFTEN, V1, Call, Operation
 from raftmft.node.admin.audit import iso
 from raftmft.node.admin.fields import SECRETS, Field, fields_of
+from raftmft.node.admin.large_json import listing
 from raftmft.node.audit.reading import AuditReader
 from raftmft.node.connections.endpoints import for_action
 from raftmft.node.epoch import Epoch
@@ -92,8 +93,8 @@ class RulesApi:
 
     async def _list(self, _: Call) -> Any:
         await self._epoch.barrier()
-        checker = self._checker()
-        return {"rules": [self._shown(rule, checker) for rule in self._machine.rules.all.values()]}
+        rules, checker = self._machine.rules.all, self._checker()
+        return await listing("rules", rules, lambda name: (rule := rules.read(name)) and self._shown(rule, checker))
 
     async def _show(self, call: Call) -> Any:
         return self._shown(await self._known(call), self._checker())

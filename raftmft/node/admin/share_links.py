@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from itertools import islice
 from typing import Any
 
+from raftmft.cluster.walks import Walk
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.links.commands import ShareLinkRevoke
 from raftmft.core.links.records import ShareLink
@@ -14,6 +14,7 @@ from raftmft.core.outcome import Code
 from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
 from raftmft.node.admin.audit import iso
 from raftmft.node.admin.fields import Field, limit_field
+from raftmft.node.admin.large_json import listing
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
 from raftmft.node.host.clock import now_ms
@@ -61,10 +62,13 @@ class ShareLinksApi:
         if user is not None and self._machine.users.get(user) is None:
             user = composed(user)
         part = managers.part_of(call.actor)
-        links = self._machine.share_links.records.active(now_ms(), user, call.query.get("after", 0))
-        page = list(islice((link for link in links if managers.has(part, link.user)),
-                           call.query.get("limit", MAX_LISTED)))
-        return {"links": [self._shown(link) for link in page]}
+        records, page = self._machine.share_links.records, []
+        async for link in Walk().over(records.active(now_ms(), user, call.query.get("after", 0)), 4):
+            if managers.has(part, link.user):
+                page.append(link.id)
+            if len(page) >= call.query.get("limit", MAX_LISTED):
+                break
+        return await listing("links", page, lambda number: (one := records.get(number)) and self._shown(one))
 
     async def _show(self, call: Call) -> Any:
         await self._epoch.barrier()

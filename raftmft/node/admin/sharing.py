@@ -5,12 +5,15 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
+from raftmft.cluster.walks import Walk
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import FOLDER, GROUP, SECTIONS, SUBDIRECTORY, USER, Change, Fields
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.outcome import Code
+from raftmft.core.paging import names_in
 from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
 from raftmft.node.admin.fields import Field, fields_of
+from raftmft.node.admin.large_json import listing
 from raftmft.node.admin.terms import body_of, shape_of, tidied
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest, Rejected
@@ -69,14 +72,16 @@ class SharingApi:
         ]
 
     async def _list(self, kind: str, call: Call) -> Any:
-        part, names = await self._names(kind, call)
-        return {SECTIONS[kind]: [self._shown(kind, name, part) for name in names]}
+        await self._epoch.barrier()
+        part = self._managers.part_of(call.actor)
+        names = names_in(self._catalog.rows, "terms", f"kind = '{kind}'") if part is None else sorted(part)
+        return await listing(SECTIONS[kind], names, partial(self._shown, kind, part))
 
     async def _show(self, kind: str, call: Call) -> Any:
-        part, names = await self._names(kind, call)
-        if _name(call) not in names:
+        await self._epoch.barrier()
+        if (shown := await self._shown(kind, self._managers.part_of(call.actor), _name(call))) is None:
             raise Rejected(Code.NOT_FOUND, missing(kind, _name(call)))
-        return self._shown(kind, _name(call), part)
+        return shown
 
     async def _change(self, verb: str, kind: str, call: Call) -> Any:
         if verb == "set" and not call.body:
@@ -85,7 +90,7 @@ class SharingApi:
 
     async def _remove(self, kind: str, call: Call) -> Any:
         await self._change("remove", kind, call)
-        return {"warnings": rule_warnings(self._machine, kind, _name(call), call.actor)}
+        return {"warnings": await rule_warnings(self._machine, kind, _name(call), call.actor)}
 
     async def _join(self, call: Call) -> Any:
         if not call.body["users"]:
@@ -142,18 +147,18 @@ class SharingApi:
         await run_plan(self._epoch, self._state, changes, call.actor)
         return {}
 
-    async def _names(self, kind: str, call: Call) -> tuple[set[str] | None, list[str]]:
-        await self._epoch.barrier()
-        part = self._managers.part_of(call.actor)
-        return part, [name for name in self._catalog.names(kind) if part is None or (kind == GROUP and name in part)]
-
-    def _shown(self, kind: str, name: str, part: set[str] | None) -> Fields:
-        fields = {"name": name, **(self._catalog.show(kind, name) or {})}
+    async def _shown(self, kind: str, part: set[str] | None, name: str) -> Fields | None:
+        """Returns None if the caller cannot see the group or folder. All partners may be its members or grantees."""
+        catalog = self._catalog
+        if not (part is None or (kind == GROUP and name in part)) or (fields := catalog.show(kind, name)) is None:
+            return None
         if kind == GROUP:
-            return {**fields, "members": [one for one in self._catalog.members(name) if self._managers.has(part, one)]}
-        files, size = self._catalog.stored(kind, name)
-        return {**fields, "files": files, "used_bytes": size, "partial_bytes": self._catalog.partial_bytes(kind, name),
-                "grants": self._catalog.grants_of(name)}
+            return {"name": name, **fields, "members": [
+                user async for user in Walk().over(catalog.each_member(name), 4) if self._managers.has(part, user)]}
+        files, size = catalog.stored(kind, name)
+        return {"name": name, **fields, "files": files, "used_bytes": size,
+                "partial_bytes": catalog.partial_bytes(kind, name),
+                "grants": [grant async for grant in Walk().over(catalog.each_grant_of(name), 4)]}
 
 
 def _name(call: Call) -> str:

@@ -12,7 +12,6 @@ from raftmft.node.doctor.key_export import key_export_status
 from raftmft.node.host.clock import now_ms
 from raftmft.node.members.paused import describe_pause
 from raftmft.node.members.status import describe
-from raftmft.node.rules.problems import RuleChecker
 
 
 def status_of(node: NodeContext) -> dict[str, Any]:
@@ -20,8 +19,9 @@ def status_of(node: NodeContext) -> dict[str, Any]:
     attention.
     """
     machine = node.state.machine
-    facts = replace(node.view.facts(), broken_rules=RuleChecker(machine, node.settings).broken_rules())
-    problems = attention(machine, node.outages, facts.broken_rules, now_ms(), node.symlink_monitor.blocked)
+    broken = node.configuration_monitor.problems()
+    facts = replace(node.view.facts(), broken_rules=broken.rules)
+    problems = attention(machine, node.outages, broken, now_ms(), node.symlink_monitor.blocked)
     status: dict[str, Any] = describe(facts) | {
         "attention": [entry._asdict() for entry in problems],
         "outdated_workers": node.worker_settings.outdated(),

@@ -8,6 +8,7 @@ from typing import Any
 
 import trio
 
+from raftmft.cluster.walks import Walk
 from raftmft.core import commands as c
 from raftmft.core.features import SEVENTH
 from raftmft.core.identity.access import fields as terms
@@ -15,19 +16,21 @@ from raftmft.core.identity.access.catalog import COLUMNS
 from raftmft.core.identity.credentials.key_restrictions import with_limits
 from raftmft.core.identity.credentials.public_keys import described
 from raftmft.core.identity.credentials.saslprep import composed, login_name
-from raftmft.core.identity.users import MAX_SESSIONS, ORDERS, KeyRow, UserRow
+from raftmft.core.identity.users import MAX_SESSIONS, ORDERS, KeyRow, UserRow, search_users
 from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
 from raftmft.node.admin.audit import iso
 from raftmft.node.admin.effective import EFFECTIVE, effective
 from raftmft.node.admin.fields import Field, limit_field, sort_fields
+from raftmft.node.admin.large_json import listing
 from raftmft.node.admin.terms import body_of, shape_of, tidied
 from raftmft.node.audit.access import account_state
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest, Rejected
 from raftmft.node.host.clock import now_ms
 from raftmft.node.impact.access import rule_warnings
+from raftmft.node.impact.view import StateView, read_view
 from raftmft.node.keys.publickeys import read_public_key, read_public_keys
 from raftmft.node.services.logins import MAX_PASSWORD_BYTES, hash_password, password_problem
 from raftmft.node.state import ReplicatedState
@@ -35,7 +38,7 @@ from raftmft.node.tenants.plans import run_plan
 from raftmft.node.tenants.proposing import arrange
 from raftmft.text.addresses import networks_text
 
-HASHING, USERS_PER_TURN = 2, 100
+HASHING = 2
 KEY = {"fingerprint": str, "key": str, "from": [str], "expires": (str, None), "type": str, "bits": int,
        "comment": str}
 USER = {"name": str, "uid": int, **shape_of(terms.USER),
@@ -95,16 +98,22 @@ class UsersApi:
 
     async def _list(self, call: Call) -> Any:
         await self._epoch.barrier()
-        machine, found = self._state.machine, []
+        machine = self._state.machine
         part = machine.managers.part_of(call.actor)
-        theirs = {name for group in part or () for name in machine.catalog.members(group)}
         first, most = (0, None) if part is None else (call.query.pop("offset", 0), call.query.pop("limit", None))
-        for row in machine.users.list(**call.query):
-            if (part is None or row.name in theirs) and self._is_seen(part, row.name):
-                found.append(self._user(row))
-                if len(found) % USERS_PER_TURN == 0:
-                    await trio.lowlevel.checkpoint()
-        return {"users": found[first:][:most]}
+
+        def search(view: StateView) -> list[str]:
+            theirs = {name for group in part or () for name in view.catalog.members(group)}
+            return [name for name in search_users(view.db, view.level, **call.query) if part is None or name in theirs]
+
+        def describe(name: str) -> dict[str, Any] | None:
+            row = machine.users.get(name)
+            return self._user(row) if row is not None and machine.managers.has(part, name) else None
+
+        names = await read_view(machine.path, search)
+        if part is not None:
+            names = [name async for name in Walk().over(names, 4) if machine.managers.has(part, name)][first:][:most]
+        return await listing("users", names, describe)
 
     def _is_seen(self, part: set[str] | None, name: str) -> bool:
         return self._state.machine.catalog.has(terms.USER, name) and self._state.machine.managers.has(part, name)
@@ -156,7 +165,7 @@ class UsersApi:
             removed = {"sessions": await run_plan(self._epoch, self._state, [removal], call.actor)}
         else:
             removed = await self._epoch.value(c.UserRemove(name, call.actor))
-        return {**removed, "warnings": rule_warnings(self._state.machine, terms.USER, name, call.actor)}
+        return {**removed, "warnings": await rule_warnings(self._state.machine, terms.USER, name, call.actor)}
 
     async def _list_keys(self, call: Call) -> Any:
         return {"keys": (await self._show(call))["keys"]}

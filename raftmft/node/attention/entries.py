@@ -1,7 +1,7 @@
 """Builds the entries of `attention` from the local state and the known outages.
 
 Nothing here waits, so it works without a quorum. Open panels ask every two seconds, so every query is bounded by the
-number of rules, jobs or misses, by MAX_PENDING or by MAX_EVENTS_EXAMINED.
+number of problems, by MAX_PENDING or by MAX_EVENTS_EXAMINED.
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ from typing import NamedTuple
 from raftmft.core.identity.access import fields
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.rules.backlog import Backlog, Delayed
+from raftmft.node.attention.configuration import Problems
 from raftmft.node.attention.outages import DIRECTORY, INSPECTOR, Outage, Outages
-from raftmft.node.expectations import references
 from raftmft.node.members.status import BrokenRule
-from raftmft.node.pulls.health import BROKEN, JobHealth, health_of_all
+from raftmft.node.pulls.health import JobSummary
 from raftmft.text.ages import age_text
 from raftmft.text.display import clipped, counted
 
@@ -40,15 +40,15 @@ class Entry(NamedTuple):
     name: str = ""
 
 
-def attention(machine: Machine, outages: Outages, broken_rules: Sequence[BrokenRule], now_ms: int,
+def attention(machine: Machine, outages: Outages, broken: Problems, now_ms: int,
               blocked_symlinks: int = 0) -> list[Entry]:
     """Returns at most one entry of each kind. Those that make clients fail come first."""
     backlog = machine.backlog
     return [*_failing_inspectors(machine, outages), *_directories(machine, outages), *_missed_files(machine),
-            *_pull_jobs(health_of_all(machine, now_ms)),
+            *_pull_jobs(broken.jobs),
             *_stuck_inspections(machine, now_ms), *_failed_events(backlog), *_lost_events(backlog, now_ms),
             *(() if machine.settings.is_paused else _delayed_events(backlog, now_ms)),
-            *_broken_rules(broken_rules), *_broken_expectations(machine), *_syslog(machine),
+            *_broken_rules(broken.rules), *_broken_expectations(broken.expectations), *_syslog(machine),
             *_blocked_symlinks(blocked_symlinks)]
 
 
@@ -91,19 +91,19 @@ def _missed_files(machine: Machine) -> Iterator[Entry]:
                     _only({miss.name for miss in misses}) if count == len(misses) else "")
 
 
-def _broken_expectations(machine: Machine) -> Iterator[Entry]:
-    if names := references.broken(machine):
+def _broken_expectations(names: Sequence[str]) -> Iterator[Entry]:
+    if names:
         yield Entry("broken-expectations", len(names),
                     f"The user or folder of {_named('expectation', names)} does not exist.",
                     _command("expect show", names[0]), _only(names))
 
 
-def _pull_jobs(jobs: Sequence[JobHealth]) -> Iterator[Entry]:
-    if errors := {one.job.name: one.problems[0] for one in jobs if one.state == BROKEN}:
+def _pull_jobs(jobs: Mapping[str, JobSummary]) -> Iterator[Entry]:
+    if errors := {name: one.problem for name, one in jobs.items() if one.problem}:
         yield _about_jobs("broken-jobs", errors, "cannot run as configured", "cannot run as configured")
-    if errors := {one.job.name: one.job.error for one in jobs if one.keeps_failing and one.state != BROKEN}:
+    if errors := {name: one.error for name, one in jobs.items() if one.error}:
         yield _about_jobs("failing-jobs", errors, "failed in its last run", "failed in their last runs")
-    if counts := {one.job.name: one.failed_files for one in jobs if one.failed_files and one.job.settings.enabled}:
+    if counts := {name: one.failed_files for name, one in jobs.items() if one.failed_files}:
         count = sum(counts.values())
         yield Entry("failed-job-files", count, f"{counted(count, 'remote file')} of {_named('job', counts)} could not "
                     "be taken, deleted or moved.", _command("job show", next(iter(counts))), _only(counts))

@@ -46,7 +46,7 @@ def check_rules(plan: Plan, rules: Mapping[str, Fields]) -> None:
                     f"it uses the connection {name}, which --prune would remove; list the connection, or change the "
                     "rule" if name in plan.stored.connections else missing(name)))
     if plan.stored.connections.keys() - plan.names[KIND]:  # the rehearsal of a plan does not see events
-        for reference in rule_references.of_waiting_events(plan.stored.connection_store, with_current=True):
+        for reference in rule_references.of_waiting_events(plan.stored.connection_store):
             if not plan.exists(KIND, reference.connection):
                 raise ValueError(in_use(reference.connection, [reference]))
 

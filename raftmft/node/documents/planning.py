@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from raftmft.core.command import THIRTEENTH
 from raftmft.core.features import not_yet
 from raftmft.core.identity.access.fields import OPTION, Change
 from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY
-from raftmft.core.identity.staging import MAX_CHANGES, TOO_MANY
+from raftmft.core.identity.staging import MAX_CHANGES, MAX_PLANNED_CHANGES
 from raftmft.core.options import DELETE_AFTER_KEY, OPTIONS
 from raftmft.core.retention.audit_expiry import is_shorter
 from raftmft.core.retention.enforcement.policies import period_text
@@ -34,8 +35,9 @@ def fill(plan: Plan) -> Plan:
     expectations.plan_all(plan)
     pull_jobs.plan_all(plan)
     access.plan_all(plan)
-    if len(plan.changes) > MAX_CHANGES:
-        raise ValueError(TOO_MANY)
+    limit = MAX_PLANNED_CHANGES if plan.stored.level >= THIRTEENTH else MAX_CHANGES
+    if len(plan.changes) > limit:
+        raise ValueError(f"one step makes at most {limit} changes; apply the file in parts")
     return plan
 
 

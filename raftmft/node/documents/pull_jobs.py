@@ -12,8 +12,8 @@ from raftmft.core.pulls.jobs import NAME, NAME_RULE, Job, JobSettings
 from raftmft.core.pulls.locations import has_other_target, moved_text
 from raftmft.node.documents.plan import Phase, Plan, about, differences
 from raftmft.node.impact import pull_jobs as impact
+from raftmft.node.impact.job_settings import of_home
 from raftmft.node.pulls.targets import Lookup, is_retargeted, target_of
-from raftmft.node.pulls.warnings import of_home
 from raftmft.node.resources.pull_jobs import PullJob, changed, fields_in
 from raftmft.text.display import clipped
 

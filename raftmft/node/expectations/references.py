@@ -5,7 +5,6 @@ An expectation refers to them by name and outlives them, so that removing a part
 
 from __future__ import annotations
 
-import functools
 from collections.abc import Callable, Iterable
 
 from raftmft.core.expectations.records import Expectation, Terms
@@ -32,11 +31,10 @@ def problems(terms: Terms, exists: Callable[[str, str], bool]) -> list[str]:
             for kind, name in references(terms) if not exists(kind, name)]
 
 
-def broken(machine: Machine) -> list[str]:
-    """Returns the names of the enabled expectations whose user or folder is missing."""
-    exists = functools.cache(machine.catalog.has)
-    return sorted(watch.name for group in machine.expectations.store.watches.values() for watch in group.watches
-                  if problems(watch.terms, exists))
+def is_broken(machine: Machine, name: str) -> bool:
+    """Returns whether an expectation is enabled, and its user or folder is missing."""
+    one = machine.expectations.store.get(name)
+    return one is not None and one.terms.enabled and bool(problems(one.terms, machine.catalog.has))
 
 
 def naming(expectations: Iterable[Expectation], kind: str, name: str) -> list[str]:

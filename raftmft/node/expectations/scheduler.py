@@ -13,6 +13,7 @@ from itertools import islice, takewhile
 
 import trio
 
+from raftmft.cluster.walks import QUERY_COST, Walk
 from raftmft.core.expectations.commands import ExpectationDue, ExpectationSet, ExpectationsTick
 from raftmft.core.expectations.records import Expectation
 from raftmft.core.expectations.registry import MAX_STEP_BACK_MS
@@ -53,7 +54,7 @@ class ExpectationScheduler:
         """Checks every second while an expectation is enabled, until cancelled."""
         while True:
             await beat(LOOK_EVERY_S)
-            if not self._expectations.store.watches:
+            if not self._expectations.store.is_any_enabled:
                 self._changed = trio.Event()
                 await self._changed.wait()
             elif self._is_leader():
@@ -69,7 +70,7 @@ class ExpectationScheduler:
             is_due = deadlines.has_ready_uploads(now) or collection.has_overdue(now)
             if not is_due or not (await self._epoch.value(ExpectationsTick()))["handled"]:
                 break
-        for name in deadlines.passed(now):
+        async for name in Walk().over(deadlines.passed(now), QUERY_COST):
             for _ in range(1 + MAX_CAUGHT_UP):
                 command = self._due(name, now)
                 if command is None or not (await self._epoch.value(command))["decided"]:
@@ -96,8 +97,8 @@ class ExpectationScheduler:
 
     async def _restart_future(self, now: int) -> None:
         """Restarts the expectations that would stay silent until a clock that was far ahead is reached again."""
-        for name in self._expectations.deadlines.ahead_of(now + MAX_STEP_BACK_MS):
-            expectation = self._expectations.store.get(name)
+        async for name, changed_ms in Walk().over(self._expectations.deadlines.last_changes(), 4):
+            expectation = self._expectations.store.get(name) if changed_ms > now + MAX_STEP_BACK_MS else None
             if expectation is not None and self._schedule(expectation) is not None:
                 with suppress(ValueError):  # it has no further deadline
                     await self._epoch.execute(set_command(name, expectation.spec, expectation.version, now, ""))

@@ -8,7 +8,8 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from raftmft.core.audit.formats import iso
-from raftmft.core.command import FOURTH
+from raftmft.core.command import FOURTH, TENTH
+from raftmft.core.expectations.store import expectation_of
 from raftmft.core.identity.access.fields import DIRECTORY, GROUP, USER
 from raftmft.core.identity.access.rights import rights_of
 from raftmft.core.identity.api_keys import SOURCE_KIND, ApiKeyRow
@@ -19,12 +20,12 @@ from raftmft.core.names import path_text
 from raftmft.core.options import FTP_CAS_KEY, OPTIONS, PROTOCOLS_KEY
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import PROTOCOLS, is_allowed, parse_protocols
+from raftmft.core.rules.store import RuleStore
 from raftmft.core.state import Refuse
 from raftmft.node.expectations.references import naming
 from raftmft.node.impact import pull_jobs
 from raftmft.node.impact.report import Amount, Impact, some_of
-from raftmft.node.impact.view import StateView
-from raftmft.node.pulls.targets import Lookup
+from raftmft.node.impact.view import StateView, plain_part, read_view
 from raftmft.node.rules.references import rules_naming
 from raftmft.text import certificate_lists
 from raftmft.text.display import counted
@@ -43,36 +44,50 @@ class Grant(NamedTuple):
     rights: str
 
 
-def rule_warnings(machine: Machine, kind: str, name: str, actor: str) -> list[str]:
+async def rule_warnings(machine: Machine, kind: str, name: str, actor: str) -> list[str]:
     """Returns a sentence for each rule, expectation and pull job that needs a user, group or folder. A manager learns
     only how many there are.
     """
-    return [*_of_rules(machine, kind, name, actor), *_of_expectations(machine, kind, name, actor),
-            *job_warnings(machine, pull_jobs.without(machine.catalog.show, kind, name), actor)]
+    is_manager = machine.managers.part_of(actor) is not None
+    return await read_view(machine.path, lambda view: dependents(view, kind, name, is_manager))
 
 
-def job_warnings(machine: Machine, afterwards: Lookup, actor: str) -> list[str]:
-    """Returns a sentence for each pull job that a change stops or redirects. A manager learns only how many there are.
-    """
-    sentences = list(pull_jobs.target_changes(machine.pulls.jobs(), machine.catalog.show, afterwards))
-    if sentences and machine.managers.part_of(actor) is not None:
+def dependents(view: StateView, kind: str, name: str, is_manager: bool) -> list[str]:
+    """The part of `rule_warnings` that runs in a thread."""
+    return [sentence for find in (_of_rules, _of_expectations, _of_jobs)
+            for sentence in find(view, kind, name, is_manager)]
+
+
+def _of_jobs(view: StateView, kind: str, name: str, is_manager: bool) -> list[str]:
+    catalog = view.catalog
+    holders = [(kind, name)] if kind in (USER, GROUP) else [
+        (grant["kind"], grant["name"]) for grant in catalog.grants_of(name)]
+    users = {user for holder in holders for user in _users_of(view, *holder)}
+    sentences = list(pull_jobs.target_changes(view.pulls.of_users(users), catalog.show,
+                                              pull_jobs.without(catalog.show, kind, name)))
+    if sentences and is_manager:
         return [f"This affects {counted(len(sentences), 'pull job')}; ask an administrator to check the jobs."]
     return sentences
 
 
-def _of_rules(machine: Machine, kind: str, name: str, actor: str) -> list[str]:
-    specs = {rule.name: rule.spec for rule in machine.rules.all.values()}
-    sentences = rules_naming(specs, kind, name, machine.catalog.has)
-    if sentences and machine.managers.part_of(actor) is not None:
+def _of_rules(view: StateView, kind: str, name: str, is_manager: bool) -> list[str]:
+    sentences = [sentence for rule in RuleStore(view.catalog).containing(plain_part(name))
+                 for sentence in rules_naming({rule.name: rule.spec}, kind, name, view.catalog.has)]
+    if sentences and is_manager:
         return [f"This {kind} is named by {counted(len(sentences), 'rule')}; ask an administrator to check the rules."]
     return [f"{sentence[0].upper()}{sentence[1:]}." for sentence in sentences]
 
 
-def _of_expectations(machine: Machine, kind: str, name: str, actor: str) -> list[str]:
-    sentences = naming(machine.expectations.store.all(), kind, name)
-    if sentences and machine.managers.part_of(actor) is not None:
+def _of_expectations(view: StateView, kind: str, name: str, is_manager: bool) -> list[str]:
+    rows = view.rows("SELECT * FROM expectations WHERE instr(spec, ?) ORDER BY name", plain_part(name), level=TENTH)
+    sentences = naming(map(expectation_of, rows), kind, name)
+    if sentences and is_manager:
         return [f"This {kind} is named by {counted(len(sentences), 'expectation')}; ask an operator to check them."]
     return sentences
+
+
+def _users_of(view: StateView, kind: str, name: str) -> list[str]:
+    return [name] if kind == USER else view.catalog.members(name)
 
 
 def add_lost_access(view: StateView, impact: Impact, users: Iterable[str], is_removed: Callable[[Grant], bool]) -> None:
@@ -122,8 +137,10 @@ def membership_removal(view: StateView, name: str, user: str) -> Impact:
         raise Refuse(Code.NOT_FOUND, f"{user} is not in the group {name}; see raftmft group show")
     impact = Impact()
     _leave_group(view, impact, name, [user])
-    impact.warnings += pull_jobs.target_changes(view.pulls.jobs(), view.catalog.show,
+    impact.warnings += pull_jobs.target_changes(view.pulls.of_users([user]), view.catalog.show,
                                                 pull_jobs.without_membership(view.catalog.show, name, user))
+    impact.warnings += [f"Rule {rule.name} applies to group {name}, and may no longer apply to this user."
+                        for rule in RuleStore(view.catalog).containing(plain_part(name)) if name in rule.spec["groups"]]
     return impact
 
 
@@ -137,10 +154,11 @@ def revocation(view: StateView, folder: str, kind: str, name: str, at: str | Non
                for one in view.catalog.grants(kind, name)):
         raise Refuse(Code.NOT_FOUND, f"the {kind} {name} has no such grant; see raftmft folder show")
     impact = Impact()
-    add_lost_access(view, impact, [name] if kind == USER else view.catalog.members(name), is_removed)
+    users = _users_of(view, kind, name)
+    add_lost_access(view, impact, users, is_removed)
     afterwards = pull_jobs.without_grants(view.catalog.show, lambda of_kind, of_name, one: is_removed(
         Grant(of_kind, of_name, one["folder"], one["at"], one["path"], one["rights"])))
-    impact.warnings += pull_jobs.target_changes(view.pulls.jobs(), view.catalog.show, afterwards)
+    impact.warnings += pull_jobs.target_changes(view.pulls.of_users(users), view.catalog.show, afterwards)
     return impact
 
 
@@ -163,10 +181,11 @@ def add_ended_sessions(view: StateView, impact: Impact, where: str, *values: obj
                 "Interrupts")
 
 
-def user_disabling(view: StateView, uid: int) -> Impact:
+def user_disabling(view: StateView, name: str, uid: int, is_manager: bool) -> Impact:
     """Previews disabling a user."""
     impact = Impact()
     add_ended_sessions(view, impact, "uid = ?", uid)
+    impact.warnings += _of_jobs(view, USER, name, is_manager)
     return impact
 
 

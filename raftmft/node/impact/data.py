@@ -79,7 +79,7 @@ def event_drop(view: StateView, number: int | None, rule: str | None, waiting: b
 def connection_removal(machine: Machine, name: str) -> Impact:
     """Previews `connection remove`. Raises Refuse if there is no such connection."""
     connection, impact = machine.connections.require(name), Impact()
-    if references := machine.connections.references().get(name):
+    if references := machine.connections.references(name):
         impact.refusal = in_use(name, references)
     else:
         impact.warnings.append(f"Deletes the connection to {connection.url} and its secrets, which no export contains.")

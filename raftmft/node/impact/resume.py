@@ -5,15 +5,17 @@ from __future__ import annotations
 from collections.abc import Mapping
 from contextlib import suppress
 
+from raftmft.cluster.walks import QUERY_COST, Walk
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.pause import Pause
 from raftmft.core.retention.commands import RetentionSet
 from raftmft.core.retention.forecast import forecast
+from raftmft.core.rules.store import triggers_of
 from raftmft.core.rules.triggers import SCHEDULE
 from raftmft.node.chunks.unreferenced import Unreferenced
 from raftmft.node.impact.pull_jobs import add_resumed_jobs
 from raftmft.node.impact.report import Amount, Impact, some_of
-from raftmft.node.impact.view import StateView
+from raftmft.node.impact.view import StateView, read_view
 from raftmft.node.members.paused import time_text
 from raftmft.node.rules.scheduler import due_run
 from raftmft.text.amounts import duration_text, size_text
@@ -36,17 +38,18 @@ def stored_effects(view: StateView, pause: Pause, drop_events: bool, now_ms: int
     return impact
 
 
-def complete(impact: Impact, machine: Machine, pause: Pause, counts: Counts, drop_events: bool, now_ms: int) -> None:
+async def complete(impact: Impact, machine: Machine, pause: Pause, counts: Counts, drop_events: bool,
+                   now_ms: int) -> None:
     """Adds all other effects to the result of `stored_effects`."""
     later_lines, impact.lines = impact.lines, [
         f"The cluster was restored from {pause.source}, as of {time_text(pause.backup_ms)}."]
     _add_content(impact, machine, counts)
     impact.lines += later_lines
-    _add_schedules(impact, machine, pause, drop_events, now_ms)
-    if overdue := machine.expectations.deadlines.passed(now_ms):
+    await _add_schedules(impact, machine, pause, drop_events, now_ms)
+    if overdue := [name async for name in Walk().over(machine.expectations.deadlines.passed(now_ms))]:
         impact.lines.append(f"Checks the past deadlines of {counted(len(overdue), 'expectation')} "
                             f"({some_of(overdue)}). Files that arrived after the backup are reported as missed.")
-    add_resumed_jobs(impact, machine.pulls.jobs())
+    await read_view(machine.path, lambda view: add_resumed_jobs(impact, view.pulls.jobs()))
     _add_syslog(impact, machine, pause)
     if period_s := machine.audit_expiry.period_s:
         impact.warnings.append(f"Deletes audit records that are older than {duration_text(period_s)}. First repeat any "
@@ -121,8 +124,10 @@ def _add_retention(impact: Impact, view: StateView, now_ms: int) -> None:
                                "that were added or extended since.")
 
 
-def _add_schedules(impact: Impact, machine: Machine, pause: Pause, drop_events: bool, now_ms: int) -> None:
-    for rule in machine.rules.on(SCHEDULE):
+async def _add_schedules(impact: Impact, machine: Machine, pause: Pause, drop_events: bool, now_ms: int) -> None:
+    async for name in Walk().over(machine.rules.all, QUERY_COST):
+        if (rule := machine.rules.all.read(name)) is None or SCHEDULE not in triggers_of(rule.spec):
+            continue
         with suppress(ValueError):  # The scheduler also skips a time zone that this host does not know.
             if (run := due_run(machine, rule, now_ms)) is None:
                 continue

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sqlite3
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
@@ -100,3 +101,8 @@ async def read_view(path: str, work: Callable[[StateView], T]) -> T:
     if _threads.get() is None:
         _threads.set(trio.CapacityLimiter(MAX_THREADS))
     return await trio.to_thread.run_sync(run, limiter=_threads.get())
+
+
+def plain_part(name: str) -> str:
+    """Returns the longest part of a name that JSON and shell quoting leave unchanged, to preselect rows with instr."""
+    return str(max(re.findall("[A-Za-z0-9_.-]*", name), key=len))

@@ -20,9 +20,10 @@ def describe_pause(machine: Machine) -> dict[str, Any] | None:
     """Returns the pause in the form SHAPE, or None if the cluster is not paused."""
     if (pause := machine.pause.current()) is None:
         return None
-    queues = machine.catalog.rows("SELECT name, waiting, failed FROM rules ORDER BY waiting + failed DESC, name")
     limit = machine.options.get(QUEUE_KEY)
-    filling = [name for name, waiting, failed in queues if waiting + failed >= FILLING_SHARE * limit]
+    queues = machine.catalog.rows("SELECT name, waiting, failed FROM rules WHERE waiting + failed >= ? "
+                                  "ORDER BY waiting + failed DESC, name", FILLING_SHARE * limit)
+    filling = [name for name, _, _ in queues]
     text = NOTICE
     if filling:
         name, waiting, failed = queues[0]
@@ -30,7 +31,7 @@ def describe_pause(machine: Machine) -> dict[str, Any] | None:
                  f"events are lost: resume the cluster, or raise the option {QUEUE_KEY}.")
     return {"since": time_text(pause.since_ms), "source": pause.source, "snapshot": pause.snapshot,
             "backup_time": time_text(pause.backup_ms), "command": COMMAND, "text": text,
-            "waiting_events": sum(waiting for _, waiting, _ in queues), "filling_rules": filling}
+            "waiting_events": machine.rules.counts()["waiting"], "filling_rules": filling}
 
 
 def time_text(moment_ms: int) -> str:

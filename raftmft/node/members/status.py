@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, replace
 from typing import Any
 
 from raftmft.coordination import routing
@@ -121,7 +121,8 @@ def describe(facts: Facts) -> dict[str, Any]:
     return {
         "cluster": facts.cluster, "verdict": verdict, "availability": availability, "reasons": reasons,
         "configuration_warnings": warnings, "copies": copies._asdict(),
-        "broken_rules": [asdict(rule) for rule in facts.broken_rules],
+        "broken_rules": [{"name": rule.name, "problems": rule.problems, "affects_inspection": rule.affects_inspection}
+                         for rule in facts.broken_rules],
         "leader": names.get(facts.leader or "", None), "term": facts.term, "commit_index": facts.commit_index,
         "can_lose": {"members": max(0, len([m for m in voting if m not in dead]) - majority) if facts.has_quorum else 0,
                      "disks": disks},

@@ -6,11 +6,14 @@ from collections.abc import Iterable, Iterator
 from itertools import chain, islice
 from typing import Any
 
+from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.fields import FOLDER, GROUP
 from raftmft.core.identity.credentials.saslprep import composed
+from raftmft.core.identity.managers import Managers
 from raftmft.node.admin.api import ADMIN, MANAGER, Call, Operation
 from raftmft.node.admin.fields import Field
 from raftmft.node.epoch import Epoch
+from raftmft.node.impact.view import StateView, read_view
 from raftmft.node.state import ReplicatedState
 
 MAX_NAMES = 20
@@ -34,44 +37,48 @@ class Names:
         await self._epoch.barrier()
         kind, text = call.query["of"], composed(call.query.get("contains", ""))
         part = self._state.machine.managers.part_of(call.actor)
-        found = self._of_all(kind, text, call.caller.role) if part is None else self._of_manager(kind, text, part)
-        names = list(islice(found, MAX_NAMES + 1))
+        if kind in ("managers", "keepers") and call.caller.role == ADMIN and part is None:
+            names = _matching(self._administrators(MANAGER if kind == "managers" else ADMIN), text)
+        else:
+            names = await read_view(self._state.machine.path, lambda view: list(islice(
+                _of_all(view.catalog, kind, text) if part is None else _of_manager(view, kind, text, part),
+                MAX_NAMES + 1)))
         return {"names": names[:MAX_NAMES], "more": len(names) > MAX_NAMES}
 
-    def _of_all(self, kind: str, text: str, role: str) -> Iterable[str]:
-        catalog = self._state.machine.catalog
-        match kind:
-            case "users":
-                return self._users(text)
-            case "groups" | "folders":
-                return _matching(catalog.names(GROUP if kind == "groups" else FOLDER), text)
-            case "places" | "archives":
-                name = text.removeprefix("/")
-                folders = (f"/:{one}" for one in _matching(catalog.names(FOLDER), name.removeprefix(":")))
-                return chain(folders, (f"/{one}" for one in self._users(name)) if kind == "places" else ())
-        return _matching(self._administrators(MANAGER if kind == "managers" else ADMIN, role), text)
-
-    def _of_manager(self, kind: str, text: str, part: set[str]) -> Iterable[str]:
+    def _administrators(self, role: str) -> Iterator[str]:
         machine = self._state.machine
-        if kind != "users":
-            return _matching(part if kind == "groups" else (), text)
-        members = _matching({name for group in part for name in machine.catalog.members(group)}, text)
-        return (name for name in members[:MAX_CANDIDATES] if machine.managers.has(part, name))
+        yield from (one.name for one in machine.admins.list() if one.role == role)
+        yield from (f"token:{one.name}" for one in machine.admin_tokens.list() if one.role == role)
 
-    def _users(self, text: str) -> list[str]:
-        return [name for name, in self._state.machine.catalog.rows(
-            "SELECT name FROM users WHERE instr(lower(name), lower(?1)) "
-            "ORDER BY instr(lower(name), lower(?1)) > 1, name LIMIT ?2", text, MAX_NAMES + 1)]
 
-    def _administrators(self, wanted: str, role: str) -> Iterator[str]:
-        """Only an admin may list accounts and tokens. Others get the managers that groups already name."""
-        machine = self._state.machine
-        if role == ADMIN:
-            yield from (one.name for one in machine.admins.list() if one.role == wanted)
-            yield from (f"token:{one.name}" for one in machine.admin_tokens.list() if one.role == wanted)
-        elif wanted == MANAGER:
-            for group in machine.catalog.names(GROUP):
-                yield from machine.catalog.terms(GROUP, group).get("managers", ())
+def _of_all(catalog: Catalog, kind: str, text: str) -> Iterable[str]:
+    match kind:
+        case "users":
+            return _users(catalog, text)
+        case "groups" | "folders":
+            return _matching(catalog.names(GROUP if kind == "groups" else FOLDER), text)
+        case "places" | "archives":
+            name = text.removeprefix("/")
+            folders = (f"/:{one}" for one in _matching(catalog.names(FOLDER), name.removeprefix(":")))
+            return chain(folders, (f"/{one}" for one in _users(catalog, name)) if kind == "places" else ())
+        case "managers":  # Only an admin may list accounts and tokens. Others get those that groups already name.
+            return _matching((manager for group in catalog.names(GROUP)
+                              for manager in catalog.terms(GROUP, group).get("managers", ())), text)
+    return ()
+
+
+def _of_manager(view: StateView, kind: str, text: str, part: set[str]) -> Iterable[str]:
+    if kind != "users":
+        return _matching(part if kind == "groups" else (), text)
+    managers = Managers(view.context.state, view.context.settings, view.catalog)
+    members = _matching({name for group in part for name in view.catalog.members(group)}, text)
+    return (name for name in members[:MAX_CANDIDATES] if managers.has(part, name))
+
+
+def _users(catalog: Catalog, text: str) -> list[str]:
+    return [name for name, in catalog.rows(
+        "SELECT name FROM users WHERE instr(lower(name), lower(?1)) "
+        "ORDER BY instr(lower(name), lower(?1)) > 1, name LIMIT ?2", text, MAX_NAMES + 1)]
 
 
 def _matching(names: Iterable[str], text: str) -> list[str]:

@@ -25,6 +25,7 @@ from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
 from raftmft.node.admin.fields import Field
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest
+from raftmft.node.impact.view import read_view
 from raftmft.node.importing.findings import Findings
 from raftmft.node.importing.preparing import Cluster, prepare, report
 from raftmft.node.importing.reading import read_upload
@@ -88,7 +89,7 @@ class Uploads:
     async def _cluster(self) -> Cluster:
         await self._epoch.barrier()
         machine = self._state.machine
-        names = {kind: set(machine.catalog.names(kind)) for kind in SECTIONS}
+        names = await read_view(machine.path, lambda view: {kind: set(view.catalog.names(kind)) for kind in SECTIONS})
         level, rules = machine.settings.level, (machine.options.get(LENGTH_KEY), machine.options.get(KINDS_KEY))
         return Cluster(names.__getitem__, lambda: level, lambda: rules)
 

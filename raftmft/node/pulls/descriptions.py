@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from itertools import islice
 from typing import Any
 
 import trio
 
+from raftmft.cluster.walks import QUERY_COST, Walk
 from raftmft.core.audit.formats import iso
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import text_of
@@ -87,7 +89,7 @@ async def progress_of(service: PullService, runs: list[Run]) -> dict[int, Docume
 
     with trio.move_on_after(PROGRESS_LIMIT_S):
         async with trio.open_nursery() as nursery:
-            for run in runs:
+            async for run in Walk().over(runs, QUERY_COST):
                 nursery.start_soon(ask, run)
     return progress
 
@@ -95,10 +97,12 @@ async def progress_of(service: PullService, runs: list[Run]) -> dict[int, Docume
 async def live_statuses(machine: Machine, service: PullService) -> dict[str, Document]:
     """Returns the STATUS of the MAX_LIVE_JOBS jobs that are running or have run last, by their names."""
     pulls = machine.pulls
-    progress = await progress_of(service, pulls.running()[:MAX_LIVE_JOBS])
+    progress = await progress_of(service, pulls.running(MAX_LIVE_JOBS))
     statuses = {}
-    for name, in pulls.rows("SELECT name FROM pull_jobs j ORDER BY (SELECT iif(ended_ms, ended_ms, 1 << 62) FROM "
-                            "pull_runs WHERE job = j.id ORDER BY id DESC LIMIT 1) DESC LIMIT ?", MAX_LIVE_JOBS):
+    recent = [name for condition in ("ended_ms = 0 ORDER BY job", "ended_ms > 0 ORDER BY ended_ms DESC")
+              for name, in pulls.rows("SELECT (SELECT name FROM pull_jobs WHERE id = job) FROM pull_runs "
+                                      f"WHERE {condition} LIMIT ?", 2 * MAX_LIVE_JOBS)]
+    for name in list(dict.fromkeys([*recent, *islice(pulls.names(), MAX_LIVE_JOBS)]))[:MAX_LIVE_JOBS]:
         health = JobHealth(machine, pulls.require(name), now_ms())
         statuses[name] = shown_status(machine, health, progress.get(health.running.id) if health.running else None)
     return statuses

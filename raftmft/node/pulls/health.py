@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import cached_property
+from typing import NamedTuple
 
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.pulls.jobs import Job
@@ -18,7 +19,7 @@ NEXT_CHANCE_MS = 15 * 60_000
 
 
 class JobHealth:
-    """The health of one job. Each part is read when it is first needed, because open panels ask about all jobs."""
+    """The health of one job. Each part is read when it is first needed."""
 
     def __init__(self, machine: Machine, job: Job, now_ms: int) -> None:
         self._machine, self._pulls, self._now_ms = machine, machine.pulls, now_ms
@@ -81,6 +82,35 @@ class JobHealth:
         return not is_retrying and not 0 < next_ms <= self.last.ended_ms + NEXT_CHANCE_MS
 
 
-def health_of_all(machine: Machine, now_ms: int) -> list[JobHealth]:
-    """Returns the health of all jobs, by name."""
-    return [JobHealth(machine, job, now_ms) for job in machine.pulls.jobs()]
+class JobSummary(NamedTuple):
+    """What the status and the metrics report about a job. `problem` says why it is broken, and `error` why it keeps
+    failing otherwise. Both are empty, and `failed_files` is 0, if it is disabled.
+    """
+
+    problem: str
+    error: str
+    failed_files: int
+    is_enabled: bool
+    is_running: bool
+    succeeded_ms: int
+    taken_ms: int
+    failures: int
+    taken_files: int
+    taken_bytes: int
+
+    @property
+    def needs_attention(self) -> bool:
+        """Whether the status reports the job."""
+        return bool(self.problem or self.error or self.failed_files)
+
+
+def summary_of(machine: Machine, name: str, now_ms: int) -> JobSummary | None:
+    """Returns the summary of a job, or None if it does not exist."""
+    if (job := machine.pulls.job(name)) is None:
+        return None
+    health = JobHealth(machine, job, now_ms)
+    problem = health.problems[0] if health.state == BROKEN else ""
+    return JobSummary(problem, job.error if not problem and health.keeps_failing else "",
+                      health.failed_files if job.settings.enabled else 0, job.settings.enabled,
+                      health.running is not None, job.succeeded_ms, job.taken_ms, job.failures, job.taken_files,
+                      job.taken_bytes)

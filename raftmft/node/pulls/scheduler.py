@@ -12,12 +12,14 @@ from raftmft.node.epoch import Epoch
 from raftmft.node.host.clock import now_ms
 from raftmft.node.members.view import ClusterView
 from raftmft.node.pulls.schedule import next_run
-from raftmft.node.rules.scheduler import CUT_OFF_AFTER_S, DEAD_AFTER_S
+from raftmft.node.rules.scheduler import CUT_OFF_AFTER_S, DEAD_AFTER_S, UNKNOWN_ZONE_PAUSE_MS
+from raftmft.node.timetable import Timetable
 from raftmft.raft.driver import RaftDriver
 from raftmft.wakeups import beat
 
 LOOK_EVERY_S = 1.0
-_UNKNOWN = -1
+MAX_UNFINISHED_RUNS = 1000
+"""While the cluster has this many runs, further due jobs wait, and then start in the order of their due times."""
 
 
 class PullScheduler:
@@ -25,8 +27,7 @@ class PullScheduler:
 
     def __init__(self, machine: Machine, epoch: Epoch, driver: RaftDriver, view: ClusterView) -> None:
         self._machine, self._epoch, self._driver, self._view = machine, epoch, driver, view
-        self._next_ms: dict[tuple[int, ...], int] = {}
-        """The next run of each job, by what it depends on. Evaluating a cron expression every second would be slow."""
+        self._timetable = Timetable(machine.pulls.changed_since)
 
     async def run(self) -> None:
         """Checks every second until cancelled."""
@@ -35,7 +36,9 @@ class PullScheduler:
             if self._driver.status().role == "leader" and not self._machine.settings.is_paused:
                 with suppress(RaftmftError):  # The next round checks everything again.
                     await self._reassign()
-                    await self._begin_due()
+                    await self.begin_due(now_ms())
+            else:
+                self._timetable.clear()
 
     def choose_member(self) -> str:
         """Returns the available member with the fewest runs. Raises RaftmftError."""
@@ -59,13 +62,20 @@ class PullScheduler:
             if one.member not in available or self._machine.members.epoch(one.member) != one.epoch:
                 await self._epoch.execute(PullAssign(one.run, one.attempt, self.choose_member()))
 
-    async def _begin_due(self) -> None:
-        pulls, known, self._next_ms = self._machine.pulls, self._next_ms, {}
-        for times in pulls.schedule_times():
-            next_ms = self._next_ms[times] = known.get(times, _UNKNOWN)
-            if not next_ms or next_ms > now_ms() or pulls.unfinished(times[0]) is not None:
-                continue
-            if (job := pulls.job_by_id(times[0])) is not None:
-                next_ms = self._next_ms[times] = next_run(job, now_ms())
-                if 0 < next_ms <= now_ms():
-                    await self._epoch.execute(PullBegin(job.name, self.choose_member(), next_ms))
+    async def begin_due(self, now: int) -> None:
+        """Starts the runs that are due at `now`, in Unix milliseconds. Raises RaftmftError."""
+        pulls = self._machine.pulls
+
+        async def visit(name: str) -> int:
+            if (job := pulls.job(name)) is None:
+                return 0
+            if pulls.unfinished(job.id) is None:
+                if not 0 < (next_ms := next_run(job, now)) <= now:
+                    is_scheduled = job.settings.enabled and job.settings.schedule
+                    return next_ms or (now + UNKNOWN_ZONE_PAUSE_MS if is_scheduled else 0)
+                if len(pulls.assignments()) >= MAX_UNFINISHED_RUNS:
+                    raise RaftmftError("too many runs are in progress")
+                await self._epoch.execute(PullBegin(job.name, self.choose_member(), next_ms))
+            return now  # the end of the run may add a retry
+
+        await self._timetable.visit_due(now, visit)

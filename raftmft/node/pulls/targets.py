@@ -36,8 +36,8 @@ def target_of(settings: JobSettings, lookup: Lookup) -> Target | None:
 
 
 def current_target(machine: Machine, settings: JobSettings) -> Target | None:
-    """Like `target_of` for the current configuration, but faster, because the users' views are cached."""
-    if (profile := machine.profiles.get(settings.user)) is None:
+    """Like `target_of` for the current configuration, but faster."""
+    if (profile := machine.profiles.peek(settings.user)) is None:
         return None
     is_read_only = bool(machine.catalog.rows("SELECT 1 FROM users WHERE name = ? AND read_only", settings.user))
     return _target(settings, profile.view, is_read_only)

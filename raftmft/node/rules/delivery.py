@@ -13,6 +13,7 @@ from dataclasses import replace
 
 import trio
 
+from raftmft.cluster.walks import QUERY_COST, Walk
 from raftmft.core.features import TENTH
 from raftmft.core.outcome import Code
 from raftmft.core.rules.commands import EventAttempt, EventStep
@@ -30,7 +31,11 @@ from raftmft.node.state import ReplicatedState
 log = logging.getLogger(__name__)
 
 MAX_RUNNING = 128
+MAX_STARTED = 1024
+"""No further rule is served while this many events are running or wait for one of the MAX_RUNNING slots."""
 LOOK_EVERY_S = 1.0
+RULES_PER_S = 2000
+"""If more rules than this have waiting events, they are checked for due retries less often than every second."""
 
 
 class Delivery:
@@ -40,6 +45,7 @@ class Delivery:
         self._me, self._machine, self._epoch, self._services = me, state.machine, services.epoch, services
         self._running: dict[str, set[int]] = {}
         self._slots = trio.CapacityLimiter(MAX_RUNNING)
+        self._started, self._ended = 0, trio.Event()
         self._changed_rules: set[str] = set()
         self._wake = trio.Event()
         state.subscribe(self._applied)
@@ -49,21 +55,33 @@ class Delivery:
         """Starts due events until cancelled. Checks after each relevant commit, and every second while events wait."""
         while self._machine.settings.is_paused:  # Only a restore pauses a cluster, so it cannot happen again later.
             await trio.sleep(LOOK_EVERY_S)
-        events, all_at = self._machine.events, 0.0
+        events, all_at, walk = self._machine.events, 0.0, Walk()
         async with trio.open_nursery() as nursery:
             while True:
-                rules, self._wake = self._machine.rules.all, trio.Event()
+                self._wake = trio.Event()
                 names, self._changed_rules = self._changed_rules, set()
                 if trio.current_time() >= all_at:
-                    names, all_at = set(rules), trio.current_time() + LOOK_EVERY_S
-                for name in names & rules.keys():
-                    running, most = self._running.setdefault(name, set()), rules[name].spec["parallel"]
-                    for number in events.due(self._me, name, now_ms(), most) if len(running) < most else ():
-                        if number not in running and len(running) < most:
-                            running.add(number)
-                            nursery.start_soon(self._deliver, name, number)
-                with trio.move_on_at(all_at if rules and self._me in events.owners() else float("inf")):
+                    names |= {name async for name in walk.over(events.waiting_rules(self._me), 4)}
+                    all_at = trio.current_time() + max(LOOK_EVERY_S, len(names) / RULES_PER_S)
+                async for name in walk.over(names, QUERY_COST):
+                    await self._start_due(name, nursery)
+                is_owner = self._machine.rules.exist and self._me in events.owners()
+                with trio.move_on_at(all_at if is_owner else float("inf")):
                     await self._wake.wait()
+
+    async def _start_due(self, name: str, nursery: trio.Nursery) -> None:
+        while self._started >= MAX_STARTED:
+            self._ended = trio.Event()
+            await self._ended.wait()
+        events = self._machine.events
+        if not events.due(self._me, name, now_ms(), 1):
+            return
+        running, most = self._running.setdefault(name, set()), self._machine.rules.all[name].spec["parallel"]
+        for number in events.due(self._me, name, now_ms(), most) if len(running) < most else ():
+            if number not in running and len(running) < most:
+                running.add(number)
+                self._started += 1
+                nursery.start_soon(self._deliver, name, number)
 
     def _applied(self, *_: object) -> None:
         stirred = self._machine.events.stirred
@@ -87,6 +105,10 @@ class Delivery:
             await trio.sleep(LOOK_EVERY_S)
         finally:
             self._running[rule].discard(number)
+            if not self._running[rule]:
+                del self._running[rule]
+            self._started -= 1
+            self._ended.set()
             self._wake_for(rule)
 
     async def _attempt(self, event: Event) -> EventAttempt:

@@ -13,6 +13,7 @@ import secrets
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 from functools import partial
+from weakref import WeakValueDictionary
 
 import trio
 
@@ -59,7 +60,7 @@ class InspectionRunner:
                  settings: Settings, living: Callable[[], list[str]]) -> None:
         self._me, self._machine, self._epoch, self._living = me, state.machine, epoch, living
         self._vault, self._contents, self._settings = vault, contents, settings
-        self._slots: dict[str, trio.CapacityLimiter] = {}
+        self._slots: WeakValueDictionary[str, trio.CapacityLimiter] = WeakValueDictionary()
         self._waiting = 0
         self._running: set[int] = set()
         self._backoff: dict[int, tuple[int, float]] = {}  # (failures, time of the next attempt)
@@ -182,8 +183,6 @@ class InspectionRunner:
         raise Failed(f"{name} did not finish within {options['timeout']}; find the cause, or increase timeout=")
 
     def _slots_of(self, rule: Rule) -> trio.CapacityLimiter:
-        if rule.name not in self._slots:
-            self._slots = {name: slots for name, slots in self._slots.items() if name in self._machine.rules.all}
         slots = self._slots.setdefault(rule.name, trio.CapacityLimiter(1))
         slots.total_tokens = rule.spec["parallel"]
         return slots

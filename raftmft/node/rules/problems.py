@@ -48,16 +48,17 @@ class RuleChecker:
 
     def __init__(self, machine: Machine, settings: Settings | None) -> None:
         self._machine = machine
-        self._exists = functools.cache(machine.catalog.has)
-        self._connection_problems = functools.cache(self._problems_of_connection)
+        self._exists = functools.lru_cache(machine.catalog.has)
+        self._connection_problems = functools.lru_cache(self._problems_of_connection)
         storing = {member.name for member in machine.members.list() if member.stores}
         self._settings = settings if settings is not None and settings.name in storing else None
 
-    def broken_rules(self) -> list[BrokenRule]:
-        """Returns the enabled rules that have problems, those that affect an inspection first."""
-        found = [BrokenRule(rule.name, *self.diagnose(rule.spec))
-                 for rule in self._machine.rules.all.values() if rule.spec["enabled"]]
-        return sorted((rule for rule in found if rule.problems), key=lambda rule: not rule.affects_inspection)
+    def if_broken(self, name: str) -> BrokenRule | None:
+        """Returns the problems of a rule, or None if it has none, is disabled or does not exist."""
+        rule = self._machine.rules.all.read(name)
+        if rule is None or not rule.spec["enabled"] or not (diagnosis := self.diagnose(rule.spec)).problems:
+            return None
+        return BrokenRule(name, *diagnosis)
 
     def diagnose(self, spec: Spec) -> Diagnosis:
         """Returns the problems of one rule, whether or not it is enabled."""

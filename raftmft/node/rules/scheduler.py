@@ -6,34 +6,44 @@ recorded, so two consecutive leaders cannot create the same event twice.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+import json
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
+from functools import partial
 from itertools import product
 
 import trio
 
+from raftmft.cluster.walks import QUERY_COST, Walk
 from raftmft.core.identity.access.fields import moment_ms
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.members.certificates import LISTED
+from raftmft.core.paging import paged
 from raftmft.core.rules.actions.commands import TombstonesExpire
 from raftmft.core.rules.commands import EventsTake, Happened
 from raftmft.core.rules.registry import Rule
+from raftmft.core.rules.store import triggers_of
 from raftmft.core.rules.triggers import BACKUP_FAILED, EXPIRY, MEMBER_DOWN, SCHEDULE
 from raftmft.errors import RaftmftError
 from raftmft.node.backup_health import PROBLEMS, health_of
 from raftmft.node.epoch import Epoch
 from raftmft.node.host.clock import now_ms
 from raftmft.node.resources.rules import runs
+from raftmft.node.timetable import Timetable
 from raftmft.raft.driver import RaftDriver
 from raftmft.wakeups import beat
 
 LOOK_EVERY_S, ENDS_EVERY_S = 1.0, 30.0
 TOMBSTONES_LATE_MS = 5000
 """Expired tombstones are deleted in batches, about this far apart."""
+UNKNOWN_ZONE_PAUSE_MS = 60_000
 SOON_MS = 14 * 86_400_000
 DEAD_AFTER_S, CUT_OFF_AFTER_S = 3.0, 15.0
 """Seconds without a Raft acknowledgment until a member's events move: if gossip reports it dead, and otherwise."""
+_EXPIRIES = """SELECT name, (SELECT json_extract(fields, '$.expires') FROM terms WHERE kind = 'user' AND name = u.name),
+    (SELECT json_group_object(fingerprint, expires_ms) FROM user_keys WHERE uid = u.uid AND expires_ms BETWEEN 1 AND ?2)
+    FROM users u WHERE name > ?1 ORDER BY name"""
 
 
 class RuleScheduler:
@@ -47,40 +57,55 @@ class RuleScheduler:
                  ends_s: Callable[[], Mapping[str, float]]) -> None:
         self._machine, self._epoch, self._driver, self._dead, self._ends_s = machine, epoch, driver, dead, ends_s
         self._ends_at = float("-inf")
+        self._timetable = Timetable(machine.rules.all.changed_since)
 
     async def run(self) -> None:
         """Checks every second until cancelled."""
         while True:
             await beat(LOOK_EVERY_S)
-            if self._machine.rules.all or not self._machine.tombstones.is_empty():
+            if self._machine.rules.exist or not self._machine.tombstones.is_empty():
                 with suppress(RaftmftError):  # The next round checks everything again.
                     await self.look(now_ms())
 
     async def look(self, now: int) -> None:
         """Proposes the events that are due at `now`, in Unix milliseconds."""
-        machine, status, news = self._machine, self._driver.status(), list[Happened]()
+        machine, status = self._machine, self._driver.status()
         leads = status.role == "leader"
-        if machine.rules.on(EXPIRY) and trio.current_time() >= self._ends_at:
-            self._ends_at = trio.current_time() + ENDS_EVERY_S
-            news += self._expiries(now, leads)
+        gone = {member for member, silent_s in self._dead().items() if silent_s >= DEAD_AFTER_S}
         if leads:
             if machine.tombstones.has_expired(now - TOMBSTONES_LATE_MS):
                 await self._epoch.execute(TombstonesExpire(now))
-            gone = {member for member, silent_s in self._dead().items() if silent_s >= DEAD_AFTER_S}
-            news += [*self._runs(now), *self._deaths(gone), *self._backup_problems(now)]
             await self._reassign_events(gone | {member for member, silent_s in status.contacts.items()
                                                 if silent_s >= CUT_OFF_AFTER_S})
-        # What is still true when a paused cluster is resumed is reported then.
-        for one in () if machine.settings.is_paused else news:
-            if machine.events.mark(one.rule, one.subject) != one.mark:
+        if machine.settings.is_paused:  # What is still true when the cluster is resumed is reported then.
+            return
+        if machine.rules.has(EXPIRY) and trio.current_time() >= self._ends_at:
+            self._ends_at = trio.current_time() + ENDS_EVERY_S
+            await self._report_expiries(now, leads)
+        if leads and machine.rules.has(SCHEDULE):
+            await self._timetable.visit_due(now, partial(self._start_run, now))
+        else:
+            self._timetable.clear()
+        if leads:
+            await self._report([*self._deaths(gone), *self._backup_problems(now)], Walk())
+
+    async def _report(self, news: Iterable[Happened], walk: Walk) -> None:
+        async for one in walk.over(news, QUERY_COST):
+            if self._machine.events.mark(one.rule, one.subject) != one.mark:
                 await self._epoch.execute(one)
 
-    def _runs(self, now: int) -> Iterator[Happened]:
-        """Yields the scheduled runs that are due. After an outage, only the most recent missed run is included."""
-        for rule in self._machine.rules.on(SCHEDULE):
-            with suppress(ValueError):  # A time zone that this host does not know must not stop the node.
-                if (run := due_run(self._machine, rule, now)) is not None:
-                    yield run
+    async def _start_run(self, now: int, name: str) -> int:
+        """Starts a rule's scheduled run if one is due, and returns when to check the rule again, or 0."""
+        rule = self._machine.rules.all.read(name)
+        if rule is None or SCHEDULE not in triggers_of(rule.spec):
+            return 0
+        try:
+            if (run := due_run(self._machine, rule, now)) is None:
+                return runs(rule.spec["schedule"], now)
+        except ValueError:  # A time zone that this host does not know must not stop the node.
+            return now + UNKNOWN_ZONE_PAUSE_MS
+        await self._epoch.execute(run)
+        return now
 
     def _deaths(self, gone: set[str]) -> Iterator[Happened]:
         """The mark is 1 while a member is down and 0 otherwise, so every new failure creates an event."""
@@ -103,20 +128,25 @@ class RuleScheduler:
                 yield Happened(rule.name, BACKUP_FAILED, f"{BACKUP_FAILED} {health.target.name} {kind}",
                                health.target.added_ms if kind in texts else 0, texts.get(kind, ""))
 
-    def _expiries(self, now: int, leads: bool) -> Iterator[Happened]:
-        machine = self._machine
-        ends = {(what, ""): int(1000 * end_s) for what, end_s in self._ends_s().items()}
+    async def _report_expiries(self, now: int, leads: bool) -> None:
+        machine, walk = self._machine, Walk()
+        ends = {what: int(1000 * end_s) for what, end_s in self._ends_s().items()}
         if leads:
-            ends |= {(f"the certificate of {row.name}", ""): row.not_after_ms for row in machine.certificates.list()
+            ends |= {f"the certificate of {row.name}": row.not_after_ms for row in machine.certificates.list()
                      if row.state == LISTED}
-            ends |= {(f"the account {user}", user): moment_ms(text) for user, text in machine.catalog.rows(
-                "SELECT name, json_extract(fields, '$.expires') AS until FROM terms WHERE kind = 'user' AND until > '' "
-                "AND until <= ?", _text(now + SOON_MS))}
-            ends |= {(f"the key {key} of {user}", user): end for user, key, end in machine.catalog.rows(
-                "SELECT name, fingerprint, expires_ms FROM user_keys JOIN users USING (uid) WHERE expires_ms > 0")}
-        for (what, user), end in ends.items():
+        await self._report(self._expiries(ends, "", now), walk)
+        users = paged(machine.catalog.rows, _EXPIRIES, now + SOON_MS) if leads else ()
+        async for user, until, keys in walk.over(users, 4):
+            ends = {f"the account {user}": moment_ms(until)} if until and until <= _text(now + SOON_MS) else {}
+            ends |= {f"the key {key} of {user}": end for key, end in json.loads(keys).items()}
+            if ends:
+                await self._report(self._expiries(ends, user, now), walk)
+
+    def _expiries(self, ends: Mapping[str, int], user: str, now: int) -> Iterator[Happened]:
+        rules = self._machine.rules
+        for what, end in ends.items():
             if 0 < end - now < SOON_MS:
-                for rule in machine.rules.matching(EXPIRY, machine.rules.facts(user=user)):
+                for rule in rules.matching(EXPIRY, rules.facts(user=user)):
                     yield Happened(rule.name, EXPIRY, what, end, f"{what} ends at {_text(end)}", user)
 
     async def _reassign_events(self, gone: set[str]) -> None:

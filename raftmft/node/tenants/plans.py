@@ -5,17 +5,18 @@ from __future__ import annotations
 
 import logging
 import secrets
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing, suppress
 
 import trio
 
-from raftmft.core.command import Command
+from raftmft.cluster.walks import Walk
+from raftmft.core.command import THIRTEENTH, Command
 from raftmft.core.commands import Envelope
 from raftmft.core.features import SEVENTH, not_yet
 from raftmft.core.identity import plans
 from raftmft.core.identity.access.fields import Change
-from raftmft.core.identity.commands import PlanStart, PlanStep, Stage
+from raftmft.core.identity.commands import PlanStart, PlanStartStaged, PlanStep, Stage
 from raftmft.core.identity.staging import PART_BYTES
 from raftmft.core.machine.database import open_reader
 from raftmft.core.machine.state_machine import Entry, Machine
@@ -34,10 +35,11 @@ MAX_STARTS = 5
 MAX_STEP_ATTEMPTS = 3
 ABANDONED_AFTER_S = 3.0
 """The leader finishes a plan that has made no progress for so long."""
+Start = PlanStart | PlanStartStaged
 _CONTINUES = "the changes are in progress, and the leader will finish them; check the result in a moment"
 
 
-async def run_plan(epoch: Epoch, state: ReplicatedState, steps: Sequence[plans.Step], actor: str, *,
+async def run_plan(epoch: Epoch, state: ReplicatedState, steps: Iterable[plans.Step], actor: str, *,
                    dry_run: bool = False) -> list[int]:
     """Applies all of `steps` in order, or none, and returns the sessions that ended. With `dry_run` it only raises what
     applying them would.
@@ -45,7 +47,9 @@ async def run_plan(epoch: Epoch, state: ReplicatedState, steps: Sequence[plans.S
     Raises as `Epoch.value`. If this is cancelled after the plan has started, the leader finishes it. Below feature
     level 7, all steps must be Change objects; they are one entry then, and a dry run checks nothing.
     """
-    changes = [step for step in steps if isinstance(step, Change)]
+    walk = Walk()
+    steps = [step async for step in walk.over(steps)]
+    changes = [step async for step in walk.over(steps) if isinstance(step, Change)]
     if not steps:
         return []
     if (level := state.machine.settings.level) < SEVENTH:
@@ -53,14 +57,17 @@ async def run_plan(epoch: Epoch, state: ReplicatedState, steps: Sequence[plans.S
             raise Rejected(Code.CONFLICT, not_yet(SEVENTH, level))
         return [] if dry_run else list((await arrange(epoch, changes, actor))["sessions"])
     await epoch.barrier()
-    steps = [for_level(step, state.machine.settings.level) if isinstance(step, Change) else step for step in steps]
+    level = state.machine.settings.level
+    steps = [for_level(step, level) if isinstance(step, Change) else step async for step in walk.over(steps)]
     sizes = {change[:3]: state.machine.config_changes.names_removed(change)
-             for change in changes if change.verb == "remove"}
+             async for change in walk.over(changes, 2) if change.verb == "remove"}
     lines = await trio.to_thread.run_sync(plans.encode, steps, lambda change: sizes.get(change[:3], 0))
     if len(lines) == 1 and changes and not dry_run:
         return list((await arrange(epoch, changes, actor))["sessions"])
-    data = b"\n".join(lines)
-    *parts, rest = (data[at : at + PART_BYTES] for at in range(0, len(data), PART_BYTES))
+    count, (*parts, rest) = len(lines), await trio.to_thread.run_sync(_parts, lines)
+    for items in (changes, steps, lines):  # the rehearsal needs their memory
+        async for _ in walk.over(range(len(items))):
+            items.pop()
     for _ in range(MAX_STARTS):
         if not dry_run and (other := state.machine.plans.in_progress()) is not None:
             try:
@@ -71,7 +78,10 @@ async def run_plan(epoch: Epoch, state: ReplicatedState, steps: Sequence[plans.S
                 log.info("an earlier large change has stopped: %s", refusal)
         plan = secrets.token_hex(16)
         staging = [Stage(plan, number, part) for number, part in enumerate(parts)]
-        start = PlanStart(plan, len(parts), rest, actor)
+        start: Start = PlanStart(plan, len(parts), rest, actor)
+        if parts and level >= THIRTEENTH:
+            staging.append(Stage(plan, len(parts), rest + b"\n"))
+            start = PlanStartStaged(plan, len(staging), count, actor)
         await trio.to_thread.run_sync(_rehearse, state.machine.path, staging, start)
         if dry_run:
             return []
@@ -85,9 +95,15 @@ async def run_plan(epoch: Epoch, state: ReplicatedState, steps: Sequence[plans.S
     raise NotApplied("another large change is in progress, so nothing was changed; try again")
 
 
-def _rehearse(path: str, staging: Sequence[Stage], start: PlanStart) -> None:
+def _parts(lines: Sequence[bytes]) -> list[bytes]:
+    data = b"\n".join(lines)
+    return [data[at : at + PART_BYTES] for at in range(0, len(data), PART_BYTES)]
+
+
+def _rehearse(path: str, staging: Sequence[Stage], start: Start) -> None:
     """For a thread. Raises Rejected."""
     def apply(command: Command) -> Outcome:
+        copy.catalog.rows("DELETE FROM audit")  # the records of a large plan would take tens of megabytes
         return copy.apply_batch([Entry(copy.applied + 1, copy.now_ms, Envelope(command))])[0]
 
     copy = Machine(":memory:", encode_outcome=encode_outcome, decode_outcome=decode_outcome)
@@ -104,7 +120,7 @@ def _rehearse(path: str, staging: Sequence[Stage], start: PlanStart) -> None:
         copy.abandon()
 
 
-async def _start(epoch: Epoch, staging: Sequence[Stage], start: PlanStart) -> None:
+async def _start(epoch: Epoch, staging: Sequence[Stage], start: Start) -> None:
     try:
         try:
             for command in staging:
@@ -144,7 +160,7 @@ class PlanFinisher:
     def __init__(self, state: ReplicatedState, epoch: Epoch, leads: Callable[[], bool]) -> None:
         self._state, self._epoch, self._leads = state, epoch, leads
         self._progress = trio.Event()
-        state.subscribe(lambda *_: self._progress.set(), (PlanStart, PlanStep))
+        state.subscribe(lambda *_: self._progress.set(), (PlanStart, PlanStartStaged, PlanStep))
         state.on_installed(lambda: self._progress.set())
 
     async def run(self) -> None:

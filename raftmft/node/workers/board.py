@@ -46,7 +46,7 @@ class Board:
         """See LeaseHost."""
         if type(command) is c.ConfigSet:
             return command.key == READS_KEY
-        return type(command) in (c.Arrange, c.PlanStart, c.PlanStep)
+        return type(command) in (c.Arrange, c.PlanStart, c.PlanStartStaged, c.PlanStep)
 
     def note(self, index: int, command: c.Command) -> None:
         """See LeaseHost."""

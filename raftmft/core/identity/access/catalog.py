@@ -6,12 +6,14 @@ This module never writes on its own, so a thread can use it with a read-only con
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator
 from typing import Any
 
-from raftmft.core.command import FOURTH, SEVENTH
+from raftmft.core.command import FOURTH, SEVENTH, THIRTEENTH
 from raftmft.core.identity.access.fields import DEFAULTS, GRANT, GROUP, SUBDIRECTORY, USER, Fields
 from raftmft.core.identity.credentials.key_restrictions import with_limits
 from raftmft.core.outcome import Code
+from raftmft.core.paging import paged
 from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
@@ -81,17 +83,20 @@ class Catalog:
 
     def grants(self, kind: str, name: str) -> list[Fields]:
         """Returns the grants of a group, or those given directly to a user."""
-        return self._grants(GRANT, "kind = ? AND name = ?", kind, name)
+        rows = self.rows(f"SELECT {', '.join(GRANT)}, {self.subdirectory_column} FROM grants WHERE kind = ? AND "
+                         "name = ? ORDER BY at, path", kind, name)
+        return [_grant(GRANT, row) for row in rows]
 
     def grants_of(self, folder: str) -> list[Fields]:
         """Returns all grants for a folder, each with the kind and name of its recipient."""
-        return self._grants(("kind", "name", *GRANT[1:]), "folder = ?", folder)
+        return list(self.each_grant_of(folder))
 
-    def _grants(self, columns: tuple[str, ...], where: str, *values: str) -> list[Fields]:
-        rows = self.rows(f"SELECT {self.subdirectory_column}, {', '.join(columns)} FROM grants WHERE {where} "
-                         "ORDER BY kind, name, at, path", *values)
-        return [dict(zip(columns, row, strict=True)) | ({SUBDIRECTORY: subdirectory} if subdirectory else {})
-                for subdirectory, *row in rows]
+    def each_grant_of(self, folder: str) -> Iterator[Fields]:
+        """Like `grants_of`, but the caller may pause between the grants."""
+        key = "kind, name, at, path"
+        rows = paged(self.rows, f"SELECT {key}, rights, {self.subdirectory_column} FROM grants WHERE "
+                                f"({key}) > (?,?,?,?) AND folder = ? ORDER BY {key}", folder, after=("",) * 4)
+        return (_grant(("kind", "name", *GRANT[1:]), row) for row in rows)
 
     def groups_of(self, user: str) -> list[str]:
         """Returns the sorted names of the user's groups."""
@@ -100,6 +105,11 @@ class Catalog:
     def members(self, group: str) -> list[str]:
         """Returns the sorted names of the users in a group."""
         return [name for name, in self.rows("SELECT user FROM memberships WHERE of_group = ? ORDER BY 1", group)]
+
+    def each_member(self, group: str) -> Iterator[str]:
+        """Like `members`, but the caller may pause between the names."""
+        query = "SELECT user FROM memberships WHERE user > ? AND of_group = ? ORDER BY user"
+        return (name for name, in paged(self.rows, query, group))
 
     def stored(self, kind: str, name: str) -> tuple[int, int]:
         """Returns (files, bytes) for a user's home or a folder. The bytes include partial uploads."""
@@ -115,14 +125,20 @@ class Catalog:
 
     def total_partial_bytes(self) -> int:
         """Returns the total size of the partial uploads in all homes and folders."""
-        query = "SELECT coalesce(sum(partial_bytes), 0) FROM "
-        return sum(size for size, in [*self._state.db.execute(query + "users"), *self.rows(query + "folders")])
+        return self._total("partial_bytes")
 
     def totals(self) -> tuple[int, int]:
         """Returns (files, bytes) for the published files in all homes and folders."""
-        query = "SELECT coalesce(sum(files), 0), coalesce(sum(file_bytes), 0) FROM "
-        rows = [*self._state.db.execute(query + "users"), *self.rows(query + "folders")]
-        return sum(files for files, _ in rows), sum(size for _, size in rows)
+        return self._total("files"), self._total("file_bytes")
+
+    def _total(self, column: str) -> int:
+        tables = ["clock"] if self.level >= THIRTEENTH else ["users", "folders"] if self.level >= FOURTH else ["users"]
+        return sum(self._state.db.execute(f"SELECT sum({column}) FROM {table}").fetchone()[0] or 0 for table in tables)
+
+
+def _grant(columns: tuple[str, ...], row: tuple[str, ...]) -> Fields:
+    *values, subdirectory = row
+    return dict(zip(columns, values, strict=True)) | ({SUBDIRECTORY: subdirectory} if subdirectory else {})
 
 
 def missing(kind: str, name: str) -> str:

@@ -59,6 +59,12 @@ def name_fits(patterns: str, name: bytes) -> bool:
     return compiled(patterns).fits(name)
 
 
+def literal_prefixes(patterns: str) -> tuple[bytes, ...]:
+    """Returns the lowercase text before the first wildcard of each pattern that allows names."""
+    allowed = [one for one in _lowered(patterns.encode()).split(",") if not one.startswith("!")]
+    return tuple({_WILDCARD.split(one)[0].encode() for one in allowed or [""]})
+
+
 def _lowered(name: bytes) -> str:
     """Lowercases only A to Z, because other case mappings differ between Python versions."""
     return name.lower().decode("utf-8", "replace")

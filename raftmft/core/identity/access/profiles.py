@@ -144,11 +144,21 @@ class Profiles:
             rates += [Rate(key, one.get("upload_rate", 0), one.get("download_rate", 0)) for key, one in named.items()]
         return tuple(rate for rate in rates if rate.upload or rate.download)
 
-    def forget(self) -> None:
-        """Clears the cache. Must be called after every change to a user or group, even one that is rolled back."""
-        self._kept.clear()
+    def peek(self, user: str) -> Profile | None:
+        """Like `get`, but adds nothing to the cache. For walks over all users."""
+        return self._kept.get(user) or self._read(user)
+
+    def forget(self, user: str | None = None) -> None:
+        """Clears the cache, or one user's part of it. Must be called after every change to a user or group, even one
+        that is rolled back.
+        """
+        if user is None:
+            self._kept.clear()
+            self._rules = 0
+        elif (profile := self._kept.pop(user, None)) is not None:
+            self._rules -= len(profile.view.rules)
         self._divisions.clear()
-        self._rules, self._has_subdirectories = 0, None
+        self._has_subdirectories = None
 
     def _read(self, user: str) -> Profile | None:
         row = self._state.db.execute("SELECT uid, home FROM users WHERE name = ?", (user,)).fetchone()

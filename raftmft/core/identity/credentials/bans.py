@@ -8,27 +8,32 @@ session can therefore start after a ban was acknowledged, even if a lagging memb
 from __future__ import annotations
 
 import ipaddress
+from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from functools import cached_property
+from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import Handlers
+from raftmft.core.command import THIRTEENTH, Handlers
 from raftmft.core.identity.credentials.commands import BanAdd, BanRemove
+from raftmft.core.identity.tables import BAN_PREFIX_LENGTH
 from raftmft.core.outcome import Code
+from raftmft.core.paging import paged
+from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
-MAX_BANS = 10_000
+MAX_BANS, MAX_BANS_BELOW_13 = 100_000, 10_000
 MAX_REASON_CHARS = 200
 MAX_UNTIL_MS = 253_370_764_800_000
 """The start of the year 9999, so that every expiry can be formatted as a date."""
 EXPIRE_AT_ONCE = 256
 _MAPPED = ipaddress.IPv6Network("::ffff:0:0/96")
 _LOOPBACK = (ipaddress.IPv4Network("127.0.0.0/8"), ipaddress.IPv6Network("::1/128"))
-Rows = list["BanRow"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,33 +98,37 @@ def danger_of(network: Network) -> str | None:
 
 
 class Bans:
-    """The ban list. Lookups use an in-memory index. `Sessions.ban` handles BanAdd, because it also ends sessions."""
+    """The ban list. `Sessions.ban` handles BanAdd, because it also ends sessions."""
 
-    def __init__(self, state: State, audit: AuditWriter) -> None:
-        self._state, self._audit = state, audit
-        self._index: dict[tuple[int, int], dict[int, BanRow]] | None = None
+    def __init__(self, state: State, settings: Settings, audit: AuditWriter) -> None:
+        self._state, self._settings, self._audit = state, settings, audit
         self.handlers: Handlers = {BanRemove: self.remove}
 
-    def list(self) -> Rows:
-        """Returns the bans that are in effect, ordered by the text of their network."""
-        rows = self._state.db.execute("SELECT network, until_ms, reason, actor, since_ms FROM bans ORDER BY network")
-        return [ban for ban in (BanRow(*row) for row in rows) if ban.holds(self._state.now_ms)]
+    @property
+    def limit(self) -> int:
+        """The maximum number of bans."""
+        return MAX_BANS if self._settings.level >= THIRTEENTH else MAX_BANS_BELOW_13
+
+    def active(self) -> Iterator[BanRow]:
+        """Yields the bans that are in effect, ordered by the text of their network. The caller may pause."""
+        rows = paged(self._rows, "SELECT * FROM bans WHERE network > ? ORDER BY network")
+        return (ban for row in rows if (ban := BanRow(*row)).holds(self._state.now_ms))
 
     def match(self, address: Address | None, now_ms: int) -> BanRow | None:
         """Returns a ban that is in effect for this address, or None. Costs one lookup per prefix length in use."""
         if address is None:
             return None
-        value = int(address)
-        for (version, shift), bans in self._look_up().items():
-            if version == address.version:
-                ban = bans.get(value >> shift)
-                if ban is not None and ban.holds(now_ms):
-                    return ban
+        for length in self._prefix_lengths:
+            if (shift := address.max_prefixlen - length) >= 0:
+                first = type(address)(int(address) >> shift << shift)
+                for row in self._rows("SELECT * FROM bans WHERE network = ?", f"{first}/{length}"):
+                    if (ban := BanRow(*row)).holds(now_ms):
+                        return ban
         return None
 
     def forget(self) -> None:
-        """Drops the in-memory index. Called after a rollback."""
-        self._index = None
+        """Drops the cached prefix lengths. Called after a rollback."""
+        vars(self).pop("_prefix_lengths", None)
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def add(self, command: BanAdd) -> Network:
@@ -131,13 +140,13 @@ class Bans:
             raise Refuse(Code.INVALID, str(error)) from None
         if command.until_ms and not state.now_ms < command.until_ms <= MAX_UNTIL_MS:
             raise Refuse(Code.INVALID, "a ban must end in the future")
-        (count,) = state.db.execute("SELECT count(*) FROM bans WHERE network != ?", (str(network),)).fetchone()
-        if count >= MAX_BANS:
-            raise Refuse(Code.LIMIT, f"there are {MAX_BANS} bans already; remove some, or ban whole networks")
+        is_new = not self._rows("SELECT 1 FROM bans WHERE network = ?", str(network))
+        if is_new and self._rows("SELECT count(*) FROM bans")[0][0] >= self.limit:
+            raise Refuse(Code.LIMIT, f"there are {self.limit} bans already; remove some, or ban whole networks")
         reason = clipped(command.reason, MAX_REASON_CHARS)
         state.db.execute("INSERT OR REPLACE INTO bans VALUES (?,?,?,?,?)",
                          (str(network), command.until_ms, reason, clipped(command.actor), state.now_ms))
-        self._index = None
+        self.forget()
         until = f" until {datetime.fromtimestamp(command.until_ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"
         self._audit.admin(f"ban add {network}{until if command.until_ms else ''}{': ' if reason else ''}{reason}",
                           actor=command.actor)
@@ -151,7 +160,7 @@ class Bans:
             raise Refuse(Code.INVALID, str(error)) from None
         if not self._state.db.execute("DELETE FROM bans WHERE network = ?", (network,)).rowcount:
             raise Refuse(Code.NOT_FOUND, f"there is no ban of {network}; see raftmft ban list")
-        self._index = None
+        self.forget()
         self._audit.admin(f"ban remove {network}", actor=command.actor)
         return {"network": network}
 
@@ -161,15 +170,18 @@ class Bans:
             "DELETE FROM bans WHERE network IN (SELECT network FROM bans WHERE until_ms > 0 AND until_ms <= ? "
             "ORDER BY until_ms, network LIMIT ?)", (self._state.now_ms, EXPIRE_AT_ONCE)).rowcount
         if done:
-            self._index = None
+            self.forget()
         return done == EXPIRE_AT_ONCE
 
-    def _look_up(self) -> dict[tuple[int, int], dict[int, BanRow]]:
-        if self._index is None:
-            self._index = {}
-            rows = self._state.db.execute("SELECT network, until_ms, reason, actor, since_ms FROM bans")
-            for ban in (BanRow(*row) for row in rows):
-                network = ipaddress.ip_network(ban.network)
-                shift = network.max_prefixlen - network.prefixlen
-                self._index.setdefault((network.version, shift), {})[int(network.network_address) >> shift] = ban
-        return self._index
+    @cached_property
+    def _prefix_lengths(self) -> list[int]:
+        if self._settings.level < THIRTEENTH:
+            return sorted(length for length, in self._rows(f"SELECT DISTINCT {BAN_PREFIX_LENGTH} FROM bans"))
+        lengths = [-1]
+        while rows := self._rows(f"SELECT {BAN_PREFIX_LENGTH} FROM bans WHERE {BAN_PREFIX_LENGTH} > ? ORDER BY 1 "
+                                 "LIMIT 1", lengths[-1]):
+            lengths += rows[0]
+        return lengths[1:]
+
+    def _rows(self, query: str, *values: object) -> list[Any]:
+        return self._state.db.execute(query, values).fetchall()

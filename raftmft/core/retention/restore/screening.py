@@ -30,7 +30,7 @@ class Screening:
         A rule is omitted if it has already accepted the content: it is older than the file's version, and it matches
         the path that the file had.
         """
-        if command.kind not in (FILE, LINK) or not (rules := self._registry.on(INSPECT)):
+        if command.kind not in (FILE, LINK) or not self._registry.has(INSPECT):
             return None
         row = self._state.db.execute("SELECT name FROM users WHERE uid = ?", (command.maker,)).fetchone()
         user, content = row[0] if row else "", command.content or EMPTY
@@ -44,6 +44,7 @@ class Screening:
         def matches(rule: Rule, facts: Facts) -> bool:
             return not self._registry.unmet(rule._replace(spec=rule.spec | dict.fromkeys(ignored)), facts)
 
+        rules = self._registry.on(INSPECT) if "groups" in ignored else self._registry.candidates(INSPECT, after)
         rules = [rule for rule in rules
                  if matches(rule, after) and not (rule.version < command.version and matches(rule, before))]
         return Case(rules, {**after, "digest": command.digest}, content) if rules else None

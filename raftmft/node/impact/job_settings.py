@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import json
 import posixpath
 from collections.abc import Callable, Iterator
 from functools import partial
+from itertools import islice
 
 from raftmft.core.identity.access import rights
 from raftmft.core.identity.access.fields import FOLDER
@@ -13,6 +15,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import bytes_of, text_of
 from raftmft.core.pulls.jobs import DELETE, KEEP, REPLACE, JobSettings, below
 from raftmft.core.state import Refuse
+from raftmft.node.impact.view import StateView, plain_part, read_view
 from raftmft.node.pulls.targets import Target
 from raftmft.node.resources.connection_urls import server_of
 from raftmft.outbound.remote.endpoint import Endpoint
@@ -20,10 +23,10 @@ from raftmft.outbound.remote.endpoint import Endpoint
 MAX_OVERLAPS = 5
 
 
-def warnings_of(machine: Machine, name: str, settings: JobSettings, target: Target | None) -> list[str]:
+async def warnings_of(machine: Machine, name: str, settings: JobSettings, target: Target | None) -> list[str]:
     """Returns one line for each doubtful setting of the job with this name."""
     return [*_of_settings(machine, settings), *(_of_target(machine, settings, target) if target else ()),
-            *list(_overlaps(machine, name, settings))[:MAX_OVERLAPS]]
+            *await read_view(machine.path, lambda view: list(islice(_overlaps(view, name, settings), MAX_OVERLAPS)))]
 
 
 def of_home(settings: JobSettings, target: Target, is_folder: Callable[[str], bool]) -> Iterator[str]:
@@ -64,17 +67,18 @@ def _exists(machine: Machine, settings: JobSettings) -> bool:
         return False
 
 
-def _overlaps(machine: Machine, name: str, settings: JobSettings) -> Iterator[str]:
+def _overlaps(view: StateView, name: str, settings: JobSettings) -> Iterator[str]:
     """Yields a line for each other job that may take the same files, if either of them deletes or moves files."""
-    source_of = partial(_source_of, {one.name: server_of(one.spec) for one in machine.connections.all()})
-    server, directory = source_of(settings)
-    for job in machine.pulls.jobs():
+    if not (servers := _same_servers(view, settings.connection)):
+        return
+    source_of = partial(_source_of, servers)
+    directory = source_of(settings)
+    for job in sorted((job for one in servers for job in view.pulls.using(one)), key=lambda job: job.name):
         other = job.settings
         if job.name == name or (settings.after, other.after) == (KEEP, KEEP) or not _may_share_names(settings, other):
             continue
-        other_server, other_directory = source_of(other)
-        if server != other_server or not (
-                directory == other_directory or (settings.recursive and below(directory, other_directory))
+        other_directory = source_of(other)
+        if not (directory == other_directory or (settings.recursive and below(directory, other_directory))
                 or (other.recursive and below(other_directory, directory))):
             continue
         verb = "takes" if other.after == KEEP else f"takes and {other.after}s"
@@ -86,11 +90,24 @@ def _overlaps(machine: Machine, name: str, settings: JobSettings) -> Iterator[st
                    "its own copy, and a file stays on the server until both have taken it")
 
 
-def _source_of(servers: dict[str, Endpoint], settings: JobSettings) -> tuple[object, bytes]:
-    """Returns what identifies the job's server, and the job's directory there."""
-    server = servers[settings.connection]
-    directory = posixpath.join(server.directory.encode(), settings.source_path)
-    return (server.kind, server.host, server.port, server.user, server.bucket), directory.rstrip(b"/") or directory
+def _same_servers(view: StateView, connection: str) -> dict[str, Endpoint]:
+    """Returns the connections that have the same server and account as this one, including itself."""
+    if not (rows := view.rows("SELECT spec FROM connections WHERE name = ?", connection)):
+        return {}
+    own = server_of(json.loads(rows[0][0]))
+    rows = view.rows("SELECT name, spec FROM connections WHERE instr(lower(spec), ?) OR instr(spec, '%') OR name = ?",
+                     plain_part(own.bucket or own.user).lower(), connection)
+    return {name: server for name, spec in rows if _account(server := server_of(json.loads(spec))) == _account(own)}
+
+
+def _account(server: Endpoint) -> tuple[object, ...]:
+    return server.kind, server.host, server.port, server.user, server.bucket
+
+
+def _source_of(servers: dict[str, Endpoint], settings: JobSettings) -> bytes:
+    """Returns the job's directory on its server."""
+    directory = posixpath.join(servers[settings.connection].directory.encode(), settings.source_path)
+    return directory.rstrip(b"/") or directory
 
 
 def _wanted(settings: JobSettings) -> list[str]:

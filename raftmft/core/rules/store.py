@@ -1,0 +1,101 @@
+"""Reads the stored rules, and derives the keys under which they are indexed (core/lookups.py)."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping
+from functools import lru_cache
+from itertools import product
+from math import prod
+from typing import Any, NamedTuple
+
+from raftmft.core.command import FIFTH
+from raftmft.core.identity.access.catalog import Catalog
+from raftmft.core.identity.access.patterns import literal_prefixes
+from raftmft.core.lookups import MAX_KEYS, Key, scope_of
+from raftmft.core.paging import names_in, paged
+
+MAX_CACHED_RULES = 2048
+SCHEDULE = "schedule"
+_REPLACEMENT = "\ufffd".encode()
+"""In a pattern, this character also matches bytes that are not UTF-8."""
+_SELECT = "SELECT name, version, since_ms, spec FROM rules CROSS JOIN rule_specs USING (version)"
+
+
+class Rule(NamedTuple):
+    """A rule. `version` is the Raft index at which it was last set, and `since_ms` is the time of that change."""
+
+    name: str
+    version: int
+    since_ms: int
+    spec: dict[str, Any]
+
+
+class RuleStore(Mapping[str, Rule]):
+    """The rules in the order of their names, read on demand. Below feature level 5, there are none."""
+
+    def __init__(self, catalog: Catalog) -> None:
+        self._catalog = catalog
+        self._cached = lru_cache(MAX_CACHED_RULES)(self.read)
+
+    def __getitem__(self, name: str) -> Rule:
+        if (rule := self._cached(name)) is None:
+            raise KeyError(name)
+        return rule
+
+    def __iter__(self) -> Iterator[str]:
+        return names_in(self._rows, "rules")
+
+    def __len__(self) -> int:
+        return sum(count for count, in self._rows("SELECT count(*) FROM rules"))
+
+    def __bool__(self) -> bool:
+        return bool(self._rows("SELECT 1 FROM rules LIMIT 1"))
+
+    def read(self, name: str) -> Rule | None:
+        """Like `get`, but bypasses the cache, whose contents a walk over all rules would displace."""
+        try:
+            return next(self._select("name = ?", name), None)
+        except UnicodeEncodeError:  # a request may contain lone surrogates
+            return None
+
+    def containing(self, text: str) -> Iterator[Rule]:
+        """Yields the rules whose JSON contains a text. This scans all rules, so call it in a thread."""
+        return self._select("instr(spec, ?) ORDER BY name", text)
+
+    def changed_since(self, version: int) -> Iterator[tuple[int, str]]:
+        """Yields the version and name of each rule that was set after this Raft index, oldest first."""
+        return paged(self._rows, "SELECT version, name FROM rules WHERE version > ? ORDER BY version", after=(version,))
+
+    def forget(self) -> None:
+        """Clears the cache."""
+        self._cached.cache_clear()
+
+    def _select(self, condition: str, value: str) -> Iterator[Rule]:
+        for name, version, since_ms, spec in self._rows(f"{_SELECT} WHERE {condition}", value):
+            yield Rule(name, version, since_ms, json.loads(spec))
+
+    def _rows(self, query: str, *values: Any) -> list[Any]:
+        return self._catalog.rows(query, *values) if self._catalog.level >= FIFTH else []
+
+
+def triggers_of(spec: Mapping[str, Any]) -> list[Any]:
+    """Returns the triggers of a rule, or none if it is disabled."""
+    return list(spec["on"]) if spec["enabled"] else []
+
+
+def condition_keys(spec: Mapping[str, Any]) -> list[Key]:
+    """Returns a key for each combination of a rule's triggers, users or groups, folders and prefixes.
+
+    An empty part matches everything. Schedules need no such keys, because their events name the rule.
+    """
+    triggers = [trigger for trigger in triggers_of(spec) if trigger != SCHEDULE]
+    senders = [("user", name) for name in spec["users"]] or [("group", name) for name in spec["groups"]]
+    prefixes = [prefix.partition(_REPLACEMENT)[0] for prefix in literal_prefixes(spec["names"])]
+    folders = list(spec["folders"])
+    conditions: list[list[Any]] = [prefixes, folders, senders]
+    for longest in sorted(conditions, key=len, reverse=True):
+        if len(triggers) * prod(len(values) or 1 for values in conditions) > MAX_KEYS:
+            longest.clear()
+    return [(scope_of(trigger, *sender, folder), prefix) for trigger, sender, folder, prefix in product(
+        triggers, senders or [("", "")], folders or [""], prefixes or [b""])]
