@@ -46,6 +46,7 @@ BENCHMARKS = {
     },
     "tenants": {
         "many-users": "Login and configuration times with 10,000 users",
+        "partners": "Longest step of the event loop with 10,000 partners that have one item of each kind",
         "user-import": "Time to import 200 users from each kind of source",
         "ldap-login": "Login time with a healthy, slow or failed LDAP server",
         "rules": "Cost of a webhook rule, and event delivery while nodes are killed",

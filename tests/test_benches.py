@@ -144,6 +144,12 @@ def test_growth(tmp_path: Path) -> None:
     assert all(row["cpu_s"] > 0 < row["peak_mib"] for row in result["rows"]) and len(result["repair"]) == 3
 
 
+@pytest.mark.soak
+def test_partners(tmp_path: Path) -> None:
+    (line,) = run("partners", "--partners", "100", "--dir", str(tmp_path))
+    assert all(row["cpu_s"] > 0 < row["peak_mib"] for row in json.loads(line)["rows"])
+
+
 def test_checkpoints() -> None:
     (line,) = run("checkpoints", "--gib", "1", "32")
     assert all(row["percent"] < 1 and row["most_ids_bytes"] <= 4096 for row in json.loads(line)["rows"])

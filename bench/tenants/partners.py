@@ -1,0 +1,71 @@
+"""Measures a node whose --partners partners each have one item of every kind that `apply` can configure.
+
+These are a user with a key and a bandwidth limit, a group, a folder, grants, two rules, a connection, a pull job, an
+expectation, a retention policy and a ban. Each row has the elapsed time, the CPU time including the background work
+that follows, the peak memory of the node process, and the longest step of its event loop.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import socket
+import tempfile
+import time
+from dataclasses import asdict
+from pathlib import Path
+
+from bench.storage.growth_site import LIMIT_S, Site, populated_site
+from tests.node.many_partners import SECRETS, document, name_of
+
+LISTS = ("users", "groups", "folders", "rules", "connections", "jobs", "expectations", "retention", "bans")
+UPLOADS = 200
+
+
+def measure(site: Site, partners: int, server: str) -> None:
+    def call(method: str, path: str, **body: object) -> None:
+        site.api().call(method, f"/api/v1/{path}", body or None, timeout_s=LIMIT_S)
+
+    def apply(numbers: range) -> None:
+        in_twelve_hours = f"0 {(time.gmtime().tm_hour + 12) % 24} * * *"
+        call("POST", "apply", document=document(numbers, server, in_twelve_hours), secrets=SECRETS)
+
+    one = name_of(0)
+    site.start("n1")
+    with site.measured("apply all partners"):
+        apply(range(partners))
+    call("PATCH", "users/demo", groups=["everyone"])
+    site.cluster.kill("n1")
+    with site.measured("start after SIGKILL"):
+        site.start("n1")
+    with site.measured("login and uploads"):
+        site.cluster.sftp("n1", "".join(f"put {__file__} shared/{name_of(number)}.txt\n" for number in range(UPLOADS)))
+    with site.measured("status and metrics"):
+        call("GET", "status")
+        site.metric("files")
+    with site.measured("all lists"):
+        for path in LISTS:
+            call("GET", path)
+    with site.measured("change one partner"):
+        call("PATCH", f"users/{one}", names="*.csv")
+        for kind in ("rules", "jobs", "expectations"):
+            call("PATCH", f"{kind}/{one}", enabled=False)
+        for kind in ("jobs", "connections", "rules", "expectations", "users", "groups"):
+            call("DELETE", f"{kind}/{one}")
+    with site.measured("apply one partner"):
+        apply(range(partners, partners + 1))
+    with site.measured("export"):
+        call("GET", "export")
+
+
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--partners", type=int, default=10_000, help="number of partners, at most 12,000")
+    parser.add_argument("--dir", type=Path, help="directory for the data (default: the temporary directory)")
+
+
+def run(options: argparse.Namespace) -> None:
+    with (tempfile.TemporaryDirectory(dir=options.dir) as folder, socket.socket() as unused,
+          populated_site(Path(folder, "c"), 1, 0, 0, "") as site):
+        unused.bind(("127.0.0.1", 0))  # nothing is due during the run, and this port refuses connections
+        measure(site, options.partners, f"127.0.0.1:{unused.getsockname()[1]}")
+    print(json.dumps({"rows": [{"operation": name, **asdict(cost)} for name, cost in site.costs.items()]}))
