@@ -140,7 +140,7 @@ class Coverage:
                         holders[chunk_id].add(member)
 
     async def _durable(self, ids: Sequence[bytes]) -> list[bool]:
-        places = [self._local_chunks.find(chunk_id) for chunk_id in ids]
+        places = await self._local_chunks.find_many(ids)
         await self._local_chunks.durable(*[place for place in places if place is not None])
         return [place is not None for place in places]
 

@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 
 import trio
 
+from raftmft.cluster.walks import Walk
 from raftmft.core.manifest import Manifest, distinct_ids
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
@@ -68,7 +69,7 @@ class Presence:
     async def _require(self, ids: Sequence[bytes], what: str) -> None:
         missing, silent = set(ids), list[str]()
         for _ in range(MAX_ROUNDS):
-            missing = {chunk_id for chunk_id in missing if not self._is_here(chunk_id)}
+            missing = {chunk_id async for chunk_id in Walk().over(missing) if not self._is_here(chunk_id)}
             if missing:
                 silent = await self._ask_others(missing)
             if missing and self._in_backup is not None:

@@ -203,7 +203,7 @@ class Survey:
         if not isinstance(ids, list) or len(ids) > MAX_IDS or not all(
                 isinstance(chunk_id, bytes) and len(chunk_id) == ID_SIZE for chunk_id in ids):
             raise ValueError(f"ids must be at most {MAX_IDS} chunk ids")
-        for chunk_id in ids:
+        async for chunk_id in Walk().over(ids):
             if not self._is_here(chunk_id):
                 self._repairer.lacks(chunk_id)
         return {}
