@@ -93,7 +93,7 @@ class Node(Components):
             # Again, because the settings may have changed while this member was down.
             await self.worker_settings.settled()
             for part in (self.address.run, self.renewal.run, self.logins.run, self.files.run, self.repairer.run,
-                         self.ranges.run, self.stand_ins.run, self.deduplicator.run,
+                         self.stand_ins.run, self.deduplicator.run,
                          self.sweeper.run, self.reclaimer.run, self.scrubber.run, self.watch.run, self.evictions.run,
                          self.inspection_runner.run, self.host_keys.run, self.confirmation.run, self.local_opens.run,
                          partial(enforce_session_policy, self.state.machine, self.workers),

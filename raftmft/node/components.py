@@ -75,9 +75,8 @@ from raftmft.node.chunks.inuse import InUse
 from raftmft.node.chunks.locator import ChunkLocator
 from raftmft.node.chunks.logged import LoggedChunks
 from raftmft.node.chunks.presence import Presence
-from raftmft.node.chunks.ranges import Ranges
 from raftmft.node.chunks.reclaimer import Reclaimer
-from raftmft.node.chunks.references import files_of, is_any_named
+from raftmft.node.chunks.references import files_of
 from raftmft.node.chunks.scrubber import Scrubber
 from raftmft.node.chunks.scrubs import Scrubs
 from raftmft.node.chunks.space import DiskSpace
@@ -263,8 +262,6 @@ class Components:
         self.scrubber = Scrubber(self.storage, self.local_chunks, self.repairer, self.data_dir.scrub_mark,
                                  lambda: self.state.machine.options.get(SCRUB_KEY), now_ms,
                                  lambda ids: files_of(ids, self.state, self.fetcher.read))
-        self.ranges = Ranges(self.me, self.links, self.storage.index, self.repairer, self.view.placed,
-                             lambda ids: is_any_named(ids, self.state, self.fetcher.read))
         self.stand_ins = StandIns(
             self.me, self.view.storing, self.view.replicas, self.view.dead,
             lambda: self.state.machine.options.get(REPAIR_KEY) if self.state.machine.settings.level >= SECOND else 0,

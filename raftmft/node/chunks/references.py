@@ -4,17 +4,14 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Sequence
-from contextlib import closing
 
 import trio
 
-from raftmft.core.fs.content_registry import Positioned, all_contents, all_positions
+from raftmft.core.fs.content_registry import Positioned, all_positions
 from raftmft.core.machine.database import open_reader
-from raftmft.core.sqlite_errors import log_sql_error, read_failure
+from raftmft.core.sqlite_errors import log_sql_error
 from raftmft.errors import RaftmftError
-from raftmft.node.chunks.cpu_throttle import CpuThrottle
 from raftmft.node.chunks.health import ReadIndex
-from raftmft.node.chunks.inuse import key_of, keys_of
 from raftmft.node.state import ReplicatedState
 
 LIMIT_S = 20.0
@@ -37,32 +34,6 @@ async def files_of(ids: Sequence[bytes], state: ReplicatedState, read_index: Rea
     # After a timeout, the thread may add to `found` until the end of its page.
     return {chunk_id: str(browser.label(reference)) for chunk_id, where in found.copy().items()
             for reference in browser.contents.references(*where, limit=1)}
-
-
-async def is_any_named(ids: set[bytes], state: ReplicatedState, read_index: ReadIndex) -> bool:
-    """Returns whether the state references any of these chunks. Raises RaftmftError or OSError if it cannot check."""
-    keys, index_ids = set(map(key_of, ids)), set[bytes]()
-    if await trio.to_thread.run_sync(_is_in_manifests, state.machine.path, keys, index_ids, abandon_on_cancel=True):
-        return True
-    for index_id in index_ids:
-        if not keys.isdisjoint(keys_of(bytes(await read_index(index_id)))):
-            return True
-    return False
-
-
-def _is_in_manifests(path: str, keys: set[int], index_ids: set[bytes]) -> bool:
-    """Returns whether a manifest lists one of `keys`, and collects index chunks in `index_ids`. Runs in a thread."""
-    throttle = CpuThrottle()
-    try:
-        with closing(open_reader(path)) as reader:
-            for page in all_contents(reader):
-                if not keys.isdisjoint(keys_of(b"".join([content.ids for _, content in page]))):
-                    return True
-                index_ids.update(index_id for _, content in page for index_id in content.index_ids())
-                throttle.rest()
-    except sqlite3.Error as error:
-        raise read_failure(error, "the state") from None
-    return False
 
 
 def _search(path: str, ids: Sequence[bytes], found: dict[bytes, Positioned]) -> dict[bytes, Positioned]:
