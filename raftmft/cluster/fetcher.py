@@ -61,15 +61,16 @@ class Fetcher:
     `get_from(member, id)` returns unverified bytes or None (BulkPool.get). `alive` is the same as in Replicator.
     `ranking` returns the members that may have a chunk, in the order in which they are asked. `on_damaged(member, id)`
     is called when a member sends wrong data. While `has_space()` is false, no fetched chunk is stored.
-    `get_many` is BulkPool.get_many. Without it, chunks are not fetched in batches.
+    `get_many` is BulkPool.get_many. Without it, chunks are not fetched in batches. `all_own_all()` returns whether
+    every storing member owns every chunk.
     """
 
     def __init__(self, me: str, get_from: GetFrom, local_chunks: LocalChunks, alive: Callable[[str], bool],
                  ranking: Callable[[bytes], Sequence[str]], *,
                  on_damaged: Callable[[str, bytes], None] = lambda member, chunk_id: None,
                  has_space: Callable[[], bool] = lambda: True, backup: Backup | None = None,
-                 get_many: GetMany | None = None) -> None:
-        self._get_many = get_many
+                 get_many: GetMany | None = None, all_own_all: Callable[[], bool] = lambda: False) -> None:
+        self._get_many, self._all_own_all = get_many, all_own_all
         self._demoted_until: dict[str, float] = {}
         self._me, self._get_from, self._local_chunks = me, get_from, local_chunks
         self._alive, self._ranking, self._on_damaged, self.has_space = alive, ranking, on_damaged, has_space
@@ -109,7 +110,9 @@ class Fetcher:
         if self._get_many is None or len(ids) < 2:
             return {}, list(ids)
         order = cache(self._order)
-        sources = {chunk_id: order(tuple(self._ranking(chunk_id))) for chunk_id in ids}
+        # Files that follow each other are neighbors on a member's disk, so one source is cheaper than several.
+        sources = (dict.fromkeys(ids, self._order(self._ranking(ids[0]))) if self._all_own_all() else
+                   {chunk_id: order(tuple(self._ranking(chunk_id))) for chunk_id in ids})
         places: dict[bytes, Place] = {}
         singles: list[bytes] = []
         while sources:
@@ -128,10 +131,10 @@ class Fetcher:
                 if data and blake3(data).digest() == chunk_id:
                     intact[chunk_id] = data
                 elif data:
-                    self._report_wrong(sources[chunk_id][0], chunk_id)
+                    singles.append(chunk_id)  # the member verifies a single chunk, and so finds its damaged copy
             if intact:
                 places.update(zip(intact, await self._local_chunks.add_many(list(intact.items())), strict=True))
-            sources = {chunk_id: sources[chunk_id][1:] for chunk_id in answers if chunk_id not in places}
+            sources = {chunk_id: sources[chunk_id][1:] for chunk_id, data in answers.items() if not data}
         self.counts["fetched"] += len(places)
         return places, singles
 
@@ -223,7 +226,10 @@ class Fetcher:
             complaints.append(f"{member} did not answer in {ANSWER_TIMEOUT_S:g} s")
         if data is None or await is_intact(chunk_id, data):
             return data
-        self._report_wrong(member, chunk_id)
+        self.counts["wrong"] += 1
+        log.error("%s sent data for chunk %s that does not match its hash", member, chunk_id.hex()[:16],
+                  extra=fields(member=member, chunk=chunk_id))
+        self._on_damaged(member, chunk_id)
         return None
 
     def _order(self, ranking: Sequence[str]) -> list[str]:
@@ -243,12 +249,6 @@ class Fetcher:
             chunks = []  # on a very slow link, single chunks still arrive in time
         answers.update(zip(ids, chunks, strict=False))
         singles += ids[len(chunks) :]
-
-    def _report_wrong(self, member: str, chunk_id: bytes) -> None:
-        self.counts["wrong"] += 1
-        log.error("%s sent data for chunk %s that does not match its hash", member, chunk_id.hex()[:16],
-                  extra=fields(member=member, chunk=chunk_id))
-        self._on_damaged(member, chunk_id)
 
 
 class _Transfer:

@@ -60,6 +60,12 @@ class Storage(Protocol):
     def append(self, chunk_id: bytes, data: Buffer) -> Place:
         """Appends to the node's own segments and updates the index. Raises OSError or RaftmftError if out of space."""
 
+    def append_many(self, chunks: Sequence[tuple[bytes, Buffer]]) -> Sequence[Place]:
+        """Like `append` for each (id, data)."""
+
+    def read_many(self, places: Sequence[Place], /) -> Sequence[Buffer | None]:
+        """Returns the unverified data at each place, or None where it cannot be read."""
+
     def sync(self, segments: Iterable[str]) -> None:
         """Syncs everything that any process appended to these segments before the call."""
 
@@ -138,17 +144,13 @@ class LocalChunks:
         async with self._appending:  # concurrent adds of the same chunk append it once
             return self.find(chunk_id) or await _sized(append, chunk_id, data)
 
-    async def add_many(self, chunks: Sequence[tuple[bytes, Buffer]]) -> list[Place]:
-        """Like `add` for each (id, data), with one thread call. The caller must have verified the hashes.
+    async def add_many(self, chunks: Sequence[tuple[bytes, Buffer]]) -> Sequence[Place]:
+        """Like `add` with `again` and `is_verified` for each (id, data), with one thread call.
 
         After an error or a cancellation, some of the chunks may be stored.
         """
-        def append_missing() -> list[Place]:
-            return [self._storage.find(chunk_id) or self._storage.append(chunk_id, data) for chunk_id, data in chunks]
-
         async with self._appending:
-            self.condemned.difference_update(chunk_id for chunk_id, _ in chunks)
-            return await trio.to_thread.run_sync(append_missing)
+            return await trio.to_thread.run_sync(self._storage.append_many, chunks)
 
     def when_durable(self, place: Place, callback: WhenDurable) -> None:
         """Calls `callback` on the event loop once the data at `place` is durable, or immediately if it already is."""
@@ -198,25 +200,23 @@ class LocalChunks:
                     raise
         return self.from_log(chunk_id)
 
-    async def read_many(self, ids: Sequence[bytes], most_bytes: int) -> list[bytes | None]:
-        """Returns as many of the first chunks as fit into `most_bytes`, verified, with one hand-off to a thread.
+    async def read_many(self, ids: Sequence[bytes], most_bytes: int) -> list[Buffer | None]:
+        """Returns as many of the first chunks as fit into `most_bytes`, unverified, with one thread call.
 
         A chunk that is not here is empty. One that could not be read is None, and `read` then finds the reason.
         """
-        def read(source: Place | bytes, chunk_id: bytes) -> bytes | None:
-            try:
-                return source if isinstance(source, bytes) else self._storage.read(source, chunk_id)
-            except (ChunkDamaged, OSError):
-                return None
-
-        sources: list[Place | bytes] = []
-        for chunk_id, place in zip(ids, await self.find_many(ids), strict=True):
-            source = place or self.from_log(chunk_id) or b""
-            most_bytes -= len(source) if isinstance(source, bytes) else source.length
+        places: list[Place] = []
+        logged: list[bytes | None] = []
+        for chunk_id, place in zip(ids, await look_up(self._storage.find, ids), strict=True):
+            data = b"" if place else self.from_log(chunk_id) or b""
+            most_bytes -= place.length if place else len(data)
             if most_bytes < 0:
                 break
-            sources.append(source)
-        return await trio.to_thread.run_sync(lambda: list(map(read, sources, ids)), limiter=self._reading)
+            logged.append(None if place else data)
+            if place:
+                places.append(place)
+        stored = iter(await trio.to_thread.run_sync(self._storage.read_many, places, limiter=self._reading))
+        return [next(stored) if data is None else data for data in logged]
 
     def drop(self, chunk_id: bytes, place: Place) -> None:
         """Drops the damaged copy at `place`."""

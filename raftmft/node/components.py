@@ -249,7 +249,8 @@ class Components:
                                      lambda chunk_id: self.view.takers(chunk_id, self.space.takes), self.space.takes)
         self.restore_source = source = BackupSource(self.state, self.storage)
         self.fetcher = Fetcher(self.me, self.pool.get, self.local_chunks, self.view.alive, self.view.places,
-                               has_space=self.space.has_space, backup=source, get_many=self.pool.get_many)
+                               has_space=self.space.has_space, backup=source, get_many=self.pool.get_many,
+                               all_own_all=lambda: self.view.replicas() == len(self.view.storing()))
         self.logged = LoggedChunks(self.state, self.replica, self.storage, self.local_chunks, self.view.owns)
         budget = RateBudget(lambda: self.state.machine.options.get(REPAIR_RATE_KEY))
         is_busy = ClientActivity(self.view.is_busy, lambda: self.state.applied).is_busy

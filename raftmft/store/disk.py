@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 
 from raftmft.store.format import Location, Place, last_number, parse_segment_name
 from raftmft.store.index import ChunkIndex
@@ -58,6 +58,17 @@ class SegmentStore:
         self.index.add(chunk_id, location)
         return location
 
+    def append_many(self, chunks: Sequence[tuple[bytes, Buffer]]) -> list[Location]:
+        """Like `append` for each (id, data), with few writes. After an error, some of the chunks may be stored."""
+        locations: list[Location] = []
+        while rest := chunks[len(locations) :]:
+            self.index.require_space()
+            some = self.writer.append_some(rest)
+            self.index.add_new(some[0].segment, [(chunk_id, one.offset, one.length)
+                                                 for (chunk_id, _), one in zip(rest, some, strict=False)])
+            locations += some
+        return locations
+
     def sync(self, segments: Iterable[str] = ()) -> None:
         """Syncs all earlier appends of this store, and those of other writers to `segments`. Raises StoreBroken."""
         self.writer.sync()
@@ -73,6 +84,10 @@ class SegmentStore:
     def read_unverified(self, location: Place, chunk_id: bytes) -> bytes | memoryview:
         """Returns the data at `location` without hashing it. Raises ChunkCorrupt if the header does not match."""
         return self.reader.read_unverified(location, chunk_id)
+
+    def read_many(self, locations: Sequence[Place]) -> list[memoryview | None]:
+        """Returns the unverified data at each location, or None where it cannot be read."""
+        return self.reader.read_many(locations)
 
     def check(self, location: Place, chunk_id: bytes) -> None:
         """Raises ChunkCorrupt unless the record header at `location` matches this chunk. The data is not read."""

@@ -6,7 +6,7 @@ import errno
 import os
 import threading
 from collections import OrderedDict
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import overload
 
 from blake3 import blake3
@@ -22,6 +22,8 @@ MAX_OPEN_SEGMENTS = 256
 """How many segments a reader keeps open. Above this limit, the least recently used one is closed."""
 MAX_ONE_READ = 128 << 10
 """Up to this size, header and data are read together, because copying the data is cheaper than a second system call."""
+MAX_SKIPPED = 8 << 10
+"""Chunks with at most this many bytes between them are read together."""
 FIRST_OFFSET = format.SEGMENT_HEADER + format.RECORD_HEADER
 _RWF_NOWAIT = 8  # `os` lacks the name if Python was built against an old C library
 
@@ -113,6 +115,30 @@ class SegmentReader:
         if len(data) != location.length:
             raise ChunkCorrupt(f"{_at(location)} ends after {len(data)} bytes")
         return data
+
+    def read_many(self, locations: Sequence[Place]) -> list[memoryview | None]:
+        """Returns the data at each location, or None where it cannot be read. Neighboring chunks share one read.
+
+        Nothing is verified, so this is only for chunks that their receiver will verify.
+        """
+        groups: list[list[tuple[int, int, int]]] = []
+        current, end = "", 0
+        for segment, offset, length, number in sorted(
+                [(one.segment, one.offset, one.length, number) for number, one in enumerate(locations)]):
+            if segment != current or offset > end + MAX_SKIPPED:
+                groups.append([])
+            current, end = segment, offset + length
+            groups[-1].append((offset, end, number))
+        found: list[memoryview | None] = [None] * len(locations)
+        for group in groups:
+            start, _, first = group[0]
+            try:
+                data = memoryview(self._pread(locations[first], group[-1][1] - start, start))
+            except (ChunkCorrupt, OSError):
+                continue
+            for offset, end, number in group:
+                found[number] = data[offset - start : end - start] or None
+        return found
 
     def check(self, location: Place, chunk_id: bytes) -> None:
         """Raises ChunkCorrupt unless the record header at `location` matches this chunk. The data is not read."""

@@ -133,6 +133,14 @@ class ChunkTable:
                     self.on_added(chunk_id, segment, offset, length)
             return not known
 
+    def add_new(self, segment: str, entries: Sequence[Entry]) -> None:
+        """Adds locations that were just written, and so need no lookups. Call `require_space` before writing them."""
+        with self.lock:
+            self._change(_ADD, segment, entries)
+            if self.on_added is not None:
+                for chunk_id, offset, length in entries:
+                    self.on_added(chunk_id, segment, offset, length)
+
     def load(self, segment: str, entries: bytes | bytearray | memoryview) -> None:
         """Adds the packed entries of a hint file that are neither indexed nor given up. They must be distinct.
 

@@ -15,6 +15,7 @@ from __future__ import annotations
 import errno
 import os
 import threading
+from collections.abc import Sequence
 
 from raftmft.core.manifest import ID_SIZE
 from raftmft.store import files, format
@@ -113,6 +114,35 @@ class SegmentWriter:
             segment.count += 1
             self._appended += need
         return format.make_location((segment.name, offset, length))
+
+    def append_some(self, chunks: Sequence[tuple[bytes, Buffer]]) -> list[Location]:
+        """Like `append` for each (id, data), but with one write. Appends at least the first chunk, and as many of the
+        following ones as fit into the space that is allocated.
+        """
+        with self._state:
+            self._check()
+            segment = self._current
+            if segment is not None:
+                end, limit = segment.end, segment.allocated if self._preallocates else self.segment_size
+                parts, entries, locations = list[Buffer](), bytearray(), list[Location]()
+                for chunk_id, data in chunks[: MAX_CHUNKS - segment.count]:
+                    length, offset = len(data), end + format.RECORD_HEADER
+                    following = format.aligned(offset + length)
+                    if following > limit or len(chunk_id) != ID_SIZE or not 0 < length <= format.MAX_CHUNK:
+                        break
+                    parts += (segment.codec.pack(chunk_id, length, end, segment.synced), data,
+                              bytes(following - offset - length))
+                    entries += format.pack_entry(chunk_id, offset, length)
+                    locations.append(format.make_location((segment.name, offset, length)))
+                    end = following
+                if locations:
+                    self._write(segment.fd, (b"".join(parts),), segment.end, end - segment.end)
+                    self._appended += end - segment.end
+                    segment.entries += entries
+                    segment.count += len(locations)
+                    segment.end = end
+                    return locations
+        return [self.append(*chunks[0])]
 
     def sync(self) -> None:
         """Makes all earlier appends durable. It blocks, so call it in a thread.

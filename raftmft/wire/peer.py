@@ -292,8 +292,8 @@ def decode_bulk(header: bytes | bytearray | memoryview, body_length: int) -> Bul
     raise FrameError("a bulk header of an unknown kind, or with a body that does not match its kind")
 
 
-def encode_chunks(chunks: Sequence[bytes]) -> bytes:
-    """Returns the body that answers a GetMany: each chunk after its length. An empty chunk means no intact copy."""
+def encode_chunks(chunks: Sequence[bytes | bytearray | memoryview]) -> bytes:
+    """Returns the body that answers a GetMany: each chunk after its length. An empty chunk means no copy."""
     return b"".join([part for chunk in chunks for part in (CHUNK_LENGTH.pack(len(chunk)), chunk)])
 
 

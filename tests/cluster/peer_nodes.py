@@ -76,6 +76,12 @@ class MemoryStorage:
             self.chunks.setdefault(chunk_id, (place, bytes(data)))  # as ChunkIndex: the first known place is named
         return place
 
+    def append_many(self, chunks) -> list[MemoryPlace]:
+        return [self.append(*chunk) for chunk in chunks]
+
+    def read_many(self, places) -> list[bytes]:
+        return [data for wanted in places for place, data in self.chunks.values() if place == wanted]
+
     def sync(self, segments: Iterable[str]) -> None:
         ends = {segment: self.appended[segment] for segment in segments}
         self.before_sync()

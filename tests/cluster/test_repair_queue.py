@@ -207,6 +207,7 @@ async def test_a_batch_arrives_whatever_the_first_member_does(tmp_path, monkeypa
             n2.storage.damage(common[1])
         elif fault == "lies":
             n2.storage.read = lambda *_: b"lies"
+            n2.storage.read_many = lambda places: [b"lies"] * len(places)
         elif fault == "hangs":
             monkeypatch.setattr(fetcher, "BATCH_TIMEOUT_S", 0.05)
             n2.server.find_many = lambda _: trio.sleep_forever()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 import pytest
 from blake3 import blake3
@@ -130,6 +131,19 @@ class TestStore:
         assert store.find(chunk_id) is None
         again = store.append(chunk_id, data)
         assert store.read(again, chunk_id) == data
+
+    def test_batches_span_segments_and_are_found_by_a_scan(self, store):
+        chunks = [chunk(seed, 1 + 37 * seed) for seed in range(100)]
+        locations = store.append_many(chunks)
+        assert [store.find(chunk_id) for chunk_id, _ in chunks] == locations and store.writer.unsynced_bytes > 180_000
+        assert max(one.offset + one.length for one in locations) <= self.SEGMENT_SIZE
+        gone = locations[0]._replace(segment="gone-000001.seg")
+        assert store.read_many([gone, *locations[::-5]]) == [None, *(data for _, data in chunks[::-5])]
+        store.close()
+        for hint in self.path.glob("*.hint"):
+            hint.unlink()
+        with closing(self.make()) as again:
+            assert [(chunk_id, again.read(again.find(chunk_id), chunk_id)) for chunk_id, _ in chunks] == chunks
 
     def test_ranges(self, store):
         chunk_id, data = chunk(4)
