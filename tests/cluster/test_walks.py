@@ -96,7 +96,7 @@ async def test_repair_yields_while_it_forgets_owed_files_that_were_deleted(world
     assert world.repairer.missing == 0 and references.most <= BOUND
 
 
-@pytest.mark.parametrize("after", [SLICE, MANY], ids=["first page", "last page"])
+@pytest.mark.parametrize("after", [SLICE, MANY - 3 * SLICE], ids=["early", "late"])
 async def test_a_new_placement_abandons_the_pass_and_a_check_waits_for_the_next(world, references, nursery, after):
     repairer, checked = world.repairer, []
 
