@@ -326,7 +326,8 @@ class Components:
         access = TargetAccess(self.state.machine, self.vault, self.settings, self.data_dir)
         uploader = Uploader(self.state.machine, self.epoch, self.links, access, self.local_chunks, self.fetcher)
         self.backups = BackupService(RunServices(self.me, self.state.machine, self.epoch, self.driver, self.view,
-                                                 self.keys, in_use, uploader), self.state, self.links, access)
+                                                 self.keys, in_use, uploader, self.snapshotter, self.checkpointer),
+                                     self.state, self.links, access)
         self.restoring = Restoring(self.me, self.state, self.epoch, self.links, self.view, self.restore_source,
                                    self.storage, self.space, self.fetcher, self.repair_mark, access, self.vault,
                                    self.logged.is_here, self._copies_on_any, self.repairer.check_all)

@@ -35,7 +35,7 @@ MAX_REPORTED_IDS = 10_000
 
 
 class SnapshotDraft:
-    """A snapshot that is being written. It is not thread-safe. Only `commit` writes to the target."""
+    """A snapshot that is being written. It is not thread-safe, and an abandoned draft leaves only unused blobs."""
 
     def __init__(self, repository: Repository) -> None:
         self._repository = repository
@@ -74,16 +74,15 @@ class SnapshotDraft:
         self._chunks += chunks
         return True
 
-    def add_state(self, path: Path, block_ids: bytes | None = None) -> None:
+    def add_state(self, path: Path, block_ids: bytes, *, send_now: bool = False) -> None:
         """Copies the blocks of the state's file that the target lacks. The file may change once this has returned.
 
-        With the concatenated ids of all blocks, no other blocks are read. Raises RepositoryError if they do not match.
+        `block_ids` are the concatenated ids of all blocks. Raises RepositoryError if a block that is read does not
+        match. The blocks wait locally for `commit`, unless `send_now` is set.
         """
         mismatch = f"{path} does not match its checksums; check this member's disk, and run the backup again"
         piece_ids = []
         with open(path, "rb") as file:
-            if block_ids is None:
-                block_ids = b"".join(blake3(each).digest() for each in iter(partial(file.read, STATE_BLOCK_BYTES), b""))
             size, blocks = file.seek(0, os.SEEK_END), len(block_ids) // ID_SIZE
             if blocks != -(-size // STATE_BLOCK_BYTES):
                 raise RepositoryError(mismatch)
@@ -96,7 +95,7 @@ class SnapshotDraft:
                         block = os.pread(file.fileno(), STATE_BLOCK_BYTES, number * STATE_BLOCK_BYTES)
                         if blake3(block).digest() != block_id:
                             raise RepositoryError(mismatch)
-                        self._blocks.add(block_id, block)
+                        (self._buffer if send_now else self._blocks).add(block_id, block)
         self._state = size, self._list_of(piece_ids, depth=1)
 
     def commit(self, info: SnapshotInfo, cluster_key: bytes, *, missing: Collection[bytes] = ()) -> Snapshot:

@@ -127,8 +127,7 @@ def setup(tmp_path, monkeypatch):
     (tmp_path / "helpers.py").write_text(HELPERS)
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "of the node's environment")
-    return {"location": ["/mnt/backup", {}, {}], "bandwidth": 0, "stall_s": 600, "scratch": "", "chunks": "",
-            "state": ""}
+    return {"location": ["/mnt/backup", {}, {}], "bandwidth": 0, "stall_s": 600, "scratch": "", "chunks": ""}
 
 
 async def test_a_backup_process_answers_calls_concurrently_and_ends_with_its_block(setup):

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import math
 import random
 import sqlite3
 from collections import Counter
 from contextlib import closing
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 from blake3 import blake3
@@ -16,17 +18,26 @@ from raftmft.core.command import THIRTEENTH, TWELFTH
 from raftmft.core.fs.content_registry import all_contents
 from raftmft.core.manifest import CHUNK_SIZE, Manifest, split_ids
 from raftmft.core.retention.tables import FIRST_SYNTHETIC_VERSION
-from raftmft.node.backup.tasks import content_list
+from raftmft.node.backup.tasks import content_list, planning
 from raftmft.repository import drafts
 from raftmft.repository.cache import Cache
 from raftmft.repository.errors import ContentLacking, RepositoryError
 from raftmft.repository.generations import Keep
 from raftmft.repository.prune import prune
-from raftmft.repository.snapshots import STATE_BLOCK_BYTES, contents_of, load_state, snapshot_ids
+from raftmft.repository.snapshots import STATE_BLOCK_BYTES, contents_of, load_state, select_snapshot, snapshot_ids
 from raftmft.repository.verify import verify
 from tests.core.machine_world import World
 from tests.core.reference_world import Scenes
-from tests.repository.memory import CLUSTER_KEY, START_MS, flipped, info_at, names, new_storage, repository_in
+from tests.repository.memory import (
+    CLUSTER_KEY,
+    START_MS,
+    block_ids,
+    flipped,
+    info_at,
+    names,
+    new_storage,
+    repository_in,
+)
 
 SPAN = 1 << SPAN_BITS
 
@@ -67,7 +78,7 @@ class Site:
             listing = content_list.ContentList(draft, lambda each: None if each in unavailable else self.chunks[each],
                                                lacking.update)
             listing.add_all(self.db, info)
-            draft.add_state(self.folder / "state")
+            draft.add_state(self.folder / "state", block_ids(self.folder / "state"))
             self.repository.write_pack((each, self.chunks[each]) for each in lacking if each not in unavailable)
             before_commit()
             return draft.commit(info, CLUSTER_KEY, missing=[*lacking.keys() & unavailable, *listing.unreadable])
@@ -231,3 +242,27 @@ def test_only_the_lacking_blocks_of_the_state_are_read_and_each_is_checked(site,
     for on_disk in ([a, unread], [a, d, a]):
         with pytest.raises(RepositoryError, match="does not match its checksums"):
             save([a, d], on_disk)
+
+
+@pytest.mark.parametrize("pinned_s", [math.inf, 0])
+def test_a_run_reports_a_damaged_checkpoint_and_reads_it_only_while_it_is_pinned(site, monkeypatch, pinned_s):
+    monkeypatch.setattr(planning, "MIN_PINNED_S", pinned_s)
+    monkeypatch.setattr(planning, "COPY_BYTES_S", math.inf)
+    task = SimpleNamespace(repository=site.repository, scratch=site.folder, shared={}, pacer=SimpleNamespace())
+    site.repository.claim("test", site.world.machine.settings.cluster_id)
+    site.add_files(3)
+    path = site.folder / "check?point"
+    site.db.execute("VACUUM INTO ?", (str(path),))
+    image, ids = path.read_bytes(), block_ids(path)
+    for content, damaged in ((flipped(image, 0), [0]), (flipped(image, 2 * STATE_BLOCK_BYTES - 1), [1]), (image, [])):
+        path.write_bytes(content)
+        planning.begin(task)
+        assert planning.read_state(task, str(path), ids, 1) == damaged
+    path.unlink()
+    assert (site.folder / "state.db").exists() == (not pinned_s)
+    assert planning.plan(task, 1)["chunks"] == 3
+    site.repository.write_pack(site.chunks.items())
+    assert planning.commit(task, CLUSTER_KEY, [], False, 0)
+    load_state(site.repository, select_snapshot(site.repository), path)
+    assert path.read_bytes() == image
+    task.shared[planning.PLAN].close()

@@ -16,7 +16,7 @@ from raftmft.repository import keys
 from raftmft.repository.drafts import SnapshotDraft
 from raftmft.repository.parallel import batches
 from raftmft.repository.repository import Repository
-from raftmft.repository.snapshots import Snapshot, SnapshotInfo, contents_of, load_state
+from raftmft.repository.snapshots import STATE_BLOCK_BYTES, Snapshot, SnapshotInfo, contents_of, load_state
 from raftmft.repository.storage import base
 
 PASSPHRASE = "correct horse battery"
@@ -104,6 +104,11 @@ def info_at(time_ms: int) -> SnapshotInfo:
     return SnapshotInfo(time_ms, "files", "id1", 7, 1, 9, 1, 2, 3, 4, "head", "")
 
 
+def block_ids(state: Path) -> bytes:
+    data = state.read_bytes()
+    return b"".join(blake3(data[at:at + STATE_BLOCK_BYTES]).digest() for at in range(0, len(data), STATE_BLOCK_BYTES))
+
+
 def back_up(repository: Repository, folder: Path, chunks: dict[bytes, bytes], hour: float = 0, *,
             state: bytes | None = None, missing: Collection[bytes] = (), piece_ids: int = 1000) -> Snapshot:
     """Does what a run does. The state is the chunks' ids unless it is given."""
@@ -113,7 +118,7 @@ def back_up(repository: Repository, folder: Path, chunks: dict[bytes, bytes], ho
     draft = SnapshotDraft(repository)
     for piece in batches(chunks, piece_ids):
         draft.add_contents(b"".join(piece))
-    draft.add_state(folder / "state")
+    draft.add_state(folder / "state", block_ids(folder / "state"))
     return draft.commit(info_at(START_MS + int(hour * HOUR_MS)), CLUSTER_KEY, missing=missing)
 
 

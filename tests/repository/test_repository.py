@@ -45,6 +45,7 @@ from tests.repository.memory import (
     MemoryStorage,
     back_up,
     blobs,
+    block_ids,
     flipped,
     info_at,
     names,
@@ -169,7 +170,7 @@ def test_of_snapshots_with_the_same_time_the_latest_state_is_selected(tmp_path: 
     (tmp_path / "state").write_bytes(b"state")
     for index in range(12):
         draft = SnapshotDraft(repository)
-        draft.add_state(tmp_path / "state")
+        draft.add_state(tmp_path / "state", block_ids(tmp_path / "state"))
         draft.commit(dataclasses.replace(info_at(START_MS), index=index), CLUSTER_KEY)
         assert select_snapshot(repository).info.index == index
 

@@ -85,7 +85,7 @@ class TargetAccess:
         scratch, cache = self._scratch / secrets.token_hex(8), self._cache_of(location, keys)
         setup = {"location": [location.url, dict(location.options), dict(location.secrets)], "keys": keys,
                  "append_only": append_only, "bandwidth": bandwidth, "stall_s": STALL_S, "cache": str(cache),
-                 "scratch": str(scratch), "chunks": str(self._data_dir.chunks), "state": self._machine.path}
+                 "scratch": str(scratch), "chunks": str(self._data_dir.chunks)}
         await self._processes.acquire_on_behalf_of(scratch)
         self._in_use += (scratch, cache)
         try:

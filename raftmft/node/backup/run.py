@@ -1,7 +1,7 @@
 """Coordinates one attempt at a backup run. node/DESIGN.md explains the design.
 
-A *round* copies the state, has the members send the chunks that the target lacks, and then saves the snapshot. If that
-snapshot would be incomplete, another round begins with a new copy of the state, because the chunks may be available
+A *round* reads the state, has the members send the chunks that the target lacks, and then saves the snapshot. If that
+snapshot would be incomplete, another round begins with the current state, because the chunks may be available
 again or no longer referenced. Only the last round saves an incomplete snapshot, and the run then counts as failed.
 """
 
@@ -31,7 +31,9 @@ from raftmft.node.chunks.inuse import KEY_SIZE, InUse, key_of
 from raftmft.node.epoch import Epoch
 from raftmft.node.keys.clusterkeys import ClusterKeys
 from raftmft.node.members.view import ClusterView
+from raftmft.raft.checkpointer import Checkpointer
 from raftmft.raft.driver import RaftDriver
+from raftmft.raft.snapshotter import Snapshotter
 from raftmft.text.amounts import size_text
 from raftmft.text.display import clipped, counted
 
@@ -58,6 +60,8 @@ class RunServices:
     keys: ClusterKeys
     in_use: InUse
     uploader: Uploader
+    snapshotter: Snapshotter
+    checkpointer: Checkpointer
 
 
 class BackupRun:
@@ -86,15 +90,23 @@ class BackupRun:
     async def _round(self, *, is_last: bool) -> dict[str, Any] | None:
         node, agent = self._node, self._agent
         self._progress.begin("listing the target")
-        await agent.call(f"{PLANNING}:refresh")
+        await agent.call(f"{PLANNING}:begin")
         self._planned, self._missing = trio.Event(), []
-        # The protection begins before the barrier, so the copy has nothing that an earlier sweep could still delete.
+        # The protection begins before the barrier, so the state has nothing that an earlier sweep could still delete.
         with node.in_use.consulting(self._needed):
             self._progress.begin("copying the state")
             await node.epoch.barrier(timed=True)
             key_name, key = node.machine.settings.key, node.keys.present()
-            plan = await agent.call(f"{PLANNING}:plan", {"term": node.driver.status().term},
-                                    {"chunk": node.uploader.chunk})
+            term, callbacks = node.driver.status().term, {"chunk": node.uploader.chunk}
+            async with node.snapshotter.pinned() as image:  # Other work waits for the pin, hence the normal priority.
+                damaged = await agent.call(f"{PLANNING}:read_state", {
+                    "path": str(image.path), "block_ids": image.sums, "term": term}, callbacks, background=False)
+            if damaged:
+                node.checkpointer.suspect(damaged)
+                if is_last:
+                    raise RaftmftError(f"{image.path} on {self._name(node.me)} is damaged; check that member's disk")
+                return None
+            plan = await agent.call(f"{PLANNING}:plan", {"term": term}, callbacks)
             self._planned.set()
             if plan["key_name"] != key_name:
                 return None

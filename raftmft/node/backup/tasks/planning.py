@@ -1,46 +1,88 @@
-"""The coordinator's part of a run: copies the state, finds the chunks that the target lacks, and saves the snapshot.
+"""The coordinator's part of a run: reads the state, finds the chunks that the target lacks, and saves the snapshot.
 
 The lacking chunks are listed in an SQLite file, so that memory does not grow with their number.
 """
 
 from __future__ import annotations
 
+import math
+import shutil
 import sqlite3
 import threading
+import time
 from contextlib import closing
-from functools import partial
+from pathlib import Path
 from typing import Any
+
+from blake3 import blake3
 
 from raftmft.core.audit.log import AuditLog
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.machine import database
-from raftmft.core.manifest import ID_SIZE
+from raftmft.core.manifest import ID_SIZE, split_ids
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
 from raftmft.node.backup.tasks.content_list import ContentList
 from raftmft.node.backup.tasks.task import Task
 from raftmft.repository.drafts import SnapshotDraft
 from raftmft.repository.errors import ContentLacking
-from raftmft.repository.snapshots import SnapshotInfo
+from raftmft.repository.snapshots import STATE_BLOCK_BYTES, SnapshotInfo
 
 PLAN = "plan"
+MIN_PINNED_S, COPY_BYTES_S = 5.0, 200 << 20
+"""The pinned checkpoint is read for about as long as a copy of it would take. If that is not enough, it is copied."""
+
+
+class _PinExpired(Exception):
+    """The checkpoint has been pinned for too long."""
 
 
 class Plan:
-    """One copy of the state, and what the target lacks of it."""
+    """What the target lacks of one state. `info` and `block_ids` are set once that state is known."""
+
+    info: SnapshotInfo
+    block_ids: bytes
 
     def __init__(self, task: Task) -> None:
-        self.state_path, self.draft = task.scratch / "state.db", SnapshotDraft(task.repository)
-        self.contents = ContentList(self.draft, partial(task.ask, "chunk"), self._add)
+        self.draft = SnapshotDraft(task.repository)
+        self.unreadable: list[bytes] = []
+        """The index chunks that no member supplied."""
+        self.copy: Path | None = None
+        """A private copy of the state, if one was necessary."""
         self._lock = threading.Lock()
         database.discard(str(task.scratch / "plan.db"))
         self._db = sqlite3.connect(task.scratch / "plan.db", check_same_thread=False)
         self._db.executescript("PRAGMA journal_mode=OFF; PRAGMA synchronous=OFF; "
                                "CREATE TABLE lacking (number INTEGER PRIMARY KEY, id BLOB UNIQUE, size INTEGER)")
 
-    def _add(self, lacking: list[tuple[bytes, int]]) -> None:
+    def list_contents(self, task: Task, state: Path, term: int, deadline_s: float = math.inf) -> None:
+        """Finds the lacking chunks of a state that does not change. Raises _PinExpired after the monotonic deadline."""
+        def check_deadline() -> None:
+            if time.monotonic() > deadline_s:
+                raise _PinExpired
+
+        def read_index(index_id: bytes) -> Any:
+            check_deadline()
+            return task.ask("chunk", index_id)
+
+        def add(lacking: list[tuple[bytes, int]]) -> None:
+            check_deadline()
+            with self._lock:
+                self._db.executemany("INSERT OR IGNORE INTO lacking (id, size) VALUES (?, ?)", lacking)
+
+        contents = ContentList(self.draft, read_index, add)
+        with closing(sqlite3.connect(f"{state.absolute().as_uri()}?mode=ro&immutable=1", uri=True)) as reader:
+            self.info = _info(reader, term)
+            contents.add_all(reader, self.info)
+        self.unreadable = contents.unreadable
+
+    def close(self) -> None:
+        """Frees the files of a plan that will not be committed."""
+        self.draft.close()
         with self._lock:
-            self._db.executemany("INSERT OR IGNORE INTO lacking (id, size) VALUES (?, ?)", lacking)
+            self._db.close()
+        if self.copy is not None:
+            self.copy.unlink()
 
     def rows(self, sql: str, *values: object) -> list[Any]:
         """Queries the table `lacking`. Any thread may call it."""
@@ -48,25 +90,55 @@ class Plan:
             return self._db.execute(sql, values).fetchall()
 
 
-def refresh(task: Task) -> None:
-    """Learns what the target contains."""
+def begin(task: Task) -> None:
+    """Learns what the target contains, and begins a new plan."""
     task.repository.refresh()
+    _new_plan(task)
 
 
-def plan(task: Task, term: int) -> dict[str, Any]:
-    """Copies the state, and returns the name of its cluster key and the number and size of the lacking chunks.
+def _new_plan(task: Task) -> Plan:
+    if PLAN in task.shared:
+        task.shared[PLAN].close()
+    made = task.shared[PLAN] = Plan(task)
+    return made
+
+
+def read_state(task: Task, path: str, block_ids: bytes, term: int) -> list[int]:
+    """Takes all that the run needs from the pinned checkpoint. Returns its damaged blocks, if it has met any.
 
     The callback "chunk" returns a chunk, or None if no member has it.
     """
-    if PLAN in task.shared:
-        task.shared[PLAN].draft.close()
-    made = task.shared[PLAN] = Plan(task)
-    database.copy(str(task.state), str(made.state_path))
-    with closing(database.open_reader(str(made.state_path))) as reader:
-        info = task.shared["info"] = _info(reader, term)
-        made.contents.add_all(reader, info)
+    made: Plan = task.shared[PLAN]
+    state = Path(path)
+    try:
+        try:
+            allowed_s = max(MIN_PINNED_S, state.stat().st_size / COPY_BYTES_S)
+            made.list_contents(task, state, term, time.monotonic() + allowed_s)
+            made.draft.add_state(state, block_ids)
+        except _PinExpired:
+            made = _new_plan(task)
+            made.copy, made.block_ids = shutil.copyfile(state, task.scratch / "state.db"), block_ids
+            return _damaged_blocks(task.scratch / "state.db", block_ids)
+    except Exception:  # A damaged row can cause any error.
+        if damaged := _damaged_blocks(state, block_ids):
+            return damaged
+        raise
+    return []
+
+
+def _damaged_blocks(state: Path, block_ids: bytes) -> list[int]:
+    with open(state, "rb") as file:
+        return [number for number, block_id in enumerate(split_ids(block_ids))
+                if blake3(file.read(STATE_BLOCK_BYTES)).digest() != block_id]
+
+
+def plan(task: Task, term: int) -> dict[str, Any]:
+    """Returns the name of the state's cluster key, and the number and size of the lacking chunks. See `read_state`."""
+    made: Plan = task.shared[PLAN]
+    if made.copy is not None:
+        made.list_contents(task, made.copy, term)
     ((chunks, size),) = made.rows("SELECT count(*), total(size) FROM lacking")
-    return {"key_name": info.key_name, "chunks": chunks, "bytes": int(size)}
+    return {"key_name": made.info.key_name, "chunks": chunks, "bytes": int(size)}
 
 
 def _info(reader: sqlite3.Connection, term: int) -> SnapshotInfo:
@@ -99,12 +171,13 @@ def commit(task: Task, cluster_key: bytes, missing: list[bytes], is_last_try: bo
     Unless this is the last try, nothing is saved and None is returned if the snapshot would not be complete.
     """
     made: Plan = task.shared[PLAN]
-    info: SnapshotInfo = task.shared["info"]
-    missing = [*missing, *made.contents.unreadable]
+    info = made.info
+    missing = [*missing, *made.unreadable]
     if missing and not is_last_try:
         return None
     task.pacer.bytes_per_s = bytes_per_s
-    made.draft.add_state(made.state_path)
+    if made.copy is not None:
+        made.draft.add_state(made.copy, made.block_ids, send_now=True)
     try:
         snapshot = made.draft.commit(info, cluster_key, missing=missing)
     except ContentLacking:

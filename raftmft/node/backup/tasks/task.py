@@ -70,12 +70,12 @@ class Task:
     """The first argument of every function that the node calls.
 
     `scratch` is a directory that all calls share and that is deleted when the process ends. `chunks` is the node's
-    chunk store, and `state` its state database. In `shared`, a call can leave objects for later calls.
+    chunk store. In `shared`, a call can leave objects for later calls.
     """
 
     def __init__(self, workspace: Workspace, call: int) -> None:
         self._workspace, self._call, self.pacer = workspace, call, workspace.pacer
-        self.scratch, self.chunks, self.state = (Path(workspace.setup[name]) for name in ("scratch", "chunks", "state"))
+        self.scratch, self.chunks = (Path(workspace.setup[name]) for name in ("scratch", "chunks"))
         self.shared, self._reported_s = workspace.shared, 0.0
 
     @property
