@@ -70,6 +70,12 @@ KNOWN = {
     "keys/spare": spare.MAGIC,
 }
 """All files of a data directory, by what they begin with."""
+ON_DEMAND = {
+    "state/references.db": b"SQLite format 3\0",
+    "state/recount.db": b"SQLite format 3\0",
+    "state/gc.json": b'{\n "raftmft": "gc audit",\n "format": ',
+}
+"""Further files, which a member creates when it first needs them."""
 EXEMPT = {"raftmft.toml", "keys/*.crt", "keys/node.key", "admin.token", "lock", "node.pid", "admin.sock"}
 """For people, or of somebody else's format (PEM); a token, a number or nothing; gone at the next start."""
 MADE_AT_RUN = {"lock", "node.pid", "admin.sock"}
@@ -82,7 +88,7 @@ def unknown_files(data_dir: Path) -> list[str]:
         name = str(path.relative_to(data_dir))
         if path.is_dir() or any(fnmatch.fnmatch(name, pattern) for pattern in EXEMPT):
             continue
-        magic = next((magic for pattern, magic in KNOWN.items() if fnmatch.fnmatch(name, pattern)), None)
+        magic = next((magic for pattern, magic in (KNOWN | ON_DEMAND).items() if fnmatch.fnmatch(name, pattern)), None)
         if magic is None or not path.read_bytes().startswith(magic):
             found.append(name)
     return found

@@ -73,6 +73,7 @@ HEADINGS: dict[str, dict[str, tuple[str, str, str]]] = {
     "Diagnostics": {
         "doctor": ("raftmft.cli.doctor", "doctor", "Check this host and its connections to other members."),
         "check": ("raftmft.cli.check", "check", "Check that stored content has enough copies."),
+        "gc": ("raftmft.cli.gc", "gc", "Show and check the deletion of unneeded content."),
         "scrub": ("raftmft.cli.scrub", "scrub", "Show or start the checking of content on disk."),
         "bench": ("raftmft.cli.bench", "bench", "Benchmark a cluster with real SFTP sessions."),
         "drill": ("raftmft.cli.drill", "drill", "Test failover under SFTP load and write a report."),

@@ -162,6 +162,7 @@ def _one_of(*words: str) -> Callable[[str], str]:
     return parse
 
 
+GC_AUDIT_KEY = "gc.audit_days"
 KEEPALIVE_KEY, SCRUB_KEY, REPAIR_KEY = "session.keepalive_s", "scrub.days", "repair.after_s"
 REPAIR_RATE_KEY = "repair.rate"
 LENGTH_KEY, KINDS_KEY = "password.min_length", "password.kinds"
@@ -221,6 +222,9 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
     Option(KEEP_RECORDS_KEY, "int", "20000", "a whole number, 0 to 100000000",
            "number of recent audit records that stay in the replicated state; older records are packed into chunks; "
            "0 disables packing", _whole(0, 100_000_000), level=FIFTH),
+    Option(GC_AUDIT_KEY, "int", "30", "a whole number, 0 to 3650",
+           "days after which each member compares its reference counts with all files again; with 0, an audit runs "
+           "only when 'raftmft gc audit' starts it", _whole(0, 3650), level=THIRTEENTH),
     Option(SCRUB_KEY, "int", "14", "a whole number, 0 to 3650",
            "days in which each member reads and verifies every copy on its disk once; with 0, a scrub runs only when "
            "'raftmft scrub --now' starts it", _whole(0, 3650), level=SECOND),

@@ -92,6 +92,7 @@ class Node(Components):
             await self.epoch.begin()
             # Again, because the settings may have changed while this member was down.
             await self.worker_settings.settled()
+            await nursery.start(self.reference_counts.run)
             for part in (self.address.run, self.renewal.run, self.logins.run, self.files.run, self.repairer.run,
                          self.stand_ins.run, self.deduplicator.run,
                          self.sweeper.run, self.reclaimer.run, self.scrubber.run, self.watch.run, self.evictions.run,
@@ -99,6 +100,7 @@ class Node(Components):
                          partial(enforce_session_policy, self.state.machine, self.workers),
                          self.delivery.run, self.audit_service.run, self.rule_scheduler.run):
                 nursery.start_soon(part)
+            nursery.start_soon(self.count_audit.run)
             nursery.start_soon(self.file_restores.run)
             nursery.start_soon(self.backups.run)
             nursery.start_soon(self.pulls.run)

@@ -49,7 +49,7 @@ from raftmft.core.commands import ConfigSet, ExpireMember
 from raftmft.core.features import EIGHTH, SECOND, TENTH
 from raftmft.core.identity.commands import Arrange, PlanStep
 from raftmft.core.machine.state_machine import Entry
-from raftmft.core.options import REPAIR_KEY, REPAIR_RATE_KEY, SCRUB_KEY
+from raftmft.core.options import GC_AUDIT_KEY, REPAIR_KEY, REPAIR_RATE_KEY, SCRUB_KEY
 from raftmft.core.outcome import Outcome
 from raftmft.errors import PromisesLost, RaftmftError
 from raftmft.logs.lines import fields
@@ -68,14 +68,17 @@ from raftmft.node.backup.uploader import Uploader
 from raftmft.node.chunks.chunks import Chunks
 from raftmft.node.chunks.confirmation import Confirmation
 from raftmft.node.chunks.contents import Contents
+from raftmft.node.chunks.count_audit import CountAudit
 from raftmft.node.chunks.coverage import Coverage
 from raftmft.node.chunks.dedup import Deduplicator
+from raftmft.node.chunks.gc_control import GcControl
 from raftmft.node.chunks.health import Placing
 from raftmft.node.chunks.inuse import InUse
 from raftmft.node.chunks.locator import ChunkLocator
 from raftmft.node.chunks.logged import LoggedChunks
 from raftmft.node.chunks.presence import Presence
 from raftmft.node.chunks.reclaimer import Reclaimer
+from raftmft.node.chunks.reference_counts import ReferenceCounts
 from raftmft.node.chunks.references import files_of
 from raftmft.node.chunks.scrubber import Scrubber
 from raftmft.node.chunks.scrubs import Scrubs
@@ -251,6 +254,8 @@ class Components:
         self.fetcher = Fetcher(self.me, self.pool.get, self.local_chunks, self.view.alive, self.view.places,
                                has_space=self.space.has_space, backup=source, get_many=self.pool.get_many,
                                all_own_all=lambda: self.view.replicas() == len(self.view.storing()))
+        self.reference_counts = counts = ReferenceCounts(self.data_dir.reference_counts, self.state, self.fetcher.read,
+                                                         self.space.is_above_floor)
         self.logged = LoggedChunks(self.state, self.replica, self.storage, self.local_chunks, self.view.owns)
         budget = RateBudget(lambda: self.state.machine.options.get(REPAIR_RATE_KEY))
         is_busy = ClientActivity(self.view.is_busy, lambda: self.state.applied).is_busy
@@ -262,7 +267,7 @@ class Components:
                                  left_to_restore=source.known_in_backup, queue=RepairQueue(self.data_dir.repair_queue))
         self.scrubber = Scrubber(self.storage, self.local_chunks, self.repairer, self.data_dir.scrub_mark,
                                  lambda: self.state.machine.options.get(SCRUB_KEY), now_ms,
-                                 lambda ids: files_of(ids, self.state, self.fetcher.read))
+                                 lambda ids: files_of(ids, self.state, self.fetcher.read, counts))
         self.stand_ins = StandIns(
             self.me, self.view.storing, self.view.replicas, self.view.dead,
             lambda: self.state.machine.options.get(REPAIR_KEY) if self.state.machine.settings.level >= SECOND else 0,
@@ -278,7 +283,7 @@ class Components:
                                  lambda: {m.id: m.name for m in self.view.members() if m.id != self.me},
                                  self.view.alive, self.locator.who_holds, self.fetcher.read, source.in_backup)
         self.state.subscribe(self._applied, (*CONTENT_COMMANDS, ConfigSet, Arrange, PlanStep, *RESTORE_COMMANDS))
-        self.deduplicator = Deduplicator(self.me, self.links, self.local_chunks, self.fetcher.read, self.state)
+        self.deduplicator = Deduplicator(self.me, self.links, self.local_chunks, self.fetcher.read, self.state, counts)
         self.forwarding = Forwarding(self.me, self.pool.chain, lambda member: self.view.member(member) is not None)
         self.checkpointer = Checkpointer(self.driver, self.state, self.data_dir.state, self._checkpoint,
                                          self.logged.sync)
@@ -317,7 +322,10 @@ class Components:
         surplus = Surplus(self.me, self.links, self.local_chunks, self.storage, self.state.machine.path,
                           self.view.placed, self.deduplicator.shares, self.fetcher.read, lambda: not self._is_joined())
         self.sweeper = Sweeper(self.me, self.state, self.epoch, self.links, self.local_chunks, self.storage, in_use,
-                               surplus, self.fetcher.read)
+                               surplus, self.fetcher.read, self.reference_counts)
+        self.count_audit = CountAudit(self.reference_counts, self.data_dir.gc_report, self.data_dir.recount,
+                                      lambda: self.state.machine.options.get(GC_AUDIT_KEY), self.outages.audited)
+        self.gc = GcControl(self.me, self.links, self.reference_counts, self.count_audit, self.sweeper)
         self.unreferenced = UnreferencedCounter(self.me, self.links, self.state.machine, self.storage,
                                                 self.fetcher.read, self.data_dir.seed)
         self.vault = Vault(self.state, self.epoch, self.keys.present)

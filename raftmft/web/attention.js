@@ -27,6 +27,7 @@ const KINDS = {
   "broken-rules": ["warn", oneOrAll("rule", "rules"), "operator"],
   "broken-expectations": ["warn", oneOrAll("expectation", "expectations")],
   "blocked-symlinks": ["warn", page("files", { view: "symlinks" })],
+  "gc-disagreements": ["bad", page("health")],
   syslog: ["warn", page("audit")],
   backups: ["warn", page("backups")],
   paused: ["warn", page("backups")],

@@ -173,6 +173,7 @@ const COMMON = {
     ...keys.map((key) => `  key: ${key}`), ...bad_keys.map((why) => `  key ignored: ${why}`)]), ...problems],
 
   // --- files and storage
+  gc: "Garbage collection",
   homes: "All users", copies: "Chunk locations", lacking: "Files with missing copies", scrubs: "Disk scrubs",
   partial: "This upload is incomplete. Only the user who started it can see the file.",
   partials: "Partial uploads", stillUploading: "Still uploading",
@@ -270,6 +271,7 @@ const COMMON = {
     require_group: "Require membership in a mapped group", servers: "Servers", template: "Account template",
     timeout_seconds: "Server timeout (seconds)",
     // files and storage
+    queued: "Queued chunks", deleted_bytes: "Deleted", audited: "Last audit", disagreements: "Disagreements",
     bad: "Damaged", digest: "Digest (BLAKE3)", done_bytes: "Progress", file: "Name", files: "Files", health: "Health",
     holders: "Stored on", kept_until: "Kept until", last: "Last completed", missing: "Missing",
     missing_on: "Missing on", mtime: "Modified", number: "Chunk", owners: "Assigned to", repaired: "Repaired",
@@ -466,6 +468,9 @@ const COMMON = {
       + "Their accounts and files are kept."),
 
     // storage and retention
+    gcAudit: action("Audit now", "Compares the reference counts with all files, in the background."),
+    gcCancel: action("Cancel audit", "The next automatic audit is due a whole interval later."),
+    gcRebuild: action("Rebuild counts", "Counts all references again. No space is freed until that has finished."),
     scrub: action("Scrub now", "Reads every stored copy and verifies its hash. "
       + "Transfers are somewhat slower during the scrub."),
     checkFiles: action("Check all files", "Checks that every member has the chunks that are assigned to it. "

@@ -11,6 +11,7 @@ from raftmft.core import commands as c
 from raftmft.core.audit.commands import AuditPack
 from raftmft.core.audit.proofs import draft
 from raftmft.core.command import Verdict
+from raftmft.core.fs.resumable import KEY_BYTES
 from raftmft.core.inspection.commands import HeldDecide, ScreenedPublish
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.manifest import Manifest
@@ -24,9 +25,10 @@ Step = Callable[[], object]
 
 
 def tables_with_manifests(db: sqlite3.Connection) -> set[str]:
-    """Tables with a column that may hold chunk ids, judged by the schema alone."""
+    """Tables with a column that may hold chunk ids, judged by the schema alone. The log only mirrors the others."""
     return {table for table, column, kind in db.execute(
-        "SELECT m.name, c.name, c.type FROM sqlite_master m, pragma_table_info(m.name) c WHERE m.type = 'table'")
+        "SELECT m.name, c.name, c.type FROM sqlite_master m, pragma_table_info(m.name) c WHERE m.type = 'table' "
+        "AND m.name != 'reference_log'")
         if column.endswith("depth") or (kind == "BLOB" and any(
             word in column for word in ("ids", "manifest", "chunk", "content")))}
 
@@ -111,6 +113,28 @@ class Scenes:
         upload = self.begin("plain", name)
         self.ok(c.Checkpoint(*upload, self.store(), self.placement))
         return lambda: self.ok(c.EndUpload(*upload, keep=False))
+
+    def continued(self, name: str) -> Step:
+        """A partial upload with two checkpoints, which is then published, linked and overwritten."""
+        upload = self.begin("plain", name)
+        for _ in range(2):
+            self.ok(c.Checkpoint(*upload, content := self.store(), self.placement))
+
+        def publish() -> None:
+            self.ok(c.Publish(*upload, content, self.placement, "d"))
+            self.ok(c.Link(upload[0], (name.encode(),), (f"{name}.link".encode(),)))
+            self.put("plain", name)
+            self.remove("plain", name)
+
+        return publish
+
+    def resumable(self, name: str) -> Step:
+        session, key = self.sessions["plain"], name.encode().ljust(KEY_BYTES, b"-")
+        spec = c.ResumableSpec(key, (name.encode(),), 10, True, None, "")
+        upload = session, self.ok(c.ResumableCreate(session, spec, True))["upload"]
+        self.ok(c.Checkpoint(*upload, Manifest(5, 0, self.store().ids), self.placement))
+        whole = self.store()
+        return lambda: self.ok(c.Publish(*upload, whole, self.placement, "d"))
 
     def source(self, name: str) -> Step:
         content, handle, upload = self.put("plain", name), self.open(name), self.begin("plain", f"{name}.copy")

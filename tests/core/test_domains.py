@@ -52,8 +52,8 @@ def test_the_feature_levels_run_the_sql_of_all_domains() -> None:
     assert sorted(declared) == sorted(run)
 
 
-def test_the_digest_covers_every_table_but_the_audit_log(world: World) -> None:
+def test_the_digest_covers_every_table_but_the_logs(world: World) -> None:
     for level in features.LEVELS:
         world.rise(level.number)
         tables = {name for name, in world.machine._db.execute("SELECT name FROM sqlite_master WHERE type = 'table'")}
-        assert set(features.CURRENT.tables(level.number)) == tables - {"audit"}
+        assert set(features.CURRENT.tables(level.number)) == tables - {"audit", "reference_log"}

@@ -200,8 +200,18 @@ class Rounds:
         assert not any(client.is_alive() for client in clients), "a client hangs"
         acknowledged = sum(client.acknowledged for client in clients)
         under_way = sum(client.acknowledged < len(client.steps) for client in clients)
+        logged = {name: len(cluster.log(name)) for name in cluster.names}  # a cut disk looks damaged until the kill
         trouble = cluster.come_up()
-        return Found(acknowledged, under_way, [trouble] if trouble else self._lost(clients))
+        lost = [trouble] if trouble else self._lost(clients)
+        if not lost and when is while_space_is_reclaimed:
+            lost = self._wrong_counts(logged)
+        return Found(acknowledged, under_way, lost)
+
+    def _wrong_counts(self, logged: dict[str, int]) -> list[str]:
+        audit = self.cluster.run("gc", "audit", check=False)
+        damaged = [f"the counts of {name} were damaged" for name in self.cluster.names
+                   if "references.db is damaged" in self.cluster.log(name)[logged[name] :]]
+        return [(audit.stdout + audit.stderr).decode()] if audit.returncode else damaged
 
     def _lost(self, clients: list[Client]) -> list[str]:
         cluster, lost = self.cluster, []

@@ -60,6 +60,29 @@ def test_nor_while_copies_are_deleted_and_their_space_is_reclaimed(begin: Begin)
         assert found.acknowledged and not found.lost
 
 
+COUNT_MUTANTS = {
+    "a count is one too low": """
+def stage(self, rows, stage=CountFile._stage, added=[]):
+    for row in rows:
+        added.append(row[:2])
+        stage(self, [] if row[1] == 1 and added.count(row[:2]) == 2 else [row])
+CountFile._stage = stage
+""",
+    "a reference appears while its chunk is queued": """
+def take(self, take=CountFile.take):
+    taken = take(self)
+    return taken._replace(unreferenced=taken.unreferenced + taken.referenced, referenced=[])
+CountFile.take = take
+"""}
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("mutant", COUNT_MUTANTS)
+def test_a_node_that_counts_references_wrongly_is_caught(begin: Begin, mutant: str) -> None:
+    rounds = begin(f"{SWEEPING}from raftmft.node.chunks.count_file import CountFile{COUNT_MUTANTS[mutant]}")
+    assert any(rounds.run(seed, while_space_is_reclaimed).lost for seed in range(5))
+
+
 @pytest.mark.parametrize("part", ["/raft/journal", pytest.param("/chunks/", marks=pytest.mark.soak),
                                   pytest.param("/raft/checkpoint", marks=pytest.mark.soak)])
 def test_a_node_that_forgets_to_sync_one_kind_of_file_is_caught(begin: Begin, part: str) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import time
 from collections.abc import Callable
@@ -70,3 +71,10 @@ def test_a_node_that_is_killed_while_it_gives_space_back_goes_on_afterwards(clus
     cluster.sftp(two, f"get -r again/many {tmp_path}/got\n")
     got = {path.name: path.read_bytes() for path in (tmp_path / "got" / "many").iterdir()}
     assert got == {f"{number:03}": (folder / f"{number:03}").read_bytes() for number in range(0, 200, 10)}
+    assert cluster.run("gc", "audit", "--member", "nobody", check=False).returncode == 1
+    cluster.run("gc", "rebuild", "--member", one)
+    cluster.run("gc", "cancel")
+    audited = json.loads(cluster.run("gc", "audit", "-o", "json").stdout)["members"]
+    assert [(row["name"], row["disagreements"]) for row in audited if row["audited"]] == [(n, 0) for n in cluster.names]
+    wait_for("the queues to be empty", lambda: not any(
+        row["queued"] for row in json.loads(cluster.run("gc", "status", "-o", "json").stdout)["members"]))

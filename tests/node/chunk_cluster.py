@@ -36,6 +36,7 @@ from raftmft.node.chunks.dedup import Deduplicator
 from raftmft.node.chunks.inuse import InUse
 from raftmft.node.chunks.locator import ChunkLocator
 from raftmft.node.chunks.presence import Presence
+from raftmft.node.chunks.reference_counts import ReferenceCounts
 from raftmft.node.chunks.surplus import Surplus
 from raftmft.node.chunks.sweep import Sweeper
 from raftmft.node.errors import Rejected, value_of
@@ -66,6 +67,23 @@ class Index:
 
     def __init__(self) -> None:
         self.places: dict[bytes, list[Location]] = {}
+        self.arrived: list[bytes] = []
+        self.checked = 0
+
+    @property
+    def position(self) -> int:
+        return len(self.arrived)
+
+    def stored_since(self, position: int, limit: int) -> tuple[list[bytes], int] | None:
+        return self.arrived[position : position + limit], min(position + limit, self.position)
+
+    def mark_checked(self, position: int) -> None:
+        self.checked = position
+
+    def sync(self) -> None: ...
+
+    def ids_after(self, after: bytes, limit: int) -> list[bytes]:
+        return sorted(chunk_id for chunk_id in self.ids() if chunk_id > after)[:limit]
 
     def __len__(self) -> int:
         return sum(map(len, self.places.values()))
@@ -78,6 +96,7 @@ class Index:
 
     def add(self, chunk_id: bytes, place: Location) -> None:
         self.places.setdefault(chunk_id, []).append(place)
+        self.arrived.append(chunk_id)
 
     def discard(self, chunk_id: bytes, place: Any) -> bool:
         places = self.places.get(chunk_id, [])
@@ -157,7 +176,8 @@ class Marker:
 class Cluster:
     """One log, and who is up. `random` decides everything."""
 
-    def __init__(self, folder: Path, seed: int, replicas: int) -> None:
+    def __init__(self, folder: Path, seed: int, replicas: int, level: int = 2) -> None:
+        self.level = level
         self.random, self.replicas = random.Random(seed), replicas
         self.quorum = placement.write_quorum(self.replicas)
         self.log: list[Entry] = []
@@ -177,7 +197,7 @@ class Cluster:
             self.append(c.UserAdd(user))
         for member in self.members:
             await member.begin()
-        self.append(c.FeatureRaise(2))
+        self.append(c.FeatureRaise(self.level))
 
     def append(self, command: c.Command, later_ms: int = 0) -> int:
         """The command is committed."""
@@ -206,6 +226,7 @@ class Member(CallbackEpoch):
         self.cluster, self.name = cluster, name
         self.machine, self.disk, self.marker = open_machine(folder / f"{name}.db"), Disk(), Marker()
         self.life = 0
+        self.has_space = True
         self.is_up = False
 
     async def begin(self) -> None:
@@ -220,6 +241,8 @@ class Member(CallbackEpoch):
         self.local_chunks = LocalChunks(self.disk)  # type: ignore[arg-type]
         self.fetcher = Fetcher(
             self.name, self._get, self.local_chunks, lambda member: self._peer(member).is_up, self._ranked)
+        self.counts = ReferenceCounts(Path(f"{self.machine.path}.references"), self.state, self.fetcher.read,
+                                      lambda: self.has_space)
         self.repairer = Repairer(
             self.state.manifests_since, lambda chunk_id: self.name in self.owners(chunk_id),
             lambda: self.machine.applied, self.local_chunks, self.fetcher, self.marker,  # type: ignore[arg-type]
@@ -241,7 +264,7 @@ class Member(CallbackEpoch):
                                hits.shares,  # type: ignore[arg-type]
                                self.fetcher.read)
         self.sweeper = Sweeper(self.name, self.state, self, self, self.local_chunks, self.disk, in_use, self.surplus,
-                               self.fetcher.read)
+                               self.fetcher.read, self.counts)
         self.worker = SimpleNamespace(name="w", sessions={}, addresses={})
         self.cluster.background.start_soon(self._live, self.scope, hits)
         await self.cluster.pause()
@@ -252,6 +275,7 @@ class Member(CallbackEpoch):
         with scope:
             async with trio.open_nursery() as nursery:
                 self.nursery = nursery
+                await nursery.start(self.counts.run)
                 for part in (self.local_chunks.run, hits.run, self.repairer.run, self.sweeper.run, self.reads.run):
                     nursery.start_soon(part)
 

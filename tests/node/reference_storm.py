@@ -27,7 +27,8 @@ REMOVAL_LIMIT_S = 600.0
 class ReferenceStorm:
     """n0 has the sessions and stays, but stores nothing. All members that store are replaced."""
 
-    def __init__(self, folder: Path, seed: int, replicas: int) -> None:
+    def __init__(self, folder: Path, seed: int, replicas: int, level: int) -> None:
+        self.level = level
         self.folder, self.cluster = folder, Cluster(folder, seed, replicas)
         self.random, self.state = self.cluster.random, self.cluster.newest
         self.stored = 0
@@ -35,7 +36,7 @@ class ReferenceStorm:
     async def run(self, background: trio.Nursery) -> None:
         """Raises Lost as soon as referenced content is on no member."""
         await self.cluster.start(background)
-        self.ok(c.FeatureRaise(LEVELS[-1].number))
+        self.ok(c.FeatureRaise(self.level))
         self.ok(c.MemberSet("n0", mode="witness"))
         scenes = Scenes(self.state, "n0", self.ok, self.store)
         for name, scene in scenes.all.items():

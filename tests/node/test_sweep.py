@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import random
 import warnings
+from collections import Counter
 from collections.abc import Callable
 from contextlib import nullcontext
 from pathlib import Path
@@ -17,10 +18,12 @@ import trio.testing
 
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.core.commands import ConfigSet, MemberSet, Publish
+from raftmft.core.features import THIRTEENTH, TWELFTH
 from raftmft.core.fs import content_registry
 from raftmft.core.manifest import Manifest
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks import sweep
+from raftmft.node.chunks.count_file import CountFile, Taken
 from raftmft.node.chunks.coverage import Coverage
 from raftmft.node.chunks.inuse import InUse
 from raftmft.node.chunks.surplus import Surplus
@@ -51,11 +54,11 @@ def without_rest(monkeypatch):
     monkeypatch.setattr(trio._core._run, "_ALLOW_DETERMINISTIC_SCHEDULING", True)
 
 
-def play(folder: Path, seed: int, replicas: int, *, clients: int = 60, crashes: int = 4) -> Cluster:
+def play(folder: Path, seed: int, replicas: int, *, clients: int = 60, crashes: int = 4, level: int = 2) -> Cluster:
     """A storm, and then quiet until all is settled."""
     trio._core._run._r = random.Random(seed)  # trio shuffles tasks that are ready at once
     folder.mkdir()
-    cluster = Cluster(folder, seed, replicas)
+    cluster = Cluster(folder, seed, replicas, level)
 
     async def main() -> None:
         async with trio.open_nursery() as background:
@@ -72,16 +75,17 @@ def play(folder: Path, seed: int, replicas: int, *, clients: int = 60, crashes: 
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, SEEDS))])
 def test_nothing_reachable_is_deleted_and_all_refuse_is(tmp_path, seed):
-    cluster = play(tmp_path / "run", seed, 1 + seed % 3)
+    """Odd seeds use full sweeps, and even ones the queue."""
+    cluster = play(tmp_path / "run", seed, 1 + seed % 3, level=2 if seed % 2 else THIRTEENTH)
     assert surplus_and_missing(cluster) == ([], [])
     assert min(cluster.counts[done] for done in ("upload", "read", "remove")) > 0
     assert any(member.sweeper.dropped_chunks for member in cluster.members)
 
 
-def play_references(folder: Path, seed: int, replicas: int) -> ReferenceStorm:
+def play_references(folder: Path, seed: int, replicas: int, level: int = THIRTEENTH) -> ReferenceStorm:
     """Content of every kind while members are replaced, and then quiet until all is settled."""
     trio._core._run._r = random.Random(seed)
-    references = ReferenceStorm(folder, seed, replicas)
+    references = ReferenceStorm(folder, seed, replicas, level)
 
     async def main() -> None:
         async with trio.open_nursery() as background:
@@ -108,7 +112,7 @@ def test_content_of_every_kind_survives_while_members_are_replaced(tmp_path, see
 @pytest.mark.parametrize("only_in_walks", [False, pytest.param(True, marks=pytest.mark.soak)])
 @pytest.mark.parametrize("kind", content_registry.KINDS, ids=lambda kind: kind.name)
 def test_each_kind_in_the_registry_is_needed(tmp_path, monkeypatch, kind, only_in_walks):
-    """Without it the sweep deletes the content. If only the walks lack it, the content leaves with its members."""
+    """Without it a full sweep deletes the content. If only the walks lack it, the content leaves with its members."""
     others = tuple(one for one in content_registry.KINDS if one is not kind)
     walk = content_registry.ContentIndex.manifests_since
 
@@ -122,7 +126,7 @@ def test_each_kind_in_the_registry_is_needed(tmp_path, monkeypatch, kind, only_i
     else:
         monkeypatch.setattr(content_registry, "KINDS", others)
     with pytest.raises(ExceptionGroup) as raised:
-        assert play_references(tmp_path, 0, 1).surplus_and_missing() == ([], [])
+        assert play_references(tmp_path, 0, 1, TWELFTH).surplus_and_missing() == ([], [])
     assert raised.group_contains(Lost, match=f"in {kind.sources[0].table} ")
 
 
@@ -141,8 +145,8 @@ MUTANTS: dict[str, tuple[int, type, str, Callable[..., Any]]] = {
     "unreferenced is enough": (31, Sweeper, "_spare_what_is_used", _nobody_is_asked),
     "open reads do not count": (36, InUse, "opened", lambda *_: None),
     "what is stored does not count": (31, InUse, "stores", lambda *_: None),
-    "entries meanwhile do not count": (30, Names, "applied", lambda *_: None),
-    "acknowledgements of two placements count": (6, Coverage, "ensure", _as_it_is),
+    "entries meanwhile do not count": (5, Names, "applied", lambda *_: None),
+    "acknowledgements of two placements count": (3, Coverage, "ensure", _as_it_is),
 }
 """With a seed that notices, which is tried first: after a change of the program it may be another."""
 
@@ -201,7 +205,65 @@ async def refuse_is_counted_on_right_after_all_were_asked(cluster: Cluster, clie
     await client.publish(begun.upload, IDS[0])
 
 
+async def two_files_share_a_chunk_and_one_is_removed(cluster: Cluster, client: Client, begun: Any) -> None:
+    for upload in (begun.upload, (await client.begin(b"other")).upload):
+        await client.publish(upload, await client.store(upload, 0))
+        surplus_and_missing(cluster)
+        await trio.sleep(5)
+    await client.remove(b"other")
+    surplus_and_missing(cluster)
+    await trio.sleep(120)
+    await client.read_all(IDS[0])
+
+
+async def a_reference_appears_while_its_chunk_is_queued(cluster: Cluster, client: Client, begun: Any) -> None:
+    await client.store(begun.upload, 0)
+    surplus_and_missing(cluster)
+    await trio.sleep(120)
+    assert any(member.counts.queue.length for member in cluster.members)
+    await client.publish(begun.upload, IDS[0])
+    surplus_and_missing(cluster)
+    await trio.sleep(120)
+    await client.read_all(IDS[0])
+    assert not any(member.counts.queue.length for member in cluster.members)
+
+
+async def a_reference_appears_after_its_count_was_read(cluster: Cluster, client: Client, begun: Any) -> None:
+    (owner,) = [one for one in cluster.members if one.name in client.member.owners(IDS[0])]
+    condemn, published = owner.sweeper._condemn, trio.Event()
+
+    async def publish_first(ids: list[bytes]) -> Any:
+        if ids and not published.is_set():
+            await client.publish(begun.upload, IDS[0])
+            published.set()
+        return await condemn(ids)
+
+    await client.store(begun.upload, 0)
+    owner.sweeper._condemn = publish_first
+    surplus_and_missing(cluster)
+    await published.wait()
+    await trio.sleep(5)
+    if owner.sweeper.dropped_chunks:
+        raise Lost("the owner has deleted its copy")
+
+
+def _count_one_too_low(self: CountFile, rows: Any, stage: Any = CountFile._stage) -> None:
+    """Misses a chunk's second reference, in the checksums too."""
+    seen = vars(self).setdefault("seen", Counter())
+    for row in rows:
+        seen[row[:2]] += 1
+        stage(self, [] if row[1] == 1 and seen[row[:2]] == 2 else [row])
+
+
+def _queued_is_enough(self: CountFile, take: Any = CountFile.take) -> Taken:
+    taken = take(self)
+    return Taken(taken.seq, taken.unreferenced + taken.referenced, [])
+
+
 RARE = {
+    two_files_share_a_chunk_and_one_is_removed: (CountFile, "_stage", _count_one_too_low),
+    a_reference_appears_while_its_chunk_is_queued: (CountFile, "take", _queued_is_enough),
+    a_reference_appears_after_its_count_was_read: (Names, "applied", lambda *_: None),
     a_publish_comes_after_its_upload_was_given_up: (InUse, "ended", lambda self, upload: self._uploads.pop(upload)),
     an_owner_is_late_to_fetch_its_new_share: (Surplus, "_confirmed", _all_confirm),
     refuse_is_counted_on_right_after_all_were_asked: (LocalChunks, "find", lambda self, id_: self._storage.find(id_)),
@@ -214,7 +276,7 @@ RARE = {
 def test_each_part_of_the_rule_for_rare_cases_is_needed(tmp_path, monkeypatch, story, is_broken):
     if is_broken:
         monkeypatch.setattr(*RARE[story])
-    cluster = Cluster(tmp_path, 1, 1)
+    cluster = Cluster(tmp_path, 1, 1, THIRTEENTH)
     cluster.random.random = lambda: 0.5  # nothing fails
 
     async def main() -> None:

@@ -26,7 +26,7 @@ class Watched:
         self.world.user()
         self.session = self.world.login()
         self.state = ReplicatedState(self.world.machine)
-        self.sweeper = Sweeper("id-n1", self.state, *[Mock()] * 7)
+        self.sweeper = Sweeper("id-n1", self.state, *[Mock()] * 8)
 
     def wakes(self, command: c.Command) -> bool:
         self.sweeper._changed = trio.Event()

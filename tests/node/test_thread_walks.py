@@ -11,6 +11,7 @@ from api_world import World
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks import references, sweep
+from raftmft.node.chunks.reference_counts import ReferenceCounts
 
 
 class Pages:
@@ -40,8 +41,11 @@ async def test_the_search_for_file_names_ends_with_its_caller(tmp_path, monkeypa
 
 async def test_a_snapshot_ends_the_marking_of_a_sweep(tmp_path, monkeypatch):
     links, storage = SimpleNamespace(handle=lambda *_: None), []
-    sweeper = sweep.Sweeper("n1", World(tmp_path).state, None, links, LocalChunks(storage), storage, None, None, None)
+    state = World(tmp_path).state
+    counts = ReferenceCounts(tmp_path / "references.db", state, None, has_space=lambda: False)
+    sweeper = sweep.Sweeper("n1", state, None, links, LocalChunks(storage), storage, None, None, None, counts)
     monkeypatch.setattr(sweep, "all_contents", pages := Pages(sweeper._installed))
+    monkeypatch.setattr(sweep, "all_changes", pages)
     with pytest.raises(RaftmftError, match="installed a snapshot"):
         await sweeper.look()
     assert pages.read == 1

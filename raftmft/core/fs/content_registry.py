@@ -2,7 +2,7 @@
 
 Content may be deleted if no kind in KINDS references it and no client is using it. Referenced content is repaired, is
 copied before a member leaves, and is reported when it has too few copies. All of these tasks read the state through
-this module, so a new table that contains a manifest only needs an entry here.
+this module, so a new table that contains a manifest only needs an entry here, and triggers in tables.py.
 
 **Positions.** A *walk* visits all references page by page, ordered by their *position*: a Raft index, normally the one
 at which the content was published. Many references can share a position, such as a file and its events, and a page
@@ -24,6 +24,7 @@ from functools import lru_cache
 from itertools import chain
 from typing import NamedTuple
 
+from raftmft.core.fs import reference_log
 from raftmft.core.manifest import Manifest
 from raftmft.core.retention.tables import FIRST_SYNTHETIC_VERSION, SYNTHETIC_VERSION
 from raftmft.core.rules.tables import RESULT_POSITION
@@ -126,9 +127,11 @@ def all_contents(reader: sqlite3.Connection) -> Iterator[list[tuple[int, Manifes
 
 
 def all_positions(reader: sqlite3.Connection) -> Iterator[list[Positioned]]:
-    """Like `all_contents`, but yields the position instead of the owner. The order is arbitrary."""
-    for page in _pages(reader, "{position}"):
-        yield [(position, Manifest(size, depth, ids)) for position, size, depth, ids in page]
+    """Yields the pages of a walk. No transaction is open between them, so the caller may pause."""
+    after = -1
+    while page := _walk(reader, after, PAGE):
+        yield page
+        after = page[-1][0]
 
 
 def ordered_contents(reader: sqlite3.Connection, after: int, tables: frozenset[str], *,
@@ -160,18 +163,17 @@ class ContentIndex:
     def __init__(self, state: State) -> None:
         self._state = state
 
+    def log_head(self) -> reference_log.Cursor:
+        """Returns the end of the log of references, which exists from feature level 13."""
+        return reference_log.head(self._state.db)
+
     def manifests_since(self, after: int, limit: int) -> list[Positioned]:
         """Returns the next page of a walk: the distinct (position, manifest) pairs above the position `after`, sorted.
 
         The page covers `limit` references and all others at its last position, so it can be shorter or longer than
         `limit`. Only an empty page ends the walk.
         """
-        db = self._state.db
-        rows = db.execute(f"{_select(db, '{position}', '{position} > +?1')} ORDER BY 1 LIMIT ?2",
-                          (after, limit)).fetchall()
-        if len(rows) == limit:
-            rows += db.execute(f"SELECT DISTINCT * FROM ({_select(db, '{position}', '{position} = ?1')})", rows[-1][:1])
-        return [(position, Manifest(size, depth, ids)) for position, size, depth, ids in sorted(set(rows))]
+        return _walk(self._state.db, after, limit)
 
     def references(self, position: int, manifest: Manifest, limit: int) -> list[Reference]:
         """Returns the first `limit` references to this content at this position, in the order of KINDS."""
@@ -191,6 +193,14 @@ class ContentIndex:
                                      for select in _selects(kinds, _tables(db), "0", "{position} > 0"))
         count, size = db.execute(f"SELECT count(*), total(size) FROM ({samples})").fetchone()
         return count, int(size)
+
+
+def _walk(db: sqlite3.Connection, after: int, limit: int) -> list[Positioned]:
+    rows = db.execute(f"{_select(db, '{position}', '{position} > +?1')} ORDER BY 1 LIMIT ?2",
+                      (after, limit)).fetchall()
+    if len(rows) == limit:
+        rows += db.execute(f"SELECT DISTINCT * FROM ({_select(db, '{position}', '{position} = ?1')})", rows[-1][:1])
+    return [(position, Manifest(size, depth, ids)) for position, size, depth, ids in sorted(set(rows))]
 
 
 def _pages(reader: sqlite3.Connection, first_column: str) -> Iterator[list[tuple[int, int, int, bytes]]]:

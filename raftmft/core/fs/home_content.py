@@ -5,10 +5,12 @@ A *home* is the tree that belongs to one user. Every inode in it has that user's
 
 from __future__ import annotations
 
+import json
 import sqlite3
+from collections.abc import Sequence
 from typing import NamedTuple
 
-from raftmft.core.manifest import CHUNK_SIZE, Manifest
+from raftmft.core.manifest import Manifest
 
 LEAST_OFFERED = 64 << 10
 """The smallest chunk size that is deduplicated, in bytes. For smaller chunks, a lookup would slow down the upload of
@@ -35,21 +37,23 @@ class HomeContent:
         row = self._db.execute("SELECT max(version) FROM inodes WHERE uid = ? AND version > 0", (uid,)).fetchone()
         return int(row[0] or 0)
 
-    def chunks_since(self, uid: int, after: int) -> int:
-        """Returns an upper bound on the number of chunks in the files that `published` lists after the index `after`.
-        """
-        (chunks,) = self._db.execute(
-            f"SELECT coalesce(sum((size + {CHUNK_SIZE - 1}) / {CHUNK_SIZE}), 0) FROM inodes "
-            "WHERE uid = ? AND version > ? AND version > 0 AND size >= ?", (uid, after, LEAST_OFFERED)).fetchone()
-        return int(chunks)
+    def published(self, uid: int, after: int, before: int, limit: int) -> tuple[list[Published], int]:
+        """Examines the home's newest `limit` files between the Raft indexes `after` and `before` (both exclusive).
 
-    def published(self, uid: int, after: int, before: int, limit: int) -> list[Published]:
-        """Returns up to `limit` files of the home that were published between the Raft indexes `after` and `before`
-        (both exclusive), newest first. Files smaller than LEAST_OFFERED are omitted.
+        Returns those of at least LEAST_OFFERED bytes, newest first, and the next `before`, which is 0 at the end.
         """
-        rows = self._db.execute(
-            "SELECT id, version, size, depth, ids FROM inodes WHERE uid = ? AND version > ? AND version > 0 "
-            "AND version < ? AND size >= ? ORDER BY version DESC LIMIT ?", (uid, after, before, LEAST_OFFERED, limit))
+        between = "uid = ? AND version > ? AND version > 0 AND version < ?"
+        (last,) = self._db.execute(f"SELECT version FROM inodes WHERE {between} ORDER BY version DESC LIMIT 1 OFFSET ?",
+                                   (uid, after, before, limit - 1)).fetchone() or (0,)
+        return self._select(between, uid, max(after, last - 1), before), last
+
+    def among(self, files: Sequence[int]) -> list[Published]:
+        """Returns those of the inodes that are published and have at least LEAST_OFFERED bytes, newest first."""
+        return self._select("id IN (SELECT value FROM json_each(?)) AND +version > 0", json.dumps(files))
+
+    def _select(self, condition: str, *parameters: int | str) -> list[Published]:
+        rows = self._db.execute(f"SELECT id, version, size, depth, ids FROM inodes WHERE {condition} AND size >= ? "
+                                "ORDER BY version DESC", (*parameters, LEAST_OFFERED))
         return [Published(file, version, Manifest(size, depth, ids)) for file, version, size, depth, ids in rows]
 
     def is_current(self, uid: int, file: int, version: int) -> bool:

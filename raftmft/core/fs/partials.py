@@ -51,7 +51,8 @@ class Partials:
         `get` for that name.
         """
         state = self._state
-        state.db.execute("INSERT OR REPLACE INTO partials VALUES (?,?,?,?,?,?,?,?,?,?,?)",
+        state.db.execute("DELETE FROM partials WHERE uid=? AND parent=? AND name=?", (uid, parent, name))
+        state.db.execute("INSERT INTO partials VALUES (?,?,?,?,?,?,?,?,?,?,?)",
                          (uid, parent, name, upload, upload, manifest.size, manifest.depth, manifest.ids, mode,
                           state.index, state.now_ms))
         charge(state, self._namespace.tree_of(parent), partial_bytes=manifest.size - (before.size if before else 0))

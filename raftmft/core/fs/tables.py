@@ -7,6 +7,9 @@ be valid text. A partial upload never has the same name as a published entry.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from typing import NamedTuple
+
 from raftmft.core.command import EIGHTH, ELEVENTH, FIRST, SECOND, SEVENTH, SIXTH, THIRTEENTH, TWELFTH
 from raftmft.core.layout import Layout, Table
 
@@ -156,6 +159,67 @@ _SYMLINKS = (
     "BEGIN INSERT OR REPLACE INTO symlinks VALUES (old.id, NULL); END",
 )
 
+REFERENCE_LOG_ROWS, _TRIM_EVERY = 1 << 17, 256
+_CHAIN_MODULUS = (1 << 40) - 87
+
+
+class Logged(NamedTuple):
+    """A table in the log of references. `key` is an indexed integer column, by which the scan proceeds.
+
+    `owner`, `position`, `depth` and `condition` are SQL, in which @ is the row. `columns` lists the other columns on
+    which the owner, the depth and the condition depend. The position is only a hint, so its changes are not logged.
+    """
+
+    table: str
+    key: str
+    owner: str
+    position: str
+    columns: str
+    condition: str = "@.size > 0"
+    depth: str = "@.depth"
+
+
+LOGGED = (
+    Logged("inodes", "id", "@.uid", "@.version", "uid, depth", "@.ids != x''"),
+    Logged("partials", "version", "@.uid", "@.version", "uid, depth"),
+    Logged("resumable", "id", "@.uid", "@.version", "uid, depth, version", "@.size > 0 AND @.version > 0"),
+    Logged("sources", "upload", "0", "@.version", "depth"),
+    Logged("kept", "version", "@.tree", "min(abs(@.version), @.at)", "tree, depth"),
+    Logged("events", "id", "@.tree", "@.file_version", "tree, depth, state", "@.size > 0 AND @.state != 'done'"),
+    Logged("event_results", "event", "@.tree", "max(@.file_version, 1)", "tree, depth"),
+    Logged("tombstones", "version", "@.tree", "@.version", "tree, depth"),
+    Logged("audit_packs", "version", "0", "@.version", "", depth="0"),
+)
+"""These are part of the layout of feature level 13. A later table must get its triggers at its own level."""
+
+
+def _log_triggers(source: int, logged: Logged) -> Iterator[str]:
+    values = f"@.{logged.key}, {logged.owner}, @.size, {logged.depth}, @.ids"
+    compared = f"({values}, {logged.condition})"
+    has_changed = f" AND {compared.replace('@', 'old')} != {compared.replace('@', 'new')}"
+    update = f"UPDATE OF {logged.key}, size, ids, {logged.columns}".rstrip(", ")
+    for name, event, row, delta, also in (
+            ("inserted", "INSERT", "new", 1, ""), ("deleted", "DELETE", "old", -1, ""),
+            ("gained", update, "new", 1, has_changed), ("lost", update, "old", -1, has_changed)):
+        chain = (f"((SELECT chain FROM reference_log ORDER BY seq DESC LIMIT 1) * 1000003 + "
+                 f"@.{logged.key} % {_CHAIN_MODULUS} * 8191 + {delta} * @.size) % {_CHAIN_MODULUS}")
+        yield (f"CREATE TRIGGER {logged.table}_reference_{name} AFTER {event} ON {logged.table} "
+               f"WHEN {logged.condition}{also} BEGIN INSERT INTO reference_log "
+               f"VALUES (NULL, {chain}, {delta}, {logged.position}, {source}, {values}); END").replace("@", row)
+
+
+_REFERENCE_LOG = (
+    # See reference_log.py.
+    """CREATE TABLE reference_log (
+        seq INTEGER PRIMARY KEY, chain INTEGER, delta INTEGER, position INTEGER, source INTEGER, key INTEGER,
+        owner INTEGER, size INTEGER, depth INTEGER, ids BLOB)""",
+    f"INSERT INTO reference_log (seq, chain) SELECT 0, coalesce(max(version), 0) % {_CHAIN_MODULUS} FROM inodes "
+    "WHERE version > 0",
+    f"CREATE TRIGGER reference_log_grown AFTER INSERT ON reference_log WHEN new.seq % {_TRIM_EVERY} = 0 "
+    f"BEGIN DELETE FROM reference_log WHERE seq < new.seq - {REFERENCE_LOG_ROWS}; END",
+    *(trigger for source, logged in enumerate(LOGGED) for trigger in _log_triggers(source, logged)),
+)
+
 LAYOUTS = {
     FIRST: Layout(_LEVEL_1, [
         Table("opens", "session, id", 16), Table("inodes", "id", 17), Table("dentries", "parent, name", 18),
@@ -167,5 +231,6 @@ LAYOUTS = {
     EIGHTH: Layout(_LEVEL_8),
     ELEVENTH: Layout(_RESUMABLE, [Table("resumable", "id")]),
     TWELFTH: Layout(_OVERWRITES, [Table("overwrites", "file, uid")]),
-    THIRTEENTH: Layout(_SYMLINKS, [Table("symlinks", "inode"), Table("symlink_scan", "inode")]),
+    THIRTEENTH: Layout((*_SYMLINKS, *_REFERENCE_LOG), [
+        Table("symlinks", "inode"), Table("symlink_scan", "inode")]),
 }

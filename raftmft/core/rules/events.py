@@ -221,7 +221,8 @@ class Events:
         """Stores the file and facts of `event` as the result of a step or, if `step` is 0, as the event's own."""
         values = (_encode(event.facts), event.file, event.file_version)
         if step:
-            self._state.db.execute("INSERT OR REPLACE INTO event_results VALUES (?,?,?,?,?,?,?,?,?)",
+            self._state.db.execute("DELETE FROM event_results WHERE event = ? AND step = ?", (event.id, step))
+            self._state.db.execute("INSERT INTO event_results VALUES (?,?,?,?,?,?,?,?,?)",
                                    (event.id, step, *values, event.tree, event.size, event.depth, event.ids))
         else:
             self._state.db.execute("UPDATE events SET facts = ?, file = ?, file_version = ? WHERE id = ?",

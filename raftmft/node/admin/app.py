@@ -38,6 +38,7 @@ from raftmft.node.admin.expectations import ExpectationsApi
 from raftmft.node.admin.file_restores import FileRestoresApi
 from raftmft.node.admin.files import FilesApi
 from raftmft.node.admin.ftp import FtpApi
+from raftmft.node.admin.gc import GcApi
 from raftmft.node.admin.hostkeys import HostKeysApi
 from raftmft.node.admin.https import HttpsApi
 from raftmft.node.admin.impact import ImpactApi
@@ -114,6 +115,7 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
         *RecreationApi(node.recreation).operations(),
         *ImpactApi(state, epoch, node.view.facts).operations(),
         *CheckApi(epoch, node.survey, node.view.members, lambda: machine.namespace.all_chunk_totals()[0]).operations(),
+        *GcApi(node.gc, machine).operations(),
         *ScrubApi(node.scrubs, node.view.members, lambda: machine.options.get(SCRUB_KEY)).operations(),
         *AuditApi(state, epoch, node.audit_service.reader, node.transfers.pack_filter).operations(),
         *EventTransfersApi(node.transfers).operations(),

@@ -134,7 +134,7 @@ def _of_content(node: NodeContext) -> dict[str, float]:
         "copying_bytes": sum(map(node.pool.in_flight_bytes, node.view.states())),
         "unsynced_bytes": node.storage.writer.unsynced_bytes, "chunk_syncs": node.local_chunks.syncs,
         "repaired_chunks": node.repairer.repaired, "scrubbed_bytes": node.scrubber.read_bytes,
-        "damaged_chunks": node.storage.damaged}
+        "damaged_chunks": node.storage.damaged, **node.gc.numbers()}
 
 
 def _expiries(node: NodeContext) -> dict[str, float]:

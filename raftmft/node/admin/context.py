@@ -16,6 +16,7 @@ from raftmft.node.attention.symlinks import SymlinkMonitor
 from raftmft.node.audit.service import AuditService
 from raftmft.node.backup.service import BackupService
 from raftmft.node.chunks.contents import Contents
+from raftmft.node.chunks.gc_control import GcControl
 from raftmft.node.chunks.health import Placing
 from raftmft.node.chunks.locator import ChunkLocator
 from raftmft.node.chunks.presence import Presence
@@ -83,6 +84,7 @@ class NodeContext(Protocol):
     locator: ChunkLocator
     scrubber: Scrubber
     scrubs: Scrubs
+    gc: GcControl
     survey: Survey
     unreferenced: UnreferencedCounter
     presence: Presence

@@ -14,7 +14,7 @@ from raftmft.core.identity.access import fields
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.rules.backlog import Backlog, Delayed
 from raftmft.node.attention.configuration import Problems
-from raftmft.node.attention.outages import DIRECTORY, INSPECTOR, Outage, Outages
+from raftmft.node.attention.outages import COUNTS, DIRECTORY, INSPECTOR, Outage, Outages
 from raftmft.node.members.status import BrokenRule
 from raftmft.node.pulls.health import JobSummary
 from raftmft.text.ages import age_text
@@ -49,7 +49,7 @@ def attention(machine: Machine, outages: Outages, broken: Problems, now_ms: int,
             *_stuck_inspections(machine, now_ms), *_failed_events(backlog), *_lost_events(backlog, now_ms),
             *(() if machine.settings.is_paused else _delayed_events(backlog, now_ms)),
             *_broken_rules(broken.rules), *_broken_expectations(broken.expectations), *_syslog(machine),
-            *_blocked_symlinks(blocked_symlinks)]
+            *_blocked_symlinks(blocked_symlinks), *_wrong_counts(machine, outages)]
 
 
 def _failing_inspectors(machine: Machine, outages: Outages) -> Iterator[Entry]:
@@ -179,6 +179,13 @@ def _blocked_symlinks(count: int) -> Iterator[Entry]:
         yield Entry("blocked-symlinks", count, f"{counted(count, 'symbolic link is', 'symbolic links are')} blocked "
                     "for leading out of a granted directory or beyond the creator's rights.",
                     "raftmft file list --blocked-symlinks")
+
+
+def _wrong_counts(machine: Machine, outages: Outages) -> Iterator[Entry]:
+    reported = outages.of(COUNTS).get("", {})
+    if reported and (names := sorted(row.name for row in machine.members.list() if row.id in reported)):
+        yield Entry("gc-disagreements", len(names), f"Wrong reference counts were found on {_named('member', names)}. "
+                    "They are no longer used to delete content.", "raftmft gc status")
 
 
 def _named(noun: str, names: Collection[str]) -> str:

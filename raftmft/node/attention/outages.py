@@ -6,6 +6,8 @@ member's outages are forgotten when its link goes down, because they may have en
 
 A member that uses a service successfully while another reports an outage of it says so. The other member then checks
 the service again, or drops the outage if it has no way to check.
+
+Wrong reference counts (chunks/count_audit.py) are shared in the same way.
 """
 
 from __future__ import annotations
@@ -22,13 +24,13 @@ from raftmft.text.display import clipped
 from raftmft.wire.frames import NONSENSE, unpack
 
 MESSAGE = "outages"
-DIRECTORY, INSPECTOR = "directory", "inspector"
+DIRECTORY, INSPECTOR, COUNTS = "directory", "inspector", "counts"
 MAX_OUTAGES = 100
 """The number of outages in one message. Further ones show only in the status of the member that has them."""
 PAUSE_S = 0.5
 """The minimum time between two messages to a member."""
 Service = tuple[str, str]
-"""DIRECTORY and the directory's name, or INSPECTOR and the rule's name."""
+"""DIRECTORY and the directory's name, INSPECTOR and the rule's name, or COUNTS and ""."""
 
 
 class Outage(NamedTuple):
@@ -94,6 +96,13 @@ class Outages:
             self.failed((INSPECTOR, rule), Outage(clipped(error), version))
         else:
             self.works((INSPECTOR, rule))
+
+    def audited(self, problem: str) -> None:
+        """Records what is wrong with this member's reference counts, or that nothing is."""
+        if problem:
+            self.failed((COUNTS, ""), Outage(clipped(problem)))
+        else:
+            self.forget((COUNTS, ""))
 
     def link_up(self, member: str) -> None:
         """Replaces what a member and this one knew of each other's outages."""

@@ -25,6 +25,7 @@ from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.core.manifest import ID_SIZE
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks.home_index import HomeIndex, ReadIndex
+from raftmft.node.chunks.reference_counts import ReferenceCounts
 from raftmft.node.state import ReplicatedState
 
 OPERATION = "chunks.touch"
@@ -40,9 +41,9 @@ class Deduplicator:
     """
 
     def __init__(self, me: str, links: PeerLinks, local_chunks: LocalChunks, read_index: ReadIndex,
-                 state: ReplicatedState) -> None:
+                 state: ReplicatedState, references: ReferenceCounts | None = None) -> None:
         self._me, self._links, self._local_chunks, self._state = me, links, local_chunks, state
-        self._homes = HomeIndex(lambda: state.machine.references, state.machine.path, read_index)
+        self._homes = HomeIndex(lambda: state.machine.references, state.machine.path, read_index, references)
         self.run = self._homes.run
         self.counts: Counter[str] = Counter()
         links.handle(OPERATION, self._answer)

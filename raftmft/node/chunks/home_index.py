@@ -11,7 +11,8 @@ and a positive answer is always correct. A missing entry only costs disk space.
 Entries are stored in a few sorted runs at 16 bytes each, where a dict would need over 100. Each file needs another 16
 bytes. A home is limited to HOME_CHUNKS entries and all homes together to MAX_CHUNKS. The least recently used home is
 evicted first. Manifests are read PAGE at a time. Files smaller than LEAST_OFFERED (core/fs/home_content.py) are
-skipped, because their chunks are never offered.
+skipped, because their chunks are never offered. In a home with more than PAGE files, the reference counts list the
+larger ones, so that the small ones are not even read. While the counts are unavailable, a thread reads past them.
 """
 
 from __future__ import annotations
@@ -21,8 +22,9 @@ import sqlite3
 from array import array
 from bisect import bisect_left
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable, Iterator, Sequence
-from typing import Any
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Sequence
+from contextlib import aclosing, closing, suppress
+from typing import Any, TypeVar
 
 import trio
 
@@ -30,6 +32,7 @@ from raftmft.core.fs.home_content import HomeContent, Published
 from raftmft.core.machine.database import open_reader
 from raftmft.core.manifest import distinct_ids
 from raftmft.errors import RaftmftError
+from raftmft.node.chunks.reference_counts import ReferenceCounts
 
 HOME_CHUNKS = 1 << 19
 """A rebuilt set is filled to half of this limit, so that rebuilds are rare."""
@@ -47,6 +50,7 @@ LOAD_LIMIT_S = 2.0
 READERS = 2
 
 log = logging.getLogger(__name__)
+T = TypeVar("T")
 ReadIndex = Callable[[bytes], Awaitable[bytes | bytearray]]
 
 
@@ -111,10 +115,12 @@ class HomeIndex:
     returns the content of an index chunk.
     """
 
-    def __init__(self, references: Callable[[], HomeContent], state_path: str, read_index: ReadIndex, *,
+    def __init__(self, references: Callable[[], HomeContent], state_path: str, read_index: ReadIndex,
+                 counts: ReferenceCounts | None = None, *,
                  home_chunks: int = HOME_CHUNKS, most_chunks: int = MAX_CHUNKS) -> None:
         self._references, self._state_path, self._read_index = references, state_path, read_index
         self._home_chunks, self._most_chunks = home_chunks, most_chunks
+        self._counts = counts
         self._homes: OrderedDict[int, Home] = OrderedDict()
         self._loading: dict[int, trio.Event] = {}
         self._limit = trio.CapacityLimiter(READERS)
@@ -172,22 +178,50 @@ class HomeIndex:
 
     async def _add_published(self, uid: int, home: Home) -> None:
         newest, after = self._references().newest(uid), home.through
-        if len(home) and len(home) + self._references().chunks_since(uid, after) > self._home_chunks:
+        if len(home) and not await self._fits(uid, after, newest, self._home_chunks - len(home)):
             # Most entries belong to replaced versions or old files.
             home.clear()
-            after = 0
-        chunks, before, entries = 0, newest + 1, list[bytes]()
-        while chunks < self._home_chunks // 2:
-            published = await trio.to_thread.run_sync(self._read, uid, after, before, limiter=self._limit)
-            if not published:
-                break
-            for found in published:
+            after = home.through = 0
+        chunks, entries = 0, list[bytes]()
+        async with aclosing(self._published(uid, after, newest)) as published:
+            async for found in published:
                 await self._add_ids(home, found, entries)
-                chunks, before = chunks + found.manifest.chunk_count, found.version
+                chunks += found.manifest.chunk_count
                 if chunks >= self._home_chunks // 2:
                     break
         await trio.to_thread.run_sync(home.add, entries, limiter=self._limit)
         home.through = newest
+
+    async def _fits(self, uid: int, after: int, newest: int, chunks: int) -> bool:
+        """Returns whether the files after the version `after` have at most this number of chunks."""
+        async with aclosing(self._published(uid, after, newest)) as published:
+            async for found in published:
+                chunks -= found.manifest.chunk_count
+                if chunks < 0:
+                    break
+        return chunks >= 0
+
+    async def _published(self, uid: int, after: int, newest: int) -> AsyncGenerator[Published, None]:
+        """Yields the files to index, from the version `newest` down to the one after `after`."""
+        before, counts = newest + 1, None if after else self._counts
+        with closing(await self._in_thread(open_reader, self._state_path)) as reader:
+            content = HomeContent(reader)
+            while before:
+                page, before = await self._in_thread(content.published, uid, after, before, PAGE)
+                for found in page:
+                    yield found
+                if before and counts is not None and counts.is_active:
+                    last = before, 0
+                    with suppress(RaftmftError):  # the state is read instead
+                        while listed := await counts.large_files(uid, last, PAGE):
+                            for found in await self._in_thread(content.among, [file for _, file in listed]):
+                                yield found
+                            last = listed[-1]
+                        return
+                    counts = None
+
+    async def _in_thread(self, work: Callable[..., T], *args: Any) -> T:
+        return await trio.to_thread.run_sync(work, *args, limiter=self._limit)
 
     async def _add_ids(self, home: Home, found: Published, entries: list[bytes]) -> None:
         """Adds a version's chunks to `entries`, flushing them to the home's set until it reaches its limit."""
@@ -206,13 +240,6 @@ class HomeIndex:
                     entries.clear()
                     if len(home) > self._home_chunks:
                         break
-
-    def _read(self, uid: int, after: int, before: int) -> list[Published]:
-        reader = open_reader(self._state_path)
-        try:
-            return HomeContent(reader).published(uid, after, before, PAGE)
-        finally:
-            reader.close()
 
 
 def _cut(data: bytes, step: int, length: int) -> list[bytes]:

@@ -130,6 +130,10 @@ class DiskSpace:
         """Returns whether this member accepts new content."""
         return self.disk.has_space
 
+    def is_above_floor(self) -> bool:
+        """Returns whether a small write leaves the journal its floor, with a margin of the same size."""
+        return self.now.free > 2 * floor_bytes(self.now.size)
+
     def answers(self) -> bool:
         """Returns whether writes currently reach the disk promptly."""
         return self._syncing_s() < ANSWERS_S and self.disk is not Disk.STUCK

@@ -4,8 +4,10 @@ independently.
 A *pass* has five steps, none of which depends on elapsed time:
 
 1. Start recording the chunks that new log entries reference (`Names`).
-2. Mark all chunks that the replicated state references at one moment: files, partial uploads and sources of copies.
-3. *Condemn* the unmarked local copies. Any lookup of a condemned chunk on this node spares it
+2. Find chunks that the replicated state does not reference at one moment after that. They are the entries of the
+   deletion queue whose count is zero (count_file.py). If the counts cannot be used, a *full sweep* marks all references
+   and lists the local chunks without a mark.
+3. *Condemn* their local copies. Any lookup of a condemned chunk on this node spares it
    (cluster/local_chunks.py).
 4. After a read barrier, ask every member with live sessions which of these chunks its clients are using (inuse.py), and
    spare those. They belong to open versions that were replaced, or to uploads in progress. If a member does not answer,
@@ -34,7 +36,10 @@ file, and a restored state does not know those that are newer than its backup.
 from __future__ import annotations
 
 import logging
+import sqlite3
+from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import closing, suppress
 from typing import Any
 
 import trio
@@ -43,18 +48,22 @@ from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.core import commands as c
 from raftmft.core.audit.commands import SyslogSent
-from raftmft.core.features import SECOND
+from raftmft.core.features import SECOND, THIRTEENTH
 from raftmft.core.fs.content_registry import all_contents
+from raftmft.core.fs.reference_log import all_changes
 from raftmft.core.machine.database import open_reader
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Outcome
 from raftmft.core.retention.commands import RetentionTick
+from raftmft.core.sqlite_errors import read_failure
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
+from raftmft.node.chunks.count_file import MAX_TAKEN
 from raftmft.node.chunks.cpu_throttle import WORK_SHARE, CpuThrottle
 from raftmft.node.chunks.inuse import MAX_KEYS, OPERATION, InUse, key_of, keys_of, pack_keys, unpack_keys
 from raftmft.node.chunks.marks import Marks
+from raftmft.node.chunks.reference_counts import CountsUnavailable, ReferenceCounts, in_thread
 from raftmft.node.chunks.surplus import Surplus
 from raftmft.node.epoch import Epoch
 from raftmft.node.state import ReplicatedState
@@ -73,9 +82,13 @@ LOOK_EVERY_S = 60.0
 LONGEST_PAUSE_S = 3600.0
 """A pass runs at least this often, because a member that was offline may have come back."""
 QUIET_PASSES = 3
-"""Sweeping stops after this many consecutive passes find nothing. Each has different false positives (marks.py)."""
+"""Passes stop after this many in a row find nothing. Each full sweep has different false positives (marks.py)."""
 MAX_CONDEMNED = 1 << 16
-"""The number of chunks that one pass may drop. The next pass continues with the rest."""
+"""The number of chunks that one full sweep may drop. The next one continues with the rest."""
+MAX_MARKED = 1 << 22
+"""Limits the memory of a full sweep. With more chunks, it has more false positives."""
+EXAMINED_AT_ONCE, EXAMINE_STEPS = 8192, 32
+"""One pass examines up to the product of these of the new copies, and as many of a walk over all copies."""
 STRIDE = 37
 """The first id byte at which a pass starts advances by this much with each pass."""
 ASK_LIMIT_S = 10.0
@@ -137,10 +150,14 @@ class Sweeper:
     """Runs the sweep. `run` must be running. `read_index` reads an index chunk from any member."""
 
     def __init__(self, me: str, state: ReplicatedState, epoch: Epoch, links: PeerLinks, local_chunks: LocalChunks,
-                 storage: SegmentStore, in_use: InUse, surplus: Surplus, read_index: ReadIndex) -> None:
+                 storage: SegmentStore, in_use: InUse, surplus: Surplus, read_index: ReadIndex,
+                 counts: ReferenceCounts) -> None:
         self._me, self._state, self._epoch, self._links = me, state, epoch, links
         self._local_chunks, self._storage, self._in_use, self._read_index = local_chunks, storage, in_use, read_index
-        self._surplus = surplus
+        self._surplus, self._counts = surplus, counts
+        self._has_more = False
+        """Whether the last pass left work in the queue, or copies to examine."""
+        self._obstacle = ""
         self._names: Names | None = None
         self._marking = trio.CancelScope()
         self._changed = trio.Event()
@@ -157,6 +174,7 @@ class Sweeper:
         state.subscribe(self._reads_ended, _ENDS_READS)
         state.subscribe(self._notice_releases)
         state.on_installed(self._installed)
+        counts.on_work = lambda: self._changed.set()
         links.handle(OPERATION, self._answer)
 
     async def run(self) -> None:
@@ -175,11 +193,14 @@ class Sweeper:
             while self._may_delete() and quiet < QUIET_PASSES:
                 began = trio.current_time()
                 try:
+                    with suppress(CountsUnavailable):
+                        await self._counts.catch_up()
+                    began = trio.current_time()  # a build has its own pauses
                     found = await self.look()
                     if has_surplus or found:
                         held = len(self._storage)
                         has_surplus = bool(await self._surplus.look())
-                    quiet = 0 if found or has_surplus else quiet + 1
+                    quiet = 0 if found or has_surplus or self._has_more else quiet + 1
                     self.last_error = ""
                 except (RaftmftError, OSError) as error:
                     if str(error) != self.last_error:
@@ -187,13 +208,18 @@ class Sweeper:
                     self.last_error = str(error)
                     await trio.sleep(AGAIN_S)
                 took = trio.current_time() - began
-                await trio.sleep(max(PAUSE_S, took / WORK_SHARE - took))
+                await trio.sleep(max(0.0 if self._has_more else PAUSE_S, took / WORK_SHARE - took))
+
+    @property
+    def is_paused(self) -> bool:
+        """Whether deletions wait for a restored cluster to be resumed."""
+        return self._state.machine.settings.is_paused
 
     def _may_delete(self) -> bool:
-        """Returns whether this node stores any chunks, all members support the sweep, and it is not paused."""
+        """Returns whether this node stores or has queued any chunks, and the cluster allows deletions."""
         settings = self._state.machine.settings
-        return (bool(len(self._storage)) and settings.is_bootstrapped and settings.level >= SECOND
-                and not settings.is_paused)
+        return (bool(len(self._storage) or self._counts.queue.length) and settings.is_bootstrapped
+                and settings.level >= SECOND and not self.is_paused)
 
     async def _until_due(self, held: int, pause_s: float) -> None:
         """Waits until the state changes, the number of stored chunks differs from `held`, or `pause_s` passes."""
@@ -201,6 +227,8 @@ class Sweeper:
         while not self._changed.is_set() and len(self._storage) == held and trio.current_time() < due:
             with trio.move_on_after(LOOK_EVERY_S):
                 await self._changed.wait()
+            if self._counts.queue.oldest_ms:
+                return
 
     async def look(self) -> int:
         """Runs one pass, and returns the number of dropped copies.
@@ -208,12 +236,45 @@ class Sweeper:
         Raises RaftmftError if the pass cannot be completed. Some copies may already have been dropped.
         """
         names = self._names = Names()
-        self._turn += 1
+        self._has_more = False
         try:
-            with trio.CancelScope() as self._marking:
-                unmarked = await trio.to_thread.run_sync(self._unmarked, await self._mark())
-            names.require_whole()
-            condemned = await self._condemn(unmarked)
+            try:
+                dropped = await self._look_at_queue(names)
+            except CountsUnavailable as obstacle:
+                if str(obstacle) != self._obstacle and self._state.machine.settings.level >= THIRTEENTH:
+                    log.warning("garbage collection reads all files for now: %s", obstacle)
+                self._obstacle = str(obstacle)
+                return await self._look_at_all(names)
+            self._obstacle = ""
+            return dropped
+        finally:
+            self._names = None
+
+    async def _look_at_queue(self, names: Names) -> int:
+        has_more = await self._examine_all_copies() | await self._examine_new_copies()
+        async with self._counts.current() as file:
+            taken = await in_thread(file.take)
+        dropped = await self._delete(taken.unreferenced, names)
+        if taken.unreferenced or taken.referenced:
+            spared = await trio.to_thread.run_sync(self._still_stored, taken.unreferenced)
+            async with self._counts.current() as file:
+                await in_thread(file.finish, taken, spared)
+            has_more |= len(taken.unreferenced) + len(taken.referenced) - len(spared) >= SLICE
+            has_more |= len(spared) >= MAX_TAKEN
+        self._has_more, self._has_spared = has_more, bool(self._counts.queue.length)
+        return dropped
+
+    async def _look_at_all(self, names: Names) -> int:
+        self._turn += 1
+        with trio.CancelScope() as self._marking:
+            unmarked = await trio.to_thread.run_sync(self._unmarked, await self._mark())
+        names.require_whole()
+        return await self._delete(unmarked, names)
+
+    async def _delete(self, ids: list[bytes], names: Names) -> int:
+        """Performs steps 3 to 5, and returns the number of dropped copies."""
+        try:
+            condemned = await self._condemn(ids)
             self._has_spared = bool(condemned)
             if not condemned:
                 return 0
@@ -225,15 +286,84 @@ class Sweeper:
             return dropped
         finally:
             self._local_chunks.condemned.clear()
-            self._names = None
+
+    # --- the queue -------------------------------------------------------------------------------
+    async def _examine_new_copies(self) -> bool:
+        """Examines the copies that have arrived since the last pass, and returns whether any are left."""
+        index = self._storage.index
+        for _ in range(EXAMINE_STEPS):
+            listed = index.stored_since(index.checked, EXAMINED_AT_ONCE)
+            ids, position = listed or ([], index.position)
+            if listed is None:
+                async with self._counts.current() as file:
+                    await in_thread(file.walked, b"")
+            await self._examine(ids)
+            if position != index.checked:
+                index.mark_checked(position)
+            if len(ids) < EXAMINED_AT_ONCE:
+                return listed is None
+        return True
+
+    async def _examine_all_copies(self) -> bool:
+        """Continues the walk that follows a build or an audit, and returns whether any copies are left."""
+        for _ in range(EXAMINE_STEPS):
+            async with self._counts.current() as file:
+                walked = file.progress.walked
+            if walked is None:
+                return False
+            ids = await trio.to_thread.run_sync(self._storage.index.ids_after, bytes.fromhex(walked), EXAMINED_AT_ONCE)
+            await self._examine(ids)
+            async with self._counts.current() as latest:
+                if latest is file and file.progress.walked == walked:  # otherwise the walk has begun again
+                    await in_thread(file.walked, ids[-1] if len(ids) == EXAMINED_AT_ONCE else None)
+        return True
+
+    async def _examine(self, ids: list[bytes]) -> None:
+        """Durably queues those of the chunks that have no reference."""
+        if ids:
+            async with self._counts.current() as file:
+                unreferenced, _ = await in_thread(file.split, ids)
+                await in_thread(file.enqueue, unreferenced)
+
+    def _still_stored(self, ids: list[bytes]) -> set[bytes]:
+        """Returns the chunks that have a copy, once a crash cannot bring back the others. Runs in a thread."""
+        stored = set(filter(self._storage.find, ids))
+        if len(stored) < len(ids):
+            self._storage.index.sync()
+        return stored
 
     # --- steps -----------------------------------------------------------------------------------
     async def _mark(self) -> Marks:
-        """Marks all chunks that the state references."""
-        marks = Marks(len(self._storage), self._turn)
-        for index_id in await trio.to_thread.run_sync(self._mark_contents, marks):
+        """Marks all chunks that the state references.
+
+        A long read transaction delays checkpoints, so it is used only if the log of references is missing or fails.
+        """
+        if self._state.machine.settings.level >= THIRTEENTH:
+            with suppress(RaftmftError):
+                return await self._mark_with(self._mark_changes)
+        return await self._mark_with(self._mark_contents)
+
+    async def _mark_with(self, mark: Callable[[Marks], list[bytes]]) -> Marks:
+        marks = Marks(min(len(self._storage), MAX_MARKED), self._turn)
+        try:
+            index_ids = await trio.to_thread.run_sync(mark, marks)
+        except sqlite3.Error as error:
+            raise read_failure(error, "the state") from None
+        for index_id in index_ids:
             await trio.to_thread.run_sync(marks.add, bytes(await self._read_index(index_id)))
         return marks
+
+    def _mark_changes(self, marks: Marks) -> list[bytes]:
+        """Like `_mark_contents`, but in short transactions."""
+        index_ids, throttle = Counter[bytes](), CpuThrottle()
+        with closing(open_reader(self._state.machine.path)) as reader:
+            for page in all_changes(reader):
+                marks.add(bytes.fromhex("".join([ids for *_, ids in page])))
+                for delta, *_, size, depth, _, ids in page:
+                    for index_id in Manifest(size, depth, bytes.fromhex(ids)).index_ids() if depth else ():
+                        index_ids[index_id] += delta
+                throttle.rest()
+        return [index_id for index_id, count in index_ids.items() if count]
 
     def _mark_contents(self, marks: Marks) -> list[bytes]:
         """Marks the chunks that manifests list directly, and returns the index chunks. Runs in a thread."""
@@ -274,8 +404,9 @@ class Sweeper:
         condemned: dict[bytes, list[Location]] = {}
         for start in range(0, len(ids), SLICE):
             for chunk_id in ids[start : start + SLICE]:
-                condemned[chunk_id] = self._storage.index.all(chunk_id)
-                self._local_chunks.condemned.add(chunk_id)
+                if places := self._storage.index.all(chunk_id):
+                    condemned[chunk_id] = places
+                    self._local_chunks.condemned.add(chunk_id)
             await trio.lowlevel.checkpoint()
         return condemned
 

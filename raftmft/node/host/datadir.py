@@ -130,6 +130,21 @@ class DataDir:
         return self.path / "state" / "state.db"
 
     @property
+    def reference_counts(self) -> Path:
+        """The reference counts and the deletion queue, which are derived from the state and can be deleted."""
+        return self.path / "state" / "references.db"
+
+    @property
+    def recount(self) -> Path:
+        """Exists during an audit of the reference counts."""
+        return self.path / "state" / "recount.db"
+
+    @property
+    def gc_report(self) -> Path:
+        """The result of the last audit of the reference counts."""
+        return self.path / "state" / "gc.json"
+
+    @property
     def transfer_index(self) -> Path:
         """The index of transfers, which is derived from the audit log and can be deleted (node/transfers)."""
         return self.path / "state" / "transfers.db"

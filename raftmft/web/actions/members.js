@@ -8,6 +8,8 @@ const MODES = ["active", "standby", "witness"];
 /** As in core/branding/logo.py. */
 const MAX_LOGO_BYTES = 256 << 10;
 
+const ONE_MEMBER = field("member", "--member {}", picker("members"));
+
 export const MEMBERS = {
   join: admin("POST /join-tokens", "token create", {
     fields: [needed("mode", "--mode {}", { choices: MODES }), ttl], result: ["token", "expires"] }),
@@ -24,7 +26,10 @@ export const MEMBERS = {
     fields: [field("at_once", "--force", flag)], confirm: "name", run: removeMember, leadsTo: "cluster",
     impact: "member-remove?name&force={at_once}" }),
 
-  scrub: operator("POST /scrub", "scrub --now", { fields: [field("member", "--member {}", picker("members"))] }),
+  gcAudit: operator("POST /gc/audit", "gc audit", { fields: [ONE_MEMBER] }),
+  gcCancel: operator("POST /gc/cancel", "gc cancel", { fields: [ONE_MEMBER] }),
+  gcRebuild: operator("POST /gc/rebuild", "gc rebuild", { fields: [ONE_MEMBER] }),
+  scrub: operator("POST /scrub", "scrub --now", { fields: [ONE_MEMBER] }),
   checkFiles: viewer("GET /check", "check sync", { run: checkFiles, result: ["outcome"] }),
   doctor: operator("GET /doctor", "doctor", { run: doctor, result: ["outcome"] }),
   optionSet: admin("PUT /config/{key}", "config set {key} {value}", { fields: [field("value")], body: { value: "" },

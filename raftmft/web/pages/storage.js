@@ -50,5 +50,16 @@ export function Health() {
       bad: found("bad"),
       repaired: found("repaired"),
       missing: null,
+    }} />
+    <h2>${T.gc}</h2>
+    ${buttons(["gcAudit", "gcCancel", "gcRebuild"])}
+    <${List} path="/gc" of="members" label=${T.gc} words="gc status" columns=${{
+      name: (name) => link(name, "member", { name }),
+      state: badge,
+      queued: null,
+      deleted_bytes: size,
+      audited: (time) => when(time),
+      disagreements: null,
+      problem: null,
     }} />`;
 }

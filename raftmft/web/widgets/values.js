@@ -10,9 +10,10 @@ import { href } from "./place.js";
 const TONES = {
   good: ["ok", "alive", "fine", "enabled", "current", "listed", "good", "done", "complete", "delivered", "resolved",
     "met", "arrived", "passed", "applied", "taken"],
-  busy: ["pending", "waiting", "running", "next", "scanning", "uploading", "restoring", "reading", "comparing"],
+  busy: ["pending", "waiting", "running", "next", "scanning", "uploading", "restoring", "reading", "comparing",
+    "building", "auditing"],
   warn: ["degraded", "suspect", "filling", "unknown", "incomplete", "retrying", "expired", "late", "draining",
-    "leaving", "partial", "paused", "at-risk", "silent"],
+    "leaving", "partial", "paused", "at-risk", "silent", "sweeping"],
   bad: ["no-quorum", "blind", "dead", "full", "stalled", "stuck", "lost", "revoked", "damaged", "failed", "refused",
     "interrupted", "missed", "open", "error", "broken"],
 };

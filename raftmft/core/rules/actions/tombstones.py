@@ -97,7 +97,10 @@ class Tombstones:
         fresh = self._fresh.get(file)
         if fresh is not None and fresh.uid > 0 and self._state.stamp_ms - fresh.since_ms < GRACE_MS:
             self._state.db.execute(
-                f"INSERT OR REPLACE INTO tombstones ({_COLUMNS}, tree, session, since_ms) SELECT ?, ?, ?, id, version, "
+                "DELETE FROM tombstones WHERE uid = ? AND parent = ? AND name = ? "
+                "AND EXISTS (SELECT 1 FROM inodes WHERE id = ?)", (fresh.uid, parent, name, file))
+            self._state.db.execute(
+                f"INSERT INTO tombstones ({_COLUMNS}, tree, session, since_ms) SELECT ?, ?, ?, id, version, "
                 "mode, atime, mtime, size, depth, ids, digest, uid, ?, ? FROM inodes WHERE id = ?",
                 (fresh.uid, parent, name, fresh.session, fresh.since_ms, file))
 

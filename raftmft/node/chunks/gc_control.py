@@ -1,0 +1,71 @@
+"""Sends `raftmft gc` requests to members over the control links, and answers them for this member."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Any
+
+import trio
+
+from raftmft.cluster.links import PeerLinks
+from raftmft.errors import RaftmftError
+from raftmft.node.chunks.count_audit import CountAudit
+from raftmft.node.chunks.reference_counts import ReferenceCounts
+from raftmft.node.chunks.sweep import Sweeper
+from raftmft.node.host.clock import now_ms
+
+OPERATION = "gc.control"
+STATUS, AUDIT, CANCEL, REBUILD = "status", "audit", "cancel", "rebuild"
+STATUS_LIMIT_S, ACTION_LIMIT_S = 3.0, 8.0
+
+
+class GcControl:
+    """Reports and manages garbage collection."""
+
+    def __init__(self, me: str, links: PeerLinks, counts: ReferenceCounts, audit: CountAudit, sweeper: Sweeper) -> None:
+        self._me, self._links, self._counts, self._audit, self._sweeper = me, links, counts, audit, sweeper
+        self._actions = {STATUS: None, AUDIT: audit.begin, CANCEL: audit.cancel, REBUILD: audit.rebuild}
+        links.handle(OPERATION, self._answer)
+
+    def numbers(self) -> dict[str, float]:
+        """Returns this member's metrics."""
+        length, oldest_ms = self._counts.queue
+        return {"deletion_queue_length": length, "gc_disagreements": self._audit.report.disagreements,
+                "deletion_queue_age_seconds": max(0, now_ms() - oldest_ms) // 1000 if oldest_ms else 0}
+
+    async def ask(self, action: str, members: Collection[str]) -> dict[str, Any]:
+        """Performs the action on these members. Returns the status of each, or the text of its error."""
+        found: dict[str, Any] = {}
+        question, limit_s = {"action": action}, STATUS_LIMIT_S if action == STATUS else ACTION_LIMIT_S
+
+        async def ask(member: str) -> None:
+            try:
+                found[member] = await (self._answer(member, question) if member == self._me else
+                                       self._links.request(member, OPERATION, question, timeout_s=limit_s))
+            except RaftmftError as error:
+                found[member] = str(error)
+
+        async with trio.open_nursery() as nursery:
+            for member in members:
+                nursery.start_soon(ask, member)
+        return found
+
+    async def _answer(self, _: str, args: dict[str, Any]) -> dict[str, Any]:
+        if (action := self._actions[args["action"]]) is not None:
+            await action()
+        counts, audit, numbers = self._counts, self._audit, self.numbers()
+        state, counted, waiting = "ok", 0, self._sweeper.last_error
+        if counts.obstacle:
+            state, waiting = "sweeping", "; ".join(filter(None, [counts.obstacle, waiting]))
+        elif counts.is_building:
+            state, counted = "building", counts.counted
+        elif audit.report.is_wanted and not audit.last_error:
+            state, counted = "auditing", audit.counted
+        elif self._sweeper.is_paused:
+            state, waiting = "paused", "the restored cluster is paused; see raftmft status"
+        elif waiting := waiting or (audit.last_error if audit.report.is_wanted else ""):
+            state = "waiting"
+        return {"state": state, "queued": numbers["deletion_queue_length"], "counted": counted,
+                "queue_age_s": numbers["deletion_queue_age_seconds"], "deleted_bytes": self._sweeper.dropped_bytes,
+                "audited_ms": audit.report.audited_ms, "disagreements": audit.report.disagreements,
+                "problem": audit.report.problem or waiting}
