@@ -71,6 +71,7 @@ nav:
       - operations/logs.md
       - operations/api.md
       - operations/keys.md
+      - operations/ca.md
       - operations/security.md
       - operations/security-policy.md
       - operations/upgrade.md

@@ -128,6 +128,20 @@ groups:
         annotations:
           summary: "The HTTPS and FTPS certificate of {{ $labels.instance }} expires in less than 10 days"
           runbook: docs/operations/runbook.md#raftmfthttpscertificateending
+      - alert: RaftmftAuthorityChanging
+        expr: max by (job) (raftmft_authority_overlap_end_timestamp_seconds > 0) - time() < 90 * 86400
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "Clients that trust the cluster's CA need its new bundle within 90 days"
+          runbook: docs/operations/runbook.md#raftmftauthoritychanging
+      - alert: RaftmftAuthorityEnding
+        expr: max by (job) (raftmft_authority_end_timestamp_seconds > 0) - time() < 300 * 86400
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster's CA was not rotated and expires in less than 300 days"
+          runbook: docs/operations/runbook.md#raftmftauthorityending
       - alert: RaftmftHostKeysChanging
         expr: max by (job) (raftmft_host_key_end_timestamp_seconds > 0) - time() < 3 * 86400
         for: 1h

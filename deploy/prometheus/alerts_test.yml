@@ -174,6 +174,24 @@ tests:
       - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftHttpsCertificateEnding",alertstate="firing"}[2h]))
         eval_time: 2h
         exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftAuthorityChanging
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_authority_overlap_end_timestamp_seconds{job="raftmft-ill"}', values: 7000000x200}
+      - {series: 'raftmft_authority_overlap_end_timestamp_seconds{job="raftmft-well"}', values: 0x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftAuthorityChanging",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftAuthorityEnding
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_authority_end_timestamp_seconds{job="raftmft-ill"}', values: 7000000x200}
+      - {series: 'raftmft_authority_end_timestamp_seconds{job="raftmft-well"}', values: 31000000x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftAuthorityEnding",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
   - name: RaftmftHostKeysChanging
     interval: 1m
     input_series:

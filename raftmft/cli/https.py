@@ -55,7 +55,8 @@ def ca(client: Client, output: str) -> None:
     """Print the CA certificate that HTTPS clients must trust.
 
     This CA issues the port's certificate unless the setting https_certificate names your own. It is the same on all
-    members, and contains no secret. Give it to clients, as in 'curl --cacert https-ca.crt'.
+    members, and contains no secret. Give it to clients, as in 'curl --cacert https-ca.crt'. While the CA is
+    being rotated (see 'raftmft ca status'), the output is a bundle of the new and the previous CA.
     """
     certificate = client.get("/api/v1/https")["ca"]
     say(output, {"ca": certificate}, certificate.rstrip("\n"))

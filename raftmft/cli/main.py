@@ -29,6 +29,7 @@ HEADINGS: dict[str, dict[str, tuple[str, str, str]]] = {
         "config": ("raftmft.cli.config", "config", "Show and set cluster-wide options."),
         "apply": ("raftmft.cli.apply", "apply", "Configure the cluster from a YAML or JSON file."),
         "export": ("raftmft.cli.apply", "export", "Print the cluster's configuration as YAML or JSON."),
+        "ca": ("raftmft.cli.ca", "ca", "Show and rotate the cluster's certificate authority."),
         "cert": ("raftmft.cli.cert", "cert", "Manage the TLS certificates of members."),
         "hostkey": ("raftmft.cli.hostkey", "hostkey", "Manage the SSH host keys."),
         "logo": ("raftmft.cli.logo", "logo", "Set the logo that the web client shows."),

@@ -27,6 +27,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from raftmft.cluster import authority_file
 from raftmft.errors import ConfigError, CorruptFile, RaftmftError
 
 NODE_DAYS = 90
@@ -35,6 +36,8 @@ BACKDATED = timedelta(days=1)
 CLUSTER_KEY_SIZE = 32
 MAX_COMMON_NAME_BYTES = 64
 """X.509 limits the number of characters, but some programs count bytes."""
+_ALWAYS = datetime(1970, 1, 1, tzinfo=timezone.utc), 1_000_000
+"""The beginning and the days of a validity period that is never an obstacle."""
 _SEAL_VERSION = b"\x01"
 _NONCE_SIZE = 12
 _SEAL_CONTEXT = "raftmft 2026-01 sealed secret v1"
@@ -71,13 +74,30 @@ def make_authority(cluster: str, *, now: datetime | None = None) -> Issued:
     key = ec.generate_private_key(ec.SECP256R1())
     name = common_name(f"raftmft CA {cluster}".encode()[:MAX_COMMON_NAME_BYTES].decode(errors="ignore"))
     begin = (now or datetime.now(timezone.utc)) - BACKDATED
-    certificate = (
-        certificate_builder(name, name, key.public_key(), begin, AUTHORITY_DAYS, key.public_key())
+    return Issued(_sign_authority(name, key.public_key(), begin, AUTHORITY_DAYS, key.public_key(), key), key_pem(key))
+
+
+def succeed_authority(old: Issued, now: datetime) -> tuple[Issued, bytes]:
+    """Returns a CA with a new key and the name of `old`, and the PEM cross-certificate that `old` issues for it.
+
+    Both are valid from the same date as `old`, in case `now` is too late. Raises ConfigError if it is too early.
+    """
+    former, signer = x509.load_pem_x509_certificate(old.certificate), load_key(old.key)
+    begin, key = former.not_valid_before_utc, ec.generate_private_key(ec.SECP256R1())
+    if now < begin:
+        raise ConfigError("this host's clock shows a time before the cluster was created; correct it and try again")
+    fields = former.subject, key.public_key(), begin, (now - BACKDATED - begin) / timedelta(days=1) + AUTHORITY_DAYS
+    return (Issued(_sign_authority(*fields, key.public_key(), key), key_pem(key)),
+            _sign_authority(*fields, signer.public_key(), signer))
+
+
+def _sign_authority(name: x509.Name, key: ec.EllipticCurvePublicKey, begin: datetime, days: float,
+                    issuer: ec.EllipticCurvePublicKey, signer: ec.EllipticCurvePrivateKey) -> bytes:
+    return certificate_pem(
+        certificate_builder(name, name, key, begin, days, issuer)
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(key_usage(signs_certificates=True), critical=True)
-        .sign(key, hashes.SHA256())
-    )
-    return Issued(certificate_pem(certificate), key_pem(key))
+        .sign(signer, hashes.SHA256()))
 
 
 def make_key() -> bytes:
@@ -94,7 +114,7 @@ def public_key_of(key: bytes) -> bytes:
 def sign_member(authority: Issued, member: str, public_key: bytes, *, now: datetime | None = None) -> bytes:
     """Issues a PEM certificate for a member id and a PEM public key, valid for NODE_DAYS and backdated by a day.
 
-    Raises ConfigError unless the key is a P-256 public key.
+    It is followed by the CA's cross-certificates, if any. Raises ConfigError unless the key is a P-256 public key.
     """
     try:
         subject_key = serialization.load_pem_public_key(public_key)
@@ -114,7 +134,7 @@ def sign_member(authority: Issued, member: str, public_key: bytes, *, now: datet
             x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]), critical=False)
         .sign(signer, hashes.SHA256())
     )
-    return certificate_pem(certificate)
+    return b"".join(map(certificate_pem, [certificate, *authority_file.crosses(authority.certificate)]))
 
 
 def sign_server(authority: Issued, key: bytes, names: list[x509.GeneralName]) -> bytes:
@@ -236,13 +256,14 @@ def sign(key: bytes, data: bytes) -> bytes:
 
 
 def is_signed_by(certificate: bytes, authority: bytes, data: bytes, signature: bytes) -> bool:
-    """Returns whether `data` was signed with the key of `certificate`, and `authority` issued that certificate.
+    """Returns whether `data` was signed with the key of `certificate`, and a trusted CA issued that certificate.
 
-    Both certificates are in PEM format. Their validity periods are not checked.
+    `certificate` is in PEM format, and `authority` is the content of keys/ca.crt. Validity periods are not checked.
     """
     try:
         loaded = x509.load_pem_x509_certificate(certificate)
-        loaded.verify_directly_issued_by(x509.load_pem_x509_certificate(authority))
+        if not authority_file.is_issued_by(loaded, authority_file.trusted(authority)):
+            return False
         public_key = loaded.public_key()
         if not isinstance(public_key, ec.EllipticCurvePublicKey):
             return False
@@ -283,8 +304,20 @@ def _harden(context: ssl.SSLContext, files: CertificateFiles) -> ssl.SSLContext:
     context.verify_flags |= ssl.VERIFY_X509_STRICT
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.load_cert_chain(files.certificate, files.key)
-    context.load_verify_locations(files.authority)
+    for authority in authority_file.trusted(files.authority.read_bytes()):
+        context.load_verify_locations(cadata=_anchor(authority).decode())
     return context
+
+
+def _anchor(authority: x509.Certificate) -> bytes:
+    """Returns a trust anchor with the CA's name and key that never expires (see DESIGN.md).
+
+    OpenSSL takes anchors only as certificates. It checks their dates but not their signatures, so any key can sign.
+    """
+    key = authority.public_key()
+    if not isinstance(key, ec.EllipticCurvePublicKey):
+        raise CorruptFile("keys/ca.crt is not the certificate of a cluster's CA; copy the file from another member")
+    return _sign_authority(authority.subject, key, *_ALWAYS, key, ec.generate_private_key(ec.SECP256R1()))
 
 
 def common_name(text: str) -> x509.Name:
@@ -293,7 +326,7 @@ def common_name(text: str) -> x509.Name:
 
 
 def certificate_builder(subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePublicKey, begin: datetime,
-                        days: int, signer: ec.EllipticCurvePublicKey, serial: int = 0) -> x509.CertificateBuilder:
+                        days: float, signer: ec.EllipticCurvePublicKey, serial: int = 0) -> x509.CertificateBuilder:
     """Returns a builder with the fields that all certificates have. The serial number is random by default."""
     return (
         x509.CertificateBuilder()

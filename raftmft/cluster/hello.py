@@ -60,7 +60,7 @@ class PeerUnreachable(RaftmftError):
     retry_is_safe = True
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class LocalIdentity:
     """This member's identity on peer links: its member id, cluster id, TLS contexts and chain of endorsements.
 
@@ -79,6 +79,10 @@ class LocalIdentity:
         """Loads the identity from a member's files. The chain is read on each use, because renewals change it."""
         return cls(member, cluster_id, server_context(files), client_context(files),
                    lambda: chain_of(files.certificate.read_bytes()), judge)
+
+    def reload(self, files: CertificateFiles) -> None:
+        """Uses the present files for later handshakes. The contexts are replaced, because one cannot forget a CA."""
+        self.server, self.client = server_context(files), client_context(files)
 
 
 async def dial(me: LocalIdentity, member: str, address: tuple[str, int], channel: str, directory: Directory,

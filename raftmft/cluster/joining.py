@@ -20,9 +20,9 @@ from typing import Any
 
 import trio
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature
 
-from raftmft.cluster.certificates import CertificateFiles, der_of_pem, fingerprint_of_pem
+from raftmft.cluster import authority_file
+from raftmft.cluster.certificates import CertificateFiles, certificate_pem, der_of_pem, fingerprint_of_pem
 from raftmft.cluster.hello import HANDSHAKE_TIMEOUT_S
 from raftmft.cluster.tls import TlsStream
 from raftmft.errors import ConfigError, NodeUnreachable, NoQuorum, NotApplied, OutcomeUnknown, RaftmftError
@@ -57,17 +57,16 @@ class JoinServer:
                  cluster_key: Callable[[], bytes]) -> None:
         self._cluster_id, self._handlers, self._cluster_key = cluster_id, handlers, cluster_key
         self._certificate = files.certificate
-        self._authority = files.authority.read_bytes()
         self._context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self._context.minimum_version = ssl.TLSVersion.TLSv1_3
         self._context.num_tickets = 0
-        self._context.load_cert_chain(files.certificate, files.key)
         self._answering = 0
+        self.reload(files)
 
-    @property
-    def context(self) -> ssl.SSLContext:
-        """The TLS context. A renewed certificate is loaded into it."""
-        return self._context
+    def reload(self, files: CertificateFiles) -> None:
+        """Uses the present files for later handshakes."""
+        self._context.load_cert_chain(files.certificate, files.key)
+        self._authority = files.authority.read_bytes()
 
     async def listen(self, sock: socket.socket) -> tuple[TlsStream, Request]:
         """Completes the handshake and returns the stream and the host's request.
@@ -210,23 +209,29 @@ async def ask(token: JoinToken, address: str, request: Callable[[bytes, Callable
 
 
 def check_member(token: JoinToken, greeting: Greeting, leaf_der: bytes, address: str, now_ms: int) -> None:
-    """Raises ConfigError unless the member has a valid certificate of the token's cluster and the clocks agree."""
+    """Raises ConfigError unless the member has a valid certificate of the token's cluster and the clocks agree.
+
+    A successor of the token's CA is accepted too, for a member that was offline during a rotation.
+    """
     other = ConfigError(f"{address} belongs to a different cluster than the token; create a token in that cluster, or "
                         "give the address of a member of the token's cluster")
     try:
-        authority = x509.load_pem_x509_certificate(greeting.authority)
+        trusted = authority_file.trusted(greeting.authority)
         leaf = x509.load_der_x509_certificate(leaf_der)
-        if fingerprint_of_pem(greeting.authority) != token.ca_fingerprint or greeting.cluster_id != token.cluster_id:
-            raise other
-        leaf.verify_directly_issued_by(authority)
-    except (ValueError, TypeError, InvalidSignature):
+        pinned = [one for one in trusted if fingerprint_of_pem(certificate_pem(one)) == token.ca_fingerprint]
+        issuers = authority_file.with_successors(pinned[0], greeting.authority) if pinned else []
+    except (ValueError, TypeError):
         raise other from None
+    if greeting.cluster_id != token.cluster_id:
+        raise other
+    if not authority_file.is_issued_by(leaf, issuers):
+        raise ConfigError(f"{address} belongs to a different cluster than the token, or the cluster's CA has been "
+                          "rotated; create a new token with raftmft token create")
     check_clock(now_ms, greeting.clock_ms, address)
     now = datetime.fromtimestamp(now_ms / 1000, timezone.utc)
-    for certificate in (authority, leaf):
-        if not certificate.not_valid_before_utc <= now <= certificate.not_valid_after_utc:
-            raise ConfigError(f"the certificate of {address} has expired or is not valid yet; renew it on that member, "
-                              "or join through another member")
+    if not leaf.not_valid_before_utc <= now <= leaf.not_valid_after_utc:
+        raise ConfigError(f"the certificate of {address} has expired or is not valid yet; renew it on that member, or "
+                          "join through another member")
 
 
 def check_clock(now_ms: int, theirs_ms: int, address: str) -> None:

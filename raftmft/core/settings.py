@@ -64,7 +64,7 @@ class Settings:
 
     @property
     def sealed_ca_key(self) -> bytes:
-        """The private key of the cluster's certificate authority, sealed with the cluster key."""
+        """The concatenated private keys of the cluster's CAs, newest first, sealed with the cluster key."""
         return self.get("sealed_ca_key", b"")
 
     @property

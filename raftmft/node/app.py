@@ -104,6 +104,7 @@ class Node(Components):
             nursery.start_soon(self.file_restores.run)
             nursery.start_soon(self.backups.run)
             nursery.start_soon(self.pulls.run)
+            nursery.start_soon(self.rollover.run)
             nursery.start_soon(self.transfers.run)
             nursery.start_soon(self.failures.run)
             nursery.start_soon(self.logouts.run)

@@ -106,6 +106,7 @@ from raftmft.node.host.settings import Settings
 from raftmft.node.host.sockets import Listeners
 from raftmft.node.host.spare import SpareUpdater
 from raftmft.node.https.services import HttpsServices
+from raftmft.node.keys.authority import Authority
 from raftmft.node.keys.clusterkeys import ClusterKeys
 from raftmft.node.keys.hostkeys import HostKeys
 from raftmft.node.keys.vault import Vault
@@ -121,6 +122,7 @@ from raftmft.node.members.leader import LeaderDuties
 from raftmft.node.members.quorum import QuorumWatch
 from raftmft.node.members.redundancy import RedundancyCheck
 from raftmft.node.members.renewal import Renewal
+from raftmft.node.members.rollover import Rollover
 from raftmft.node.members.roster import INTRODUCTION, Roster
 from raftmft.node.members.view import ClusterView
 from raftmft.node.offline.bootstrap import bootstrap_command
@@ -297,7 +299,8 @@ class Components:
             execute=lambda command: self.epoch.execute(command))
         join_server = JoinServer(self.seed.cluster_id, files,
                                  {JOIN: self._admit, RENEW: self._renew, RETURN: self._take_back}, self.keys.present)
-        self.contexts = (me.server, me.client, join_server.context)
+        self._reloads = (me.reload, join_server.reload)
+        self.authority = Authority(self.state, files.authority, self.keys.authority_keys, now_ms)
         self.listener = PeerListener(me, self.roster.directory, on_control=self.links.serve, on_bulk=self.bulk.serve,
                                      on_relay=RelayServer(self.prefaces, self._relayed).take, join_server=join_server,
                                      on_secret=None if self._secret is None else partial(
@@ -308,9 +311,9 @@ class Components:
                            lambda: self.state.machine.members.epoch(self.me), lambda: self.duties.level_due())
         self.state.subscribe(self.epoch.applied, [ExpireMember])
         self.admitting = Admitting(self.state, self.epoch, self.data_dir.certificates,
-                                   self.keys.present, now_ms, self._is_dead)
+                                   self.keys.present, now_ms, self._is_dead, self.authority)
         self.renewal = Renewal(self.seed.cluster_id, self.me, self.data_dir.certificates, self.state, self.epoch,
-                               self.keys.authority_key, self.contexts, now_ms)
+                               self.authority, self._reloads, now_ms)
         self.address = Address(self.settings, self.roster, self.epoch, lambda: self.state.machine.settings.level)
         self.logins = Logins(self.state, self.epoch, self.me, self.keys.present,
                              lambda user, login: self.limit_waiter.wait(user, login))
@@ -377,6 +380,8 @@ class Components:
                                self._log_fd, (self.board.descriptor,), self.poller)
         self.worker_settings = WorkerSettings(self.state, self.keys.host_keys, self.vault.content_keys, self.workers)
         self.ports = ClientPorts(self)
+        self.rollover = Rollover(self.me, self.state, self.epoch, self.authority, self.renewal, self.keys.present,
+                                 lambda: self.driver.status().role == "leader", self.ports.check_names, now_ms)
         self.client_listener = self.ports.sftp
         self.limit_waiter = SessionLimitWaiter(self.me, self.state.machine, self.links, self.epoch, self.workers,
                                                self.client_listener.origins.of, self._is_dead)
@@ -398,13 +403,13 @@ class Components:
         self.reclaimer = Reclaimer(self.storage, lambda: list(self.workers.live.values()), self.chunks.uploads_of,
                                    lambda: self.measured.bytes_per_s, self.repairer.damaged)
         self.admin_tls = AdminTls(self.settings, self.data_dir, self.listeners.admin.getsockname()[0],
-                                  self.keys.authority_key)
+                                  self.authority.for_ports)
         self.audit_service = AuditService(self.state, self.epoch, self.fetcher.read, self.contents, self.vault,
                                           lambda: self.driver.status().role == "leader")
         self.transfers = Transfers(self.data_dir.transfer_index, self.state, self.epoch.barrier,
                                    AuditReader(self.state.machine.path, self.fetcher.read), lambda: self.space.disk,
                                    lambda: self._mode() == WITNESS, self.had_crashed)
-        self.inviting = Inviting(self.seed, self.data_dir.certificates, self.epoch, self.view, self.keys.present)
+        self.inviting = Inviting(self.seed, self.authority, self.epoch, self.view, self.keys.present)
         self.faults = Faults(self.me, self.links, self.view.facts, fault_injectors(self), self.not_ready)
         self.doctor = Doctor(self.me, self.settings, self.data_dir, self.view, self.links, self.gossip, self._dial,
                              self.had_crashed, lambda: self.admin_tls.end_s, partial(examine_https, self.ports),
@@ -417,7 +422,8 @@ class Components:
             f"the certificate of {self.settings.name}'s admin port": self.admin_tls.end_s,
             f"the certificate of {self.settings.name}'s {self.ports.certificate_protocol} port":
                 self.ports.certificate_end_s,
-            "the certificate of the cluster's authority": self.admin_tls.authority_end_s})
+            "the certificate of the cluster's authority":
+                (self.authority.switch_ms() or self.authority.end_ms()) / 1000})
         self.file_restores = FileRestores(RestoreServices(self.state.machine, self.epoch, self.presence,
                                                           self.inspection_runner, self.data_dir.state.parent))
         sources = BackupSources(self.state.machine, self.backups.access, ChunkImport(

@@ -28,6 +28,7 @@ const KINDS = {
   "broken-expectations": ["warn", oneOrAll("expectation", "expectations")],
   "blocked-symlinks": ["warn", page("files", { view: "symlinks" })],
   "gc-disagreements": ["bad", page("health")],
+  authority: ["warn", page("certificates")],
   syslog: ["warn", page("audit")],
   backups: ["warn", page("backups")],
   paused: ["warn", page("backups")],

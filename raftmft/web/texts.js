@@ -4,6 +4,7 @@
 import * as ofBackups from "./backup-texts.js";
 import { number, size, time } from "./format.js";
 import { action, counted, edit, listed, merged, sentence } from "./phrases.js";
+import { AUTHORITY } from "./texts/authority.js";
 import { CONNECTIONS } from "./texts/connections.js";
 import { EXPECTATIONS } from "./texts/expectations.js";
 import { FORMS } from "./texts/forms.js";
@@ -569,7 +570,7 @@ export const T = merged(
   USERS,
   EXPECTATIONS,
   PULL_JOBS,
-  CONNECTIONS,
+  AUTHORITY, CONNECTIONS,
   RULES,
   REPORTS,
   OVERVIEW,

@@ -1,7 +1,7 @@
 """The messages between a joining host and a member. They follow MAGIC, inside server-authenticated TLS.
 
     host    Challenge  the hash of its token's secret, and a nonce
-    member  Greeting   protocol, cluster id, the CA's certificate (PEM), the member's clock, and a proof
+    member  Greeting   protocol, cluster id, the content of keys/ca.crt, the member's clock, and a proof
     host    request    [kind, {...}]: "join"; "renew" from a member whose certificate has expired; or "return" from a
                        member that has lost its Raft state
     member  answer     [status, value]: OK with the result, or REFUSED, NO_QUORUM or UNKNOWN with a one-line reason

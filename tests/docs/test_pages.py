@@ -34,7 +34,7 @@ from tests.partners.partners import Partner
 
 HOSTS = {"a": "127.0.0.1", "b": "127.0.0.2", "c": "127.0.0.3", "d": "127.0.0.4"}
 ROUTINE_OPERATIONS = tuple(f"docs/operations/{name}.md"
-                           for name in ("status", "logs", "storage", "members", "keys", "options", "api", "cli",
+                           for name in ("status", "logs", "storage", "members", "keys", "ca", "options", "api", "cli",
                                         "backups"))
 """Pages that run in this order on one shared cluster, which is faster than starting a cluster for each."""
 HERE = (

@@ -14,6 +14,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
+import pytest
 import trio
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
@@ -29,7 +30,7 @@ from raftmft.cluster.certificates import (
     unseal,
     write_member_files,
 )
-from raftmft.cluster.hello import LocalIdentity, PeerRefused
+from raftmft.cluster.hello import LocalIdentity, PeerRefused, PeerUnreachable
 from raftmft.cluster.keyring import FIRST, KeyRing
 from raftmft.cluster.relay import PrefaceGuard
 from raftmft.cluster.succession import succeed
@@ -42,6 +43,7 @@ from raftmft.wire.gossip import MAX_DATAGRAM, GossipCodec
 from raftmft.wire.token import decode_token
 from tests.e2e.fixtures import Clusters
 from tests.e2e.harness import Cluster, wait_for
+from tests.e2e.test_ca_rotation import await_adoption
 from tests.e2e.test_client_listener import greeting
 from tests.test_formats import unknown_files
 
@@ -201,6 +203,13 @@ def test_a_stolen_host_can_do_nothing_and_no_secret_is_on_disk(clusters: Cluster
         assert not thief.is_gossiped_with(name, SILENCE_S), "the old key's datagram"
         assert "not listed" in thief.link(name), "the removed member's certificate"
         assert "not listed" in thief.link(name, thief.successor()), "one that it vouches for"
+    four.run("ca", "rotate", node=stay[0])
+    await_adoption(four, *stay)
+    for name in stay:  # It gets the public certificate of the new CA, so only the member can refuse.
+        files = thief.successor()
+        shutil.copy(four.folder / name / "keys/ca.crt", files.authority)
+        with pytest.raises(PeerUnreachable):
+            wait_for("a refusal by TLS", lambda name=name, files=files: not thief.link(name, files))
     four.sftp(stay[1], f"get a {tmp_path}/a")
     assert (tmp_path / "a").read_bytes() == Path(__file__).read_bytes(), "what was encrypted with an older key"
     new = {key.key for ring in rings for key in KeyRing.load(ring).keys()}

@@ -29,7 +29,6 @@ HOSTS = ["a.example", "192.0.2.2", "2001:db8::3"]
 def source_in(folder: Path, **settings: str) -> CertificateSource:
     data_dir = DataDir(folder)
     data_dir.keys.mkdir(parents=True)
-    data_dir.certificates.authority.write_bytes(CLUSTER.certificate)
     return CertificateSource(Settings("a", "a.example", https_port=443, **settings), data_dir)
 
 
@@ -61,15 +60,15 @@ def test_all_members_compute_one_certificate_that_is_valid_for_each_of_them(tmp_
     one, other = source_in(tmp_path / "a"), source_in(tmp_path / "b")
     one.refresh(HOSTS, None)
     assert one.current is None and not one.problem, "a host that has just joined has no cluster key yet"
-    one.refresh(HOSTS, CLUSTER.key)
-    other.refresh(["A.Example.", *reversed(HOSTS)], CLUSTER.key)
-    assert one.current == other.current and one.authority(CLUSTER.key) == other.authority(CLUSTER.key)
-    trusted = other.authority(CLUSTER.key).certificate
+    one.refresh(HOSTS, CLUSTER)
+    other.refresh(["A.Example.", *reversed(HOSTS)], CLUSTER)
+    assert one.current == other.current and https_authority(CLUSTER) == https_authority(CLUSTER)
+    trusted = https_authority(CLUSTER).certificate
     for name in (*HOSTS, "localhost", "127.0.0.1"):
         handshake(one.current, trusted, name)
     with pytest.raises(ssl.SSLCertVerificationError):
         handshake(one.current, trusted, "files.example")
-    other.refresh([*HOSTS, "files.example"], CLUSTER.key)
+    other.refresh([*HOSTS, "files.example"], CLUSTER)
     handshake(other.current, trusted, "files.example")
     assert other.current.audience != one.current.audience
     assert "PRIVATE" not in repr(one.current)
@@ -77,7 +76,7 @@ def test_all_members_compute_one_certificate_that_is_valid_for_each_of_them(tmp_
 
 def test_the_clusters_certificate_is_worthless_to_members_and_to_other_clusters(tmp_path: Path) -> None:
     source = source_in(tmp_path)
-    source.refresh(HOSTS, CLUSTER.key)
+    source.refresh(HOSTS, CLUSTER)
     for trusted in (CLUSTER, https_authority(make_authority("files"))):
         with pytest.raises(ssl.SSLCertVerificationError):
             handshake(source.current, trusted.certificate, "a.example")
@@ -98,7 +97,7 @@ def test_members_share_clients_only_if_names_and_root_are_the_same(tmp_path: Pat
 
     def audience(leaf: Issued, *chain: Issued) -> int:
         (tmp_path / "site.pem").write_bytes(b"".join(one.certificate for one in (*chain, leaf)) + leaf.key)
-        source.refresh(HOSTS, CLUSTER.key)
+        source.refresh(HOSTS, CLUSTER)
         assert source.current.is_from_site and not source.problem
         return source.current.audience
 
@@ -118,7 +117,7 @@ def test_unusable_files_leave_the_current_certificate_and_are_reported(tmp_path:
     def findings(certificate: bytes, key: bytes, public_url: str = "") -> dict[str, str]:
         (tmp_path / "site.crt").write_bytes(certificate)
         (tmp_path / "site.key").write_bytes(key)
-        source.refresh(HOSTS, CLUSTER.key)
+        source.refresh(HOSTS, CLUSTER)
         ports = SimpleNamespace(certificate=source.current, certificates=source, public_url=public_url,
                                 certificate_protocol="HTTPS")
         return {one.check: one.verdict for one in examine(ports)}

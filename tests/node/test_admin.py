@@ -8,6 +8,7 @@ import struct
 import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -19,7 +20,8 @@ import trustme
 from api_world import bearer
 
 from raftmft.cli.client import Client
-from raftmft.cluster.certificates import issue_member, make_authority, write_member_files
+from raftmft.cluster import authority_file
+from raftmft.cluster.certificates import issue_member, make_authority, succeed_authority, write_member_files
 from raftmft.errors import ConfigError, NodeUnreachable, NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.node.admin import server, tls
 from raftmft.node.admin.api import VIEWER, Call, Operation, build
@@ -69,7 +71,7 @@ class Host:
         write_member_files(self.data_dir.certificates, self.signer.certificate, issue_member(self.signer, "m"))
 
     def tls(self, **settings: str) -> tls.AdminTls:
-        return tls.AdminTls(Settings("m", "m.example", **settings), self.data_dir, "0.0.0.0", lambda: self.signer.key)
+        return tls.AdminTls(Settings("m", "m.example", **settings), self.data_dir, "0.0.0.0", lambda: self.signer)
 
 
 @pytest.fixture
@@ -137,6 +139,16 @@ async def test_a_renewed_certificate_is_taken_into_use(host: Host) -> None:
         assert await is_believed(port, host.signer.certificate)
         host.renew()
         await until_believed(port, host.signer.certificate)
+
+
+async def test_a_bundle_verifies_the_port_before_and_after_a_rotation_of_the_ca(host: Host) -> None:
+    old, (new, cross) = host.signer, succeed_authority(host.signer, datetime.now(UTC))
+    bundle = authority_file.encode([new.certificate, old.certificate], [old.certificate], [cross])
+    async with serving(host.tls()) as port:
+        assert await is_believed(port, bundle)
+        host.signer = new
+        await until_believed(port, new.certificate)
+        assert await is_believed(port, bundle) and not await is_believed(port, old.certificate)
 
 
 async def test_the_sites_files_are_followed_and_half_a_renewal_breaks_nothing(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
@@ -21,6 +21,7 @@ from raftmft.core import commands as c
 from raftmft.core.machine.state_machine import Entry
 from raftmft.errors import RaftmftError
 from raftmft.node.errors import value_of
+from raftmft.node.keys.authority import Authority
 from raftmft.node.keys.vault import AUTHORITY_KEY
 from raftmft.node.members.admitting import Admitting
 from raftmft.node.members.renewal import Renewal
@@ -57,8 +58,8 @@ class Epoch:
 class World:
     """A cluster of a member `a` that serves and a member `b` whose certificate was issued `age` ago."""
 
-    def __init__(self, folder: Path, age: timedelta) -> None:
-        self.authority = certs.make_authority("files", now=NOW - age)
+    def __init__(self, folder: Path, age: timedelta, authority_age: timedelta | None = None) -> None:
+        self.authority = certs.make_authority("files", now=NOW - (authority_age or age))
         self.files = {}
         self.issued = {"a": certs.issue_member(self.authority, "a"),
                        "b": certs.issue_member(self.authority, "b", now=NOW - age)}
@@ -68,7 +69,6 @@ class World:
             certs.write_member_files(self.files[name], self.authority.certificate, issued)
         self.state = ReplicatedState(open_machine(folder / "state.db"))
         self.epoch = Epoch(self.state)
-        self.contexts = (certs.client_context(self.files["b"]),)
 
     async def make(self) -> None:
         specs = tuple(c.MemberSpec(name, name, "127.0.0.1", 1, 1, 1, issued.fingerprint)
@@ -78,7 +78,15 @@ class World:
 
     def renewal(self) -> Renewal:
         return Renewal(CLUSTER, "b", self.files["b"], self.state, self.epoch,  # type: ignore[arg-type]
-                       lambda: self.authority.key, self.contexts, now_ms)
+                       self.view("b"), (), now_ms)
+
+    def view(self, name: str, clock_ms: Callable[[], int] = now_ms) -> Authority:
+        return Authority(self.state, self.files[name].authority,
+                         lambda: certs.unseal(KEY, AUTHORITY_KEY, self.state.machine.settings.sealed_ca_key), clock_ms)
+
+    def admitting(self) -> Admitting:
+        return Admitting(self.state, self.epoch, self.files["a"], lambda: KEY, now_ms,  # type: ignore[arg-type]
+                         lambda _: True, self.view("a"))
 
     def listed(self) -> set[str]:
         return {f for f, member in self.state.machine.certificates.listed().items() if member == "b"}
@@ -86,7 +94,7 @@ class World:
     @asynccontextmanager
     async def door(self) -> AsyncIterator[str]:
         files = self.files["a"]
-        admitting = Admitting(self.state, self.epoch, files, lambda: KEY, now_ms, lambda _: True)  # type: ignore[arg-type]
+        admitting = self.admitting()
         me = LocalIdentity("a", CLUSTER, certs.server_context(files), certs.client_context(files))
 
         async def nobody(*_: Any) -> None:
@@ -174,7 +182,7 @@ async def test_who_may_not_renew(tmp_path: Path, how: str) -> None:
         old = certs.issue_member(world.authority, "b", now=NOW - timedelta(days=100))
     else:
         name = "a"
-    admitting = Admitting(world.state, world.epoch, world.files["a"], lambda: KEY, now_ms, lambda _: True)  # type: ignore[arg-type]
+    admitting = world.admitting()
     public_key, at = certs.public_key_of(certs.make_key()), now_ms()
     said = joining.statement(CLUSTER, name, public_key, at)
     before = world.state.machine.certificates.listed()

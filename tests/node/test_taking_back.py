@@ -21,7 +21,6 @@ from raftmft.node.chunks.surplus import Surplus
 from raftmft.node.host.datadir import DataDir, Seed
 from raftmft.node.host.settings import Settings
 from raftmft.node.host.spare import Other
-from raftmft.node.members.admitting import Admitting
 from raftmft.node.offline.rejoin import RejoinRecord, read_record, rejoin_cluster, write_record
 from raftmft.wire import joining
 from tests.node.test_renewal import CLUSTER, KEY, World, now_ms
@@ -146,7 +145,7 @@ def signed(request: joining.ReturnRequest, old: bytes, new: bytes) -> joining.Re
 async def test_what_a_request_must_prove(tmp_path: Path, change: Change, why: str) -> None:
     world = Returning(tmp_path)
     await world.begin(1)
-    admitting = Admitting(world.state, world.epoch, world.files["a"], lambda: KEY, now_ms, lambda _: True)  # type: ignore[arg-type]
+    admitting = world.admitting()
     old, new = world.issued["b"], certs.make_key()
     request = joining.ReturnRequest("b", old.certificate, certs.public_key_of(new), world.issued["a"].fingerprint,
                                     "127.0.0.1", 1, 2, 3, now_ms(), "1", 2)

@@ -199,6 +199,14 @@ def test_the_less_usual_actions(page, cluster):
     name = cluster.status()["cluster"]
     do(page, f"Remove: {authority['subject']}", {f"Type {name} to confirm": name})
     assert told(cluster, "ftp", "client-ca", "list") == []
+    visit(page, "certificates")
+    do(page, "Rotate CA", {"Overlap period": "7d", f"Type {name} to confirm": name})
+    expect(row(page, "previous")).to_be_visible()
+    with page.expect_download() as saved:
+        page.get_by_role("button", name="Download bundle for the admin port").click()
+    assert saved.value.path().read_bytes() == cluster.run("ca", "show").stdout
+    do(page, "End overlap", {f"Type {name} to confirm": name})
+    assert told(cluster, "ca", "status")["overlap_ends"] is None
     visit(page, "tokens")
     token = do(page, "Create token", {"Name": "script", "Role": "operator"})
     assert Person(cluster).ask("DELETE", "/api/v1/user-cas/ca", authorization=f"Bearer {token}").status == 200

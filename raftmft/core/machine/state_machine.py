@@ -203,6 +203,7 @@ class Machine:
         self.plans = identity.plans
         self.members = members.registry
         self.certificates = members.certificates
+        self.authorities = members.authorities
         self.writers = members.writers
         self.admission = members.admission
         self.rules = rules.registry

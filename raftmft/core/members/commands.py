@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import FIFTH, FIRST, NINTH, SECOND, Command, MemberSpec, command
+from raftmft.core.command import FIFTH, FIRST, NINTH, SECOND, THIRTEENTH, Command, MemberSpec, command
 
 
 @command(2, FIRST)
@@ -264,4 +264,38 @@ class CertRevoke(Command):
     """Revokes a certificate. If it was listed, a rotation of the cluster key is owed. Value: {"member": id}."""
 
     fingerprint: str
+    actor: str = ""
+
+
+@command(390, THIRTEENTH)
+class AuthorityRotate(Command):
+    """Replaces the CA whose PEM certificate is `base`, and deletes all join tokens (authorities.py). Value: {}.
+
+    `sealed_keys` has the private keys of the resulting CAs, sealed with the cluster key `key`. Clients see earlier CAs
+    until `until_ms` at the latest. Rejected with CONFLICT if `base` or `key` is not current, or a key rotation is owed.
+    """
+
+    base: str
+    certificate: str
+    fingerprint: str
+    cross: str
+    key: str
+    sealed_keys: bytes
+    made_ms: int
+    until_ms: int
+    actor: str = ""
+
+
+@command(391, THIRTEENTH)
+class AuthorityAdopt(Command):
+    """Reports that the member has moved to the CA with this PEM `certificate`. Ignored for a former CA. Value: {}."""
+
+    member: str
+    certificate: str
+
+
+@command(392, THIRTEENTH)
+class AuthorityFinish(Command):
+    """Ends the overlap in which clients see a former CA. Value: {}."""
+
     actor: str = ""

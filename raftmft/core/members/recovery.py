@@ -14,6 +14,7 @@ from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers
+from raftmft.core.members.authorities import ADOPTED, AUTHORITIES
 from raftmft.core.members.certificates import MAX_TIME_MS
 from raftmft.core.members.commands import Refound
 from raftmft.core.members.registry import Members, check_spec
@@ -49,6 +50,8 @@ class ClusterRecovery:
         self._members.make_sole_member(spec, command.not_after_ms)
         self._state.db.execute("DELETE FROM tokens")
         self._state.db.execute("DELETE FROM outcomes")
+        if command.how == "restore":  # The CA is new. These rows exist only from feature level 13.
+            self._state.db.execute("DELETE FROM settings WHERE key IN (?, ?)", (AUTHORITIES, ADOPTED))
         values: dict[str, str | bytes] = {
             "cluster_id": command.cluster_id, "key": command.key,
             "sealed_host_key": command.sealed_host_key, "sealed_ca_key": command.sealed_ca_key}

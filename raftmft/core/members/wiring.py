@@ -6,6 +6,7 @@ from raftmft.core.features import Features
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.wiring import IdentityDomain
 from raftmft.core.members.admission import Admission
+from raftmft.core.members.authorities import Authorities
 from raftmft.core.members.certificates import Certificates
 from raftmft.core.members.key_exports import KeyExports
 from raftmft.core.members.recovery import ClusterRecovery
@@ -22,6 +23,7 @@ class MembersDomain:
     def __init__(self, context: Context, known: Features, fs: FsDomain, identity: IdentityDomain) -> None:
         state, settings, options, audit = context
         self.certificates = Certificates(state, settings, audit)
+        self.authorities = Authorities(state, settings, self.certificates, audit)
         self.registry = Members(state, settings, identity.sessions, self.certificates, audit)
         self.writers = Writers(state, settings)
         self.admission = Admission(state, self.registry, self.certificates, audit)
@@ -29,4 +31,4 @@ class MembersDomain:
         rejoin = MemberRejoin(state, settings, self.registry, self.certificates, audit)
         self.upgrade = FeatureUpgrade(state, settings, self.registry, known, options, fs.namespace, audit)
         self.handlers = combine(self.certificates, self.registry, self.writers, self.admission, recovery, rejoin,
-                                self.upgrade, KeyExports(settings, audit))
+                                self.upgrade, KeyExports(settings, audit), self.authorities)

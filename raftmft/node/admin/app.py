@@ -17,6 +17,7 @@ from raftmft.node.admin.admins import AdminsApi
 from raftmft.node.admin.api import Call, Operation
 from raftmft.node.admin.api_keys import ApiKeysApi
 from raftmft.node.admin.audit import AuditApi
+from raftmft.node.admin.authority import AuthorityApi
 from raftmft.node.admin.backup_targets import BackupTargetsApi
 from raftmft.node.admin.backups import BackupsApi
 from raftmft.node.admin.bans import BansApi
@@ -84,6 +85,7 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
         *about.operations(),
         *UsageApi(node).operations(),
         *members.operations(),
+        *AuthorityApi(node).operations(),
         *CertsApi(state, epoch, node.renewal, node.handover).operations(),
         *UsersApi(state, epoch).operations(),
         *SheetApi(machine, epoch, node.host_keys.list, node.ports.urls, node.ports.ftp_members.collect).operations(),

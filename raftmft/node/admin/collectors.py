@@ -143,7 +143,8 @@ def _expiries(node: NodeContext) -> dict[str, float]:
     due = [key.due_ms for key in node.host_keys.list() if key.due_ms]
     return {
         "certificate_end_timestamp_seconds": max(mine, default=0) / 1000,
-        "authority_end_timestamp_seconds": node.admin_tls.authority_end_s,
+        "authority_end_timestamp_seconds": node.authority.end_ms() / 1000,
+        "authority_overlap_end_timestamp_seconds": node.authority.switch_ms() / 1000,
         "admin_certificate_end_timestamp_seconds": node.admin_tls.end_s,
         "https_certificate_end_timestamp_seconds": node.ports.certificate_end_s,
         "host_key_end_timestamp_seconds": min(due, default=0) / 1000}

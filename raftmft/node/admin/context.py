@@ -33,6 +33,7 @@ from raftmft.node.from_backup.recreation import Recreation
 from raftmft.node.ftp.logins import FtpLogins
 from raftmft.node.host.datadir import DataDir, Seed
 from raftmft.node.host.settings import Settings
+from raftmft.node.keys.authority import Authority
 from raftmft.node.keys.clusterkeys import ClusterKeys
 from raftmft.node.keys.hostkeys import HostKeys
 from raftmft.node.keys.vault import Vault
@@ -43,6 +44,7 @@ from raftmft.node.members.handover import Handover
 from raftmft.node.members.inviting import Inviting
 from raftmft.node.members.redundancy import RedundancyCheck
 from raftmft.node.members.renewal import Renewal
+from raftmft.node.members.rollover import Rollover
 from raftmft.node.members.view import ClusterView
 from raftmft.node.pulls.service import PullService
 from raftmft.node.restore.wiring import Restoring
@@ -75,6 +77,8 @@ class NodeContext(Protocol):
     host_keys: HostKeys
     worker_settings: WorkerSettings
     renewal: Renewal
+    authority: Authority
+    rollover: Rollover
     audit_service: AuditService
     transfers: Transfers
     backups: BackupService

@@ -32,6 +32,7 @@ from raftmft.node.admin.retention import POLICY_TERMS, TREE
 from raftmft.node.admin.share_links import LINK_ID, visible_link
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest, Rejected
+from raftmft.node.host.clock import now_ms
 from raftmft.node.impact import access, cluster, data, history, retention
 from raftmft.node.impact.report import SHAPE, Amount, Impact
 from raftmft.node.impact.view import read_view
@@ -42,6 +43,7 @@ from raftmft.node.state import ReplicatedState
 from raftmft.text.addresses import network_text
 
 PENDING_FILES_PER_TURN = 100
+_CA_CLIENTS = "HTTPS, FTPS and admin port clients that trust only the old CA will refuse to connect"
 _FORCE = Field("force", "flag", "preview the command with --force")
 _FINGERPRINT = Field("fingerprint", "text", "the key's fingerprint, SHA256:...", required=True)
 
@@ -105,6 +107,9 @@ class ImpactApi:
                   Field("mode", "text", "the new mode", required=True)),
             route("cert revoke", ADMIN, self._cert_revoke,
                   Field("which", "text", "a certificate's fingerprint, or a member's name", required=True)),
+            route("ca rotate", ADMIN, self._ca_rotate,
+                  Field("overlap_s", "whole", "seconds until clients see the new CA")),
+            route("ca finish", ADMIN, self._ca_finish),
             route("config set", ADMIN, self._config_set, Field("key", "text", "the option's key", required=True),
                   Field("value", "text", "the new value; omit it for the default")),
             route("hostkey remove", ADMIN, self._host_key_remove, _FINGERPRINT),
@@ -268,6 +273,14 @@ class ImpactApi:
         owners = [row.member for row in self._machine.certificates.list()
                   if len(which) >= 16 and row.fingerprint.startswith(which)]
         return cluster.member_removal(facts, _member(facts, owners[0] if owners else which), self._stored(), True)
+
+    async def _ca_rotate(self, call: Call) -> Impact:
+        when = "immediately" if call.query.get("overlap_s") == 0 else "when the overlap ends"
+        return Impact(lines=["Invalidates all unused join tokens."], warnings=[f"{_CA_CLIENTS} {when}."])
+
+    async def _ca_finish(self, _: Call) -> Impact:
+        has_overlap = any(row.until_ms > now_ms() for row in self._machine.authorities.rows()[1:])
+        return Impact(warnings=[f"{_CA_CLIENTS} immediately."] if has_overlap else [])
 
     async def _config_set(self, call: Call) -> Impact:
         """Only two options delete data. An invalid value is refused when it is set."""

@@ -83,6 +83,8 @@ GAUGES = {
     "certificate_end_timestamp_seconds":
         "Expiry of this member's certificate, in Unix time; it is renewed automatically 30 days earlier",
     "authority_end_timestamp_seconds": "Expiry of the cluster's CA certificate, in Unix time",
+    "authority_overlap_end_timestamp_seconds":
+        "Time from which clients need the cluster's new CA, in Unix time; 0 if no overlap is in progress",
     "admin_certificate_end_timestamp_seconds":
         "Expiry of the admin port's certificate, in Unix time, or 0 if the port does not use TLS",
     "https_certificate_end_timestamp_seconds":

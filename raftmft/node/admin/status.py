@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import Any
 
 from raftmft.node.admin.context import NodeContext
+from raftmft.node.attention.authority import authority_attention
 from raftmft.node.attention.entries import attention
 from raftmft.node.backup_health import describe_targets, has_good_backup
 from raftmft.node.doctor.key_export import key_export_status
@@ -22,6 +23,7 @@ def status_of(node: NodeContext) -> dict[str, Any]:
     broken = node.configuration_monitor.problems()
     facts = replace(node.view.facts(), broken_rules=broken.rules)
     problems = attention(machine, node.outages, broken, now_ms(), node.symlink_monitor.blocked)
+    problems += authority_attention(machine, node.authority, now_ms())
     status: dict[str, Any] = describe(facts) | {
         "attention": [entry._asdict() for entry in problems],
         "outdated_workers": node.worker_settings.outdated(),

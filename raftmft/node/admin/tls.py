@@ -45,8 +45,8 @@ class AdminTls:
     `context` applies to the next connection, and is None if the port serves plain HTTP.
     """
 
-    def __init__(self, settings: Settings, data_dir: DataDir, bound: str, authority_key: Callable[[], bytes]) -> None:
-        self._settings, self._data_dir, self._authority_key = settings, data_dir, authority_key
+    def __init__(self, settings: Settings, data_dir: DataDir, bound: str, authority: Callable[[], Issued]) -> None:
+        self._settings, self._data_dir, self._authority = settings, data_dir, authority
         self.is_on = needs_tls(bound) or bool(settings.admin_certificate)
         host = settings.advertise if ipaddress.ip_address(bound).is_unspecified else bound
         self.url = settings.admin_url.rstrip("/") or (
@@ -54,7 +54,6 @@ class AdminTls:
         """The address at which browsers reach the port."""
         self.context: ssl.SSLContext | None = None
         self.end_s = 0.0
-        self.authority_end_s = expires_at(data_dir.certificates.authority.read_bytes()).timestamp()
         self._installed: Issued | None = None
         self._uses_site_certificate, self._last_problem = False, ""
         if self.is_on:  # a host that has just joined cannot sign yet
@@ -67,13 +66,13 @@ class AdminTls:
             await trio.sleep(LOOK_EVERY_S)
             await trio.to_thread.run_sync(self._refresh, self._signer(), abandon_on_cancel=True)
 
-    def _signer(self) -> bytes | None:
+    def _signer(self) -> Issued | None:
         try:
-            return self._authority_key()
+            return self._authority()
         except RaftmftError:
             return None
 
-    def _refresh(self, signer: bytes | None) -> None:
+    def _refresh(self, signer: Issued | None) -> None:
         settings, folder, problem = self._settings, self._data_dir.path, ""
         if settings.admin_certificate:
             try:
@@ -90,19 +89,19 @@ class AdminTls:
             log.warning("the admin port keeps its current certificate; %s", problem)
         self._last_problem = problem
 
-    def _own(self, signer: bytes) -> Issued:
+    def _own(self, signer: Issued) -> Issued:
         """Returns this host's certificate. The stored one is reused while it is valid, since browsers remember it."""
         files, names = self._data_dir.certificates, _names(self._settings)
-        key, authority = read_file(files.key), read_file(files.authority)
+        key = read_file(files.key)
         with suppress(ConfigError, *UNUSABLE):
             kept = read_file(self._data_dir.admin_certificate)
             found = x509.load_pem_x509_certificate(kept)
-            found.verify_directly_issued_by(x509.load_pem_x509_certificate(authority))
+            found.verify_directly_issued_by(x509.load_pem_x509_certificate(signer.certificate))
             if (found.public_key() == pem.load_pem_private_key(key, None).public_key()
                     and found.not_valid_before_utc < datetime.now(UTC) < found.not_valid_after_utc - RENEW_BEFORE
                     and set(names) <= set(found.extensions.get_extension_for_class(x509.SubjectAlternativeName).value)):
                 return Issued(kept, key)
-        issued = sign_server(Issued(authority, signer), key, names)
+        issued = sign_server(signer, key, names)
         write_file(self._data_dir.admin_certificate, issued, mode=0o644)
         return Issued(issued, key)
 

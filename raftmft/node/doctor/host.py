@@ -37,7 +37,7 @@ def examine(settings: Settings, data_dir: DataDir) -> list[Finding]:
         ("certificate", lambda: expiry("certificate", expires_at(files.certificate.read_bytes()),
                                        "check the clock, then run raftmft cert renew")),
         ("authority", lambda: expiry("authority", expires_at(files.authority.read_bytes()),
-                                     "only raftmft restore creates a new one; see docs/operations/recovery.md")),
+                                     "it should have been rotated automatically; see raftmft ca status")),
     ):
         try:
             findings.append(run())

@@ -25,6 +25,7 @@ import trio
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
 
+from raftmft.cluster import authority_file
 from raftmft.cluster.certificates import load_member, write_file
 from raftmft.cluster.keyring import KeyRing, KeysLost
 from raftmft.cluster.renewing import settle
@@ -160,10 +161,10 @@ def _certificates_match(data_dir: DataDir) -> bool:
     files = data_dir.certificates
     try:
         issued = load_member(files)
-        authority = x509.load_pem_x509_certificate(files.authority.read_bytes())
-        authority.verify_directly_issued_by(authority)
-        x509.load_pem_x509_certificate(issued.certificate).verify_directly_issued_by(authority)
-        return True
+        trusted = authority_file.trusted(files.authority.read_bytes())
+        for authority in trusted:
+            authority.verify_directly_issued_by(authority)
+        return authority_file.is_issued_by(x509.load_pem_x509_certificate(issued.certificate), trusted)
     except (RaftmftError, ValueError, TypeError, InvalidSignature, FileNotFoundError):
         return False
 

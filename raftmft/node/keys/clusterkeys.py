@@ -63,8 +63,8 @@ class ClusterKeys:
         """Returns the current key. Raises KeyMissing."""
         return self._ring.present(self._state.machine.settings.key)
 
-    def authority_key(self) -> bytes:
-        """Returns the certificate authority's private key as PEM. Raises KeyMissing or SealBroken."""
+    def authority_keys(self) -> bytes:
+        """Returns the concatenated PEM keys of the cluster's CAs (authority.py). Raises KeyMissing or SealBroken."""
         settings = self._state.machine.settings
         sealed = settings.sealed_ca_key if settings.is_bootstrapped else bytes.fromhex(self._seed.sealed_ca_key)
         return unseal(self.present(), AUTHORITY_KEY, sealed)

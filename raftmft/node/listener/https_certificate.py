@@ -24,7 +24,7 @@ from raftmft.cluster.https_certificates import https_authority, issue_https, per
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
-from raftmft.node.host.tls_files import UNUSABLE, alternative_names, as_pem, read_file, read_pair, server_context
+from raftmft.node.host.tls_files import UNUSABLE, alternative_names, as_pem, read_pair, server_context
 
 log = logging.getLogger(__name__)
 
@@ -64,13 +64,9 @@ class CertificateSource:
         self.current: Certificate | None = None
         self.problem = ""
         self._files: Issued | None = None
-        self._issued_for: tuple[list[str], datetime] | None = None
+        self._issued_for: tuple[list[str], datetime, bytes] | None = None
 
-    def authority(self, cluster_authority_key: bytes) -> Issued:
-        """Returns the CA that issues the cluster's certificate."""
-        return https_authority(Issued(read_file(self._data_dir.certificates.authority), cluster_authority_key))
-
-    def refresh(self, hosts: Iterable[str], cluster_authority_key: bytes | None) -> None:
+    def refresh(self, hosts: Iterable[str], cluster_authority: Issued | None) -> None:
         """Brings `current` up to date. `hosts` are those that the cluster's certificate must contain.
 
         It reads files, and may run in a thread.
@@ -78,8 +74,8 @@ class CertificateSource:
         problem = ""
         if self._settings.https_certificate:
             problem = _attempt("https_certificate or https_key", self._load)
-        if cluster_authority_key is not None and not (self.current and self.current.is_from_site):
-            failure = _attempt("cannot issue a certificate", lambda: self._issue(hosts, cluster_authority_key))
+        if cluster_authority is not None and not (self.current and self.current.is_from_site):
+            failure = _attempt("cannot issue a certificate", lambda: self._issue(hosts, cluster_authority))
             problem = problem or failure
         if problem and problem != self.problem:
             log.warning("the %s port keeps its current certificate; %s",
@@ -93,12 +89,12 @@ class CertificateSource:
             server_context(chain_and_key)  # so that workers never get a certificate that OpenSSL rejects
             self.current, self._files = _describe(chain_and_key, is_from_site=True), files
 
-    def _issue(self, hosts: Iterable[str], cluster_authority_key: bytes) -> None:
+    def _issue(self, hosts: Iterable[str], cluster_authority: Issued) -> None:
         names, now = sorted({host.lower().rstrip(".") for host in (*hosts, *LOOPBACK)}), datetime.now(UTC)
-        if (names, period_start(now)) != self._issued_for:
-            issued = issue_https(self.authority(cluster_authority_key), alternative_names(names), now)
+        if (names, period_start(now), cluster_authority.certificate) != self._issued_for:
+            issued = issue_https(https_authority(cluster_authority), alternative_names(names), now)
             self.current = _describe(issued.certificate + issued.key, is_from_site=False)
-            self._issued_for = names, period_start(now)
+            self._issued_for = names, period_start(now), cluster_authority.certificate
 
 
 def _attempt(what: str, action: Callable[[], None]) -> str:

@@ -10,6 +10,8 @@ from urllib.parse import urlsplit
 
 import trio
 
+from raftmft.cluster.certificates import Issued
+from raftmft.cluster.https_certificates import https_authority
 from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.relay import PrefaceGuard, relay
 from raftmft.coordination.routing import SERVING
@@ -27,7 +29,7 @@ from raftmft.node.ftp.members import FtpMembers
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
 from raftmft.node.host.sockets import Listeners
-from raftmft.node.keys.clusterkeys import ClusterKeys
+from raftmft.node.keys.authority import Authority
 from raftmft.node.listener.client_listener import ClientListener
 from raftmft.node.listener.ftp_listener import FtpListener, Unavailable
 from raftmft.node.listener.https_certificate import Certificate, CertificateSource
@@ -62,7 +64,7 @@ class Parts(Protocol):
     view: ClusterView
     roster: Roster
     links: PeerLinks
-    keys: ClusterKeys
+    authority: Authority
     prefaces: PrefaceGuard
     workers: Workers
     worker_settings: WorkerSettings
@@ -93,7 +95,7 @@ class ClientPorts:
         if node.settings.https_port or self.ftp:
             node.state.subscribe(lambda *_: self.check_names(), (Arrange, ConfigSet, PlanStep))
             node.state.on_installed(self.check_names)
-            self.certificates.refresh(self._hosts(), self._authority_key())
+            self.certificates.refresh(self._hosts(), self._issuer())
             if (first := self.certificates.current) is not None:  # No worker has started yet.
                 node.worker_settings.set_https_certificate(first.chain_and_key)
                 self.certificate = first
@@ -127,8 +129,8 @@ class ClientPorts:
                 if (port := loads.get(member.id, {}).get("https_port"))}
 
     def authority(self) -> bytes:
-        """Returns the PEM certificate of the CA that issues the cluster's HTTPS certificate. Raises RaftmftError."""
-        return self.certificates.authority(self._node.keys.authority_key()).certificate
+        """Returns the PEM bundle with which clients verify the cluster's HTTPS certificate. Raises RaftmftError."""
+        return b"".join(https_authority(one).certificate for one in self._node.authority.for_clients())
 
     def ftp_unavailable(self) -> Unavailable | None:
         """Returns why this node does not begin FTP sessions now, or None. During a stop notice, it still does."""
@@ -144,7 +146,7 @@ class ClientPorts:
         return None
 
     def check_names(self) -> None:
-        """Reissues the cluster's certificate if the members' hosts or the public URL have changed."""
+        """Reissues the cluster's certificate if the members' hosts, the public URL or the CA have changed."""
         self._names_changed.set()
 
     async def run(self) -> None:
@@ -219,15 +221,15 @@ class ClientPorts:
         node = self._node
         while True:
             self._names_changed = trio.Event()
-            key = self._authority_key()
-            await trio.to_thread.run_sync(self.certificates.refresh, self._hosts(), key, abandon_on_cancel=True)
+            issuer = self._issuer()
+            await trio.to_thread.run_sync(self.certificates.refresh, self._hosts(), issuer, abandon_on_cancel=True)
             latest = self.certificates.current
             if latest is not None and latest != self.certificate:
                 node.worker_settings.set_https_certificate(latest.chain_and_key)
                 await node.worker_settings.settled()
                 self.certificate = latest
             pause_s = CHECK_FILES_S if node.settings.https_certificate or self.certificates.problem else CHECK_PERIOD_S
-            if key is None and latest is None:
+            if issuer is None and not (latest and latest.is_from_site):
                 pause_s = AWAIT_KEY_S
             with trio.move_on_at(next_beat(pause_s)):
                 await self._names_changed.wait()
@@ -239,8 +241,8 @@ class ClientPorts:
         return [node.settings.advertise, *(member.host for member in node.view.members()), *filter(None, [public]),
                 *for_ftp]
 
-    def _authority_key(self) -> bytes | None:
+    def _issuer(self) -> Issued | None:
         try:
-            return self._node.keys.authority_key()
+            return self._node.authority.for_ports()
         except RaftmftError:  # A host that has just joined does not have the cluster key yet.
             return None

@@ -4,21 +4,13 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from typing import Any
 
 import trio
 
 from raftmft.cluster import echo
-from raftmft.cluster.certificates import (
-    CertificateFiles,
-    Issued,
-    expires_at,
-    fingerprint_of_pem,
-    is_signed_by,
-    sign_member,
-    unseal,
-)
+from raftmft.cluster.certificates import CertificateFiles, expires_at, fingerprint_of_pem, is_signed_by, sign_member
 from raftmft.cluster.joining import check_clock
 from raftmft.core.commands import CertAdd, MemberAdmit, MemberReturn, MemberSpec
 from raftmft.core.members.certificates import LISTED
@@ -26,7 +18,7 @@ from raftmft.core.members.placement import HEIR
 from raftmft.core.members.rejoin import NOT_LISTED
 from raftmft.errors import RaftmftError
 from raftmft.node.epoch import Epoch
-from raftmft.node.keys.vault import AUTHORITY_KEY
+from raftmft.node.keys.authority import Authority
 from raftmft.node.state import ReplicatedState
 from raftmft.wire.joining import Admitted, decode_join, decode_renew, decode_return, return_statement, statement
 from raftmft.wire.token import hash_of
@@ -44,8 +36,8 @@ class Admitting:
     """
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, files: CertificateFiles, cluster_key: Callable[[], bytes],
-                 clock_ms: Callable[[], int], is_dead: Callable[[str], bool]) -> None:
-        self._is_dead = is_dead
+                 clock_ms: Callable[[], int], is_dead: Callable[[str], bool], authority: Authority) -> None:
+        self._is_dead, self._authority = is_dead, authority
         self._state, self._epoch, self._files = state, epoch, files
         self._cluster_key, self._clock_ms = cluster_key, clock_ms
 
@@ -61,12 +53,8 @@ class Admitting:
         # Connect to the host only if its token is valid.
         if request.echo and self._state.machine.admission.is_unused(hash_of(request.secret)):
             await echo.check(request.host, request.peer_port, request.echo)
-        settings = self._state.machine.settings
-        cluster_key = self._cluster_key()
         member = _id_of(request.public_key)
-        authority = Issued(self._files.authority.read_bytes(),
-                           unseal(cluster_key, AUTHORITY_KEY, settings.sealed_ca_key))
-        certificate = sign_member(authority, member, request.public_key)
+        certificate = sign_member(self._authority.for_members(), member, request.public_key)
         spec = MemberSpec(member, request.name, request.host, request.peer_port, request.gossip_port,
                           request.sftp_port, fingerprint_of_pem(certificate))
         replaces = await self._dead_one(request.name, member) if request.replace else ""
@@ -101,7 +89,7 @@ class Admitting:
         request = decode_renew(table)
         check_clock(request.clock_ms, self._clock_ms(), "this cluster")
         await self._epoch.barrier()
-        machine, authority = self._state.machine, self._files.authority.read_bytes()
+        machine, authority = self._state.machine, self._authority.file_content()
         said = statement(machine.settings.cluster_id, request.member, request.public_key, request.clock_ms)
         if not is_signed_by(request.certificate, authority, said, request.signature):
             raise RaftmftError("the renewal request is not signed by the key of a certificate of this cluster")
@@ -110,11 +98,12 @@ class Admitting:
         if listed != request.member or member is None:
             raise RaftmftError("the certificate was revoked or retired, or its member was removed: remove the member "
                                "and join this host again")
-        issuer = Issued(authority, unseal(self._cluster_key(), AUTHORITY_KEY, machine.settings.sealed_ca_key))
-        certificate = sign_member(issuer, member.id, request.public_key)
+        certificate = sign_member(self._authority.for_members(), member.id, request.public_key)
         await self._epoch.value(CertAdd(member.id, fingerprint_of_pem(certificate),
                                         int(expires_at(certificate).timestamp() * 1000)))
-        return self._all(member.id, member.mode, certificate)
+        # The request does not name its addressee, so a removed host may have forwarded it.
+        return replace(self._all(member.id, member.mode, certificate), cluster_key=b"", sealed_host_key=b"",
+                       sealed_ca_key=b"")
 
     async def take_back(self, table: dict[str, Any]) -> Admitted:
         """Like `join`, but for a damaged member that rejoins with a new identity.
@@ -127,7 +116,7 @@ class Admitting:
         if request.asked != fingerprint_of_pem(self._files.certificate.read_bytes()):
             raise RaftmftError("the request was addressed to another member")
         await self._epoch.barrier()
-        machine, authority = self._state.machine, self._files.authority.read_bytes()
+        machine, authority = self._state.machine, self._authority.file_content()
         said = return_statement(machine.settings.cluster_id, request)
         if not is_signed_by(request.certificate, authority, said, request.signature):
             raise RaftmftError("the rejoin request is not signed by the key of a certificate of this cluster")
@@ -135,8 +124,7 @@ class Admitting:
         shown = fingerprint_of_pem(request.certificate)
         if machine.members.get(member) is None and machine.certificates.listed().get(shown) != request.member:
             raise RaftmftError(NOT_LISTED)
-        issuer = Issued(authority, unseal(self._cluster_key(), AUTHORITY_KEY, machine.settings.sealed_ca_key))
-        certificate = sign_member(issuer, member, request.public_key)
+        certificate = sign_member(self._authority.for_members(), member, request.public_key)
         if not is_signed_by(certificate, authority, said, request.proof):
             raise RaftmftError("the rejoin request is not signed by the new key")
         spec = MemberSpec(member, "", request.host, request.peer_port, request.gossip_port, request.sftp_port,

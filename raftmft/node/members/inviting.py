@@ -9,12 +9,13 @@ from dataclasses import replace
 
 import trio
 
-from raftmft.cluster.certificates import CertificateFiles, fingerprint_of_pem
+from raftmft.cluster.certificates import fingerprint_of_pem
 from raftmft.cluster.discovery import LIMIT_S, DiscoveryReply
 from raftmft.core.commands import TokenCreate
 from raftmft.errors import RaftmftError
 from raftmft.node.epoch import Epoch
 from raftmft.node.host.datadir import Seed
+from raftmft.node.keys.authority import Authority
 from raftmft.node.members.view import ClusterView
 from raftmft.text.addresses import address_text
 from raftmft.wire.joining import proof_key
@@ -26,17 +27,18 @@ BY_SECRET_TTL_S = 120
 class Inviting:
     """Creates join tokens. `cluster_key` returns the current cluster key."""
 
-    def __init__(self, seed: Seed, files: CertificateFiles, epoch: Epoch, view: ClusterView,
+    def __init__(self, seed: Seed, authority: Authority, epoch: Epoch, view: ClusterView,
                  cluster_key: Callable[[], bytes]) -> None:
         self._seed, self._epoch, self._view, self._cluster_key = seed, epoch, view, cluster_key
-        self._authority = fingerprint_of_pem(files.authority.read_bytes())
+        self._authority = authority
 
     async def token(self, mode: str, ttl_s: int, actor: str) -> JoinToken:
         """Creates and commits a token. It lists this member's address first, followed by those of live members."""
         secret = secrets.token_bytes(SECRET_BYTES)
         members = sorted(self._view.members(), key=lambda m: (m.id != self._seed.me, not self._view.alive(m.id)))
         addresses = tuple(address_text(m.host, m.peer_port) for m in members)[:MAX_ADDRESSES]
-        token = JoinToken(self._seed.cluster_id, self._authority, secret, 0, addresses,
+        pinned = fingerprint_of_pem(self._authority.rows()[0].certificate.encode())
+        token = JoinToken(self._seed.cluster_id, pinned, secret, 0, addresses,
                           proof_key(self._cluster_key(), hash_of(secret)))
         made = await self._epoch.value(TokenCreate(token.hash, mode, ttl_s * 1000, actor))
         return replace(token, expires_ms=int(made["expires_ms"]))

@@ -11,12 +11,13 @@ certificate is not accepted.
 from __future__ import annotations
 
 import logging
-import ssl
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 import trio
+from cryptography import x509
 
+from raftmft.cluster.authority_file import is_issued_by
 from raftmft.cluster.certificates import (
     CertificateFiles,
     Issued,
@@ -27,13 +28,15 @@ from raftmft.cluster.certificates import (
     make_key,
     public_key_of,
     sign,
+    write_file,
 )
 from raftmft.cluster.joining import ask_to_join
 from raftmft.cluster.renewing import is_due, prepare, take, utc
 from raftmft.cluster.succession import succeed
-from raftmft.core.commands import CertAdd, CertRetire
+from raftmft.core.commands import AuthorityAdopt, CertAdd, CertRetire
 from raftmft.errors import NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.node.epoch import Epoch
+from raftmft.node.keys.authority import Authority
 from raftmft.node.state import ReplicatedState
 from raftmft.wire.joining import RenewRequest, statement
 from raftmft.wire.token import SECRET_BYTES, JoinToken
@@ -47,17 +50,14 @@ EXPIRED_LINE = ("the certificate of this member has expired (%s), so other membe
 
 
 class Renewal:
-    """Maintains this member's certificate.
-
-    `authority_key()` returns the CA's private key in PEM format, or raises RaftmftError. `contexts` are the TLS
-    contexts in use. A new pair is loaded into them for subsequent handshakes.
-    """
+    """Maintains this member's TLS files, and calls each of `reloads` after it has changed them."""
 
     def __init__(self, cluster_id: str, me: str, files: CertificateFiles, state: ReplicatedState, epoch: Epoch,
-                 authority_key: Callable[[], bytes], contexts: Sequence[ssl.SSLContext],
+                 authority: Authority, reloads: Sequence[Callable[[CertificateFiles], None]],
                  clock_ms: Callable[[], int]) -> None:
         self._cluster_id, self._me, self._files, self._state, self._epoch = cluster_id, me, files, state, epoch
-        self._authority_key, self._contexts, self._clock_ms = authority_key, contexts, clock_ms
+        self._authority, self._reloads, self._clock_ms = authority, reloads, clock_ms
+        self._trusted = files.authority.read_bytes()
         self._one_at_a_time = trio.Lock()
 
     async def run(self) -> None:
@@ -107,16 +107,42 @@ class Renewal:
             return RenewRequest(self._me, old.certificate, public_key, at, sign(old.key, said))
 
         token = JoinToken(cluster_id, authority, bytes(SECRET_BYTES), 0, tuple(addresses))
-        answer, _ = await ask_to_join(token, request, clock_ms=self._clock_ms)
+        answer, trusted = await ask_to_join(token, request, clock_ms=self._clock_ms)
         issued = Issued(answer.certificate, key)
-        await trio.to_thread.run_sync(prepare, self._files, issued)
-        await trio.to_thread.run_sync(take, self._files)
-        self._load()
+        async with self._one_at_a_time:
+            await self._trust(trusted)  # the CA may have been rotated in the meantime
+            await trio.to_thread.run_sync(prepare, self._files, issued)
+            await trio.to_thread.run_sync(take, self._files)
+            self._load()
         log.info("renewed this member's expired certificate: %s", issued.fingerprint[:16])
 
     def _load(self) -> None:
-        for context in self._contexts:
-            context.load_cert_chain(self._files.certificate, self._files.key)
+        for reload in self._reloads:
+            reload(self._files)
+
+    async def update_trust(self) -> None:
+        """Brings keys/ca.crt and the TLS contexts in line with the replicated CAs. Raises RaftmftError or OSError."""
+        async with self._one_at_a_time:
+            if self._authority.file_content() != self._trusted:
+                await self._epoch.barrier()  # the file may be newer than a state that is being rebuilt
+                await self._trust(self._authority.file_content())
+
+    async def _trust(self, content: bytes) -> None:
+        if content != self._trusted:
+            await trio.to_thread.run_sync(lambda: write_file(self._files.authority, content, mode=0o644))
+            self._load()
+            self._trusted = content
+
+    async def adopt(self) -> None:
+        """Gets a certificate of the current CA if necessary, and reports that. Raises RaftmftError or OSError."""
+        current = self._authority.rows()[0].certificate
+        if not is_issued_by(x509.load_pem_x509_certificate(self._files.certificate.read_bytes()),
+                            [x509.load_pem_x509_certificate(current.encode())]):
+            await self.renew()
+        async with self._one_at_a_time:
+            self._load()  # an earlier attempt may have failed after it had replaced the files
+            await self._retire_others()
+            await self._epoch.value(AuthorityAdopt(self._me, current))
 
     async def renew(self) -> str:
         """Switches to a new key and certificate, and returns the new fingerprint. Raises RaftmftError or OSError.
@@ -125,7 +151,10 @@ class Renewal:
         check retires whichever certificate is not in use.
         """
         async with self._one_at_a_time:
-            authority = Issued(self._files.authority.read_bytes(), self._authority_key())
+            await self._epoch.barrier()
+            await self._retire_others()  # interrupted attempts must not use up the member's MAX_LISTED certificates
+            authority = self._authority.for_members()
+            await self._trust(authority.certificate)
             now = utc(self._clock_ms())
             issued = issue_member(authority, self._me, now=now)
             issued = replace(issued, certificate=succeed(

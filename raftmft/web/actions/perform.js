@@ -68,6 +68,7 @@ export const asTrial = (action) => ({ ...action, body: action.trial, isTrial: tr
 /** Returns the values that the action's preview depends on, or null if it has none or a required field is empty. */
 export function impactInput(action, values) {
   if (!action.impact || action.fields.some(({ name, required }) => required && !isFilled(values[name]))) return null;
+  if (!action.impact.includes("?")) return [];
   const parameters = action.impact.split("?")[1].split("&").map((parameter) => {
     const [key, text = `{${key}}`] = parameter.split("=");
     const name = text.match(/^{(\w+)}$/)?.[1];

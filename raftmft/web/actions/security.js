@@ -1,7 +1,9 @@
 // Actions on the audit log, host keys, certificates, administrators and API tokens.
 
 import { checkAudit } from "../jobs.js";
-import { admin, field, file, list, MANAGER, needed, operator, ROLES, secret, ttl, viewer, whole } from "./fields.js";
+import {
+  admin, field, file, flag, list, MANAGER, needed, operator, period, ROLES, secret, ttl, viewer, whole,
+} from "./fields.js";
 
 const role = (option) => needed("role", option, { choices: [...ROLES, MANAGER] });
 
@@ -28,6 +30,10 @@ export const SECURITY = {
     impact: "hostkey-rotate?now=true" }),
   hostKeyRemove: admin("DELETE /hostkeys?fingerprint={fingerprint}", "hostkey remove {fingerprint}", {
     confirm: "type", impact: "hostkey-remove?fingerprint" }),
+  authorityRotate: admin("POST /ca/rotation", "ca rotate", {
+    fields: [field("overlap_s", "--overlap {}", period), field("allow_offline", "--allow-offline", flag)],
+    confirm: "cluster", impact: "ca-rotate?overlap_s" }),
+  authorityFinish: admin("DELETE /ca/rotation", "ca finish", { confirm: "cluster", impact: "ca-finish" }),
   certRenew: operator("POST /certs", "cert renew"),
   certRevoke: admin("DELETE /certs/{fingerprint}", "cert revoke {fingerprint}", { confirm: "name",
     impact: "cert-revoke?which={fingerprint}" }),

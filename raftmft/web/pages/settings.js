@@ -4,7 +4,8 @@ import { useAnswer } from "../api.js";
 import { html, Panel, useContext } from "../preact.js";
 import { sentence, T } from "../texts.js";
 import {
-  badge, buttons, code, command, emptyState, href, link, List, Loaded, pageActions, Table, text, when,
+  badge, buttons, code, command, download, emptyState, facts, href, link, List, Loaded, pageActions, section, Table,
+  text, when,
 } from "../widgets.js";
 import { HISTORY_OPTION } from "./retention.js";
 
@@ -79,8 +80,31 @@ export function HostKeys() {
   return html`<${Loaded} state=${useAnswer("/hostkeys")} show=${show} words="hostkey list" />`;
 }
 
+function Authority() {
+  const forHttps = useAnswer("/https").value?.ca;
+  const save = (label, name, bundle) => bundle && html`
+    <button type="button" onClick=${() => download(name, bundle, "application/x-pem-file")}>${label}</button>`;
+  const show = ({ authorities, rotates, overlap_ends, warning, bundle }) => html`
+    ${section(T.authority.title, buttons(["authorityRotate", overlap_ends && "authorityFinish"]))}
+    ${warning && html`<p class="notice warn">${text(warning)}</p>`}
+    <${Table} label=${T.authority.title} rows=${authorities} columns=${{
+      fingerprint: (fingerprint) => html`<span title=${fingerprint}>${code(fingerprint.slice(0, 16))}</span>`,
+      state: badge,
+      expires: (expires) => when(expires),
+      used_by_members: null,
+      used_for_clients: null,
+    }} />
+    ${facts({ rotates: when(rotates) })}
+    <p class="buttons">
+      ${save(T.authority.httpsBundle, "https-ca.crt", forHttps)} ${save(T.authority.adminBundle, "ca.crt", bundle)}
+    </p>`;
+  return html`<${Loaded} state=${useAnswer("/ca")} show=${show} words="ca status" />`;
+}
+
 export const Certificates = () => html`
   ${pageActions(buttons(["certRenew"]))}
+  <${Authority} />
+  <h2>${T.authority.members}</h2>
   <${List} path="/certs" of="certs" label=${T.pages.certificates} words="cert list"
     open=${({ name, state }) => state === "listed" && href("member", { name })} columns=${{
     member: (_, { name }) => name,

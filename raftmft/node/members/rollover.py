@@ -1,0 +1,115 @@
+"""Rotates the cluster's certificate authority (CA), and moves this member to the new one (cluster/DESIGN.md)."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+
+import trio
+
+from raftmft.cluster import certificates
+from raftmft.cluster.certificates import BACKDATED, Issued, seal, succeed_authority
+from raftmft.cluster.renewing import utc
+from raftmft.core import commands as c
+from raftmft.core.features import THIRTEENTH
+from raftmft.core.members.authorities import MAX_AUTHORITIES
+from raftmft.errors import RaftmftError
+from raftmft.node.epoch import Epoch
+from raftmft.node.keys.authority import Authority
+from raftmft.node.keys.vault import AUTHORITY_KEY
+from raftmft.node.members.renewal import Renewal
+from raftmft.node.state import ReplicatedState
+from raftmft.wakeups import next_beat
+
+log = logging.getLogger(__name__)
+
+DAY_MS = 86_400_000
+MAX_OVERLAP_MS = 365 * DAY_MS
+MARGIN_MS = DAY_MS
+"""An overlap ends this long before the former CA expires, because the clocks of clients may be ahead."""
+LOOK_EVERY_S, RETRY_S = 60.0, 2.0
+STAGGER_S = 1.0
+"""A renewal reopens the member's links, so members renew this far apart."""
+KEY_WAIT_S, KEY_POLL_S = 4.0, 0.05
+_CHANGES = (c.AuthorityRotate, c.AuthorityAdopt, c.AuthorityFinish, c.MemberRemove, c.CertRevoke, c.FeatureRaise)
+
+
+def due_ms(authority: Authority) -> int:
+    """Returns when the current CA is rotated automatically, which is a tenth of a lifetime before it expires."""
+    return authority.end_ms() - int((certificates.AUTHORITY_DAYS - BACKDATED.days) * DAY_MS / 10)
+
+
+class Rollover:
+    """Runs on every member. `on_change` is called whenever the CA for the client ports may have changed."""
+
+    def __init__(self, me: str, state: ReplicatedState, epoch: Epoch, authority: Authority, renewal: Renewal,
+                 cluster_key: Callable[[], bytes], leads: Callable[[], bool], on_change: Callable[[], None],
+                 clock_ms: Callable[[], int]) -> None:
+        self._me, self._machine, self._epoch = me, state.machine, epoch
+        self._authority, self._renewal, self._cluster_key = authority, renewal, cluster_key
+        self._leads, self._on_change, self._clock_ms = leads, on_change, clock_ms
+        self._changed = trio.Event()
+        state.subscribe(lambda *_: self._changed.set(), _CHANGES)
+        state.on_installed(lambda: self._changed.set())
+
+    async def run(self) -> None:
+        """Does whatever step is due, until cancelled. Start it once the boot epoch has begun."""
+        complaint = ""
+        while True:
+            self._changed = trio.Event()
+            deadline = next_beat(RETRY_S if self._is_due() else LOOK_EVERY_S)
+            if switch_ms := self._authority.switch_ms():
+                deadline = min(deadline, trio.current_time() + (switch_ms - self._clock_ms()) / 1000)
+            self._on_change()
+            try:
+                await self.step()
+                complaint = ""
+            except (RaftmftError, OSError) as error:
+                if str(error) != complaint:
+                    log.warning("the rotation of the cluster's CA is postponed: %s", complaint := str(error))
+                await trio.sleep(RETRY_S)
+                continue
+            with trio.move_on_at(deadline):
+                await self._changed.wait()
+
+    async def step(self) -> None:
+        """Starts a rotation if it is due, and does this member's part of one. Raises RaftmftError or OSError.
+
+        All progress is in the replicated state and in this member's files, so it can be interrupted anywhere.
+        """
+        if self._is_due() and self._leads():
+            await self._await_cluster_key()
+            if self._is_due():
+                await self._propose(MAX_OVERLAP_MS, "")
+        await self._renewal.update_trust()
+        awaited = sorted(self._machine.authorities.awaited())
+        if self._me in awaited:
+            await trio.sleep(STAGGER_S * awaited.index(self._me))
+            await self._renewal.adopt()
+        elif not awaited and self._machine.authorities.trusts_former():  # the last awaited member was removed
+            await self._renewal.adopt()
+
+    async def rotate(self, overlap_ms: int, actor: str) -> None:
+        """Commits a new CA, which clients see after `overlap_ms`. Raises RaftmftError."""
+        await self._await_cluster_key()
+        await self._propose(overlap_ms, actor)
+
+    def _is_due(self) -> bool:
+        return self._machine.settings.level >= THIRTEENTH and self._clock_ms() >= due_ms(self._authority)
+
+    async def _await_cluster_key(self) -> None:
+        """Waits briefly for the rotation of the cluster key that follows the removal of a member."""
+        await self._epoch.barrier()
+        with trio.move_on_after(KEY_WAIT_S):
+            while self._machine.settings.owes_rotation:
+                await trio.sleep(KEY_POLL_S)
+
+    async def _propose(self, overlap_ms: int, actor: str) -> None:
+        """Each attempt has a key of its own, because a removed host may be able to decrypt a rejected command."""
+        base, keys, now_ms = self._authority.rows()[0].certificate, self._authority.keys(), self._clock_ms()
+        new, cross = succeed_authority(Issued(base.encode(), keys[0]), utc(now_ms))
+        sealed = seal(self._cluster_key(), AUTHORITY_KEY, b"".join([new.key, *keys][:MAX_AUTHORITIES]))
+        until_ms = min(now_ms + overlap_ms, self._authority.end_ms() - MARGIN_MS) if overlap_ms else 0
+        await self._epoch.value(c.AuthorityRotate(base, new.certificate.decode(), new.fingerprint, cross.decode(),
+                                                  self._machine.settings.key, sealed, now_ms, until_ms, actor))
+        log.warning("rotated the cluster's CA to %s; see raftmft ca status", new.fingerprint[:16])
