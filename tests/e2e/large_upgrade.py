@@ -17,12 +17,13 @@ from threading import Event, Lock
 from bench.storage.growth import command
 from bench.storage.growth_site import Site
 from raftmft.store.contentkeys import NAME_SIZE, NONCE_SIZE, TAG_SIZE
+from raftmft.store.format import aligned
 from tests.e2e.harness import Cluster, process_is_alive
 from tests.e2e.populate import content_of, path_of, populate
 from tests.e2e.released import RELEASED_0_3, released_commands, start_released
 
 FILE_BYTES = 16
-ENCRYPTION_BYTES = NAME_SIZE + NONCE_SIZE + TAG_SIZE
+ENCRYPTION_BYTES = aligned(NAME_SIZE + NONCE_SIZE + TAG_SIZE)
 KILL_AFTER_S = ((1, 3), (3, 10), (10, 30))
 
 
