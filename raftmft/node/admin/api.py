@@ -16,6 +16,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 import trio
@@ -181,7 +182,8 @@ async def _checked(operation: Operation, request: Request, caller: Caller) -> Ca
         operation.where, [(name, text) for name, text in request.path_params.items() if name in declared])
     query = from_query(operation.query, request.query_params.multi_items())
     body = await _json(request, operation.most_bytes or MAX_BODY_BYTES) if operation.body else {}
-    return Call(path, query, from_body(operation.body, body), caller, request)
+    check = partial(from_body, operation.body, body)
+    return Call(path, query, await trio.to_thread.run_sync(check) if operation.is_large else check(), caller, request)
 
 
 async def _json(request: Request, most_bytes: int) -> Any:

@@ -143,7 +143,8 @@ def _milliseconds(text: str) -> int:
 
 def _encodable(value: Fields) -> Fields:
     try:
-        json.dumps(value, ensure_ascii=False, allow_nan=False).encode()
+        for piece in json.JSONEncoder(ensure_ascii=False, allow_nan=False).iterencode(value):  # dumps keeps the GIL
+            piece.encode()
     except (ValueError, RecursionError):
         raise ValueError("it is nested too deeply, or is not valid Unicode text") from None
     return value
