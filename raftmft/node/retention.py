@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import heapq
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import closing
 from typing import Any
 
@@ -20,6 +20,7 @@ import trio
 from raftmft.core.identity.commands import PlanStep
 from raftmft.core.machine.database import open_reader
 from raftmft.core.members.commands import ClusterResume
+from raftmft.core.outcome import Outcome
 from raftmft.core.retention import eviction
 from raftmft.core.retention.commands import (
     HoldAdd,
@@ -48,7 +49,7 @@ often.
 """
 REST_FACTOR = 3
 """During a backlog, the pause after a round is this many times as long as the round, so that clients have priority."""
-_CHANGES = (RetentionSet, HoldAdd, HoldRelease, PlanStep, ClusterResume)
+_CHANGES = (RetentionSet, HoldAdd, HoldRelease, ClusterResume)
 
 
 class TreeSchedule:
@@ -83,6 +84,7 @@ class RetentionDuty:
         self._path, self._evicted_s = state.machine.path, -EVICT_EVERY_S
         self._settings, self._changed = state.machine.settings, trio.Event()
         state.subscribe(lambda *_: self._wake(), _CHANGES)
+        state.subscribe(self._plan_advanced, (PlanStep,))
         self._is_idle = False
         self._schedule = TreeSchedule(self._retention.policies)
         self._full: set[int] = set()
@@ -135,6 +137,11 @@ class RetentionDuty:
         versions = [version for version, _ in await trio.to_thread.run_sync(choose)]
         for at in range(0, len(versions), FILES_AT_ONCE):
             await self._epoch.execute(TrashEvict(tree, tuple(versions[at : at + FILES_AT_ONCE])))
+
+    def _plan_advanced(self, _: object, outcomes: Sequence[Outcome]) -> None:
+        """A round after each of a plan's thousands of steps would cost more than the plan."""
+        if self._is_idle or any(outcome.value.get("finished", True) for outcome in outcomes):
+            self._wake()
 
     def _wake(self) -> None:
         self._changed.set()
