@@ -12,7 +12,7 @@ from raftmft.core.identity.admins.commands import AdminDid
 from raftmft.core.outcome import Code
 from raftmft.node.admin.api import ADMIN, OPERATOR, V1, Call, Operation
 from raftmft.node.admin.fields import SECRETS, Field
-from raftmft.node.admin.large_json import release
+from raftmft.node.admin.large_json import release, resume_full_collections
 from raftmft.node.documents import planning
 from raftmft.node.documents.export import export
 from raftmft.node.documents.keyring import DryRunVault, Keyring
@@ -87,7 +87,8 @@ class DocumentsApi:
                                 "losses": plan.losses}
 
         steps, report = await self._read(prepare)
-        await run_plan(self._epoch, self._state, _handed_over(steps), call.actor, dry_run=dry_run)
+        await run_plan(self._epoch, self._state, _handed_over(steps), call.actor, dry_run=dry_run,
+                       on_encoded=resume_full_collections)
         return report
 
     async def _read(self, work: Callable[[Stored], T]) -> T:

@@ -19,7 +19,7 @@ from raftmft.cluster.walks import QUERY_COST, Walk
 
 T = TypeVar("T")
 MAX_BYTES_AT_ONCE = 256 << 10
-_NEVER = (1 << 31) - 1
+_NEVER, _USUAL = (1 << 31) - 1, gc.get_threshold()[2]
 _ENCODER = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"))
 
 
@@ -68,12 +68,15 @@ async def decoded(data: bytes) -> Any:
 def without_full_collections() -> Iterator[None]:
     """Postpones full garbage collections, each of which would stop all threads to traverse a large document.
 
-    If such blocks overlap, the first one decides when that ends, so a series of requests cannot prevent collections.
+    If such blocks overlap, the first to end resumes them, so a series of requests cannot prevent collections.
     """
-    young, middle, old = gc.get_threshold()
-    gc.set_threshold(young, middle, _NEVER)
+    gc.set_threshold(*gc.get_threshold()[:2], _NEVER)
     try:
         yield
     finally:
-        if old != _NEVER:
-            gc.set_threshold(young, middle, old)
+        resume_full_collections()
+
+
+def resume_full_collections() -> None:
+    """Ends the effect of `without_full_collections`, for a request that continues without its document."""
+    gc.set_threshold(*gc.get_threshold()[:2], _USUAL)

@@ -40,9 +40,9 @@ _CONTINUES = "the changes are in progress, and the leader will finish them; chec
 
 
 async def run_plan(epoch: Epoch, state: ReplicatedState, steps: Iterable[plans.Step], actor: str, *,
-                   dry_run: bool = False) -> list[int]:
+                   dry_run: bool = False, on_encoded: Callable[[], None] = lambda: None) -> list[int]:
     """Applies all of `steps` in order, or none, and returns the sessions that ended. With `dry_run` it only raises what
-    applying them would.
+    applying them would. `on_encoded` is called once the steps of a long plan are no longer kept as objects.
 
     Raises as `Epoch.value`. If this is cancelled after the plan has started, the leader finishes it. Below feature
     level 7, all steps must be Change objects; they are one entry then, and a dry run checks nothing.
@@ -68,6 +68,7 @@ async def run_plan(epoch: Epoch, state: ReplicatedState, steps: Iterable[plans.S
     for items in (changes, steps, lines):  # the rehearsal needs their memory
         async for _ in walk.over(range(len(items))):
             items.pop()
+    on_encoded()
     for _ in range(MAX_STARTS):
         if not dry_run and (other := state.machine.plans.in_progress()) is not None:
             try:
