@@ -12,7 +12,7 @@ from prometheus_client.core import Metric
 from raftmft.cli.exit_codes import MEANINGS
 from raftmft.core.features import FIRST
 from raftmft.core.options import ENCRYPTION_KEY, OPTIONS, Option
-from raftmft.node.admin.metrics import Metrics
+from raftmft.node.admin.metrics import JOB_COUNTERS, JOB_GAUGES, Metrics, labeled_families
 from raftmft.node.host.settings import Settings
 from raftmft.node.offline.bootstrap import DEFAULT_REPLICAS
 from scripts.manual.markup import bounds, codes, page, paragraph, sentence, table
@@ -67,7 +67,8 @@ def _setting_row(field: dataclasses.Field[Any], hint: Any) -> tuple[str, str, st
 def metrics_page() -> str:
     """Returns docs/reference/metrics.md."""
     labeled = {"name": defaultdict[str, float](float)}
-    families = Metrics(lambda: defaultdict(float), "cluster", "member", lambda: labeled, lambda: labeled).collect()
+    families = [*Metrics(lambda: defaultdict(float), "cluster", "member", lambda: labeled).collect(),
+                *labeled_families("pull_job", JOB_GAUGES, JOB_COUNTERS, labeled)]
     return page(
         "Metrics", "`raftmft/node/admin/metrics.py` and `raftmft/node/meters.py`",
         paragraph("Each node serves these metrics in the Prometheus format at `/metrics` on its admin port. "

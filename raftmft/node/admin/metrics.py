@@ -179,7 +179,7 @@ class Metrics:
             yield GaugeMetricFamily(f"raftmft_{name}", text, value=values[name])
         for name, text in COUNTERS.items():
             yield CounterMetricFamily(f"raftmft_{name}", text, value=values[name])
-        yield from _labeled("target", TARGET_GAUGES, TARGET_COUNTERS, self._of_targets())
+        yield from labeled_families("target", TARGET_GAUGES, TARGET_COUNTERS, self._of_targets())
 
     def open_routes(self) -> list[Route]:
         """Returns the routes that need no authentication."""
@@ -201,8 +201,8 @@ class Metrics:
         return families.values()
 
 
-def _labeled(label: str, gauges: Mapping[str, str], counters: Mapping[str, str],
-             values: Mapping[str, Mapping[str, float]]) -> Iterable[Metric]:
+def labeled_families(label: str, gauges: Mapping[str, str], counters: Mapping[str, str],
+                     values: Mapping[str, Mapping[str, float]]) -> Iterable[Metric]:
     """Yields metrics that have a sample for each key of `values`, with that key as the value of `label`."""
     for name, text in {**gauges, **counters}.items():
         kind = GaugeMetricFamily if name in gauges else CounterMetricFamily
