@@ -65,7 +65,7 @@ class Jobs:
         return sorted((one["path"].removeprefix(f"/{name}/"), one["digest"]) for one in self.audit("publish", name))
 
     def checkpoints(self):
-        state = next((self.cluster.folder / self.cluster.running()[0]).rglob("state.db"))
+        state = self.cluster.folder / self.cluster.running()[0] / "state/state.db"
         with closing(sqlite3.connect(f"file:{state}?mode=ro", uri=True)) as db:
             return [size for size, in db.execute("SELECT size FROM resumable WHERE size > 0")]
 
