@@ -26,6 +26,7 @@ from raftmft.cluster.certificates import write_file
 from raftmft.cluster.repairer import Marker
 from raftmft.core.machine import database
 from raftmft.node.chunks.scrubber import Mark, MarkFile
+from raftmft.node.chunks.surplus_mark import SurplusMark, write_mark
 from raftmft.node.host import datadir, export_receipts, jsonfile, spare
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
@@ -64,6 +65,7 @@ KNOWN = {
     "repair.mark": b"RMFTHELD",
     "stand-in.mark": b"RMFTHELD",
     "*.queue/*": repair_queue.MAGIC,
+    "surplus.mark": b"RMFTSRPL",
     "scrub.mark": b"RMFTSCRB",
     "started": datadir.STARTED,
     "keys/cluster.key": keyring.MAGIC,
@@ -119,6 +121,7 @@ def template(tmp_path_factory: pytest.TempPathFactory) -> Path:
     Marker(data_dir.repair_mark).move(0, 0)
     Marker(data_dir.stand_in_mark).move(0, 0)
     trio.run(repair_queue.RepairQueue(data_dir.stand_in_queue).save, repair_queue.Progress((0, 0), 0, 0, {}))
+    write_mark(data_dir.surplus_mark, SurplusMark())
     MarkFile(data_dir.scrub_mark).write(Mark())
     return folder
 

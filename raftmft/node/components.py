@@ -323,7 +323,8 @@ class Components:
                              lambda: self.space.volume([m.id for m in self.view.storing()], self.view.replicas()),
                              self.presence)
         surplus = Surplus(self.me, self.links, self.local_chunks, self.storage, self.state.machine.path,
-                          self.view.placed, self.deduplicator.shares, self.fetcher.read, lambda: not self._is_joined())
+                          self.view.placed, self.deduplicator.shares, self.fetcher.read, self.reference_counts,
+                          lambda: not self._is_joined(), self.data_dir.surplus_mark)
         self.sweeper = Sweeper(self.me, self.state, self.epoch, self.links, self.local_chunks, self.storage, in_use,
                                surplus, self.fetcher.read, self.reference_counts)
         self.count_audit = CountAudit(self.reference_counts, self.data_dir.gc_report, self.data_dir.recount,

@@ -262,7 +262,7 @@ class Member(CallbackEpoch):
         self.files = Files(self.state, self, self.chunks, self.reads)  # type: ignore[arg-type]
         self.surplus = Surplus(self.name, self, self.local_chunks, self.disk, self.machine.path, self._placed,
                                hits.shares,  # type: ignore[arg-type]
-                               self.fetcher.read)
+                               self.fetcher.read, self.counts, mark_path=Path(f"{self.machine.path}.surplus"))
         self.sweeper = Sweeper(self.name, self.state, self, self, self.local_chunks, self.disk, in_use, self.surplus,
                                self.fetcher.read, self.counts)
         self.worker = SimpleNamespace(name="w", sessions={}, addresses={})

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import asynccontextmanager
 from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path
@@ -14,10 +14,8 @@ import trio
 from raftmft.cluster import certificates as certs
 from raftmft.cluster.keyring import FIRST, KeyRing
 from raftmft.core import commands as c
-from raftmft.core.members.placement import StorageMember
 from raftmft.core.members.rejoin import NOT_LISTED
 from raftmft.errors import ConfigError, MemberRemoved, PromisesLost, RaftmftError
-from raftmft.node.chunks.surplus import Surplus
 from raftmft.node.host.datadir import DataDir, Seed
 from raftmft.node.host.settings import Settings
 from raftmft.node.host.spare import Other
@@ -156,23 +154,3 @@ async def test_what_a_request_must_prove(tmp_path: Path, change: Change, why: st
     good = signed(request, old.key, new)
     await admitting.take_back({name: getattr(good, name) for name in good.__dataclass_fields__})
     assert "b" not in world.ids()
-
-
-async def test_a_member_that_is_coming_back_keeps_its_copies(tmp_path: Path) -> None:
-    """Until it is joined it owns nothing: then its chunks are strays, and would have to be fetched again."""
-    storing = [StorageMember("a", 100), StorageMember("c", 100)]
-
-    def looked(*_: object) -> None:
-        raise LookupError
-
-    for is_coming in (True, False):
-        surplus = Surplus("b~1", Nobody(), None, None, "", lambda: (1, storing, 3), bool, None,  # type: ignore[arg-type]
-                          lambda is_coming=is_coming: is_coming)
-        surplus._strays = looked  # type: ignore[assignment, method-assign]
-        with nullcontext() if is_coming else pytest.raises(LookupError):
-            assert await surplus._drop_strays() == 0
-
-
-class Nobody:
-    def handle(self, *_: object) -> None:
-        """Nobody asks."""

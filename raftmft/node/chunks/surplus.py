@@ -8,11 +8,20 @@ content.
 the chunk for a reader, or owned it before a membership change. It deletes its copy once all owners confirm, under the
 same placement epoch, that they store the chunk durably. An owner answers only a member that is in the same epoch.
 Otherwise, a former owner and a new one could each consider the other the owner, and both delete their copies.
+
+A copy becomes surplus when it arrives, when it loses a reference, or when the placement or `dedup.scope` changes. The
+sweep passes the first two kinds to `consider`. For the third, `look` walks once through the stored chunks, a part per
+call. Strays that an owner has not confirmed are *waiting*, and each `look` asks again. While MAX_WAITING are waiting,
+the walk pauses, and further ones are left to another walk. All of this survives a restart (surplus_mark.py).
+
+Without reference counts, the sweep passes nothing on, so each `look` reads all stored ids and all references.
 """
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
 from typing import Any
 
 import trio
@@ -27,15 +36,22 @@ from raftmft.core.members import placement
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks.cpu_throttle import CpuThrottle
 from raftmft.node.chunks.inuse import key_of, keys_of
+from raftmft.node.chunks.reference_counts import CountsUnavailable, ReferenceCounts
+from raftmft.node.chunks.surplus_mark import SurplusMark, read_mark, write_mark
 from raftmft.store.disk import SegmentStore
+from raftmft.store.errors import StoreFull
 from raftmft.store.format import Location
 
 OPERATION = "chunks.confirm"
 ASK_LIMIT_S = 10.0
 MAX_AT_ONCE = 1 << 14
-"""The number of chunks that one pass handles. The next pass continues with the rest."""
+"""The number of chunks that one pass without counts handles. The next pass continues with the rest."""
+DROPS_PER_STEP = 128
+MAX_WAITING = 4096
+WALK_SLICES = 64
+"""The number of slices of stored ids that one pass walks through."""
 SLICE = 1024
-"""The number of ids per request to an owner, and of chunks that a thread checks before it may pause."""
+"""The number of ids per request to an owner, and per step of a walk."""
 
 
 class Surplus:
@@ -46,46 +62,142 @@ class Surplus:
     - `shares()` returns whether deduplication applies across all users.
     - `is_coming()` returns whether this member is about to become an owner, because it has rejoined with its chunks.
       Until then, none of them is a stray.
+    - Without `mark_path`, the progress is not saved.
     """
 
     def __init__(self, me: str, links: PeerLinks, local_chunks: LocalChunks, storage: SegmentStore, state_path: str,
                  placed: Callable[[], tuple[int, placement.Members, int]], shares: Callable[[], bool],
-                 read_index: Callable[[bytes], Awaitable[bytes | bytearray]],
-                 is_coming: Callable[[], bool] = lambda: False) -> None:
+                 read_index: Callable[[bytes], Awaitable[bytes | bytearray]], counts: ReferenceCounts,
+                 is_coming: Callable[[], bool] = lambda: False, mark_path: Path | None = None) -> None:
+        self._counts, self._mark_path = counts, mark_path
+        self._mark = self._saved = SurplusMark() if mark_path is None else read_mark(mark_path)
         self._me, self._links, self._local_chunks = me, links, local_chunks
         self._storage, self._state_path = storage, state_path
         self._placed, self._shares, self._read_index, self._is_coming = placed, shares, read_index, is_coming
         links.handle(OPERATION, self._confirm)
         self.dropped_chunks = self.dropped_bytes = 0
         """Totals since this node started."""
-        self.is_waiting = False
-        """Whether the last pass kept strays because an owner had not confirmed its copy."""
 
-    async def look(self) -> int:
-        """Deletes surplus copies and returns their number. Raises RaftmftError or OSError."""
-        return await self._drop_repeats() + await self._drop_strays()
+    @property
+    def is_waiting(self) -> bool:
+        """Whether strays were kept because an owner had not confirmed its copy."""
+        return bool(self._mark.waiting)
+
+    async def consider(self, ids: Sequence[bytes]) -> None:
+        """Deletes the surplus copies of these chunks, or records them as waiting. Raises RaftmftError or OSError."""
+        dropped = self.dropped_chunks
+        self._notice_changes()
+        await self._settle(*await self._candidates(ids))
+        await self._save(dropped)
+
+    async def look(self) -> bool:
+        """Retries the waiting strays and continues the walk. Returns whether another call may find more to do.
+
+        Raises RaftmftError or OSError. After an error or a cancellation, the next call repeats the unfinished part.
+        """
+        dropped = self.dropped_chunks
+        self._notice_changes()
+        if not self._counts.is_active:
+            await self._look_at_all()
+            return self.dropped_chunks != dropped
+        await self._settle(*await self._candidates(sorted(self._mark.waiting)), replaces_waiting=True)
+        for _ in range(WALK_SLICES):
+            if not self._can_walk():
+                break
+            ids = await trio.to_thread.run_sync(self._storage.index.ids_after, self._mark.after, SLICE)
+            await self._settle(*await self._candidates(ids))
+            self._mark = (self._mark._replace(after=ids[-1]) if len(ids) == SLICE else
+                          self._mark._replace(after=b"", walks=self._mark.walks - 1))
+        await self._save(dropped)
+        return self.dropped_chunks != dropped or self._can_walk()
+
+    async def _look_at_all(self) -> None:
+        repeats, strays, after = await trio.to_thread.run_sync(self._repeated), list[bytes](), b""
+        while self._may_have_strays() and len(strays) < MAX_AT_ONCE and (
+                ids := await trio.to_thread.run_sync(self._storage.index.ids_after, after, SLICE)):
+            strays += (await self._candidates(ids))[1]
+            after = ids[-1]
+        await self._settle(repeats, strays, replaces_waiting=True)
+
+    # --- progress --------------------------------------------------------------------------------
+    def _notice_changes(self) -> None:
+        mark, epoch, shares = self._mark, self._placed()[0], self._shares()
+        if (epoch != mark.epoch and self._may_have_strays()) or (shares and not mark.shares):
+            mark = mark._replace(walks=1, after=b"")
+        self._mark = mark._replace(epoch=mark.epoch if self._is_coming() else epoch, shares=shares)
+
+    def _can_walk(self) -> bool:
+        return bool(self._mark.walks) and len(self._mark.waiting) + SLICE <= MAX_WAITING
+
+    async def _save(self, dropped_before: int) -> None:
+        # Deletions must go on if the disk is full. A copy that a crash then brings back is left to the audit.
+        with suppress(StoreFull, OSError):
+            if self.dropped_chunks != dropped_before:
+                await trio.to_thread.run_sync(self._storage.index.sync)
+            if self._mark_path is not None and self._mark != self._saved:
+                await trio.to_thread.run_sync(write_mark, self._mark_path, self._mark)
+                self._saved = self._mark
+
+    # --- finding surplus copies ------------------------------------------------------------------
+    def _may_have_strays(self) -> bool:
+        _, storing, replicas = self._placed()
+        return not self._is_coming() and (len(storing) > replicas or all(one.id != self._me for one in storing))
+
+    async def _candidates(self, ids: Sequence[bytes]) -> tuple[list[bytes], list[bytes]]:
+        """Returns those of the chunks that are stored more than once, and those that are stored but not owned."""
+        _, storing, replicas = self._placed()
+        may_have_strays = self._may_have_strays()
+
+        def select() -> tuple[list[bytes], list[bytes]]:
+            places = dict(zip(ids, map(self._storage.index.all, ids), strict=True))
+            return ([chunk_id for chunk_id, found in places.items() if found[1:]],
+                    [chunk_id for chunk_id, found in places.items()
+                     if may_have_strays and found and self._me not in placement.owners(chunk_id, storing, replicas)])
+
+        return await trio.to_thread.run_sync(select) if ids else ([], [])
+
+    async def _settle(self, repeats: list[bytes], strays: list[bytes], *, replaces_waiting: bool = False) -> None:
+        homes, index_ids = await self._describe([] if self._shares() else repeats, strays)
+        await self._drop_repeats(repeats, homes)
+        waiting = await self._drop_strays(strays, index_ids)
+        mark = self._mark
+        if not replaces_waiting:
+            waiting = [*mark.waiting, *(chunk_id for chunk_id in waiting if chunk_id not in mark.waiting)]
+        if len(waiting) > MAX_WAITING:
+            mark = mark._replace(walks=2 if mark.after else 1)
+        self._mark = mark._replace(waiting=frozenset(waiting[:MAX_WAITING]))
+
+    async def _describe(self, repeats: list[bytes], strays: list[bytes]) -> tuple[dict[bytes, int], set[bytes]]:
+        """Returns the number of homes that reference each repeat, and the index chunks among the strays."""
+        if not repeats and not strays:
+            return {}, set()
+        with suppress(CountsUnavailable):
+            found = await self._counts.look_up(repeats + strays)
+            return ({chunk_id: found[chunk_id].homes for chunk_id in repeats if chunk_id in found},
+                    {chunk_id for chunk_id, referenced in found.items() if referenced.is_index})
+        keys, homes = set(map(key_of, repeats)), dict[int, set[int]]()
+        indexed = await trio.to_thread.run_sync(self._look_in_state, keys, homes)
+        for index_id, uids in indexed.items() if keys else ():
+            for key in keys.intersection(keys_of(bytes(await self._read_index(index_id)))):
+                homes.setdefault(key, set()).update(uids)
+        return {chunk_id: len(homes.get(key_of(chunk_id), ())) for chunk_id in repeats}, indexed.keys() & strays
 
     # --- repeats ---------------------------------------------------------------------------------
-    async def _drop_repeats(self) -> int:
-        repeated = await trio.to_thread.run_sync(self._repeated)
-        if not repeated:
-            return 0
-        homes = {} if self._shares() else await self._homes_of({key_of(chunk_id) for chunk_id in repeated})
-        dropped = 0
-        async for chunk_id in Walk().over(repeated):
+    async def _drop_repeats(self, repeats: list[bytes], homes: dict[bytes, int]) -> None:
+        async for chunk_id in Walk().over(repeats):
             places = self._storage.index.all(chunk_id)
-            wanted = max(1, len(homes.get(key_of(chunk_id), ())))
+            wanted = max(1, homes.get(chunk_id, 0))
             if len(places) <= wanted:
                 continue
             try:
                 await trio.to_thread.run_sync(self._storage.read, places[0], chunk_id)
             except ChunkDamaged:
                 self._local_chunks.drop(chunk_id, places[0])
-                continue  # the next pass checks the copy that has become the first
+                repeats.append(chunk_id)  # checks the copy that has become the first
+                continue
             await self._local_chunks.durable(*places[:wanted])
             if self._storage.index.all(chunk_id)[:wanted] == places[:wanted]:
-                dropped += self._drop(chunk_id, places[wanted:])
-        return dropped
+                self._drop(chunk_id, places[wanted:])
 
     def _repeated(self) -> list[bytes]:
         found, throttle = list[bytes](), CpuThrottle()
@@ -95,15 +207,6 @@ class Surplus:
             if len(found) == MAX_AT_ONCE:
                 break
         return found
-
-    async def _homes_of(self, keys: set[int]) -> dict[int, set[int]]:
-        """Returns the homes that reference each chunk, by key."""
-        homes: dict[int, set[int]] = {}
-        indexed = await trio.to_thread.run_sync(self._look_in_state, keys, homes)
-        for index_id, uids in indexed.items():
-            for key in keys.intersection(keys_of(bytes(await self._read_index(index_id)))):
-                homes.setdefault(key, set()).update(uids)
-        return homes
 
     def _look_in_state(self, keys: set[int], homes: dict[int, set[int]]) -> dict[bytes, set[int]]:
         """Adds the chunks that manifests list directly to `homes`. Runs in a thread.
@@ -125,29 +228,33 @@ class Surplus:
         return indexed
 
     # --- strays ----------------------------------------------------------------------------------
-    async def _drop_strays(self) -> int:
+    async def _drop_strays(self, strays: list[bytes], index_ids: set[bytes]) -> list[bytes]:
+        """Deletes the strays that their owners confirm, and returns the others.
+
+        Every storing member keeps all index chunks, so they are strays only if this member stores no content.
+        """
         epoch, storing, replicas = self._placed()
-        self.is_waiting = False
-        if self._is_coming() or len(storing) <= replicas and any(member == self._me for member, _, _ in storing):
-            return 0
-        strays, everywhere = await trio.to_thread.run_sync(self._strays, storing, replicas)
-        dropped = 0
-        for ids, copies in ((strays, replicas), (everywhere, len(storing))):
+        # The placement may have changed since the strays were selected.
+        data = [chunk_id async for chunk_id in Walk().over(strays)
+                if chunk_id not in index_ids and self._me not in placement.owners(chunk_id, storing, replicas)]
+        everywhere = [] if any(one.id == self._me for one in storing) else sorted(index_ids.intersection(strays))
+        waiting = dict.fromkeys(data + everywhere)
+        for ids, copies in ((data, replicas), (everywhere, len(storing))):
             for start in range(0, len(ids), SLICE):
                 confirmed = await self._confirmed(ids[start : start + SLICE], epoch, storing, copies)
-                if self._placed()[0] != epoch:
-                    return dropped
-                self.is_waiting |= len(confirmed) < len(ids[start : start + SLICE])
-                for chunk_id in confirmed:
-                    dropped += self._drop(chunk_id, self._storage.index.all(chunk_id))
-                await trio.lowlevel.checkpoint()
-        return dropped
+                async for at in Walk().over(range(0, len(confirmed), DROPS_PER_STEP), SLICE):
+                    if self._placed()[0] != epoch:
+                        return list(waiting)
+                    for chunk_id in confirmed[at : at + DROPS_PER_STEP]:
+                        self._drop(chunk_id, self._storage.index.all(chunk_id))
+                        del waiting[chunk_id]
+        return list(waiting)
 
     async def _confirmed(self, ids: Sequence[bytes], epoch: int, storing: placement.Members,
                          copies: int) -> list[bytes]:
         """Returns the chunks that all of their owners store durably."""
         asked: dict[str, list[bytes]] = {}
-        for chunk_id in ids:
+        async for chunk_id in Walk().over(ids):
             for member in placement.owners(chunk_id, storing, copies):
                 asked.setdefault(member, []).append(chunk_id)
         lacking: set[bytes] = set()
@@ -173,49 +280,20 @@ class Surplus:
         if not isinstance(ids, list) or len(ids) > SLICE or not all(
                 isinstance(chunk_id, bytes) and len(chunk_id) == ID_SIZE for chunk_id in ids):
             raise ValueError(f"ids must be at most {SLICE} chunk ids")
-        places = [self._local_chunks.find(chunk_id) for chunk_id in ids]
+        epoch = self._placed()[0]
+        places = await self._local_chunks.find_many(ids)
         await self._local_chunks.durable(*[place for place in places if place is not None])
-        if self._placed()[0] != args.get("placement"):
+        remaining = await self._local_chunks.find_many(ids)
+        if not epoch == self._placed()[0] == args.get("placement"):
             raise RaftmftError("the members have changed: try again")
-        return [place is not None and self._local_chunks.find(chunk_id) is not None
-                for chunk_id, place in zip(ids, places, strict=True)]
+        return [place is not None and now is not None for place, now in zip(places, remaining, strict=True)]
 
-    def _strays(self, storing: placement.Members, replicas: int) -> tuple[list[bytes], list[bytes]]:
-        """Returns the stray data chunks and the stray index chunks. Runs in a thread.
-
-        Every storing member keeps all index chunks, so they are strays only if this member stores no content.
-        """
-        index_ids: dict[bytes, None] = {}
-        reader, throttle = open_reader(self._state_path), CpuThrottle()
-        try:
-            for page in all_contents(reader):
-                for _, content in page:
-                    index_ids.update(dict.fromkeys(_index_ids(content)))
-                throttle.rest()
-        finally:
-            reader.close()
-        stores = any(member == self._me for member, _, _ in storing)
-        strays: list[bytes] = []
-        everywhere: list[bytes] = []
-        for number, chunk_id in enumerate(self._storage.index.ids()):
-            if chunk_id in index_ids:
-                if not stores:
-                    everywhere.append(chunk_id)
-            elif self._me not in placement.owners(chunk_id, storing, replicas):
-                strays.append(chunk_id)
-            if number % SLICE == SLICE - 1:
-                throttle.rest()
-                if len(strays) >= MAX_AT_ONCE:
-                    break
-        return strays, everywhere
-
-    def _drop(self, chunk_id: bytes, places: Sequence[Location]) -> int:
+    def _drop(self, chunk_id: bytes, places: Sequence[Location]) -> None:
         for place in places:
             self._storage.drop(chunk_id, place)
             self.dropped_bytes += place.length
         self._local_chunks.dropped += len(places)
         self.dropped_chunks += len(places)
-        return len(places)
 
 
 def _index_ids(content: Manifest) -> list[bytes]:

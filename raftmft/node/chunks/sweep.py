@@ -199,7 +199,7 @@ class Sweeper:
                     found = await self.look()
                     if has_surplus or found:
                         held = len(self._storage)
-                        has_surplus = bool(await self._surplus.look())
+                        has_surplus = await self._surplus.look()
                     quiet = 0 if found or has_surplus or self._has_more else quiet + 1
                     self.last_error = ""
                 except (RaftmftError, OSError) as error:
@@ -256,6 +256,7 @@ class Sweeper:
             taken = await in_thread(file.take)
         dropped = await self._delete(taken.unreferenced, names)
         if taken.unreferenced or taken.referenced:
+            await self._surplus.consider(taken.referenced)
             spared = await trio.to_thread.run_sync(self._still_stored, taken.unreferenced)
             async with self._counts.current() as file:
                 await in_thread(file.finish, taken, spared)
@@ -319,11 +320,12 @@ class Sweeper:
         return True
 
     async def _examine(self, ids: list[bytes]) -> None:
-        """Durably queues those of the chunks that have no reference."""
+        """Durably queues those of the chunks that have no reference, and deletes surplus copies."""
         if ids:
             async with self._counts.current() as file:
                 unreferenced, _ = await in_thread(file.split, ids)
                 await in_thread(file.enqueue, unreferenced)
+            await self._surplus.consider(ids)
 
     def _still_stored(self, ids: list[bytes]) -> set[bytes]:
         """Returns the chunks that have a copy, once a crash cannot bring back the others. Runs in a thread."""

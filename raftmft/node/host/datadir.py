@@ -170,6 +170,11 @@ class DataDir:
         return self.path / "repair.queue"
 
     @property
+    def surplus_mark(self) -> Path:
+        """The progress of the search for surplus copies."""
+        return self.path / "surplus.mark"
+
+    @property
     def stand_in_mark(self) -> Path:
         """Like `repair_mark`, for the chunks that this member stores in place of dead members."""
         return self.path / "stand-in.mark"
@@ -291,7 +296,7 @@ class DataDir:
         """Removes the seed, the Raft log, the state and the markers. Keys, settings and chunks are kept."""
         self.seed.unlink(missing_ok=True)
         sync_folder(self.path)  # The seed goes first, so that a partly removed member cannot start.
-        for path in (self.repair_mark, self.stand_in_mark, self.scrub_mark, self.started_mark):
+        for path in (self.repair_mark, self.stand_in_mark, self.surplus_mark, self.scrub_mark, self.started_mark):
             path.unlink(missing_ok=True)
         for folder in (self.journal.parent, self.state.parent, self.repair_queue, self.stand_in_queue):
             if folder.is_dir():
