@@ -33,7 +33,7 @@ PAGE_BLOCKS = 16
 PREFIXES = 1 << 32
 SYNC_BYTES = 8 << 20
 """A run is synced at this interval while it is written, so that it never delays the journal's syncs for long."""
-_SIZE, _CRC = ENTRY.size, 4
+_START, _SIZE, _CRC = len(_HEADER), ENTRY.size, 4
 _CONTENT = PER_BLOCK * _SIZE
 _BLOCK = _CONTENT + _CRC
 _WHOLE = struct.Struct(f"{_SIZE}s")
@@ -54,7 +54,7 @@ class Run:
             raise IndexDamaged(path) from None
         weakref.finalize(self, os.close, self._fd)
         blocks = -(-count // PER_BLOCK)
-        self._end = len(_HEADER) + count * _SIZE + blocks * _CRC
+        self._end = _START + count * _SIZE + blocks * _CRC
         footer = files.pread_readable(self._fd, 4 * blocks + _CRC, self._end)
         if footer[-_CRC:] != _checksum(footer[:-_CRC], self._seed):
             raise IndexDamaged(path)
@@ -63,7 +63,7 @@ class Run:
     def find(self, chunk_id: bytes, prefix: int) -> bytes:
         """Returns the chunk's entries, concatenated."""
         content, found = self.read(prefix, prefix + 1), b""
-        at = content.find(chunk_id)
+        at = content.find(chunk_id) if chunk_id in content else -1
         while at >= 0:
             if not at % _SIZE:
                 found += content[at : at + _SIZE]
@@ -72,10 +72,11 @@ class Run:
 
     def read(self, low: int, high: int) -> bytes:
         """Returns the entries of all blocks that may contain a prefix in [low, high)."""
-        first, end = (bisect_left(self._prefixes, low) or 1) - 1, bisect_left(self._prefixes, high)
-        start, content = len(_HEADER) + first * _BLOCK, b""
+        end = bisect_left(self._prefixes, high)
+        first = end - 1 if end and self._prefixes[end - 1] < low else (bisect_left(self._prefixes, low) or 1) - 1
+        start, content = _START + first * _BLOCK, b""
         try:
-            data = os.pread(self._fd, min((end - first) * _BLOCK, self._end - start), start)
+            data = os.pread(self._fd, (end - first) * _BLOCK, start)[: self._end - start]
         except OSError as error:
             raise IndexDamaged(self._path) from error
         for number in range(end - first):
@@ -103,7 +104,7 @@ class RunWriter:
         self._prefixes = array("I")
         self._rest = b""
         self._count = self._synced = 0
-        self._end = len(_HEADER)
+        self._end = _START
 
     def add(self, entries: list[bytes]) -> None:
         """Appends sorted entries."""
