@@ -77,6 +77,41 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} read corrupted content from its disk"
           runbook: docs/operations/runbook.md#raftmftdiskdamaged
+      - alert: RaftmftEventLoopLag
+        expr: histogram_quantile(0.99, rate(raftmft_event_loop_lag_seconds_bucket[5m])) > 0.1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The node process on {{ $labels.instance }} often responds more than 100 ms late"
+          runbook: docs/operations/runbook.md#raftmfteventlooplag
+      - alert: RaftmftStateTooLarge
+        expr: raftmft_state_disk_free_bytes < 2 * raftmft_state_bytes + raftmft_state_wal_bytes
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has too little free disk space to replace its state"
+          runbook: docs/operations/runbook.md#raftmftstatetoolarge
+      - alert: RaftmftRepairBacklog
+        expr: raftmft_repair_queue_length > 0 and raftmft_repair_queue_age_seconds > 86400
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has been waiting for some copies for more than a day"
+          runbook: docs/operations/runbook.md#raftmftrepairbacklog
+      - alert: RaftmftDeletionBacklog
+        expr: raftmft_deletion_queue_length > 0 and raftmft_deletion_queue_age_seconds > 86400
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} still stores content that was deleted more than a day ago"
+          runbook: docs/operations/runbook.md#raftmftdeletionbacklog
+      - alert: RaftmftReferenceCountsWrong
+        expr: raftmft_gc_disagreements > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The reference counts of {{ $labels.instance }} disagree with the state"
+          runbook: docs/operations/runbook.md#raftmftreferencecountswrong
       - alert: RaftmftSlowCommits
         expr: histogram_quantile(0.9, rate(raftmft_commit_duration_seconds_bucket[5m])) > 0.25
         for: 15m

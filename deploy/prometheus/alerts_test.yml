@@ -105,6 +105,63 @@ tests:
       - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftDiskDamaged",alertstate="firing"}[2h]))
         eval_time: 2h
         exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftEventLoopLag
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_event_loop_lag_seconds_bucket{job="raftmft-ill",le="0.05"}', values: 0+200x200}
+      - {series: 'raftmft_event_loop_lag_seconds_bucket{job="raftmft-well",le="0.05"}', values: 0+240x200}
+      - {series: 'raftmft_event_loop_lag_seconds_bucket{job="raftmft-ill",le="0.5"}', values: 0+240x200}
+      - {series: 'raftmft_event_loop_lag_seconds_bucket{job="raftmft-well",le="0.5"}', values: 0+240x200}
+      - {series: 'raftmft_event_loop_lag_seconds_bucket{job="raftmft-ill",le="+Inf"}', values: 0+240x200}
+      - {series: 'raftmft_event_loop_lag_seconds_bucket{job="raftmft-well",le="+Inf"}', values: 0+240x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftEventLoopLag",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftStateTooLarge
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_state_disk_free_bytes{job="raftmft-ill"}', values: 150x200}
+      - {series: 'raftmft_state_disk_free_bytes{job="raftmft-well"}', values: 900x200}
+      - {series: 'raftmft_state_bytes{job="raftmft-ill"}', values: 100x200}
+      - {series: 'raftmft_state_bytes{job="raftmft-well"}', values: 100x200}
+      - {series: 'raftmft_state_wal_bytes{job="raftmft-ill"}', values: 1x200}
+      - {series: 'raftmft_state_wal_bytes{job="raftmft-well"}', values: 1x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftStateTooLarge",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftRepairBacklog
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_repair_queue_length{job="raftmft-ill"}', values: 5x200}
+      - {series: 'raftmft_repair_queue_length{job="raftmft-well"}', values: 5x200}
+      - {series: 'raftmft_repair_queue_age_seconds{job="raftmft-ill"}', values: 90000+60x200}
+      - {series: 'raftmft_repair_queue_age_seconds{job="raftmft-well"}', values: 0+60x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftRepairBacklog",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftDeletionBacklog
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_deletion_queue_length{job="raftmft-ill"}', values: 5x200}
+      - {series: 'raftmft_deletion_queue_length{job="raftmft-well"}', values: 5x200}
+      - {series: 'raftmft_deletion_queue_age_seconds{job="raftmft-ill"}', values: 90000+60x200}
+      - {series: 'raftmft_deletion_queue_age_seconds{job="raftmft-well"}', values: 0+60x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftDeletionBacklog",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
+  - name: RaftmftReferenceCountsWrong
+    interval: 1m
+    input_series:
+      - {series: 'raftmft_gc_disagreements{job="raftmft-ill"}', values: 2x200}
+      - {series: 'raftmft_gc_disagreements{job="raftmft-well"}', values: 0x200}
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="RaftmftReferenceCountsWrong",alertstate="firing"}[2h]))
+        eval_time: 2h
+        exp_samples: [{labels: '{job="raftmft-ill"}', value: 1}]
   - name: RaftmftSlowCommits
     interval: 1m
     input_series:
