@@ -469,9 +469,9 @@ const COMMON = {
       + "Their accounts and files are kept."),
 
     // storage and retention
-    gcAudit: action("Audit now", "Compares the reference counts with all files, in the background."),
+    gcAudit: action("Start audit", "Compares the reference counts with all files, in the background."),
     gcCancel: action("Cancel audit", "The next automatic audit is due a whole interval later."),
-    gcRebuild: action("Rebuild counts", "Counts all references again. No space is freed until that has finished."),
+    gcRebuild: action("Start rebuild", "Counts all references again. No space is freed until that has finished."),
     scrub: action("Scrub now", "Reads every stored copy and verifies its hash. "
       + "Transfers are somewhat slower during the scrub."),
     checkFiles: action("Check all files", "Checks that every member has the chunks that are assigned to it. "
