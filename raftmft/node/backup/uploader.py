@@ -44,7 +44,7 @@ class Uploader:
 
     async def send(self, agent: Agent, ids: list[bytes], bytes_per_s: int) -> tuple[int, list[bytes]]:
         """Sends one pack. Returns its size, and the chunks that no member could supply. Raises RaftmftError."""
-        places = map(self._local_chunks.find, ids)
+        places = await self._local_chunks.find_many(ids)
         chunks = [(chunk_id,) if place is None else (chunk_id, place.segment, place.offset, place.length)
                   for chunk_id, place in zip(ids, places, strict=True)]
         result = await agent.call(UPLOAD, {"chunks": chunks, "bytes_per_s": bytes_per_s}, {"chunk": self.chunk})
