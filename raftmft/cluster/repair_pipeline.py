@@ -22,6 +22,10 @@ BUSY_REST = 2.0
 """While clients are busy, repair rests this many times as long as it has worked. Clients get about half of a contended
 CPU, disk or link while it works, which leaves them five sixths of it in total.
 """
+BUSY_ENTRIES_S = 4.0
+"""Clients count as busy above this many log entries per second. It is low because a session needs two round trips
+between members per small file, and repair itself slows it down further.
+"""
 SHORTEST_WORK_S, LONGEST_REST_S = 0.05, 5.0
 LOOK_EVERY_S = 0.5
 """How soon a wait for the budget notices a new rate."""

@@ -40,7 +40,7 @@ from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.cluster.relay import PrefaceGuard, RelayServer
 from raftmft.cluster.renewing import settle
 from raftmft.cluster.repair_marker import Marker
-from raftmft.cluster.repair_pipeline import RateBudget
+from raftmft.cluster.repair_pipeline import BUSY_ENTRIES_S, RateBudget
 from raftmft.cluster.repair_queue import RepairQueue
 from raftmft.cluster.repairer import Repairer
 from raftmft.cluster.replicator import Replicator
@@ -260,7 +260,7 @@ class Components:
                                                          self.space.is_above_floor)
         self.logged = LoggedChunks(self.state, self.replica, self.storage, self.local_chunks, self.view.owns)
         budget = RateBudget(lambda: self.state.machine.options.get(REPAIR_RATE_KEY))
-        is_busy = ClientActivity(self.view.is_busy, lambda: self.state.applied).is_busy
+        is_busy = ClientActivity(self.view.is_busy, lambda: self.state.applied, BUSY_ENTRIES_S).is_busy
         self.repairer = Repairer(source.manifests_after_snapshot, self.view.owns,
                                  lambda: self.state.applied, self.local_chunks, self.fetcher, self.repair_mark,
                                  placement=self.placement,

@@ -17,14 +17,15 @@ class ClientActivity:
     `moves_data` returns the former, and `applied` returns the Raft index of the local state.
     """
 
-    def __init__(self, moves_data: Callable[[], bool], applied: Callable[[], int]) -> None:
-        self._moves_data, self._applied = moves_data, applied
+    def __init__(self, moves_data: Callable[[], bool], applied: Callable[[], int],
+                 busy_entries_s: float = BUSY_ENTRIES_S) -> None:
+        self._moves_data, self._applied, self._busy_entries_s = moves_data, applied, busy_entries_s
         self._since_s, self._index, self._has_entries = trio.current_time(), applied(), False
 
     def is_busy(self) -> bool:
         """Returns whether clients have been busy recently."""
         elapsed_s, index = trio.current_time() - self._since_s, self._applied()
-        has_entries = index - self._index > BUSY_ENTRIES_S * max(elapsed_s, WINDOW_S)
+        has_entries = index - self._index > self._busy_entries_s * max(elapsed_s, WINDOW_S)
         if elapsed_s >= WINDOW_S:
             self._since_s, self._index, self._has_entries = trio.current_time(), index, has_entries
         return has_entries or self._has_entries or self._moves_data()
