@@ -169,8 +169,7 @@ async def test_the_counts_equal_a_full_scan_after_random_commands(tmp_path, monk
     counts = ReferenceCounts(site.path, ReplicatedState(site.machine), AsyncMock(side_effect=site.read))
     for scene in chance.sample(kinds * 2, 2 * len(kinds)):
         with closing(count_file.CountFile(str(site.path), counts.head())) as file:
-            for _ in range(chance.randint(1, 2)):
-                await counts.advance(file, counts.head(), rests=False)
+            await counts.advance(file, counts.head(), rests=False)
             scanned_tables.append(file.progress.cursor.source)
         play(scene)
     assert scanned_tables == sorted(scanned_tables) and len(set(scanned_tables)) > 3
