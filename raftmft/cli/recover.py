@@ -78,7 +78,8 @@ def _exported(key_export: str | None, passphrase_file: str | None) -> tuple[Ring
 
 
 def _check(member: Stopped, although_others_answer: bool) -> None:
-    if not member.survivor.others and member.survivor.standing.configuration.voters == (member.seed.me,):
+    is_alone = not member.survivor.others and member.survivor.standing.configuration.voters == (member.seed.me,)
+    if is_alone and not member.is_state_unverified:
         raise ConfigError(f"{member.survivor.me.name} is already the only member, so there is nothing to recover; "
                           "start it with raftmft node")
     if not although_others_answer and (answering := member.answering()):

@@ -97,15 +97,20 @@ class Snapshotter:
             self._stream = None
             if not self._machine.needs_snapshot_files:
                 self._offer_checkpoint()
+            await self._delete_obsolete()
             yield self._checkpointer.checkpoint
 
     async def save(self) -> None:
-        """Saves a checkpoint now, and deletes what it has made obsolete. Raises like `pinned`."""
-        async with self.pinned() as checkpoint:
-            await trio.to_thread.run_sync(checkpoint.incoming().delete)
-            for snapshot in list(self._folder.held):
-                if self._driver.compaction.point(snapshot.index) is None:
-                    await trio.to_thread.run_sync(self._folder.drop, snapshot)
+        """Saves a checkpoint now. Raises like `pinned`."""
+        async with self.pinned():
+            pass
+
+    async def _delete_obsolete(self) -> None:
+        if self._driver.compaction.offered is None:
+            await trio.to_thread.run_sync(self._checkpointer.checkpoint.incoming().delete)
+        for snapshot in list(self._folder.held):
+            if self._driver.compaction.point(snapshot.index) is None:
+                await trio.to_thread.run_sync(self._folder.drop, snapshot)
 
     async def make(self) -> Snapshot:
         """Saves a checkpoint now, and writes it to a snapshot file. Raises like `pinned`."""

@@ -176,17 +176,20 @@ class StateFile:
     def save(self) -> None:
         """Makes the file's content the checkpoint. Call it after a successful `drain`, before any other flush."""
         checkpoint = self.checkpoint
-        if not checkpoint.path.exists() or checkpoint.path.stat().st_size < checkpoint.size_bytes:
-            self.verify(checkpoint.blocks)
-        self.verify({*self.changed, checkpoint.blocks[-1]})
+        blocks = {*self.changed, checkpoint.blocks[-1]}
+        self.verify(blocks)
         ((index,),) = self._fence.execute("SELECT applied FROM clock").fetchall()
-        checkpoint.update(self._fd, index, self.changed)
+        checkpoint.update(self._fd, index, blocks)
         self.changed, self.is_copy_damaged = {}, False
 
     def verify(self, blocks: Iterable[int]) -> None:
         """Checks blocks in both files, and repairs the checkpoint. Raises StateFailed if the state file is damaged."""
         checkpoint, repairable = self.checkpoint, []
+        checkpoint.folder.mkdir(mode=0o700, exist_ok=True)
         with opened(checkpoint.path) as copy:
+            is_lost = os.fstat(copy).st_size < checkpoint.size_bytes
+            if is_lost:
+                blocks = checkpoint.blocks
             for block in sorted(blocks):
                 saved, live = checkpoint.read(copy, block), checkpoint.read(self._fd, block)
                 mask = self.changed.get(block, 0)
@@ -206,11 +209,12 @@ class StateFile:
                     repairable.append(block)
             if repairable:
                 checkpoint.transfer(self._fd, copy, repairable)
+        self.is_copy_damaged |= is_lost  # its other files may be lost too
 
     def scrub(self, blocks: Iterable[int]) -> None:
         """Like `verify`, but reads the checkpoint from the disk instead of the page cache."""
         present = [block for block in blocks if block in self.checkpoint.blocks]
-        with opened(self.checkpoint.path) as copy:
+        with suppress(FileNotFoundError), opened(self.checkpoint.path) as copy:
             for block in present:
                 os.posix_fadvise(copy, block * BLOCK_BYTES, BLOCK_BYTES, os.POSIX_FADV_DONTNEED)
         self.verify(present)

@@ -218,6 +218,16 @@ def test_a_damaged_checkpoint_is_repaired_while_the_member_runs(member, is_chang
     member.assert_recovers(folder)
 
 
+def test_a_deleted_checkpoint_is_written_again_while_the_member_runs(member):
+    shutil.rmtree(member.file.checkpoint.folder)
+    member.file.scrub([0])
+    assert member.file.is_copy_damaged
+    member.save()
+    folder = member.killed()
+    (folder / STATE).unlink()
+    member.assert_recovers(folder)
+
+
 def test_a_reader_delays_the_flush_and_the_wal_shrinks_afterward(member, monkeypatch):
     monkeypatch.setattr(state_file, "LARGE_WAL_BYTES", 20 * PAGE)
     monkeypatch.setattr(state_file, "FLUSH_FRAMES", 10)

@@ -10,16 +10,18 @@ import logging
 import secrets
 import shutil
 import socket
+import sqlite3
 import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
 from raftmft.cluster.certificates import CLUSTER_KEY_SIZE, SealBroken, expires_at, seal, unseal
 from raftmft.cluster.keyring import KeyRing, RingKey, name_of
 from raftmft.core.commands import Envelope, MemberSpec, Refound
+from raftmft.core.machine.database import open_reader, settle
 from raftmft.core.machine.state_machine import Machine, discard
 from raftmft.core.members.registry import MemberRow
 from raftmft.errors import ConfigError, CorruptFile, PromisesLost
@@ -68,6 +70,8 @@ class Stopped:
 
     def __init__(self, data_dir: DataDir, seed: Seed, journal: Journal) -> None:
         self.data_dir, self.seed, self._journal = data_dir, seed, journal
+        self.is_state_unverified = False
+        """Whether the checkpoint is lost, so that the node starts only after `recover` has accepted its state file."""
         self.survivor = self._look()
 
     def _look(self) -> Survivor:
@@ -104,8 +108,13 @@ class Stopped:
         try:
             prepare_state(self.data_dir, self._journal, snapshots)
         except PromisesLost as damage:
-            raise CorruptFile(f"{damage.what}; recover another survivor, or restore a backup") from None
-        shutil.copyfile(self.data_dir.state, path)
+            if not _copy_if_consistent(self.data_dir.state, path):
+                raise CorruptFile(f"{damage.what}; recover another survivor, or restore a backup") from None
+            log.warning("%s has no usable checkpoint. It passes SQLite's integrity check, but may contain wrong rows "
+                        "after a power failure or disk damage; prefer another survivor", self.data_dir.state)
+            self.is_state_unverified = True
+        else:
+            shutil.copyfile(self.data_dir.state, path)
 
     def check_key(self, exported: Sequence[RingKey] = ()) -> None:
         """Raises ConfigError unless this member can decrypt the cluster's secrets.
@@ -159,6 +168,10 @@ class Stopped:
                                          founder=False))
         offline.make_sole_voter(self._journal, row.id, command_of(Envelope(command), time.time_ns() // 1_000_000))
         self.data_dir.rejoin_record.unlink(missing_ok=True)  # No member is left that could readmit it.
+        if self.is_state_unverified:
+            Checkpoint(self.data_dir.checkpoint).delete()
+            settle(str(self.data_dir.state))
+            self.data_dir.leave_clean_mark()
         return cluster_id
 
 
@@ -185,6 +198,19 @@ def _stopped(data_dir: DataDir) -> Iterator[Stopped]:
         yield Stopped(data_dir, seed, journal)
     finally:
         journal.close()
+
+
+def _copy_if_consistent(state: Path, target: str) -> bool:
+    """Copies the state as a crash has left it, and returns whether SQLite finds it intact."""
+    for suffix in ("", "-wal"):
+        with suppress(FileNotFoundError):
+            shutil.copyfile(f"{state}{suffix}", target + suffix)
+    try:
+        with closing(open_reader(target)) as reader:
+            return reader.execute("PRAGMA integrity_check(1)").fetchall() == [("ok",)]
+    except (sqlite3.DatabaseError, CorruptFile) as error:
+        log.warning("%s cannot be read: %s", state, error)
+        return False
 
 
 def _answers(row: MemberRow) -> bool:
