@@ -10,6 +10,7 @@ import errno
 import logging
 import random
 import sqlite3
+import threading
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from pathlib import Path
@@ -41,6 +42,9 @@ MAX_CHANGED_BLOCKS = 16_384
 VERIFY_EVERY_S, VERIFY_ALL_S, MIN_VERIFIED_BLOCKS = 10.0, 86_400.0, 16
 _RESET_POLL_S = 0.01
 _TEMPORARY = (*NO_ROOM, errno.EMFILE, errno.ENFILE)
+
+readers_awaited = threading.Event()
+"""Set while a read transaction holds up a checkpoint or a large WAL. Throttled walks do not rest meanwhile."""
 
 
 class StoredMachine(Protocol):
@@ -144,6 +148,7 @@ class Checkpointer:
                     await self._step(self._file.save)
                     self._saved_at = trio.current_time()
                     return
+            readers_awaited.set()
             if trio.current_time() - began >= WARN_EVERY_S:
                 self._warn("a long read of the state delays its checkpoint")
             patience_s = min(2 * patience_s, MAX_PATIENCE_S)
@@ -182,12 +187,14 @@ class Checkpointer:
         async with self._lock:
             is_large = self._file.wal_bytes > state_file.LARGE_WAL_BYTES
             if not await self._drain(MAX_PATIENCE_S if is_large else PATIENCE_S) and is_large:
+                readers_awaited.set()
                 self._warn(f"a long read of the state has let its WAL grow to {self._file.wal_bytes >> 20} MiB")
 
     async def _drain(self, patience_s: float) -> bool:
         for _ in range(2):  # the second pass takes what was written during the first, and so shortens the pause
             if not await self._step(partial(self._file.flush, patience_s)):
                 return False
+        readers_awaited.clear()
         self._driver.alter(lambda replica: replica.pause_apply(True))
         try:
             return await self._step(partial(self._file.drain, patience_s))

@@ -11,6 +11,7 @@ import subprocess
 import sys
 import threading
 import zlib
+from contextlib import closing
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -19,7 +20,9 @@ import trio
 import trio.testing
 
 from raftmft.core.commands import CommandId, Envelope, NoOp
+from raftmft.core.machine.database import open_reader
 from raftmft.errors import CorruptFile, ProgramTooOld
+from raftmft.node.chunks import cpu_throttle
 from raftmft.raft import checkpointer, compaction, journal, snapshots, snapshotter, state_file, streaming
 from raftmft.raft.checkpoint import Checkpoint, StateFailed
 from raftmft.raft.deflate import Deflater
@@ -351,4 +354,23 @@ async def test_a_pinned_checkpoint_stays_unchanged_while_the_wal_is_recycled(
             heads.add(Path(f"{host.data_dir.state}-wal").read_bytes()[:32])
             await trio.sleep(checkpointer.LOOK_EVERY_S)
         assert pinned.path.read_bytes() == before
+    await cluster.stop()
+
+
+async def test_a_long_read_delays_the_checkpoint_but_no_commit_and_stops_resting(
+        nursery: trio.Nursery, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cpu_throttle, "time", clock := Mock(monotonic=lambda: 0, thread_time=lambda: 0))
+    cluster, throttle = LiveCluster(nursery, tmp_path, 1, "streams"), cpu_throttle.CpuThrottle()
+    await cluster.start()
+    host = await cluster.leader()
+    with closing(open_reader(str(host.data_dir.state))) as reader:
+        reader.executescript("BEGIN; SELECT * FROM clock")
+        await fill(host, 1, 50)
+        await until(checkpointer.readers_awaited.is_set)
+        await fill(host, 51, 5)
+        clock.thread_time = lambda: 1
+        throttle.rest()
+        assert not clock.sleep.called and not host.checkpointer.checkpoint.index
+    await until(lambda: host.checkpointer.checkpoint.index == host.machine.applied)
+    assert not checkpointer.readers_awaited.is_set()
     await cluster.stop()

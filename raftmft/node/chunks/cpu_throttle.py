@@ -7,6 +7,8 @@ from contextlib import suppress
 
 import trio
 
+from raftmft.raft.checkpointer import readers_awaited
+
 WORK_SHARE = 0.2
 """The fraction of time that the work may use."""
 LEAST_SLEEP_S, LONGEST_SLEEP_S = 0.01, 1.0
@@ -19,12 +21,14 @@ class CpuThrottle:
         self._worked_s, self._began_s = time.thread_time(), time.monotonic()
 
     def rest(self) -> None:
-        """Sleeps if the thread has used more than its share so far.
+        """Sleeps if the thread has used more than its share so far, unless a checkpoint waits for readers.
 
         Raises trio.Cancelled once the task that started the thread is cancelled, since nobody needs the result then.
         """
         with suppress(RuntimeError):  # no task started this thread
             trio.from_thread.check_cancelled()
+        if readers_awaited.is_set():
+            self._worked_s, self._began_s = time.thread_time(), time.monotonic()
         worked = time.thread_time() - self._worked_s
         ahead = worked / WORK_SHARE - (time.monotonic() - self._began_s)
         if ahead > LEAST_SLEEP_S:
