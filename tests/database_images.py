@@ -20,6 +20,14 @@ def image_of(db: sqlite3.Connection) -> bytes:
         return file.read()
 
 
+def copy_state(path: str, target: str) -> int:
+    """Copies a state that may be in use, and returns its index."""
+    with closing(sqlite3.connect(path)) as source, closing(sqlite3.connect(target)) as copy:
+        copy.execute("PRAGMA synchronous = OFF")
+        source.backup(copy)
+        return int(copy.execute("SELECT applied FROM clock").fetchone()[0])
+
+
 def load_image(db: sqlite3.Connection, image: bytes) -> None:
     """Replaces the content of a database in memory."""
     if CAN_SERIALIZE:

@@ -43,6 +43,7 @@ from raftmft.store import format, index_files, runs
 from raftmft.store.index import ChunkIndex
 from raftmft.store.writer import SegmentWriter
 from tests import forked
+from tests.database_images import copy_state
 from tests.host_keys import shared_rsa_key  # noqa: F401
 from tests.repository import memory
 
@@ -109,7 +110,7 @@ def template(tmp_path_factory: pytest.TempPathFactory) -> Path:
     held = SnapshotFolder(str(data_dir.snapshots))
     state, _ = open_state(data_dir, journal, held)
     journal.close()
-    state.machine.copy_to(str(data_dir.state) + ".copy")
+    copy_state(state.machine.path, str(data_dir.state) + ".copy")
     held.make(str(data_dir.state) + ".copy", 1, 0, Configuration(("a",)).encode())
     Path(str(data_dir.state) + ".copy").unlink()
     close_state(state, data_dir)

@@ -28,12 +28,14 @@ from raftmft.core.audit.log import AuditLog, AuditWriter
 from raftmft.core.audit.packs import fitting
 from raftmft.core.audit.proofs import draft, prove
 from raftmft.core.audit.query import AuditQuery
+from raftmft.core.machine.database import copy_if_sparse
 from raftmft.core.manifest import Manifest
 from raftmft.core.options import KEEP_RECORDS_KEY, OPTIONS
 from raftmft.node.audit.access import who_did
 from raftmft.raft.snapshots import SnapshotFolder
 from raftmft.store.disk import SegmentStore
 from tests.core.machine_world import HOUR_MS, World
+from tests.database_images import copy_state
 
 USERS, FOLDERS, SESSIONS_AT_ONCE, ROUNDS, ENOUGH_MS = 1000, 100, 100, 5, 500
 
@@ -83,7 +85,10 @@ class Log:
         audit, now, copy = self.audit, self.state.now_ms, f"{self.folder}/copy.db"
         self.store.sync()
         began = time.perf_counter()
-        snapshot = SnapshotFolder(f"{self.folder}/snapshot").make(copy, self.world.machine.copy_to(copy), 1, b"")
+        index = copy_state(self.world.machine.path, copy)
+        if copy_if_sparse(copy, f"{copy}.packed"):
+            os.replace(f"{copy}.packed", copy)
+        snapshot = SnapshotFolder(f"{self.folder}/snapshot").make(copy, index, 1, b"")
         snapshot_ms = round(1000 * (time.perf_counter() - began))
         (old,) = audit.query(kind="publish", after_index=audit.last_index // 3, limit=1)
         proofs: list[Any] = []

@@ -125,7 +125,7 @@ def prepare_state(data_dir: DataDir, journal: Journal, snapshots: SnapshotFolder
     """
     path = str(data_dir.state)
     set_aside(data_dir.damaged, *map(Path, snapshots.unread))
-    for leftover in ("incoming", "copy", "old"):  # the last two are from earlier releases
+    for leftover in ("incoming", "copy", "old"):  # the last is from earlier releases
         Path(f"{path}.{leftover}").unlink(missing_ok=True)
     checkpoint = Checkpoint(data_dir.checkpoint)
     if data_dir.was_clean() and data_dir.state.exists() and data_dir.state_is_whole():

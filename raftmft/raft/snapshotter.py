@@ -14,6 +14,7 @@ from pathlib import Path
 
 import trio
 
+from raftmft.core.machine.database import copy_if_sparse, discard
 from raftmft.errors import ProgramTooOld, RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.raft.checkpoint import Checkpoint, StateFailed, opened
@@ -117,14 +118,21 @@ class Snapshotter:
         async with self.pinned() as checkpoint:
             point = self._driver.compaction.point(checkpoint.index)
             assert point is not None
-            await trio.to_thread.run_sync(self._check_copy, checkpoint)
-            snapshot = await trio.to_thread.run_sync(
-                self._folder.make, str(checkpoint.path), checkpoint.index, *point, trio.from_thread.check_cancelled)
+            snapshot = await trio.to_thread.run_sync(self._write_file, checkpoint, *point)
             surplus = self._folder.adopt(snapshot)
             if self._stream is None:
                 self._driver.alter(lambda replica: replica.compaction.made(snapshot))
             await self._discard(surplus)
         return snapshot
+
+    def _write_file(self, checkpoint: Checkpoint, term: int, configuration: bytes) -> Snapshot:
+        self._check_copy(checkpoint)
+        whole, packed = str(checkpoint.path), f"{self._checkpointer.path}.copy"
+        try:
+            source = packed if copy_if_sparse(whole, packed) else whole
+            return self._folder.make(source, checkpoint.index, term, configuration, trio.from_thread.check_cancelled)
+        finally:
+            discard(packed)
 
     def _check_copy(self, checkpoint: Checkpoint) -> None:
         """Raises RaftmftError if the checkpoint is damaged, because a snapshot file would hide that."""

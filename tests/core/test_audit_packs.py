@@ -19,6 +19,7 @@ from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code
 from raftmft.node.state import ReplicatedState
 from tests.core.machine_world import World, open_machine, path
+from tests.database_images import copy_state
 
 
 @pytest.fixture
@@ -117,8 +118,10 @@ def test_a_copy_leaves_out_the_room_of_what_was_packed(world, tmp_path, monkeypa
     session, copy = world.login(), str(tmp_path / "copy.db")
     for number in range(4096):  # the records must outweigh the empty tables
         world.ok(c.Mkdir(session, path("d" * 255)) if number % 2 == 0 else c.Rmdir(session, path("d" * 255)))
-    world.machine.copy_to(copy)
-    before = os.path.getsize(copy)
+    copy_state(world.machine.path, copy)
+    before, packed = os.path.getsize(copy), str(tmp_path / "packed.db")
+    assert not database.copy_if_sparse(copy, packed)
     pack(world, 2048, 2048)
-    assert world.machine.copy_to(copy) == world.index and os.path.getsize(copy) < before / 2
-    assert open_machine(copy).digest() == world.machine.digest()
+    copy_state(world.machine.path, copy)
+    assert database.copy_if_sparse(copy, packed) and os.path.getsize(packed) < before / 2
+    assert open_machine(packed).digest() == world.machine.digest()

@@ -19,6 +19,7 @@ from raftmft.core.machine.state_machine import Entry, Machine
 from raftmft.core.outcome import Code, Outcome
 from raftmft.errors import ProgramTooOld
 from raftmft.wire.commands import decode_outcome, encode_outcome
+from tests.database_images import copy_state
 from tests.next_level import FEATURES, NEXT, MarkedMkdir, NextMachine, teach
 from tests.tiers import scaled
 
@@ -146,7 +147,7 @@ def test_too_old_a_program_gets_no_epoch_and_is_not_admitted(risen: NextWorld) -
 
 
 def test_too_old_a_program_refuses_the_state_and_a_snapshot_of_it(risen: NextWorld, tmp_path: Path) -> None:
-    risen.machine.copy_to(str(tmp_path / "copy"))
+    copy_state(risen.machine.path, str(tmp_path / "copy"))
     digest = risen.machine.digest()
     risen.machine.close()
     with pytest.raises(ProgramTooOld, match=rf"state\.db: {LINE}"):
@@ -162,7 +163,7 @@ def test_too_old_a_program_refuses_the_state_and_a_snapshot_of_it(risen: NextWor
 
 def test_a_newer_program_takes_an_older_state_and_changes_nothing_in_it(world: World, tmp_path: Path) -> None:
     world.user()
-    world.machine.copy_to(str(tmp_path / "copy"))
+    copy_state(world.machine.path, str(tmp_path / "copy"))
     digest = world.machine.digest()
     world.machine.close()
     newer = next_machine(world.file)
@@ -176,7 +177,7 @@ def test_a_newer_program_takes_an_older_state_and_changes_nothing_in_it(world: W
 
 
 def test_the_level_comes_with_a_snapshot(risen: NextWorld, tmp_path: Path) -> None:
-    risen.machine.copy_to(str(tmp_path / "copy"))
+    copy_state(risen.machine.path, str(tmp_path / "copy"))
     behind = next_machine(tmp_path / "behind")
     assert behind.settings.level == FIRST
     behind.load(str(tmp_path / "copy"))

@@ -39,6 +39,7 @@ from raftmft.wire.worker.reads import OpenFile, ReadEnded
 from raftmft.wire.worker.reports import CollectReports, OpenedLocally
 from raftmft.wire.worker.uploads import PrepareUpload
 from raftmft.worker.local_reads import LocalReads
+from tests.database_images import copy_state
 
 NODE = "the node's reply"
 PLACE = ("w-000001.seg", 80, 10)
@@ -221,7 +222,7 @@ def test_a_sender_sees_its_tombstone(it: Setup, monkeypatch: pytest.MonkeyPatch)
 
 
 def test_a_snapshot_replaces_the_file_that_the_worker_reads(it: Setup, tmp_path: Path) -> None:
-    it.world.machine.copy_to(snapshot := str(tmp_path / "snapshot"))
+    copy_state(it.world.machine.path, snapshot := str(tmp_path / "snapshot"))
     it.world.put(it.ann, "later")
     assert it.stat("later").entry is not None
     it.state.load(snapshot)

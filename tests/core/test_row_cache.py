@@ -25,6 +25,7 @@ from raftmft.core.outcome import Code
 from raftmft.core.row_cache import RowCache
 from raftmft.core.rules.registry import READ_HERE
 from raftmft.core.state import Refuse, State
+from tests.database_images import copy_state
 from tests.tiers import scaled
 
 CHOICES = [operation for operation in WEIGHTED if operation != "retry"]
@@ -135,7 +136,7 @@ def test_tables_of_a_level_that_is_raised_in_the_same_batch_are_not_taken_for_em
 
 def test_a_snapshot_replaces_the_cached_rows(ready: Any, tmp_path: Path) -> None:
     world, session = ready
-    world.machine.copy_to(str(tmp_path / "snapshot"))
+    copy_state(world.machine.path, str(tmp_path / "snapshot"))
     world.ok(c.Mkdir(session, path("e")))
     assert world.stat("e")["kind"] == "dir"
     world.machine.load(str(tmp_path / "snapshot"))

@@ -20,9 +20,9 @@ import pytest
 from tests import tiers
 from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.hosts import Hosts
+from tests.e2e.released import RELEASED_0_3, released_commands
 from tests.e2e.test_recover import add_user, get, put, three
 from tests.e2e.test_released import needs_release, old  # noqa: F401
-from tests.e2e.released import RELEASED_0_3, released_commands
 from tests.e2e.timeouts import STEADY_LEADER
 
 pytestmark = pytest.mark.timings({

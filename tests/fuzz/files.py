@@ -18,7 +18,7 @@ from blake3 import blake3
 
 from raftmft.cluster import keyring
 from raftmft.errors import CorruptFile
-from raftmft.raft import segment, snapshots
+from raftmft.raft import segment, snapshots, streaming
 from raftmft.raft.configuration import Configuration
 from raftmft.raft.journal import Journal
 from raftmft.raft.snapshots import Snapshot
@@ -62,6 +62,7 @@ def _snapshot_header(body: bytes) -> None:
     found = refused(lambda: snapshots.read_header(body), FrameError)
     if found is not None:
         comes_back(found, Snapshot.header, snapshots.read_header)
+    refused(lambda: streaming.read_stream(streaming.MAGIC + body), FrameError)
 
 
 def _snapshot_file(content: bytes) -> None:

@@ -15,6 +15,7 @@ from raftmft.raft.configuration import Configuration
 from raftmft.raft.snapshots import SnapshotFolder
 from raftmft.wire.commands import decode_outcome, encode_outcome
 from tests.core.machine_world import BOOTSTRAP, MEMBERS, World
+from tests.database_images import copy_state
 from tests.next_level import NEXT, NextMachine
 
 LINE = f"the cluster is at feature level {NEXT} and this program knows level {NEXT - 1} only"
@@ -34,7 +35,7 @@ def made(tmp_path: Path) -> tuple[DataDir, SnapshotFolder]:
     snapshots = SnapshotFolder(str(data_dir.snapshots))
     for _ in range(2):
         world.user(f"u{world.index}")
-        index = world.machine.copy_to(str(tmp_path / "copy"))
+        index = copy_state(world.machine.path, str(tmp_path / "copy"))
         snapshots.adopt(snapshots.make(str(tmp_path / "copy"), index, 1, Configuration(("a",)).encode()))
     world.machine.close()
     data_dir.leave_clean_mark()
@@ -71,7 +72,7 @@ def test_a_state_with_flipped_bits_is_made_again(tmp_path: Path) -> None:
     snapshots = SnapshotFolder(str(data_dir.snapshots))
     world = World(data_dir.state)
     world.user("ann")
-    index = world.machine.copy_to(str(tmp_path / "copy"))
+    index = copy_state(world.machine.path, str(tmp_path / "copy"))
     snapshots.adopt(snapshots.make(str(tmp_path / "copy"), index, 1, Configuration(("a",)).encode()))
     world.machine.close()
     data_dir.leave_clean_mark()

@@ -20,7 +20,6 @@ from raftmft.core import commands as c
 from raftmft.core.audit.formats import iso
 from raftmft.core.features import EIGHTH
 from raftmft.core.identity.access.fields import Change, encode
-from raftmft.core.machine import database
 from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.node.admin.api import V1, Caller
 from raftmft.node.admin.recreation import RecreationApi
@@ -29,6 +28,7 @@ from raftmft.node.documents.tenants import MISSING_SEED
 from raftmft.node.from_backup.recreation import Recreation
 from raftmft.node.from_backup.source import BackupSources
 from tests.core.machine_world import key_line
+from tests.database_images import copy_state
 from tests.repository import memory as repositories
 
 GRANT = {"folder": "inbox", "at": "/in", "path": "/", "rights": "read"}
@@ -72,7 +72,7 @@ class Backed(Cluster):
         self.ok(c.Arrange(encode([Change(*words.split(), fields)])))
 
     def back_up(self) -> str:
-        database.copy(self.machine.path, str(self.files / "copy.db"))
+        copy_state(self.machine.path, str(self.files / "copy.db"))
         self.hour += 1
         return repositories.back_up(self.repository, self.files, {}, self.hour,
                                     state=(self.files / "copy.db").read_bytes()).id

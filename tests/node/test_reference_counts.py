@@ -34,6 +34,7 @@ from raftmft.node.chunks.sweep import Sweeper
 from raftmft.node.state import ReplicatedState
 from tests.core.machine_world import World
 from tests.core.reference_world import Scenes
+from tests.database_images import copy_state
 from tests.node.chunk_cluster import Disk
 from tests.tiers import scaled
 
@@ -251,7 +252,7 @@ async def test_an_audit_starts_when_it_is_due_and_can_be_cancelled(site, monkeyp
 async def test_counts_of_another_history_are_not_used(site, removed):
     for name in "abyz":
         site.put(name)
-    site.machine.copy_to(earlier := str(site.folder / "earlier.db"))
+    copy_state(site.machine.path, earlier := str(site.folder / "earlier.db"))
     async with site.running():
         await site.require_clean_disk()
         site.scenes.remove("plain", "a"), site.scenes.remove("plain", "z")

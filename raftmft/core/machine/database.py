@@ -24,7 +24,7 @@ from raftmft.errors import CorruptFile, ProgramTooOld, RaftmftError
 APPLICATION_ID = 0x724D4654  # "rMFT" in the SQLite header
 FORMAT_VERSION = 7
 MAX_FREE_PAGES = 1024
-"""`copy` omits the free pages if there are more than this and they make up more than half of the file."""
+"""`copy_if_sparse` omits the free pages if there are more than this and they make up more than half of the file."""
 
 
 def open_state(path: str, known: Features | None = None) -> sqlite3.Connection:
@@ -72,43 +72,21 @@ def open_reader(path: str, timeout_s: float = 5.0) -> sqlite3.Connection:
     return db
 
 
-def copy(path: str, target: str) -> int:
-    """Writes a consistent copy of the state at `path` to a new file, `target`, and returns the copy's Raft index.
+def copy_if_sparse(path: str, target: str) -> bool:
+    """Copies a state that is not in use without its free pages, such as those of packed audit records.
 
-    Call this in a thread. It uses a read transaction, so the writing connection can continue. `target` is not synced.
-    Raises the errors of `open_reader`, OSError if `target` cannot be written, and RaftmftError for other failures.
+    Returns False and does nothing if there are few. `target` is not synced. Raises OSError or RaftmftError.
     """
-    reader = open_reader(path)
     try:
-        free, pages = (reader.execute(f"PRAGMA {name}").fetchone()[0] for name in ("freelist_count", "page_count"))
-        if free > max(MAX_FREE_PAGES, pages // 2):
-            return _copy_used(reader, target)
-        reader.execute("BEGIN")
-        (applied,) = reader.execute("SELECT applied FROM clock").fetchone()
-        discard(target)
-        made = sqlite3.connect(target, isolation_level=None)
-        try:
-            made.execute("PRAGMA journal_mode=OFF")
-            made.execute("PRAGMA synchronous=OFF")
-            reader.backup(made)
-        except sqlite3.OperationalError as error:
-            raise _copy_failure(target, error) from error
-        finally:
-            made.close()
-    finally:
-        reader.close()
-    return int(applied)
-
-
-def _copy_used(reader: sqlite3.Connection, target: str) -> int:
-    """Copies row by row. This is slower per row, but omits free pages, such as those of packed audit records."""
-    discard(target)
-    try:
-        reader.execute("VACUUM INTO ?", (os.path.abspath(target),))
-        with closing(open_reader(target)) as made:
-            return int(made.execute("SELECT applied FROM clock").fetchone()[0])
+        with closing(_open_immutable(path)) as db:
+            free, pages = (db.execute(f"PRAGMA {name}").fetchone()[0] for name in ("freelist_count", "page_count"))
+            if free <= max(MAX_FREE_PAGES, pages // 2):
+                return False
+            discard(target)
+            db.execute("VACUUM INTO ?", (os.path.abspath(target),))
     except sqlite3.OperationalError as error:
         raise _copy_failure(target, error) from error
+    return True
 
 
 def check_format(path: str, known: Features | None = None) -> None:
@@ -155,7 +133,7 @@ def settle(path: str) -> None:
 def index_of(path: str) -> int:
     """Returns the Raft index of a state that is not in use, ignoring any WAL. Raises CorruptFile or RaftmftError."""
     try:
-        with closing(sqlite3.connect(f"file:{_uri_path(path)}?mode=ro&immutable=1", uri=True)) as db:
+        with closing(_open_immutable(path)) as db:
             return int(db.execute("SELECT applied FROM clock").fetchone()[0])
     except sqlite3.DatabaseError as error:
         raise _open_failure(path, error) from None
@@ -189,6 +167,10 @@ def digest(db: sqlite3.Connection, known: Features | None = None) -> str:
             # Uses ascii() because repr() depends on the Unicode tables of the Python version.
             sha.update(ascii(row).encode())
     return sha.hexdigest()
+
+
+def _open_immutable(path: str) -> sqlite3.Connection:
+    return sqlite3.connect(f"file:{_uri_path(path)}?mode=ro&immutable=1", uri=True)
 
 
 def _identify(db: sqlite3.Connection) -> tuple[int, int, int]:

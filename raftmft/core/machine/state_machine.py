@@ -246,13 +246,6 @@ class Machine:
         """Returns the hex SHA-256 of the whole state. See `database.digest` for its properties and cost."""
         return database.digest(self._db, self._known)
 
-    def copy_to(self, path: str) -> int:
-        """Writes a consistent copy of the state to a new file at `path`, and returns the copy's Raft index.
-
-        This can run in a thread while further batches are applied. The copy is not synced.
-        """
-        return database.copy(self.path, path)
-
     def stop_flushing(self) -> None:
         """Leaves it to the caller to copy the WAL into the file (raft/state_file.py), until the next `load`."""
         self._db.execute("PRAGMA wal_autocheckpoint=0")
@@ -262,7 +255,7 @@ class Machine:
         database.check_format(path, self._known)
 
     def load(self, path: str) -> None:
-        """Replaces the state with the file at `path`, which `copy_to` wrote on any member. The file is moved.
+        """Replaces the state with the file at `path`, which is a copy of any member's state. The file is moved.
 
         Raises the errors of `check` before changing anything. After any later error, such as an OSError, the machine
         must not be used again.
