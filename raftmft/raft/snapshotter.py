@@ -7,7 +7,7 @@ compacted only behind snapshot files (snapshots.py), which are all that such a r
 from __future__ import annotations
 
 import logging
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
@@ -143,7 +143,7 @@ class Snapshotter:
                 if not checkpoint.matches(block, checkpoint.read(copy, block)):
                     damaged.append(block)
         if damaged:
-            trio.from_thread.run_sync(self._checkpointer.suspect, damaged)
+            self._report_damage(damaged)
             raise RaftmftError(f"{checkpoint.path} is damaged and is being repaired; try again")
 
     def _offer_checkpoint(self) -> None:
@@ -170,8 +170,10 @@ class Snapshotter:
             self._furthest_part = part
             idle_s = LOOK_EVERY_S if part == stream.block_parts[-1] else TRANSFER_IDLE_S
             self._transfer_ends_at = trio.current_time() + idle_s
-        return await trio.to_thread.run_sync(stream.read, self._checkpointer.checkpoint, part,
-                                             partial(trio.from_thread.run_sync, self._checkpointer.suspect))
+        return await trio.to_thread.run_sync(stream.read, self._checkpointer.checkpoint, part, self._report_damage)
+
+    def _report_damage(self, blocks: Iterable[int]) -> None:
+        trio.from_thread.run_sync(self._checkpointer.suspect, blocks)
 
     # --- installing --------------------------------------------------------------------------------------------------
     async def _install(self, member: str, offer: SnapshotOffer) -> None:

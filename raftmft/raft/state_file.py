@@ -184,7 +184,8 @@ class StateFile:
 
     def verify(self, blocks: Iterable[int]) -> None:
         """Checks blocks in both files, and repairs the checkpoint. Raises StateFailed if the state file is damaged."""
-        checkpoint, repairable = self.checkpoint, []
+        checkpoint = self.checkpoint
+        repairable: list[int] = []
         checkpoint.folder.mkdir(mode=0o700, exist_ok=True)
         with opened(checkpoint.path) as copy:
             is_lost = os.fstat(copy).st_size < checkpoint.size_bytes
