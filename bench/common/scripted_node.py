@@ -42,6 +42,7 @@ class ScriptedNode(Node):
 
     async def run(self) -> None:
         """Runs the node and serves requests until the node stops."""
+        self.logouts.run = trio.sleep_forever  # it would end the scripted sessions, which no worker serves
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._serve_orders)
             nursery.start_soon(self._feel)
