@@ -79,7 +79,7 @@ def grow(cluster: Cluster, users: int, groups: int) -> None:
     timed("export", lambda: cluster.run("export"))
     timed("user list", lambda: cluster.run("user", "list"))
     times = asyncio.run(logins(cluster, users))
-    with closing(sqlite3.connect(f"file:{next((cluster.folder / 'n1').rglob('state.db'))}?mode=ro", uri=True)) as db:
+    with closing(sqlite3.connect(f"file:{cluster.folder}/n1/state/state.db?mode=ro", uri=True)) as db:
         (size,) = db.execute("SELECT page_count * page_size FROM pragma_page_count, pragma_page_size").fetchone()
     print(f"  login: p50 {statistics.median(times):.1f} ms, p99 {statistics.quantiles(times, n=100)[-1]:.1f} ms; "
           f"state: {size / 1e6:.1f} MB; elections: {cluster.status()['term'] - term}")
