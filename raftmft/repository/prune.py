@@ -51,12 +51,14 @@ STEP_SNAPSHOTS = 256
 MAX_PROBLEMS = 20
 
 # Of several copies of a blob, the one in the pack with the largest needed share is used. After an interrupted prune,
-# that is the new copy.
+# that is the new copy. Retired packs come after all usable ones, and truncated packs come last.
 _PLAN = f"""
 CREATE TABLE work.shares (pack INTEGER PRIMARY KEY, share REAL);
 INSERT INTO shares SELECT b.pack, 1.0 * sum(b.length) / l.size FROM needed CROSS JOIN blobs b USING (id)
     JOIN listed l ON l.number = b.pack GROUP BY b.pack;
 UPDATE shares SET share = share - 1 WHERE pack NOT IN usable;
+UPDATE shares SET share = -1 WHERE pack IN (SELECT number FROM listed l JOIN packs p USING (number)
+    WHERE l.size != p.size);
 UPDATE shares SET share = 1 WHERE pack IN settled;
 CREATE TABLE work.chosen AS SELECT id, pack, offset, length, encoding, max(share)
     FROM needed CROSS JOIN blobs USING (id) JOIN shares USING (pack) GROUP BY id;

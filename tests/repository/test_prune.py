@@ -255,6 +255,19 @@ def test_a_pack_whose_needed_data_cannot_be_copied_is_not_deleted(tmp_path: Path
     assert repository.lacking([place.id]) == [place.id]
 
 
+def test_a_truncated_pack_is_deleted_once_a_backup_has_replaced_it(tmp_path: Path) -> None:
+    storage = new_storage()
+    repository = repository_in(storage, tmp_path)
+    repository.write_pack(blobs(range(100, 500)).items())  # so that the next run does not replace the index
+    back_up(repository, tmp_path, EVERYTHING, 0)
+    (place,) = repository.catalog.use(lambda cache: cache.places(list(blobs([0]))))
+    path = f"packs/{place.pack[0]}/{place.pack}"
+    storage.objects[path] = storage.objects[path][:10]
+    back_up(repository, tmp_path, EVERYTHING, 1)
+    assert prune(repository, Keep(last=1)).problems == []
+    assert path not in storage.objects and repository.lacking(list(EVERYTHING)) == []
+
+
 def test_the_packs_of_an_interrupted_first_run_are_kept(tmp_path: Path) -> None:
     repository = repository_in(new_storage(), tmp_path)
     repository.write_pack(EVERYTHING.items())
