@@ -34,6 +34,6 @@ def test_dialogs_show_the_impact_of_their_present_values(page, cluster, ann):
       Object.values((await import("/static/actions.js")).ACTIONS).map(({ impact }) => impact).filter(Boolean)""")
     paths = ann.ask("GET", "/api/v1/openapi.json").json["paths"]
     for preview in previews:
-        command, query = preview.split("?")
-        known = {parameter["name"] for parameter in paths[f"/api/v1/impact/{command}"]["get"]["parameters"]}
-        assert {parameter.partition("=")[0] for parameter in query.split("&")} <= known, preview
+        command, _, query = preview.partition("?")
+        known = {parameter["name"] for parameter in paths[f"/api/v1/impact/{command}"]["get"].get("parameters", ())}
+        assert {parameter.partition("=")[0] for parameter in query.split("&") if query} <= known, preview
