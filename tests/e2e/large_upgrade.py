@@ -16,14 +16,13 @@ from threading import Event, Lock
 
 from bench.storage.growth import command
 from bench.storage.growth_site import Site
-from raftmft.store.contentkeys import NAME_SIZE, NONCE_SIZE, TAG_SIZE
+from raftmft.core.manifest import ENCRYPTION_BYTES
 from raftmft.store.format import aligned
 from tests.e2e.harness import Cluster, process_is_alive
 from tests.e2e.populate import content_of, path_of, populate
 from tests.e2e.released import RELEASED_0_3, released_commands, start_released
 
 FILE_BYTES = 16
-ENCRYPTION_BYTES = aligned(NAME_SIZE + NONCE_SIZE + TAG_SIZE)
 KILL_AFTER_S = ((1, 3), (3, 10), (10, 30))
 
 
@@ -103,10 +102,11 @@ def run(cluster, files, seed):
         finally:
             partner.stop.set()
         client.result()
+    encryption_bytes = aligned(ENCRYPTION_BYTES) * len(partner.uploaded)
     for name in cluster.names:
         partner.check_uploads(name)
         site.wait("the deletions",
-                  lambda name=name: overhead(name) == overhead_before + ENCRYPTION_BYTES * len(partner.uploaded))
+                  lambda name=name: overhead(name) == overhead_before + encryption_bytes)
     report("every member has one chunk for each file")
     command(site, "check")
     assert not [log.name for log in cluster.folder.glob("*.log") if "Traceback" in log.read_text()]
