@@ -37,7 +37,7 @@ COVERED = {
     "a journal cannot grow over 4 GiB": ["raft.test_journal:test_segments_behave_as_one_log"],
     # snapshots
     "a dump beside a longer journal empties it": [
-        "raft.test_compaction:test_a_member_whose_state_is_lost_begins_with_its_snapshot"],
+        "raft.test_compaction:test_a_member_whose_state_is_lost_begins_with_its_checkpoint"],
     "a damaged dump is swallowed, and the node leads": [
         "raft.test_snapshots:test_a_flipped_bit_anywhere_is_found",
         "raft.test_compaction:test_of_two_snapshots_the_older_one_stands_in_for_a_damaged_one"],
