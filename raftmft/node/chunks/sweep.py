@@ -55,7 +55,7 @@ from raftmft.core.machine.database import open_reader
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Outcome
-from raftmft.core.retention.commands import RetentionTick
+from raftmft.core.retention.commands import RetentionCheck, RetentionTick
 from raftmft.core.sqlite_errors import read_failure
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
@@ -94,7 +94,7 @@ STRIDE = 37
 ASK_LIMIT_S = 10.0
 SLICE = 256
 """The number of chunks that are condemned or dropped before yielding to other tasks."""
-_FREES_NOTHING = (c.AuditTick, c.ArchiveEnded, c.CopyKept,
+_FREES_NOTHING = (RetentionCheck, c.AuditTick, c.ArchiveEnded, c.CopyKept,
                   c.NoOp, c.Login, c.LoginRefused, c.OpenRead, c.RecordOpens, c.Mkdir, c.TotpTry, RetentionTick,
                   SyslogSent, c.SetStat, c.BackupBegin, c.BackupAssign, c.ClientLogin, c.ProtocolLoginRefused,
                   c.ShareLinkCreate, c.ShareLinkDownload, c.ShareLinkDelivered, c.ShareLinkTry, c.ShareLinkTried,
