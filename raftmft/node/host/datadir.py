@@ -422,8 +422,12 @@ class DataDir:
 
 
 def _hash_line(path: Path) -> bytes:
-    """Returns the file's hash as a line. Hashing uses all cores, so the disk is the bottleneck."""
-    return blake3(max_threads=blake3.AUTO).update_mmap(path).hexdigest().encode() + b"\n"
+    """Returns the file's hash as a line. Mapping the file would count all of it as resident memory."""
+    digest = blake3(max_threads=blake3.AUTO)
+    with open(path, "rb", buffering=0) as file:
+        while block := file.read(4 << 20):
+            digest.update(block)
+    return digest.hexdigest().encode() + b"\n"
 
 
 def sync_folder(path: Path) -> None:
