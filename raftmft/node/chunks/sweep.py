@@ -88,7 +88,9 @@ MAX_CONDEMNED = 1 << 16
 MAX_MARKED = 1 << 22
 """Limits the memory of a full sweep. With more chunks, it has more false positives."""
 EXAMINED_AT_ONCE, EXAMINE_STEPS = 8192, 32
-"""One pass examines up to the product of these of the new copies, and as many of a walk over all copies."""
+"""One pass examines up to the product of these of the new copies."""
+WALK_STEPS = 2
+"""The steps of the walk over all copies in one pass. Deletions wait for them, and for the pause that follows."""
 STRIDE = 37
 """The first id byte at which a pass starts advances by this much with each pass."""
 ASK_LIMIT_S = 10.0
@@ -307,7 +309,7 @@ class Sweeper:
 
     async def _examine_all_copies(self) -> bool:
         """Continues the walk that follows a build or an audit, and returns whether any copies are left."""
-        for _ in range(EXAMINE_STEPS):
+        for _ in range(WALK_STEPS):
             async with self._counts.current() as file:
                 walked = file.progress.walked
             if walked is None:
