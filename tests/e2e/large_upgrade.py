@@ -108,7 +108,7 @@ def run(cluster, files, seed):
         site.wait("the deletions",
                   lambda name=name: overhead(name) == overhead_before + encryption_bytes)
     report("every member has one chunk for each file")
-    command(site, "check")
+    command(site, "check", "sync")
     assert not [log.name for log in cluster.folder.glob("*.log") if "Traceback" in log.read_text()]
     report("every file has all its copies")
 
