@@ -152,6 +152,9 @@ def test_damage_is_found_and_repaired_and_lost_content_is_never_good(lone, tmp_p
     missing.unlink()
     assert backups.json("run", "t")["result"]["sent_chunks"] == 3
     assert backups.extracted() == {"secret-name": data}
+    # Whether an index still describes the truncated pack depends on the state's size. Without one, a prune keeps it.
+    for index in directory.glob("index/*"):
+        index.unlink()
     assert backups.json("prune", "t", "--dry-run")["result"]["removed_snapshots"] == [first]
     assert len(backups.states()) == 2
     assert backups.json("prune", "t")["result"]["removed_snapshots"] == [first]
