@@ -138,10 +138,12 @@ class RunWriter:
 
 
 def new_buffer() -> Buffer:
+    """Returns an empty buffer, with one dictionary for each first byte of an id."""
     return [{} for _ in range(256)]
 
 
 def prefix_of(chunk_id: bytes) -> int:
+    """Returns the first four bytes of an id as a number. A shorter value is padded with zeros."""
     return int.from_bytes(chunk_id[:4].ljust(4, b"\0"), "big")
 
 
