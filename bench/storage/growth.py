@@ -22,6 +22,8 @@ import os
 import sys
 import tempfile
 import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from dataclasses import asdict
 from itertools import pairwise
 from pathlib import Path
@@ -137,9 +139,22 @@ def missed_targets(costs: dict[int, dict[str, Cost]], repair: dict[str, dict[str
                      or row["client_share"] < MIN_CLIENT_SHARE]
 
 
+@contextmanager
+def data_folder(options: argparse.Namespace, files: int) -> Iterator[Path]:
+    """Yields the directory for one size."""
+    if options.keep:
+        (folder := options.keep.absolute() / str(files)).mkdir(parents=True, exist_ok=True)
+        yield folder
+    else:
+        with tempfile.TemporaryDirectory(dir=options.dir) as name:
+            yield Path(name)
+
+
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--dir", type=Path,
                         help="directory for the data, on a real disk (default: the temporary directory)")
+    parser.add_argument("--keep", type=Path, metavar="DIR",
+                        help="keep the populated nodes here, so that later runs can measure the remaining parts")
     parser.add_argument("--files", type=int, nargs="+", default=[100_000, 1_000_000],
                         help="the sizes, from 2000, each ten times the previous one (default: 100000 1000000)")
     parser.add_argument("--only", nargs="+", choices=[*PARTS, "repair"], default=[*PARTS, "repair"], help="the parts")
@@ -152,9 +167,10 @@ def run(options: argparse.Namespace) -> None:
     parts = [part for name, part in PARTS.items() if name in options.only]
     costs, sizes, repair = {}, {}, {}
     for files in options.files if parts else ():
-        with (tempfile.TemporaryDirectory(dir=options.dir) as folder,
-              populated_site(Path(folder, "c"), 1, files, FILE_BYTES, options.release) as site):
-            with site.measured("first start"):
+        with data_folder(options, files) as folder, ExitStack() as stack:
+            start = "later start" if (folder / "c").exists() else "first start"
+            site = stack.enter_context(populated_site(folder / "c", 1, files, FILE_BYTES, options.release))
+            with site.measured(start):
                 site.start("n1")
             for part in parts:
                 part(site, options)

@@ -145,16 +145,23 @@ class Site:
 
 @contextmanager
 def populated_site(folder: Path, nodes: int, files: int, size: int, release: str) -> Iterator[Site]:
-    """Creates a stopped cluster of this checkout, or of the commit `release`, with `files` files of `size` bytes."""
-    print(f"--- creating {files:,} files of {size} bytes", file=sys.stderr)
-    with dev_cluster(folder, nodes, release=release) as cluster:
-        cluster.sftp("n1", f"put {__file__} first\n")
-        cluster.settle()
+    """Creates a stopped cluster of this checkout, or of the commit `release`, with `files` files of `size` bytes.
+
+    If `folder` exists, the cluster in it is used as it is.
+    """
+    if is_new := not folder.exists():
+        print(f"--- creating {files:,} files of {size} bytes", file=sys.stderr)
+        with dev_cluster(folder, nodes, release=release) as cluster:
+            cluster.sftp("n1", f"put {__file__} first\n")
+            cluster.settle()
+    else:
+        (cluster := Cluster(folder, nodes)).read_about()
     program = folder.with_name(f"{folder.name}-program") if release else CHECKOUT
     search_path = os.pathsep.join(map(str, [program, CHECKOUT / "bench/common/step_meter"]))
     try:
         with chdir(program), patch.dict(os.environ, PYTHONPATH=search_path):
-            populate(cluster, files, size)
+            if is_new:
+                populate(cluster, files, size)
             yield Site(cluster)
     finally:
         cluster.destroy()
