@@ -31,7 +31,7 @@ from raftmft.node.host import datadir, export_receipts, jsonfile, spare
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
 from raftmft.node.offline.bootstrap import FirstMember, make_cluster
-from raftmft.node.state import close_state, open_state
+from raftmft.node.state import close_state, open_state, prepare_state
 from raftmft.raft import checkpoint, segment, snapshots
 from raftmft.raft.configuration import Configuration
 from raftmft.raft.journal import Journal
@@ -108,7 +108,8 @@ def template(tmp_path_factory: pytest.TempPathFactory) -> Path:
     journal = Journal(str(data_dir.journal))
     journal.add(b"\x01", 1, 0)
     held = SnapshotFolder(str(data_dir.snapshots))
-    state, _ = open_state(data_dir, journal, held)
+    prepare_state(data_dir, journal, held)
+    state = open_state(data_dir)
     journal.close()
     copy_state(state.machine.path, str(data_dir.state) + ".copy")
     held.make(str(data_dir.state) + ".copy", 1, 0, Configuration(("a",)).encode())
@@ -219,6 +220,19 @@ def test_a_node_runs_on_what_the_others_are_made_of(member: DataDir) -> None:
     assert {pattern for pattern in KNOWN if not list(member.path.glob(pattern))} == set()
     (member.path / "state" / "notes").write_bytes(b"x")
     assert unknown_files(member.path) == ["state/notes"]
+
+
+@pytest.mark.slow
+def test_a_node_that_is_still_opening_its_files_stops_at_once_and_changes_nothing(member: DataDir) -> None:
+    record = member.checkpoint / "record"
+    record.unlink()
+    os.mkfifo(record)  # reading it blocks, like a slow disk
+    before = snapshot(member.path)
+    with forked.popen([*forked.RAFTMFT, "node", "--data-dir", member.path]) as node, record.open("wb", 0) as pipe:
+        node.send_signal(signal.SIGTERM)
+        pipe.close()  # Python defers a signal that arrives just before a read
+        assert node.wait(60) == 0
+    assert snapshot(member.path) == before and member.was_clean() and not member.pid_file.exists()
 
 
 def test_an_export_of_another_version_is_refused(tmp_path: Path) -> None:

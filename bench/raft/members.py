@@ -26,7 +26,7 @@ from raftmft.node.errors import value_of
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
 from raftmft.node.offline.bootstrap import FirstMember, bootstrap_command, make_cluster
-from raftmft.node.state import open_state
+from raftmft.node.state import open_state, prepare_state
 from raftmft.raft.driver import RaftDriver
 from raftmft.raft.journal import Journal
 from raftmft.raft.proposer import Proposer
@@ -41,7 +41,8 @@ class Member:
         self.data_dir = DataDir(path)
         self.seed = self.data_dir.read_seed()
         journal, snapshots = Journal(str(self.data_dir.journal)), SnapshotFolder(str(self.data_dir.snapshots))
-        self.state, _ = open_state(self.data_dir, journal, snapshots)
+        prepare_state(self.data_dir, journal, snapshots)
+        self.state = open_state(self.data_dir)
         replica = Replica(self.seed.me, [m.id for m in self.seed.members], journal, self.state)
         files, members = self.data_dir.certificates, self.seed.members
         me = LocalIdentity(self.seed.me, self.seed.cluster_id, server_context(files), client_context(files))

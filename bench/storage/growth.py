@@ -132,8 +132,6 @@ def missed_targets(costs: dict[int, dict[str, Cost]], repair: dict[str, dict[str
         for operation, cost in rows.items():
             if cost.step_ms > MAX_STEP_MS or cost.peak_mib > MAX_MIB:
                 missed.append(f"{operation}, {files:,} files: a step of {cost.step_ms} ms, {cost.peak_mib} MiB")
-            if cost.opening_ms > MAX_STEP_MS:
-                missed.append(f"{operation}, {files:,} files: opening is one step of {cost.opening_ms} ms")
     return missed + [f"repair beside {client}: {row}" for client, row in repair.items()
                      if row["files_per_round_trip"] < MIN_FILES_PER_ROUND_TRIP
                      or row["client_share"] < MIN_CLIENT_SHARE]

@@ -22,7 +22,6 @@ from tests.e2e.hosts import Host, Hosts
 from tests.e2e.populate import populate
 
 LIMIT_S = 7200.0
-OPENING_TASK = "process._serve"
 QUIET_S, QUIET_SHARE = 8, 0.06
 """Background work is over when a node has used less than this share of a core in each of so many seconds."""
 
@@ -37,8 +36,6 @@ class Cost:
     peak_mib: int
     step_ms: float
     step_task: str
-    opening_ms: float
-    """The step in which a starting node opens its files, before any other task exists. `step_ms` omits it."""
 
 
 def _counter(pid: int, file: str, key: str) -> int:
@@ -133,14 +130,12 @@ class Site:
         pid = cluster.pid("n1")
         steps = [(float(took), f"{log.stem} {task}") for log in cluster.folder.glob("*.steps")
                  for took, _, task in (line.partition(" ") for line in log.read_text().splitlines())]
-        opening = [step for step in steps if step[1].endswith(OPENING_TASK)]
         peak_kib = max(_counter(cluster.pid(name), "status", "VmHWM") for name in cluster.running())
         cost = Cost(round(seconds, 2), round(_cpu_s(pid) - cpu_before, 2), round(_written_mb(pid) - written_before, 2),
-                    peak_kib // 1024, *max({*steps} - {*opening}, default=(0.0, "")), max(opening, default=(0.0,))[0])
+                    peak_kib // 1024, *max(steps, default=(0.0, "")))
         self.costs[operation] = cost
         print(f"{operation:24}{cost.seconds:8.1f} s{cost.cpu_s:8.2f} CPU s{cost.written_mb:10.2f} MB written"
-              f"{cost.peak_mib:6} MiB{cost.step_ms:7.1f} ms {cost.step_task}"
-              + f"; opening {cost.opening_ms} ms" * bool(opening), file=sys.stderr)
+              f"{cost.peak_mib:6} MiB{cost.step_ms:7.1f} ms {cost.step_task}", file=sys.stderr)
 
 
 @contextmanager

@@ -23,6 +23,7 @@ from raftmft.node.expectations.scheduler import ExpectationScheduler
 from raftmft.node.host.systemd import report_start, report_stop
 from raftmft.node.keys.export_recorder import record_key_exports
 from raftmft.node.loop_lag import measure_loop_lag
+from raftmft.node.panel.port import AdminPort
 from raftmft.node.retention import RetentionDuty
 from raftmft.node.state import close_state
 from raftmft.node.tenants.plans import PlanFinisher
@@ -50,11 +51,13 @@ class Node(Components):
         log.info("stopped cleanly")
 
     async def _run_components(self) -> None:
+        await trio.lowlevel.checkpoint()  # creating the other components has taken a whole step
+        admin_port = AdminPort(self, self.listeners)
         async with trio.open_nursery() as nursery:
             for part in (self.local_chunks.run, self.links.run, self.pool.run, self.replicator.run, self.driver.run,
                          self.snapshotter.run,
                          self._gossip, self.duties.run, self.keys.run, self._renew_if_expired, self._report_load,
-                         self.admin_port.run, self.divergence.run, self.spare.run, self.faults.run, self.bandwidth.run):
+                         admin_port.run, self.divergence.run, self.spare.run, self.faults.run, self.bandwidth.run):
                 nursery.start_soon(part)
             nursery.start_soon(self.listener.serve, self.listeners.peer)
             nursery.start_soon(self._serve_clients)

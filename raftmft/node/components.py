@@ -1,4 +1,4 @@
-"""Creates the components of a node. Each may depend on those before it.
+"""Creates the components of a node from its opened files (opening.py). Each may depend on those before it.
 
  1. The locked data directory, keys, settings       no other process can use the files
  2. The chunk store                                 peers can store and fetch chunks
@@ -15,7 +15,6 @@ import errno
 import logging
 import secrets
 import socket
-import time
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
@@ -27,18 +26,16 @@ from raftmft import __version__
 from raftmft.cluster import hello
 from raftmft.cluster.bulk import BulkPool
 from raftmft.cluster.bulk_server import BulkServer
-from raftmft.cluster.certificates import CLUSTER_KEY_SIZE, load_member
+from raftmft.cluster.certificates import CLUSTER_KEY_SIZE
 from raftmft.cluster.discovery import Discovery
 from raftmft.cluster.fetcher import Fetcher
 from raftmft.cluster.forwarding import Forwarding
 from raftmft.cluster.gossip import Gossip
 from raftmft.cluster.joining import JoinServer
-from raftmft.cluster.keyring import KeyRing
 from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.listener import PeerListener
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.cluster.relay import PrefaceGuard, RelayServer
-from raftmft.cluster.renewing import settle
 from raftmft.cluster.repair_marker import Marker
 from raftmft.cluster.repair_pipeline import BUSY_ENTRIES_S, RateBudget
 from raftmft.cluster.repair_queue import RepairQueue
@@ -100,7 +97,6 @@ from raftmft.node.from_backup.recreation import Recreation
 from raftmft.node.from_backup.source import BackupSources
 from raftmft.node.ftp.logins import FtpLogins
 from raftmft.node.host.clock import now_ms
-from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.full_disk import FullDiskWait
 from raftmft.node.host.settings import Settings
 from raftmft.node.host.sockets import Listeners
@@ -126,7 +122,7 @@ from raftmft.node.members.rollover import Rollover
 from raftmft.node.members.roster import INTRODUCTION, Roster
 from raftmft.node.members.view import ClusterView
 from raftmft.node.offline.bootstrap import bootstrap_command
-from raftmft.node.panel.port import AdminPort
+from raftmft.node.opening import NodeFiles
 from raftmft.node.pulls.service import PullService
 from raftmft.node.restore.source import RESTORE_COMMANDS, BackupSource
 from raftmft.node.restore.wiring import Restoring
@@ -146,7 +142,7 @@ from raftmft.node.services.reads import Reads
 from raftmft.node.services.resumable import ResumableUploads
 from raftmft.node.services.whole_files import WholeFiles
 from raftmft.node.share_links.services import add_share_links
-from raftmft.node.state import open_journal, open_state
+from raftmft.node.state import ReplicatedState
 from raftmft.node.tenants.session_limits import SessionLimitWaiter
 from raftmft.node.transfers.service import Transfers
 from raftmft.node.web_accounts.services import add_web_accounts
@@ -158,9 +154,7 @@ from raftmft.polling import Poller
 from raftmft.raft.checkpointer import Checkpointer
 from raftmft.raft.driver import RaftDriver
 from raftmft.raft.replica import Replica
-from raftmft.raft.snapshots import SnapshotFolder
 from raftmft.raft.snapshotter import Snapshotter
-from raftmft.store.disk import SegmentStore
 from raftmft.store.errors import StoreBroken
 from raftmft.wire.joining import JOIN, RENEW, RETURN, Admitted
 from raftmft.wire.preface import Preface
@@ -175,24 +169,19 @@ RAFT, GOSSIP = "raft", "gossip"
 class Components:
     """The components of a node, and the callbacks between them. `Node` (app.py) runs them."""
 
-    def __init__(self, data_dir: DataDir, settings: Settings, listeners: Listeners, log_fd: int | None = None,
-                 secret: Discovery | None = None) -> None:
+    def __init__(self, opened: NodeFiles, state: ReplicatedState, settings: Settings, listeners: Listeners,
+                 log_fd: int | None = None, secret: Discovery | None = None) -> None:
         self._secret, self.starts_again = secret, False
-        self.data_dir, self.settings, self.listeners, self._log_fd = data_dir, settings, listeners, log_fd
+        self.data_dir, self.settings, self.listeners, self._log_fd = opened.data_dir, settings, listeners, log_fd
         self.stop, self.removed, self.serving = trio.Event(), trio.Event(), trio.Event()
         self.drain_s = float(settings.drain_timeout_s)
-        seed = self.seed = data_dir.read_seed()
-        self.me = seed.me
+        self.seed, self.me = opened.seed, opened.seed.me
         self.measured, self._was_ready = Load(), False
-        settle(data_dir.certificates)
-        load_member(data_dir.certificates)
-        # All files are opened, and their versions are checked, before the clean-stop marker is removed.
-        self.ring = KeyRing.load(data_dir.cluster_key)
-        self.had_crashed = data_dir.started_mark.exists() and not data_dir.clean_mark.exists()
+        self.state, self.ring, self.had_crashed = state, opened.ring, opened.had_crashed
         self.poller = Poller()
-        self._make_store()
+        self._make_store(opened)
         try:
-            self._make_raft()
+            self._make_raft(opened)
         except PromisesLost:  # The process continues, and rejoins as a new member (process.py).
             self.storage.close()
             raise
@@ -200,11 +189,8 @@ class Components:
         self._make_service()
 
     # --- creating ---------------------------------------------------------------------------------
-    def _make_raft(self) -> None:
-        journal = open_journal(self.data_dir)
-        self.snapshots = SnapshotFolder(str(self.data_dir.snapshots))
-        self.snapshots.drop_beyond(journal.last_index)
-        self.state, self._checkpoint = open_state(self.data_dir, journal, self.snapshots)
+    def _make_raft(self, opened: NodeFiles) -> None:
+        journal, self.snapshots, self._checkpoint = opened.journal, opened.snapshots, opened.checkpoint
         founders = [m.id for m in self.seed.members] if self.seed.founder else []
         self.full_disk = FullDiskWait(self.data_dir.path, lambda: self.driver.has_failed)
         journal.await_space = self.full_disk.wait
@@ -214,12 +200,8 @@ class Components:
         self.driver = RaftDriver(self.replica, lambda member, body: self.links.send(member, RAFT, body),
                                  lambda: self.links.together, self.poller)
 
-    def _make_store(self) -> None:
-        # The timestamp makes this process's segment names differ from those of earlier processes.
-        self.run_name = f"{time.time_ns():x}"
-        self.repair_mark = Marker(self.data_dir.repair_mark)
-        self.storage = SegmentStore(self.data_dir.chunks, f"node{self.run_name}", self.settings.segment_bytes,
-                                    on_lost=self.repair_mark.reset)
+    def _make_store(self, opened: NodeFiles) -> None:
+        self.storage, self.run_name, self.repair_mark = opened.storage, opened.run_name, opened.repair_mark
         self.local_chunks = LocalChunks(self.storage)
         self.space = DiskSpace(self.settings.name, self.storage.directory, self.settings.segment_bytes,
                                lambda member: self.gossip.load_of(member),
@@ -433,7 +415,6 @@ class Components:
         self.file_restores.open_backup = sources.open
         self.recreation = Recreation(self.state, self.epoch, self.vault, sources.open_tree)
         self.pulls = PullService(self)
-        self.admin_port = AdminPort(self, self.listeners)
 
     def _load(self) -> Load:
         """Returns this node's load, combining the periodic measurements with current values."""

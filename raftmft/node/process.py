@@ -6,7 +6,8 @@ import gc
 import logging
 import os
 import signal
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
+from contextlib import contextmanager
 
 import trio
 
@@ -26,6 +27,8 @@ from raftmft.node.host.sockets import Listeners, open_listeners
 from raftmft.node.host.spare import restore_identity_files
 from raftmft.node.host.systemd import report_start
 from raftmft.node.offline.rejoin import RejoinRecord, read_record, rejoin_cluster, write_record
+from raftmft.node.opening import NodeFiles
+from raftmft.node.state import open_state
 
 log = logging.getLogger(__name__)
 
@@ -84,8 +87,31 @@ def run_node(data_dir_path: str, drain_timeout_s: int | None, secret: Discovery 
     except OSError as error:
         raise explained(error, data_dir.path) from None
     finally:
-        data_dir.pid_file.unlink(missing_ok=True)
-        data_dir.admin_socket.unlink(missing_ok=True)
+        _remove_process_files(data_dir)
+
+
+def _remove_process_files(data_dir: DataDir) -> None:
+    data_dir.pid_file.unlink(missing_ok=True)
+    data_dir.admin_socket.unlink(missing_ok=True)
+
+
+@contextmanager
+def _exiting_on_signals(data_dir: DataDir) -> Iterator[None]:
+    """Makes SIGTERM and SIGINT end the process, except while the event loop handles them.
+
+    Nothing is unwound, so the files are left as after a kill, which every step of opening them survives.
+    """
+    def leave(number: int, _: object) -> None:
+        log.info("%s: exiting; the next start completes any unfinished work", signal.Signals(number).name)
+        _remove_process_files(data_dir)
+        os._exit(0)
+
+    previous = {number: signal.signal(number, leave) for number in (signal.SIGTERM, signal.SIGINT)}
+    try:
+        yield
+    finally:
+        for number, handler in previous.items():
+            signal.signal(number, handler)
 
 
 def _run_once(data_dir: DataDir, settings: Settings, drain_timeout_s: int | None, log_file: LogFile | None,
@@ -95,11 +121,13 @@ def _run_once(data_dir: DataDir, settings: Settings, drain_timeout_s: int | None
     listeners = open_listeners(settings, data_dir)
     try:
         keep_capabilities()
-        # The objects that exist now live until the process exits. Without freezing, every full garbage collection would
-        # traverse them and block the node for 20-30 ms.
-        gc.collect()
-        gc.freeze()
-        trio.run(_serve, data_dir, settings, listeners, drain_timeout_s, log_file, secret)
+        with _exiting_on_signals(data_dir):
+            opened = NodeFiles(data_dir, settings)
+            # Most objects that exist now live until the process exits. Without freezing, every full garbage collection
+            # would traverse them and block the node for 20-30 ms.
+            gc.collect()
+            gc.freeze()
+            trio.run(_serve, opened, settings, listeners, drain_timeout_s, log_file, secret)
     except PromisesLost:
         listeners.close()  # They are reopened after the node has rejoined.
         raise
@@ -132,11 +160,12 @@ async def _rejoin(data_dir: DataDir, settings: Settings, record: RejoinRecord) -
     return done.is_set()
 
 
-async def _serve(data_dir: DataDir, settings: Settings, listeners: Listeners, drain_timeout_s: int | None,
+async def _serve(opened: NodeFiles, settings: Settings, listeners: Listeners, drain_timeout_s: int | None,
                  log_file: LogFile | None, secret: Discovery | None) -> None:
-    # Signals are caught before the state is opened, so that a stop during the start is also clean.
+    # Opening the state removes the clean-stop marker, so from here on a signal must lead to a clean stop.
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
-        node = Node(data_dir, settings, listeners, None if log_file is None else log_file.fd, secret)
+        state = await trio.to_thread.run_sync(open_state, opened.data_dir)
+        node = Node(opened, state, settings, listeners, None if log_file is None else log_file.fd, secret)
         if drain_timeout_s is not None:
             node.drain_s = float(drain_timeout_s)
         async with trio.open_nursery() as nursery:

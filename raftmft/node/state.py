@@ -106,14 +106,13 @@ def open_journal(data_dir: DataDir) -> Journal:
     return Journal(str(data_dir.journal), was_closed=data_dir.was_clean())
 
 
-def open_state(data_dir: DataDir, journal: Journal, snapshots: SnapshotFolder) -> tuple[ReplicatedState, Checkpoint]:
-    """Opens the state that `prepare_state` leaves. The caller brings it up to date from the journal."""
-    checkpoint = prepare_state(data_dir, journal, snapshots)
+def open_state(data_dir: DataDir) -> ReplicatedState:
+    """Opens the state that `prepare_state` has left. The caller brings it up to date from the journal."""
     data_dir.take_clean_mark()
     state = ReplicatedState(Machine(str(data_dir.state), encode_outcome=encode_outcome, decode_outcome=decode_outcome))
     if not data_dir.started_mark.exists():
         write_file(data_dir.started_mark, STARTED)  # From now on, a missing journal means that it was lost.
-    return state, checkpoint
+    return state
 
 
 def prepare_state(data_dir: DataDir, journal: Journal, snapshots: SnapshotFolder) -> Checkpoint:

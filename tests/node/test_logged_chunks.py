@@ -19,7 +19,7 @@ from raftmft.errors import RaftmftError
 from raftmft.node.chunks import logged
 from raftmft.node.chunks.confirmation import Confirmation
 from raftmft.node.chunks.logged import LoggedChunks
-from raftmft.node.state import ReplicatedState, open_state
+from raftmft.node.state import ReplicatedState, open_state, prepare_state
 from raftmft.raft import compaction, journal
 from raftmft.raft.checkpointer import Checkpointer
 from raftmft.raft.driver import RaftDriver
@@ -81,7 +81,8 @@ class Member:
         del self.store.chunks[self.store.synced :]
         data_dir = data_dir_in(self.folder)
         self.journal, snapshots = journal.Journal(str(data_dir.journal)), SnapshotFolder(str(data_dir.snapshots))
-        self.state, checkpoint = open_state(data_dir, self.journal, snapshots)
+        checkpoint = prepare_state(data_dir, self.journal, snapshots)
+        self.state = open_state(data_dir)
         replica = Replica(ME, [ME], self.journal, self.state, timing=QUICK, snapshots=snapshots.held)
         self.driver, self.chunks = RaftDriver(replica, lambda *_: False), LocalChunks(self.store)
         self.logged = LoggedChunks(self.state, replica, self.store, self.chunks,

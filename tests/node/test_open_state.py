@@ -10,7 +10,7 @@ import pytest
 from raftmft.core import commands as c
 from raftmft.errors import ProgramTooOld
 from raftmft.node.host.datadir import DataDir
-from raftmft.node.state import close_state, open_state
+from raftmft.node.state import close_state, open_state, prepare_state
 from raftmft.raft.configuration import Configuration
 from raftmft.raft.snapshots import SnapshotFolder
 from raftmft.wire.commands import decode_outcome, encode_outcome
@@ -50,7 +50,7 @@ def test_a_state_that_was_stopped_cleanly(tmp_path: Path) -> None:
     data_dir, snapshots = made(tmp_path)
     before = files(data_dir)
     with pytest.raises(ProgramTooOld, match=LINE):
-        open_state(data_dir, JOURNAL, snapshots)  # type: ignore[arg-type]
+        prepare_state(data_dir, JOURNAL, snapshots)  # type: ignore[arg-type]
     assert files(data_dir) == before, "not even the mark of the clean stop is used up"
 
 
@@ -60,7 +60,7 @@ def test_a_snapshot_from_which_the_state_is_made_again(tmp_path: Path) -> None:
     before = files(data_dir)
     for _ in range(2):
         with pytest.raises(ProgramTooOld, match=LINE):
-            open_state(data_dir, JOURNAL, snapshots)  # type: ignore[arg-type]
+            prepare_state(data_dir, JOURNAL, snapshots)  # type: ignore[arg-type]
         assert files(data_dir) == before
 
 
@@ -79,11 +79,13 @@ def test_a_state_with_flipped_bits_is_made_again(tmp_path: Path) -> None:
     whole = data_dir.state.read_bytes()
     assert whole.count(b"ann") >= 1
     data_dir.state.write_bytes(whole.replace(b"ann", b"anm"))
-    state, _ = open_state(data_dir, JOURNAL, snapshots)  # type: ignore[arg-type]
+    prepare_state(data_dir, JOURNAL, snapshots)  # type: ignore[arg-type]
+    state = open_state(data_dir)
     assert [user.name for user in state.machine.users.list()] == ["ann"]
     assert len(list(data_dir.damaged.iterdir())) == 1
     close_state(state, data_dir)
-    state, _ = open_state(data_dir, JOURNAL, snapshots)  # type: ignore[arg-type]
+    prepare_state(data_dir, JOURNAL, snapshots)  # type: ignore[arg-type]
+    state = open_state(data_dir)
     assert len(list(data_dir.damaged.iterdir())) == 1, "nothing is wrong with this one"
     close_state(state, data_dir, journal_is_whole=False)
     assert not data_dir.clean_mark.exists()

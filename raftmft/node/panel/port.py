@@ -48,7 +48,7 @@ class AdminPort:
         attempts, at_provider = Attempts(node.logins.record_refusal), Attempts(node.logins.record_refusal)
         oidc = Oidc(state, epoch, node.vault, node.keys.present, tickets, at_provider, node.settings.admin_url)
         api, open_routes = admin_api(node)
-        self._app = build([
+        self._operations = [
             *api, *oidc.operations(), *Downloads(api).operations(), *Live(node, self._history, tickets).operations(),
             *Passwords(state, epoch, node.vault, self._tokens, tickets, attempts).operations(),
             *Names(state, epoch).operations(), *Onboarding(state, epoch).operations(),
@@ -58,13 +58,16 @@ class AdminPort:
             Operation("GET", "/panel/amount", "Parse a size or duration", _amount, role=MANAGER, query=(
                 Field("kind", "text", "", required=True, choices=("size", "duration")),
                 Field("text", "text", "", required=True))),
-        ], [*open_routes, *oidc.open_routes(), *pages.open_routes()])
+        ]
+        self._open_routes = [*open_routes, *oidc.open_routes()]
 
     async def run(self) -> None:
         """Serves the Unix socket and the TCP port until cancelled."""
-        guarded = Guard(self._app, self._tokens.authenticate, self._tickets.recognise)
+        # Compiling the routes and reading the panel's files takes too long for the event loop.
+        app = await trio.to_thread.run_sync(lambda: build(self._operations, [*self._open_routes, *pages.open_routes()]))
+        guarded = Guard(app, self._tokens.authenticate, self._tickets.recognise)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(server.run, Guard(self._app, None), self._listeners.admin_unix)
+            nursery.start_soon(server.run, Guard(app, None), self._listeners.admin_unix)
             nursery.start_soon(server.run, guarded, self._listeners.admin, self._node.admin_tls)
             nursery.start_soon(self._node.admin_tls.run)
             nursery.start_soon(self._history.run)
