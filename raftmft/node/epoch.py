@@ -98,7 +98,9 @@ class Epoch:
             if outcome.rejection is not None and outcome.rejection.code == Code.INVALID:
                 await trio.sleep(0.1)  # not bootstrapped yet: the leader is about to propose it
                 continue
-            self.number = int(value_of(outcome)["epoch"])
+            if value_of(outcome).get("more"):
+                continue  # sessions of the previous epoch remain
+            self.number = int(outcome.value["epoch"])
             self._proposer = Proposer(self._driver, self._member, self.number)
             self.over = trio.Event()
             self._end_if_superseded()  # the member may have expired again while the answer was on its way

@@ -6,6 +6,7 @@ import pytest
 from machine_world import World, path
 
 from raftmft.core import commands as c
+from raftmft.core.command import TWELFTH
 from raftmft.core.fs.opens import MAX_OPENS_PER_SESSION, REPORT_LIMIT_MS
 from raftmft.core.manifest import EMPTY
 from raftmft.core.outcome import Code
@@ -258,6 +259,56 @@ def test_very_many_unknown_ends_are_folded_into_one_record(world: World, monkeyp
     assert [r["outcome"] for r in world.machine.audit.query(kind="read_end")] == [
         "finish unknown", "finish unknown", "finish unknown, 3 more reads"]
     assert world.machine.opens.count() == 0
+
+
+@pytest.fixture
+def busy(world: World, monkeypatch) -> World:
+    """A cluster at level 12 with a file. From level 13, one entry may end two sessions and two opens."""
+    monkeypatch.setattr("raftmft.core.identity.sessions.MAX_EXPIRED_AT_ONCE", 2)
+    world.rise(TWELFTH)
+    world.user()
+    world.put(session := world.login(), "f")
+    world.ok(c.Logout(session))
+    return world
+
+
+def fill(world: World) -> c.ExpireMember:
+    for _ in range(5):
+        world.ok(c.OpenRead(world.login(), path("f")))
+    return c.ExpireMember("id-n1", world.machine.members.epoch("id-n1"))
+
+
+def left(world: World) -> tuple[int, int]:
+    return world.machine.sessions.count("id-n1"), world.machine.opens.count()
+
+
+def test_a_dead_members_sessions_end_in_steps_from_level_13(busy: World) -> None:
+    assert (busy.ok(fill(busy)), left(busy)) == ({}, (0, 0))
+    busy.rise()
+    expiry = fill(busy)
+    for expected in ((5, 3), (5, 1), (3, 1), (1, 1)):
+        assert (busy.ok(expiry), left(busy)) == ({"more": True}, expected)
+        assert busy.machine.members.epoch("id-n1") == expiry.epoch + 1
+    assert (busy.ok(expiry), left(busy)) == ({}, (0, 0))
+    assert busy.refused(expiry) == Code.STALE_EPOCH
+    assert busy.kinds().count("session_expired") == busy.kinds().count("read_end") == 10
+
+
+@pytest.mark.parametrize("was_declared_dead", [False, True])
+def test_a_boot_ends_old_sessions_in_steps_and_late_commands_end_no_new_ones(busy: World, was_declared_dead) -> None:
+    busy.rise()
+    busy.ok(c.ConfigSet("audit.opens", "relaxed"))
+    expiry, boot = fill(busy), c.MemberBoot("id-n1", b"again", "1", busy.machine.settings.level)
+    if was_declared_dead:
+        busy.ok(expiry)
+    assert busy.ok(boot)["more"]
+    while busy.ok(boot).get("more"):
+        assert busy.refused(expiry) == Code.STALE_EPOCH
+    booted_at = busy.index
+    assert left(busy) == (0, 0)
+    epoch = fill(busy).epoch
+    assert busy.ok(boot) == {"epoch": epoch} and busy.refused(expiry) == Code.STALE_EPOCH
+    assert left(busy) == (5, 5) and busy.machine.opens.reads_from("id-n1") == booted_at
 
 
 def test_refused_logins_are_recorded_with_their_counts(world: World) -> None:

@@ -40,6 +40,18 @@ class FakeDriver(CallbackDriver):
         return answer
 
 
+async def test_a_boot_is_repeated_until_the_old_sessions_have_ended() -> None:
+    async def propose(envelope: Envelope, *, timeout_s: float) -> Outcome:
+        assert not epoch.is_valid
+        boots.append(envelope.command)
+        return Outcome(3, {"epoch": 7, "more": len(boots) < 3})
+
+    boots, driver = [], FakeDriver()
+    driver.propose = propose
+    epoch = Epoch(driver, "m")
+    assert await epoch.begin() == 7 and boots == boots[:1] * 3
+
+
 async def test_a_stale_epoch_is_over() -> None:
     epoch = Epoch(FakeDriver(STALE), "m")  # type: ignore[arg-type]
     await epoch.begin()

@@ -192,6 +192,17 @@ class Opens:
             for row in more:
                 self._forget(row[0], row[1], row[5])
 
+    def end_some(self, member: str, count: int) -> bool:
+        """Ends `count` opens as `member_gone` does, if the member has more than that. Returns whether it has."""
+        rows = self._state.db.execute(
+            f"SELECT {_COLUMNS} FROM opens WHERE member = ? ORDER BY at, session, id LIMIT ?",
+            (member, count + 1)).fetchall()
+        if len(rows) <= count:
+            return False
+        for row in rows[:count]:
+            self._end_unknown(row)
+        return True
+
     def sweep(self) -> bool:
         """Ends the opens that are still unreported REPORT_LIMIT_MS after their session ended. Returns True if there may
         be more.

@@ -11,13 +11,15 @@ limit, and is not its owner's last login. The same applies to the session of a p
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
+from raftmft.core import paging
 from raftmft.core.audit.kinds import CLIENT, PROTOCOL
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import ELEVENTH, TENTH, Handlers
+from raftmft.core.command import ELEVENTH, TENTH, THIRTEENTH, Handlers
 from raftmft.core.fs.failures import FailureRecords
 from raftmft.core.fs.opens import Opens
 from raftmft.core.fs.uploads import Uploads
@@ -49,12 +51,15 @@ from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped
 
 MAX_REFUSALS = 1000
+MAX_EXPIRED_AT_ONCE = 100
 MAX_CLIENT_CHARS = 128
 PULL_METHOD = "job"
 WORKER_DIED = "worker died"
 _ROW = """SELECT s.id, s.member, s.epoch, u.name, s.address, s.method, s.started_ms, {client}, {protocol}
     FROM sessions s JOIN users u ON u.uid = s.uid"""
 _OF_GROUP = "CROSS JOIN users USING (uid) CROSS JOIN memberships ON user = name WHERE of_group = ?"
+_OF_SMALL_GROUP = "WHERE uid IN (SELECT uid FROM memberships CROSS JOIN users ON user = name WHERE of_group = ?)"
+"""Selects the same sessions as _OF_GROUP, but visits the group's users instead of all sessions."""
 LINK_SOURCE = "link:"
 _CLIENT = (f"CASE protocol WHEN '{HTTPS}' THEN uid || ' ' || source || ' ' || rtrim(address, '0123456789') "
            "ELSE id END")
@@ -350,13 +355,37 @@ class Sessions:
     # --- for other handlers --------------------------------------------------------------------------------------
     def expire(self, member: str, below_epoch: int, why: str) -> None:
         """Ends the member's sessions from epochs below `below_epoch`, and audits its reads as "finish unknown"."""
-        rows = self._state.db.execute(
-            "SELECT id FROM sessions WHERE member = ? AND epoch < ? ORDER BY id", (member, below_epoch)).fetchall()
-        for (session,) in rows:
+        self._expire(self._ids_before(member, below_epoch), why)
+        self._opens.member_gone(member)
+
+    def expire_some(self, member: str, below_epoch: int, why: str) -> bool:
+        """Does a bounded part of `expire`, and returns whether more is left. Below feature level 13, it does all.
+
+        The member must not serve until nothing is left. A session remains until then, so `has_expired` is true.
+        """
+        sessions = self._ids_before(member, below_epoch, MAX_EXPIRED_AT_ONCE + 1)
+        if sessions and self._profiles.catalog.level >= THIRTEENTH:
+            if self._opens.end_some(member, MAX_EXPIRED_AT_ONCE):
+                return True
+            if len(sessions) > MAX_EXPIRED_AT_ONCE:
+                self._expire(sessions[:-1], why)
+                return True
+        self.expire(member, below_epoch, why)
+        return False
+
+    def has_expired(self, member: str, below_epoch: int) -> bool:
+        """Returns whether the member still has sessions from epochs below `below_epoch`."""
+        return bool(self._ids_before(member, below_epoch, 1))
+
+    def _ids_before(self, member: str, epoch: int, limit: int = -1) -> Ids:
+        return [session for session, in self._state.db.execute(
+            "SELECT id FROM sessions WHERE member = ? AND epoch < ? ORDER BY id LIMIT ?", (member, epoch, limit))]
+
+    def _expire(self, sessions: Ids, why: str) -> None:
+        for session in sessions:
             who = session_of(self._state, session)
             self._failures.uploads_lost(who, why)
             self._end(who, "session_expired", why)
-        self._opens.member_gone(member)
 
     def may_read(self, member: str) -> None:
         """Records that the member starts a new boot epoch with this entry, and can serve reads again."""

@@ -78,7 +78,7 @@ class MemberBoot(Command):
     It is proposed without an id; repeating it with the same `nonce` returns the same epoch. `supports` is the highest
     feature level that the program supports. Rejected with CONFLICT if that is below the cluster's level.
 
-    Value: {"epoch": int}.
+    Value: {"epoch": int}. If it also has "more", sessions remain, and the member must repeat it before it serves.
     """
 
     member: str
@@ -102,7 +102,8 @@ class FeatureRaise(Command):
 class ExpireMember(Command):
     """Ends the boot `epoch` of a member that the leader has declared dead.
 
-    Its sessions end, and its open reads are audited as "finish unknown". Value: {}.
+    Its sessions end, and its open reads are audited as "finish unknown". Value: {}, or {"more": True} if sessions
+    remain and the command must be repeated.
     """
 
     member: str

@@ -122,24 +122,38 @@ class Members:
         self._check_supports(command.supports)
         epoch, nonce, nonce_epoch = row
         if nonce == command.nonce:
-            return {"epoch": nonce_epoch}
+            is_unfinished = epoch == nonce_epoch and self._sessions.has_expired(command.member, epoch)
+            return self._continue_boot(command.member, epoch) if is_unfinished else {"epoch": nonce_epoch}
         epoch += 1
         self._state.db.execute("UPDATE members SET epoch=?, nonce=?, nonce_epoch=?, version=?, supports=? WHERE id=?",
                                (epoch, command.nonce, epoch, clipped(command.version, 64), command.supports,
                                 command.member))
-        self._sessions.expire(command.member, epoch, "member restarted")
-        self._sessions.may_read(command.member)
+        value = self._continue_boot(command.member, epoch)
         self._audit.admin(f"member boot epoch {epoch}", member=command.member)
+        return value
+
+    def _continue_boot(self, member: str, epoch: int) -> dict[str, Any]:
+        if self._sessions.expire_some(member, epoch, "member restarted"):
+            return {"epoch": epoch, "more": True}
+        self._sessions.may_read(member)
         return {"epoch": epoch}
 
     def expire(self, command: ExpireMember) -> dict[str, Any]:
         """Ends a dead member's sessions and increments its epoch, so that any late commands from it are rejected."""
-        if command.epoch != self.epoch(command.member) or command.epoch == 0:
+        is_repeated = self._is_expiring(command.member, command.epoch)
+        if not is_repeated and (command.epoch != self.epoch(command.member) or command.epoch == 0):
             raise Refuse(Code.STALE_EPOCH, f"{clipped(command.member, 64)} is not in epoch {command.epoch}")
         self._state.db.execute("UPDATE members SET epoch=? WHERE id=?", (command.epoch + 1, command.member))
-        self._sessions.expire(command.member, command.epoch + 1, "member died")
-        self._audit.admin(f"member expire epoch {command.epoch}", member=command.member)
-        return {}
+        has_more = self._sessions.expire_some(command.member, command.epoch + 1, "member died")
+        if not is_repeated:
+            self._audit.admin(f"member expire epoch {command.epoch}", member=command.member)
+        return {"more": True} if has_more else {}
+
+    def _is_expiring(self, member: str, epoch: int) -> bool:
+        """Returns whether the leader has ended this epoch, sessions of it remain, and no boot has taken them over."""
+        is_ended = self._state.db.execute(
+            "SELECT 1 FROM members WHERE id = ? AND epoch - 1 = ? AND nonce_epoch < epoch", (member, epoch)).fetchone()
+        return bool(is_ended) and self._sessions.has_expired(member, epoch + 1)
 
     def ready(self, command: MemberReady) -> dict[str, Any]:
         """Records that a learner has become a voter and can own chunks."""

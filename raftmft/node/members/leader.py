@@ -72,7 +72,9 @@ class LeaderDuties:
             epoch = machine.members.epoch(member)
             if machine.sessions.count(member) or machine.writers.has(member):
                 log.warning("member %s is dead; ending its sessions", member, extra=fields(member=member, epoch=epoch))
-                await self._driver.propose(Envelope(ExpireMember(member, epoch)), timeout_s=ATTEMPT_S)
+                expiry = Envelope(ExpireMember(member, epoch))
+                while (await self._driver.propose(expiry, timeout_s=ATTEMPT_S)).value.get("more"):
+                    pass
         await self._walk_members()
         await self._raise_level()
 
