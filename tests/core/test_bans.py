@@ -81,7 +81,7 @@ def test_nobody_logs_in_from_a_banned_address(booted: World) -> None:
 
 
 def test_a_ban_ends_the_sessions_that_it_covers(booted: World) -> None:
-    inside = [booted.ok(login(address))["session"] for address in ("192.0.2.1:5", "192.0.2.200:6")]
+    inside = [booted.ok(login(address))["session"] for address in ("192.0.2.1:5", "[::ffff:c000:2c8]:6")]
     outside = [booted.ok(login(address))["session"] for address in ("192.0.3.1:5", "[2001:db8::1]:6")]
     upload = booted.begin(inside[0], "f", truncate=True)["upload"]
     assert booted.ok(c.BanAdd("192.0.2.0/24"))["sessions"] == inside
@@ -90,6 +90,7 @@ def test_a_ban_ends_the_sessions_that_it_covers(booted: World) -> None:
     assert booted.kinds()[-3:] == ["admin", "session_killed", "session_killed"]
     assert booted.last()["outcome"] == "address banned"
     assert booted.ok(c.BanAdd("2001:db8::1"))["sessions"] == outside[1:]
+    assert booted.ok(c.BanAdd("192.0.0.0/22"))["sessions"] == outside[:1]
 
 
 def test_a_ban_ends_by_the_states_time_and_is_swept(booted: World) -> None:

@@ -26,6 +26,7 @@ from raftmft.node.admin.api import V1, Caller, build
 from raftmft.node.admin.api_keys import ApiKeysApi
 from raftmft.node.admin.collectors import measure_jobs
 from raftmft.node.admin.metrics import COUNTERS, GAUGES, Metrics
+from raftmft.node.admin.sessions import SessionsApi
 from raftmft.node.admin.share_links import ShareLinksApi
 from raftmft.node.attention import configuration
 from raftmft.node.attention.entries import attention
@@ -34,6 +35,7 @@ from raftmft.node.panel.names import KINDS, Names
 from raftmft.node.pulls import descriptions
 from raftmft.node.pulls.scheduler import PullScheduler
 from raftmft.node.rules.scheduler import RuleScheduler
+from raftmft.node.tenants.session_policy import check_sessions
 
 FEW, MANY = 20, 70
 ONE = many_partners.name_of(4)
@@ -170,6 +172,24 @@ async def schedulers(site, meter):
             await look(NOW_MS)
 
 
+async def sessions(site, meter):
+    users = {site.login(name, "id-n2"): name for name in site.machine.catalog.names("user")}
+    worker = SimpleNamespace(sessions=users, addresses=dict.fromkeys(users, "192.0.2.1:5000"))
+    with meter("session policy"):
+        assert len(await check_sessions(site.machine, SimpleNamespace(live={1: worker}), {})) == len(users)
+    with meter("/sessions"):
+        listed = await Client(SessionsApi(site.state, site).operations()).get(f"{V1}/sessions", sort="-user", offset=1)
+    assert [one["id"] for one in listed["sessions"]] == list(users)[-2::-1]
+    await site.do("PATCH", f"/groups/{ONE}", max_sessions=2)
+    with meter("login under the limit of a group"):
+        site.login(ONE, "id-n2")
+        assert site.machine.sessions.reached_limit(ONE)[1] == {"id-n2"}
+    expiry = c.ExpireMember("id-n2", site.machine.members.epoch("id-n2"))
+    with meter("death of a member"):
+        while site.ok(expiry):
+            await trio.lowlevel.checkpoint()
+
+
 async def changes(site, meter):
     requests = [
         ("PATCH", f"/users/{ONE}", {"names": "*.csv"}), ("PATCH", f"/groups/{ONE}", {"max_sessions": 3}),
@@ -192,12 +212,13 @@ async def test_no_step_grows_with_the_number_of_partners(tmp_path, monkeypatch):
                                 (records, "PAGE_ROWS", 4), (share_links, "now_ms", lambda: NOW_MS),
                                 (plans, "MAX_STEP_COST", 20), (registry, "SPECS_EXAMINED", 1)):
         monkeypatch.setattr(module, name, value)
+    monkeypatch.setattr("raftmft.core.identity.sessions.MAX_EXPIRED_AT_ONCE", 5)
     costs = []
     for count in (FEW, MANY):
         site = await site_with(tmp_path / str(count), count)
         meter = Meter(site.machine)
         clients(site, meter)
-        for part in (reads, status, schedulers, changes):
+        for part in (reads, status, schedulers, sessions, changes):
             await part(site, meter)
         costs.append(meter.costs)
     few, many = costs

@@ -55,6 +55,8 @@ CHANGES, COMMANDS, EMPTY = "changes", "commands", "empty"
 MAX_STEP_COST = 100
 """The maximum cost of one step. A small change costs 1, which is about a quarter of a millisecond."""
 BYTES_PER_COST, NAMES_PER_COST = 500, 25
+BAN_COST = 9
+"""A ban compares the addresses of all sessions."""
 STOPPED = ". Because of this concurrent change, only a part was done: "
 """In the rejection of a partly applied plan, this text separates the cause from the plan's progress."""
 Step = Change | Command
@@ -91,6 +93,7 @@ def _weighed(steps: Sequence[Step], names_removed: Callable[[Change], int]) -> I
             assert dataclasses.is_dataclass(step) and type(step).__name__ in _COMMANDS, "it cannot be part of a plan"
             text = json.dumps([type(step).__name__, dataclasses.asdict(step)], default=lambda data: {"hex": data.hex()})
             kind, cost = COMMANDS, MAX_STEP_COST if isinstance(step, _ALONE) else 0
+            cost += BAN_COST * isinstance(step, BanAdd)
         yield kind, text, 1 + cost + len(text) // BYTES_PER_COST
 
 

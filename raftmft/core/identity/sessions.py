@@ -139,10 +139,23 @@ class Sessions:
             "instr(lower(u.name || ' ' || s.address || ' ' || coalesce(m.name, '')), lower(?)) ORDER BY s.id LIMIT ?",
             (after, user, contains, limit))]
 
+    def each(self, *, user: str | None = None, contains: str = "", after: int = 0) -> Iterator[SessionRow]:
+        """Like `page`, but the caller may pause between the sessions."""
+        while rows := self.page(user=user, contains=contains, after=after, limit=paging.PAGE_ROWS):
+            yield from rows
+            after = rows[-1].id
+
     def list(self, member: str | None = None) -> list[SessionRow]:
         """Returns the live sessions, oldest first, optionally only those on one member."""
         where, values = ("", ()) if member is None else (" WHERE s.member = ?", (member,))
         return [SessionRow(*row) for row in self._state.db.execute(f"{self._select}{where} ORDER BY s.id", values)]
+
+    def count_by_protocol(self, member: str) -> Counter[str]:
+        """Returns the number of live sessions of each protocol on a member."""
+        if self._profiles.catalog.level < ELEVENTH:
+            return Counter({SFTP: self.count(member)})
+        return Counter(dict(self._state.db.execute(
+            "SELECT protocol, count(*) FROM sessions WHERE member = ? GROUP BY protocol", (member,))))
 
     def ids_on(self, member: str) -> set[int]:
         """Returns the ids of the live sessions on a member."""
@@ -196,6 +209,9 @@ class Sessions:
         for whose, most, which, value in limits[-1:] if is_link else limits:
             if not most or self.count() < most:  # SQLite counts a whole table without reading its rows
                 continue
+            if which == _OF_GROUP and not db.execute("SELECT 1 FROM memberships WHERE of_group = ? LIMIT 1 OFFSET ?",
+                                                     (value, self.count())).fetchone():
+                which = _OF_SMALL_GROUP
             if has_sources and whose != "the cluster":
                 which += f" AND source NOT LIKE '{LINK_SOURCE}%' AND protocol != '{PULL}'"
             counted = _CLIENT if has_sources else "id"
@@ -337,9 +353,13 @@ class Sessions:
         return {}
 
     def ban(self, command: BanAdd) -> dict[str, Any]:
-        """Bans a network and ends the sessions that come from it. Takes about 5 microseconds per live session."""
+        """Bans a network and ends the sessions that come from it."""
         network = self._bans.add(command)
-        rows = self._state.db.execute("SELECT id, address FROM sessions ORDER BY id").fetchall()
+        # Parsing is slow, so skip the IPv4 addresses that begin with other octets.
+        octets = str(network.network_address).split(".")[:network.prefixlen // 8] if network.version == 4 else ["-"]
+        rows = self._state.db.execute(
+            "SELECT id, address FROM sessions WHERE instr(address, ?) OR address GLOB '*:*:*' ORDER BY id",
+            (".".join(octets),)).fetchall()
         ended = [session for session, address in rows if covers(network, parse_host(address))]
         for session in ended:
             self._leave(session_of(self._state, session), "session_killed", "address banned")

@@ -108,11 +108,11 @@ def _file_size(path: str) -> int:
 def _of_clients(node: NodeContext) -> dict[str, float]:
     workers, (received, sent) = list(node.workers.live.values()), node.workers.moved
     https, ftp = node.ports.https, node.ports.ftp.values()
-    protocols = [row.protocol for row in node.state.machine.sessions.list(node.seed.me)]
+    protocols = node.state.machine.sessions.count_by_protocol(node.seed.me)
     problems = node.ftp_logins.data_problems
     return {
         "sessions": node.workers.sessions, "workers": len(workers),
-        "https_sessions": protocols.count(HTTPS), "ftp_sessions": protocols.count(FTPS),
+        "https_sessions": protocols[HTTPS], "ftp_sessions": protocols[FTPS],
         "waiting_logins": sum(worker.waiting for worker in workers), "connections": node.client_listener.accepted,
         "https_connections": https.accepted, "https_relayed_connections": https.begun_relays,
         "https_refused_connections": https.unserved + https.counts.total(),

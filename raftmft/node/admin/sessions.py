@@ -5,11 +5,13 @@ from __future__ import annotations
 from operator import itemgetter
 from typing import Any
 
+from raftmft.cluster.walks import Walk
 from raftmft.core.commands import SessionKill
 from raftmft.core.outcome import Code
 from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
 from raftmft.node.admin.audit import iso
 from raftmft.node.admin.fields import Field, limit_field, sort_fields
+from raftmft.node.admin.large_json import listing
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
 from raftmft.node.state import ReplicatedState
@@ -43,14 +45,19 @@ class SessionsApi:
         names, machine = self._names(), self._state.machine
         part = machine.managers.part_of(call.actor)
         sort, first = call.query.pop("sort", ""), call.query.pop("offset", 0)
-        most = call.query.pop("limit", None) if part is not None or sort or first else None
-        found: list[dict[str, Any]] = [
-            {"id": s.id, "user": s.user, "address": s.address, "member": names.get(s.member, s.member),
-             "since": iso(s.started_ms), "method": s.method, "client": s.client, "protocol": s.protocol}
-            for s in machine.sessions.page(**call.query) if machine.managers.has(part, s.user)]
+        most = call.query.pop("limit", None)
+        end = None if most is None else first + most
+        found: list[dict[str, Any]] = []
+        async for s in Walk().over(machine.sessions.each(**call.query), 2):
+            if machine.managers.has(part, s.user):
+                found.append({
+                    "id": s.id, "user": s.user, "address": s.address, "member": names.get(s.member, s.member),
+                    "since": iso(s.started_ms), "method": s.method, "client": s.client, "protocol": s.protocol})
+            if not sort and len(found) == end:
+                break
         if sort:
             found.sort(key=itemgetter(sort.removeprefix("-")), reverse=sort.startswith("-"))
-        return {"sessions": found[first:][:most]}
+        return await listing("sessions", found[first:end], dict)
 
     async def _kill(self, call: Call) -> Any:
         session = call.path["id"]

@@ -7,6 +7,7 @@ from datetime import datetime
 from functools import lru_cache
 from zoneinfo import ZoneInfo
 
+from raftmft.cluster.walks import Walk
 from raftmft.core.identity.access.hours import parse_hours
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.protocols import NOT_ALLOWED, PULL
@@ -18,6 +19,8 @@ from raftmft.wakeups import beat
 log = logging.getLogger(__name__)
 
 LOOK_EVERY_S = 1.0
+CHECK_COST = 4
+"""The work for one session (cluster/walks.py). After a change of the configuration, its profile is read again."""
 
 
 def denial_reason(machine: Machine, user: str, address: str, protocol: str | None = None) -> str:
@@ -39,14 +42,21 @@ async def enforce_session_policy(machine: Machine, workers: Workers) -> None:
     protocols: dict[int, str | None] = {}  # by session, so that the state is queried only once for each
     while True:
         await beat(LOOK_EVERY_S)
-        protocols = {session: protocols.get(session) or _protocol_of(machine, session)
-                     for worker in workers.live.values() for session in worker.sessions}
-        due = [(session, why, worker.about(session))
-               for worker in workers.live.values() for session, user in worker.sessions.items()
-               if (why := denial_reason(machine, user, worker.addresses[session], protocols[session]))]
-        for session, why, about in due:
-            log.info("ending session %d: %s", session, why, extra=fields(reason=why, **about))
-            await workers.kill_session(session, why)
+        protocols = await check_sessions(machine, workers, protocols)
+
+
+async def check_sessions(machine: Machine, workers: Workers, known: dict[int, str | None]) -> dict[int, str | None]:
+    """Ends the sessions that are no longer allowed. Returns the protocols of all, as `known` for the next call."""
+    walk, protocols = Walk(), {}
+    for worker in list(workers.live.values()):
+        async for session in walk.over(list(worker.sessions), CHECK_COST):
+            if (user := worker.sessions.get(session)) is None:
+                continue
+            protocols[session] = known.get(session) or _protocol_of(machine, session)
+            if why := denial_reason(machine, user, worker.addresses[session], protocols[session]):
+                log.info("ending session %d: %s", session, why, extra=fields(reason=why, **worker.about(session)))
+                await workers.kill_session(session, why)
+    return protocols
 
 
 def _protocol_of(machine: Machine, session: int) -> str | None:
