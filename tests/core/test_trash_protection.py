@@ -200,12 +200,14 @@ def test_a_new_upload_does_not_take_the_protection_from_the_expired_file_of_its_
     assert trash(r) == [("/:f/a", 7)]
 
 
-def test_a_folder_with_restorable_files_is_removed_only_by_force(r):
+def test_a_folder_with_restorable_files_is_removed_only_by_force(monkeypatch, r):
+    r.put(r.ann, "f/b")
     r.put(r.ann, "f/a")
     r.wait(HOUR)
     r.policy(expire_s=360)
     r.policy(**OFF)
-    assert "1 restorable file" in r.apply(change("remove folder f")).rejection.text
+    monkeypatch.setattr("raftmft.core.identity.config_changes.MAX_COUNTED", 1)
+    assert "has at least 1 restorable file" in r.apply(change("remove folder f")).rejection.text
     r.do("remove folder f", force=True)
     assert not r.machine.retention.is_in_use() and r.code(rc.FileRestore("/:f/a")) == Code.NOT_FOUND
 

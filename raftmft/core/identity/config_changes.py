@@ -40,6 +40,7 @@ from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
 from raftmft.text.display import clipped, counted
 
+MAX_COUNTED = 10_000
 _OF_ACCOUNT = {*COLUMNS, "keys"}
 
 
@@ -225,9 +226,11 @@ class ConfigChanges:
             tree = self._namespace.tree_of(self._root(kind, name))
             if files := self._catalog.stored(kind, name)[0]:
                 raise Refuse(Code.CONFLICT, not_empty(kind, name, files))
-            if files := self._namespace.gate.restorable_count(tree):
-                what = "restorable file" if self._namespace.gate.policies.is_level_13 else "recently expired file"
-                raise Refuse(Code.CONFLICT, not_empty(kind, name, files, what))
+            gate = self._namespace.gate
+            what = "restorable file" if gate.policies.is_level_13 else "recently expired file"
+            limit = MAX_COUNTED if gate.policies.is_level_13 else -1
+            if files := gate.restorable_count(tree, limit):
+                raise Refuse(Code.CONFLICT, not_empty(kind, name, files, what, may_be_more=files == limit))
 
     def _remove(self, kind: str, name: str, force: bool, actor: str) -> None:
         db = self._state.db
@@ -248,7 +251,8 @@ class ConfigChanges:
         self._audit.admin(f"{kind} remove {name}", actor=actor)
 
 
-def not_empty(kind: str, name: str, files: int, noun: str = "file") -> str:
+def not_empty(kind: str, name: str, files: int, noun: str = "file", *, may_be_more: bool = False) -> str:
     """Returns the error message for a removal that would also delete files."""
-    return (f"the {kind} {name} has {counted(files, noun)}; to remove it all the same: raftmft {kind} remove "
+    amount = f"{'at least ' if may_be_more else ''}{counted(files, noun)}"
+    return (f"the {kind} {name} has {amount}; to remove it all the same: raftmft {kind} remove "
             f"{name}{' --force' if kind == FOLDER else ''}")

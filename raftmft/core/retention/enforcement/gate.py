@@ -208,10 +208,11 @@ class RetentionGate:
             self._state.for_ids(f"{_BEGIN_AGE} SELECT id, ?, ?, ? FROM inodes WHERE id IN ({{ids}})", files,
                                 target, now, now)
 
-    def restorable_count(self, tree: int) -> int:
-        """Returns how many files and versions must stay restorable after a policy change or a download."""
-        return sum(count for count, in self._rows("SELECT count(*) FROM kept WHERE tree = ? AND file = 0 AND gone_ms > "
-                                                  "(SELECT clock_ms FROM retention)", tree))
+    def restorable_count(self, tree: int, limit: int = -1) -> int:
+        """Counts the files and versions that must stay restorable after a policy change or download, up to `limit`."""
+        return sum(count for count, in self._rows(
+            "SELECT count(*) FROM (SELECT 1 FROM kept WHERE tree = ? AND file = 0 AND gone_ms > "
+            "(SELECT clock_ms FROM retention) LIMIT ?)", tree, limit))
 
     def removing_tree(self, root: int) -> None:
         """Deletes the retention data of a home or folder that is about to be removed. Raises like `check_removal`."""
