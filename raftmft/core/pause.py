@@ -16,13 +16,13 @@ from collections.abc import Callable
 from dataclasses import asdict, dataclass, replace
 from typing import Any
 
-from raftmft.core.command import Handlers
+from raftmft.core.command import THIRTEENTH, Handlers
 from raftmft.core.lookups import scope_of
 from raftmft.core.members.commands import ClusterPause, ClusterResume
 from raftmft.core.outcome import Code
 from raftmft.core.retention.management import Retention
 from raftmft.core.rules.commands import EventRetry
-from raftmft.core.rules.events import AT_ONCE
+from raftmft.core.rules.events import AT_ONCE, MAX_RETRIED
 from raftmft.core.rules.triggers import SCHEDULE
 from raftmft.core.rules.wiring import RulesDomain
 from raftmft.core.settings import PAUSE, Settings
@@ -96,8 +96,9 @@ class RestorePause:
             if not self._retention.keepers.agree(PAUSE, request, command.actor):
                 return {"done": False, "more": False, "dropped": 0}
             self._store(replace(pause, approved=request))
-        dropped = self._drop_events(pause, command.actor) if command.drop_events else 0
-        if dropped == AT_ONCE:
+        limit = MAX_RETRIED if self._settings.level >= THIRTEENTH else AT_ONCE
+        dropped = self._drop_events(pause, command.actor, limit) if command.drop_events else 0
+        if dropped == limit:
             return {"done": False, "more": True, "dropped": dropped}
         self._settings.put(PAUSE, "")
         self._retention.keepers.forget(PAUSE)
@@ -105,15 +106,15 @@ class RestorePause:
                           actor=command.actor)
         return {"done": True, "more": False, "dropped": dropped}
 
-    def _drop_events(self, pause: Pause, actor: str) -> int:
-        """Drops up to AT_ONCE waiting events of the backup, and skips the scheduled runs from before the restore."""
+    def _drop_events(self, pause: Pause, actor: str, limit: int) -> int:
+        """Drops up to `limit` waiting events of the backup, and skips the scheduled runs from before the restore."""
         events = self._rules.events
         self._state.db.execute(
             f"INSERT INTO rule_marks SELECT name, '{SCHEDULE} ' || version, ?1 FROM rules WHERE ?1 > 0 AND name IN "
             "(SELECT value FROM json_each(?2)) ON CONFLICT (rule, subject) DO UPDATE SET mark = ?1 WHERE mark < ?1",
             (pause.since_ms, json.dumps(self._rules.registry.lookup.names(scope_of(SCHEDULE)), ensure_ascii=False)))
         rows = self._state.db.execute("SELECT id FROM events WHERE state = 'waiting' AND id <= ? ORDER BY id LIMIT ?",
-                                      (pause.last_event, AT_ONCE)).fetchall()
+                                      (pause.last_event, limit)).fetchall()
         events.retry(EventRetry(tuple(number for number, in rows), drop=True, actor=actor))
         return len(rows)
 

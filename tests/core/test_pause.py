@@ -99,7 +99,7 @@ def test_the_pause_and_its_end_are_audited(w):
 
 
 def test_only_the_events_of_the_backup_are_dropped_and_in_steps(w, monkeypatch):
-    monkeypatch.setattr(pause_module, "AT_ONCE", 2)
+    monkeypatch.setattr(pause_module, "MAX_RETRIED", 2)
     w.rule()
     for name in "abc":
         w.put(w.ann, name)
@@ -126,7 +126,7 @@ def test_a_scheduled_run_from_before_the_restore_can_be_skipped(w, paused_ms, dr
 
 
 def test_deleting_former_content_takes_two_keepers_if_anything_is_protected(w, monkeypatch):
-    monkeypatch.setattr(pause_module, "AT_ONCE", 1)
+    monkeypatch.setattr(pause_module, "MAX_RETRIED", 1)
     w.rule()
     w.put(w.ann, "f/a")
     w.ok(c.HoldAdd("case", "/:f"))

@@ -10,6 +10,7 @@ which later steps can work on instead of the event's own file.
 from __future__ import annotations
 
 import json
+import sqlite3
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, NamedTuple
 
@@ -32,6 +33,8 @@ MAX_REQUESTED_DELAY_MS = 86_400_000
 """The longest retry delay that a receiver can request."""
 MAX_PROGRESS_CHARS = 16_384
 MAX_DONE, AT_ONCE = 10_000, 2000
+MAX_RETRIED = 250
+"""The number of events that one entry should retry or drop."""
 TOLD_EVERY_MS = 60_000
 _encode = json.JSONEncoder(sort_keys=True).encode
 
@@ -96,8 +99,7 @@ class Events:
     def page(self, *, state: str | None = None, rule: str | None = None, before: int = 1 << 62,
              limit: int = 100) -> list[Event]:
         """Returns up to `limit` events with IDs below `before`, newest first."""
-        return self._select(f"{'state = ?' if state else '? IS NULL'} AND rule = coalesce(?, rule) AND id < ? "
-                            "ORDER BY id DESC LIMIT ?", state, rule, before, limit)
+        return page_of(self._state.db, state, rule, before, limit) if self._registry.exist else []
 
     def due(self, member: str, rule: str, now_ms: int, limit: int) -> list[int]:
         """Returns the IDs of up to `limit` events that the member should run now for this rule.
@@ -329,5 +331,16 @@ class Events:
                                (*more.values(), rule))
 
     def _select(self, where: str, *values: Any) -> list[Event]:
-        rows = self._state.db.execute(f"SELECT * FROM events WHERE {where}", values) if self._registry.exist else ()
-        return [Event(*(*row[:3], json.loads(row[3]), *row[4:])) for row in rows]
+        return _select(self._state.db, where, *values) if self._registry.exist else []
+
+
+def page_of(db: sqlite3.Connection, state: str | None = None, rule: str | None = None, before: int = 1 << 62,
+            limit: int = 100) -> list[Event]:
+    """Like `Events.page`, for any connection. A search by `rule` can read all events, so it belongs in a thread."""
+    return _select(db, f"{'state = ?' if state else '? IS NULL'} AND rule = coalesce(?, rule) AND id < ? "
+                       "ORDER BY id DESC LIMIT ?", state, rule, before, limit)
+
+
+def _select(db: sqlite3.Connection, where: str, *values: Any) -> list[Event]:
+    rows = db.execute(f"SELECT * FROM events WHERE {where}", values)
+    return [Event(*(*row[:3], json.loads(row[3]), *row[4:])) for row in rows]

@@ -11,7 +11,7 @@ from raftmft.core.features import TENTH
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.outcome import Code
 from raftmft.core.rules.commands import EventRetry
-from raftmft.core.rules.events import AT_ONCE, DONE, FAILED, STATES, WAITING, Event
+from raftmft.core.rules.events import DONE, FAILED, MAX_RETRIED, STATES, WAITING, Event, page_of
 from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
 from raftmft.node.admin.audit import iso
 from raftmft.node.admin.fields import Field, limit_field
@@ -19,6 +19,7 @@ from raftmft.node.admin.reuse import ReuseChecks
 from raftmft.node.audit.reading import AuditReader
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import BadRequest, Rejected
+from raftmft.node.impact.view import read_view
 from raftmft.node.rules.facts import placeholder_values
 from raftmft.node.rules.history import ATTEMPT, attempts_of
 from raftmft.node.state import ReplicatedState
@@ -58,9 +59,14 @@ class EventsApi:
     async def _list(self, call: Call) -> Any:
         await self._check_rule(call.query)
         limit = call.query.pop("limit", 100)
-        events = self._machine.events.page(**call.query, limit=limit + 1)
+        events = await self._page(**call.query, limit=limit + 1)
         return {"events": [self._shown(event) for event in events[:limit]], "more": len(events) > limit,
                 "missed": self._machine.rules.counts(call.query.get("rule"))["missed"]}
+
+    async def _page(self, **query: Any) -> list[Event]:
+        if query.get("rule") is None:
+            return self._machine.events.page(**query)
+        return await read_view(self._machine.path, lambda view: page_of(view.db, **query))
 
     async def _show(self, call: Call) -> Any:
         await self._epoch.barrier()
@@ -84,7 +90,7 @@ class EventsApi:
             return await self._epoch.value(EventRetry((body["id"],), drop, call.actor))
         for state in (WAITING, FAILED) if body.get("waiting") else (FAILED,):
             before = 1 << 62
-            while page := self._machine.events.page(state=state, rule=body["rule"], before=before, limit=AT_ONCE):
+            while page := await self._page(state=state, rule=body["rule"], before=before, limit=MAX_RETRIED):
                 ids, errors = (tuple(event.id for event in page), []) if drop else await self._checks.retry(page)
                 if errors:
                     skipped += len(errors)
