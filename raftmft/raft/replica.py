@@ -22,6 +22,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from random import Random
 
+from raftmft.core.commands import ClusterResume, EventRetry, ExpireMember, MemberBoot, PlanStep
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.errors import PromisesLost
@@ -66,6 +67,8 @@ MIN_APPLY, MAX_APPLY = 16, 1024
 """The bounds for the number of entries in one apply batch, which is adjusted to take about APPLY_SLICE_S."""
 MAX_APPLY_BYTES = 4 << 20
 """The limit for the commands in one apply batch, because entries may contain file content."""
+_ENDS_BATCH = frozenset({PlanStep, ExpireMember, MemberBoot, ClusterResume, EventRetry})
+"""Commands that are repeated to divide long work. A member that catches up must not join them into one step again."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -456,6 +459,7 @@ class Replica:
         return self.can_apply()
 
     def _apply_entries(self, log: list[LogEntry]) -> None:
+        """Applies a batch. If a command ends it early, the entries after that are removed from `log`."""
         entries: list[Entry] = []
         outcomes: dict[int, Outcome] = {}
         newer_than = self.machine.applied
@@ -471,6 +475,11 @@ class Replica:
             except FrameError as error:
                 # The same bytes give the same rejection on every member.
                 outcomes[index] = Outcome(index, rejection=Rejection(Code.INVALID, f"not a command: {error}"))
+                continue
+            if type(entries[-1].envelope.command) in _ENDS_BATCH:
+                del log[index - log[0][1] + 1:]
+                self._apply_count = MIN_APPLY
+                break
         if entries:
             results = self.machine.apply_batch(entries)
             assert len(results) == len(entries), "the machine owes an outcome for every entry"

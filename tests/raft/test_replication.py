@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import msgpack
 import pytest
 
-from raftmft.core.commands import COMMANDS, FILE_COMMANDS, Envelope, NoOp, Rmdir, UserAdd
+from raftmft.core.commands import COMMANDS, FILE_COMMANDS, Envelope, NoOp, PlanStep, Rmdir, UserAdd
 from raftmft.raft import patches, proposals, replica, stamped
 from raftmft.raft.messages import (
     AppendEntries,
@@ -226,6 +226,17 @@ def test_an_apply_batch_is_bounded_in_bytes(follower: Bench, monkeypatch: pytest
     follower.tell("a", AppendEntries(1, 6, 1, 0, [(command, index, 1) for index in range(2, 7)]))
     follower.replica.apply()
     assert sizes == [2, 2, 1]
+
+
+def test_a_step_of_long_work_ends_its_batch(follower: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+    short, long = (stamped.command_of(one, 5) for one in (ROUTINE, Envelope(PlanStep("p"))))
+    batches, apply_batch = [], follower.machine.apply_batch
+    monkeypatch.setattr(follower.machine, "apply_batch", lambda batch: batches.append(batch) or apply_batch(batch))
+    log = [(command, index, 1) for index, command in enumerate([short, long, long, short, short], 2)]
+    follower.tell("a", AppendEntries(1, 6, 1, 0, log))
+    while follower.replica.apply():
+        pass
+    assert [[entry.index for entry in batch] for batch in batches] == [[2, 3], [4], [5, 6]]
 
 
 def test_the_queue_of_forwarded_commands_is_bounded_in_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
