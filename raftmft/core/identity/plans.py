@@ -23,6 +23,7 @@ from __future__ import annotations
 import dataclasses
 import json
 from collections.abc import Callable, Iterator, Sequence
+from itertools import chain
 from typing import Any
 
 from raftmft.core.audit.commands import SyslogSet
@@ -73,7 +74,7 @@ def encode(steps: Sequence[Step], names_removed: Callable[[Change], int]) -> lis
     lines: list[bytes] = []
     batch: list[str] = []
     batch_kind, batch_cost = "", 0
-    for kind, text, cost in [*_weighed(steps, names_removed), ("", "", 0)]:
+    for kind, text, cost in chain(_weighed(steps, names_removed), [("", "", 0)]):
         if batch and (kind != batch_kind or batch_cost + cost > MAX_STEP_COST):
             lines.append(f'["{batch_kind}",[{",".join(batch)}]]'.encode())
             batch, batch_cost = [], 0

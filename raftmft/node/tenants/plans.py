@@ -65,7 +65,7 @@ async def run_plan(epoch: Epoch, state: ReplicatedState, steps: Iterable[plans.S
     if len(lines) == 1 and changes and not dry_run:
         return list((await arrange(epoch, changes, actor))["sessions"])
     count, (*parts, rest) = len(lines), await trio.to_thread.run_sync(_parts, lines)
-    for items in (changes, steps, lines):  # the rehearsal needs their memory
+    for items in (changes, steps):  # the rehearsal needs their memory
         async for _ in walk.over(range(len(items))):
             items.pop()
     on_encoded()
@@ -92,13 +92,24 @@ async def run_plan(epoch: Epoch, state: ReplicatedState, steps: Iterable[plans.S
             if refusal.code != Code.BUSY:
                 raise
         else:
+            parts.clear()  # the state has them now
+            staging.clear()
             return await _finish(epoch, plan)
     raise NotApplied("another large change is in progress, so nothing was changed; try again")
 
 
-def _parts(lines: Sequence[bytes]) -> list[bytes]:
-    data = b"\n".join(lines)
-    return [data[at : at + PART_BYTES] for at in range(0, len(data), PART_BYTES)]
+def _parts(lines: list[bytes]) -> list[bytes]:
+    """Joins the lines and divides them into parts. It empties the list as it goes, so the plan is in memory once."""
+    parts, rest = [], bytearray()
+    lines.reverse()
+    while lines:
+        rest += lines.pop()
+        if lines:
+            rest += b"\n"
+        while len(rest) > PART_BYTES:
+            parts.append(bytes(rest[:PART_BYTES]))
+            del rest[:PART_BYTES]
+    return [*parts, bytes(rest)]
 
 
 def _rehearse(path: str, staging: Sequence[Stage], start: Start) -> None:
