@@ -30,7 +30,7 @@ function useCurrent(answer) {
   const atLoad = useRef({});
   if (atLoad.current.time !== answer.time) atLoad.current = { time: answer.time, now_ms: live.now_ms };
   const statuses = (live.now_ms !== atLoad.current.now_ms && live.pull_jobs) || {};
-  return (job) => ({ ...job, ...(Object.hasOwn(statuses, job.name) && statuses[job.name]) });
+  return (job) => (Object.hasOwn(statuses, job.name) ? { ...job, ...statuses[job.name] } : job);
 }
 
 export function Jobs() {

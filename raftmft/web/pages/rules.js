@@ -10,6 +10,7 @@ import {
 } from "../widgets.js";
 
 const W = T.rules;
+const MAX_PROBLEMS = 5;
 const TONES = { enabled: "good", disabled: "idle", broken: "bad", failing: "bad" };
 const CONDITIONS = ["folders", "names", "users", "groups", "min_bytes", "max_bytes", "networks", "protocols"];
 
@@ -32,11 +33,11 @@ export function Rules() {
   };
   const empty = emptyState(W.none, W.purpose, html`<${EditorLink} label=${W.first} class="primary" />`);
   const show = ({ rules }) => html`
-    ${rules.flatMap(problemsOf)}
-    <${PagedTable} label=${T.pages.rules} rows=${rules.map((rule) => ({ ...rule, state: stateOf(rule) }))}
-      select=${select} empty=${empty} tone=${({ state }) => TONES[state] === "bad" && "bad"} columns=${{
+    ${rules.toSorted((a, b) => b.enabled - a.enabled).flatMap(problemsOf).slice(0, MAX_PROBLEMS)}
+    <${PagedTable} label=${T.pages.rules} rows=${rules}
+      select=${select} empty=${empty} tone=${(rule) => TONES[stateOf(rule)] === "bad" && "bad"} columns=${{
         name: (name) => link(name, "rule", { name }),
-        state: stateBadge,
+        state: (_, rule) => stateBadge(stateOf(rule)),
         on: (all) => all.join(", "),
         steps: (steps) => steps.map(({ kind }) => kind).join(" → "),
         waiting: counted("waiting"), failed: counted("failed"), done: counted("done"), missed: null,

@@ -10,6 +10,8 @@ import { emptyState, shown } from "./values.js";
 
 export const PAGE_ROWS = 50;
 const MIN_ROWS_TO_FILTER = 4;
+/** The filter of a longer list formats each row object only once, so pass the same objects while they are current. */
+const MIN_ROWS_TO_CACHE = 1000;
 const STATE_COLUMNS = ["state", "health", "result"];
 
 /**
@@ -34,6 +36,7 @@ export function Table({
 }) {
   const [ownOrder, setOrder] = useState(firstOrder);
   const [wanted, setWanted] = useState("");
+  const [texts] = useState(() => new WeakMap());
   const frame = useRef();
   const keys = Object.keys(columns);
   const dataKeys = keys.filter((key) => key !== "actions");
@@ -41,7 +44,12 @@ export function Table({
 
   const order = sort === true ? ownOrder : sort.order ?? "";
   const [orderKey, isDescending] = [order.replace(/^-/, ""), order.startsWith("-")];
-  const textOf = (row) => dataKeys.map((key) => textIn(shown(content(row, key)))).join("\n");
+  const textOf = (row) => {
+    if (rows.length < MIN_ROWS_TO_CACHE || !texts.has(row)) {
+      texts.set(row, dataKeys.map((key) => textIn(shown(content(row, key)))).join("\n"));
+    }
+    return texts.get(row);
+  };
   const valueOf = sortBy[orderKey] ?? ((row) => sortValue(row[orderKey], content(row, orderKey)));
   const found = filter ? filtered(rows, textOf, wanted) : rows;
   const ordered = sort === true && keys.includes(orderKey) ? sorted(found, valueOf, isDescending) : found;
