@@ -29,6 +29,7 @@ const KINDS = {
   "blocked-symlinks": ["warn", page("files", { view: "symlinks" })],
   "gc-disagreements": ["bad", page("health")],
   authority: ["warn", page("certificates")],
+  unchecked: ["warn"],
   syslog: ["warn", page("audit")],
   backups: ["warn", page("backups")],
   paused: ["warn", page("backups")],

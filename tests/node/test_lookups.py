@@ -4,6 +4,7 @@ import json
 import random
 from dataclasses import asdict
 from itertools import product
+from types import SimpleNamespace
 
 import many_partners
 import pytest
@@ -24,6 +25,7 @@ from raftmft.core.pulls.runs import Report
 from raftmft.core.rules import registry
 from raftmft.errors import RaftmftError
 from raftmft.node.attention import configuration
+from raftmft.node.attention.entries import attention
 from raftmft.node.pulls import scheduler
 from raftmft.node.timetable import Timetable
 
@@ -172,11 +174,20 @@ async def test_a_timetable_visits_what_is_due_or_changed_and_everything_after_a_
 async def test_many_items_are_checked_in_the_background(site, monkeypatch, nursery, autojump_clock):
     monkeypatch.setattr(configuration, "MAX_CHECKED_AT_ONCE", 2)
     monitor = configuration.ConfigurationMonitor(site.state, None)
+    (entry,) = attention(site.machine, SimpleNamespace(of=lambda _: {}), monitor.problems(), NOW_MS)
+    assert (entry.kind, entry.count) == ("unchecked", 3) and "the rules, expectations and pull jobs" in entry.text
     nursery.start_soon(monitor.run)
     await trio.sleep(60)
     assert not any(monitor.problems()) and list(monitor.jobs()) == PARTNERS
     site.ok(expectation(site, "e", user=B))
+    assert not monitor.problems().unchecked
+    monkeypatch.setattr(configuration, "OVERDUE_AFTER_S", 0)
     site.ok(c.UserRemove(B))
+    assert len(monitor.problems().unchecked) == 3
     await trio.sleep(60)
     found = monitor.problems()
     assert ([one.name for one in found.rules], found.expectations, list(found.jobs)) == ([B], ["e"], [B])
+    assert not found.unchecked
+    monkeypatch.setattr(configuration, "is_broken", lambda *_: 1 / 0)
+    await trio.sleep(configuration.REPEAT_AFTER_S)
+    assert monitor.problems().unchecked == ("expectations",)

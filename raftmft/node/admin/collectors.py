@@ -23,7 +23,8 @@ from raftmft.wire.worker.ftp import BAD_HEADER, BOUNCE, EXHAUSTED, STRANGER, TIM
 
 ATTENTION = {"events_retrying": "retrying-events", "events_overdue": "overdue-events", "syslog_failing": "syslog",
              "inspections_stuck": "stuck-inspections", "inspectors_failing": "failing-inspectors",
-             "directories_failing": "directory", "expectations_broken": "broken-expectations"}
+             "directories_failing": "directory", "expectations_broken": "broken-expectations",
+             "configuration_unchecked": "unchecked"}
 """The metrics whose value is the count of an entry of the status document's `attention`, with that entry's kind."""
 
 

@@ -71,6 +71,7 @@ GAUGES = {
     "inspection_rules_broken": "Broken rules whose inspection or quarantine does not work as configured",
     "misses_open": "Misses of expected files that are neither resolved nor dismissed; see raftmft expect misses",
     "expectations_broken": "Enabled expectations whose user or folder does not exist; see raftmft expect list",
+    "configuration_unchecked": "Kinds of item (rules, expectations, pull jobs) whose metrics await a background check",
     "copies_kept": "Copies that the cluster keeps of each file, limited by the number of members that store content",
     "copies_configured": "Copies that the cluster is configured to keep of each file",
     "feature_level": "The cluster's current feature level, which rises once all members have been upgraded",

@@ -2,11 +2,13 @@
 
 A few items of a kind are checked for each request, which therefore sees the current state. More are checked by a walk
 in the background, after the commands that can affect them, and requests get the result of the last complete walk.
+A kind is reported as *unchecked* before its first walk ends, after a failed one, and while a change is overdue.
 """
 
 from __future__ import annotations
 
 import logging
+import math
 import time
 from collections.abc import Callable, Iterable
 from functools import partial
@@ -33,8 +35,12 @@ MIN_PAUSE_S, PAUSE_FACTOR = 1.0, 30
 """After a walk, the next one waits this many times its CPU time."""
 REPEAT_AFTER_S = 600.0
 """The interval without a relevant command. An account can expire without one."""
+OVERDUE_AFTER_S = 5.0
+"""How long the results may lag behind a change of the configuration without a notice."""
 _ACCOUNTS = (c.Arrange, c.PlanStep, c.UserAdd, c.UserSet, c.UserRemove)
-_JOBS = (c.PullJobSet, c.PullJobRemove, c.PullBegin, c.PullAssign, c.PullEnd, c.PullCancel)
+_JOBS = (c.PullJobSet, c.PullJobRemove)
+_RUNS = (c.PullBegin, c.PullAssign, c.PullEnd, c.PullCancel)
+"""These are never overdue, because a site with many jobs always has runs that are newer than the last walk."""
 
 
 class Problems(NamedTuple):
@@ -43,6 +49,8 @@ class Problems(NamedTuple):
     rules: list[BrokenRule]
     expectations: list[str]
     jobs: dict[str, JobSummary]
+    unchecked: tuple[str, ...] = ()
+    """The kinds of item, as plural nouns, that may have further problems."""
 
 
 class _Checks(Generic[T]):
@@ -54,8 +62,23 @@ class _Checks(Generic[T]):
         self._results: dict[str, T] = {}
         self._problems: dict[str, T] = {}
         self._changed = trio.Event()
-        state.subscribe(lambda *_: self._changed.set(), (*_ACCOUNTS, *commands))
-        state.on_installed(lambda: self._changed.set())
+        # When the last complete walk, and the one in progress, become overdue.
+        self._overdue_s, self._next_overdue_s = -math.inf, math.inf
+        state.subscribe(self._note_change, (*_ACCOUNTS, *commands))
+        state.on_installed(self._note_change)
+
+    def request_walk(self, *_: object) -> None:
+        """Causes another walk after the pause."""
+        self._changed.set()
+
+    def _note_change(self, *_: object) -> None:
+        self._next_overdue_s = min(self._next_overdue_s, time.monotonic() + OVERDUE_AFTER_S)
+        self._overdue_s = min(self._overdue_s, self._next_overdue_s)
+        self.request_walk()
+
+    def is_unchecked(self) -> bool:
+        """Returns whether the results are missing or overdue."""
+        return time.monotonic() >= self._overdue_s and self._few_names() is None
 
     def results(self) -> dict[str, T]:
         """Returns the results by name. The dictionary is never changed afterwards."""
@@ -78,6 +101,8 @@ class _Checks(Generic[T]):
                 cpu_s = await self._walk() if self._few_names() is None else 0
             except Exception:  # Every member checks the same items, so a crash would stop all of them.
                 log.exception("the configuration could not be checked, so the status may be outdated")
+                self._overdue_s = -math.inf
+                self.request_walk()
                 cpu_s = MIN_PAUSE_S
             await trio.sleep(max(MIN_PAUSE_S, PAUSE_FACTOR * cpu_s))
             with trio.move_on_after(REPEAT_AFTER_S):
@@ -90,6 +115,7 @@ class _Checks(Generic[T]):
     async def _walk(self) -> float:
         check, cpu_s = self._begin(), 0.0
         results, problems = {}, {}
+        self._next_overdue_s = math.inf
         async for name in Walk().over(self._names(), QUERY_COST):
             began_s = time.thread_time()
             if result := check(name):
@@ -98,6 +124,7 @@ class _Checks(Generic[T]):
                     problems[name] = result
             cpu_s += time.thread_time() - began_s
         self._results, self._problems = results, problems
+        self._overdue_s = self._next_overdue_s
         return cpu_s
 
 
@@ -114,11 +141,14 @@ class ConfigurationMonitor:
         self._jobs = _Checks[JobSummary](
             state, _JOBS, machine.pulls.names, lambda: partial(summary_of, machine, now_ms=clock()),
             lambda summary: summary.needs_attention)
+        state.subscribe(self._jobs.request_walk, _RUNS)
 
     def problems(self) -> Problems:
         """Returns what needs attention."""
         rules = sorted(self._rules.problems().values(), key=lambda rule: not rule.affects_inspection)
-        return Problems(rules, list(self._expectations.problems()), self._jobs.problems())
+        kinds = (("rules", self._rules), ("expectations", self._expectations), ("pull jobs", self._jobs))
+        return Problems(rules, list(self._expectations.problems()), self._jobs.problems(),
+                        tuple(noun for noun, checks in kinds if checks.is_unchecked()))
 
     def jobs(self) -> dict[str, JobSummary]:
         """Returns the summaries of all jobs, by name."""

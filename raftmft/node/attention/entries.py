@@ -28,6 +28,7 @@ MAX_NAMED = 3
 MAX_MISSES_EXAMINED = 50
 MAX_ERROR_CHARS = 160
 ENTRY = {"kind": str, "count": int, "text": str, "command": str, "name": str}
+_COMMANDS = {"rules": "rule", "expectations": "expect", "pull jobs": "job"}
 
 
 class Entry(NamedTuple):
@@ -49,7 +50,7 @@ def attention(machine: Machine, outages: Outages, broken: Problems, now_ms: int,
             *_stuck_inspections(machine, now_ms), *_failed_events(backlog), *_lost_events(backlog, now_ms),
             *(() if machine.settings.is_paused else _delayed_events(backlog, now_ms)),
             *_broken_rules(broken.rules), *_broken_expectations(broken.expectations), *_syslog(machine),
-            *_blocked_symlinks(blocked_symlinks), *_wrong_counts(machine, outages)]
+            *_blocked_symlinks(blocked_symlinks), *_wrong_counts(machine, outages), *_unchecked(broken.unchecked)]
 
 
 def _failing_inspectors(machine: Machine, outages: Outages) -> Iterator[Entry]:
@@ -165,6 +166,13 @@ def _broken_rules(rules: Sequence[BrokenRule]) -> Iterator[Entry]:
                         names[0])
         else:
             yield Entry("broken-rules", len(rules), f"{text}.", "raftmft rule list")
+
+
+def _unchecked(kinds: Sequence[str]) -> Iterator[Entry]:
+    if kinds:
+        listed = " and ".join(filter(None, [", ".join(kinds[:-1]), kinds[-1]]))
+        yield Entry("unchecked", len(kinds), f"This node has not finished checking the {listed}, so their problems may "
+                    "be missing here. Their lists are current.", f"raftmft {_COMMANDS[kinds[0]]} list")
 
 
 def _syslog(machine: Machine) -> Iterator[Entry]:

@@ -40,7 +40,7 @@ export const OVERVIEW = {
       "retrying-events": ["Retrying", "Show waiting events"], "overdue-events": ["Overdue", "Show waiting events"],
       "gc-disagreements": ["Reference counts", "Show storage health"],
       "broken-rules": ["Broken rules", "Show the rule"], "blocked-symlinks": ["Symbolic links", "Show blocked links"],
-      authority: ["Cluster CA", "Show certificates"],
+      authority: ["Cluster CA", "Show certificates"], unchecked: ["Still checking"],
       backups: ["Backups", "Show backups"], paused: ["Paused", "Show backups"],
     },
   },
