@@ -51,11 +51,14 @@ class Place(Protocol):
 class Storage(Protocol):
     """The node's interface to the store: an adapter over SegmentWriter, SegmentReader and ChunkIndex.
 
-    All methods except `find` and `forget` may block. Any thread may call them.
+    All methods except `find`, `find_many` and `forget` may block. Any thread may call them.
     """
 
     def find(self, chunk_id: bytes) -> Place | None:
         """Returns the chunk's location according to the index, or None."""
+
+    def find_many(self, ids: Sequence[bytes]) -> Sequence[Place | None]:
+        """Like `find` for each id."""
 
     def append(self, chunk_id: bytes, data: Buffer) -> Place:
         """Appends to the node's own segments and updates the index. Raises OSError or RaftmftError if out of space."""
@@ -108,8 +111,13 @@ class LocalChunks:
         return self._storage.find(chunk_id)
 
     async def find_many(self, ids: Sequence[bytes]) -> list[Place | None]:
-        """Calls `find` for each id, and yields to the event loop in between."""
-        return await look_up(self.find, ids)
+        """Like `find` for each id. Yields to the event loop if there are many."""
+        return await look_up(self._find_some, ids)
+
+    def _find_some(self, ids: Sequence[bytes]) -> Sequence[Place | None]:
+        if self.condemned:
+            self.condemned.difference_update(ids)
+        return self._storage.find_many(ids)
 
     def touch(self, chunk_id: bytes, callback: WhenDurable) -> bool:
         """Records a deduplication hit: a caller relies on the local copy instead of sending the data again.
@@ -207,7 +215,7 @@ class LocalChunks:
         """
         places: list[Place] = []
         logged: list[bytes | None] = []
-        for chunk_id, place in zip(ids, await look_up(self._storage.find, ids), strict=True):
+        for chunk_id, place in zip(ids, await look_up(self._storage.find_many, ids), strict=True):
             data = b"" if place else self.from_log(chunk_id) or b""
             most_bytes -= place.length if place else len(data)
             if most_bytes < 0:
@@ -261,12 +269,12 @@ class LocalChunks:
         return self._storage.append(chunk_id, data)
 
 
-async def look_up(find: Callable[[bytes], T], ids: Sequence[bytes]) -> list[T]:
-    """Returns the result of `find` for each id. Yields to the event loop only if there are many."""
-    found = list(map(find, ids[:LOOKUPS_PER_STEP]))
+async def look_up(find_many: Callable[[Sequence[bytes]], Sequence[T]], ids: Sequence[bytes]) -> list[T]:
+    """Returns the result of `find_many`, which it calls for slices of the ids. Yields to the event loop in between."""
+    found = list(find_many(ids[:LOOKUPS_PER_STEP]))
     for start in range(LOOKUPS_PER_STEP, len(ids), LOOKUPS_PER_STEP):
         await trio.lowlevel.checkpoint()
-        found += map(find, ids[start : start + LOOKUPS_PER_STEP])
+        found += find_many(ids[start : start + LOOKUPS_PER_STEP])
     return found
 
 

@@ -228,7 +228,7 @@ class Components:
         self.outages = Outages(self.me, self.links, lambda: self.state.machine.settings.level >= TENTH)
         self.spare = SpareUpdater(self.data_dir, self.roster.others)
         self.divergence = Divergence(self.me, self.state, self.driver, self.links)
-        self.locator = ChunkLocator(self.me, self.links, lambda chunk_id: self.local_chunks.find(chunk_id) is not None)
+        self.locator = ChunkLocator(self.me, self.links, self.local_chunks.find_many)
         self._dial = lambda member: hello.dial(
             me, member, self.roster.peer_addresses()[member], "bulk", self.roster.directory)
         self.pool = BulkPool(self._dial)

@@ -181,7 +181,7 @@ class StoredTable(ChunkTable):
     def _checkpoint(self, files: IndexFiles) -> None:
         """Writes the buffer and any small run as one run, and replaces the root. An error changes nothing."""
         small = [run for run in self._idle_runs() if run.count < BUFFERED // 2]
-        writer, low = RunWriter(files.new_path(".run")), 0
+        writer, low = RunWriter(files.new_path(".run"), self._buffered + sum(run.count for run in small)), 0
         with self.lock:
             self._frozen, self._buffer = self._buffer, self._frozen
             buffered, logged, garbage = self._buffered, len(self._unlogged), self._garbage.copy()
@@ -213,7 +213,7 @@ class StoredTable(ChunkTable):
     def _merge_step(self, files: IndexFiles) -> bool:
         """Merges one page of the merge that began last. The next checkpoint makes a finished merge durable."""
         if inputs := self._worth_merging(files):
-            self._merges.append(_Merge(inputs, RunWriter(files.new_path(".run"))))
+            self._merges.append(_Merge(inputs, RunWriter(files.new_path(".run"), sum(run.count for run in inputs))))
         if not self._merges:
             return False
         merge = self._merges[-1]

@@ -51,6 +51,10 @@ class SegmentStore:
         """Returns the chunk's location, which may not be durable yet, or None if the chunk is not stored."""
         return self.index.get(chunk_id)
 
+    def find_many(self, ids: Sequence[bytes]) -> list[Location | None]:
+        """Like `find` for each id."""
+        return self.index.get_many(ids)
+
     def append(self, chunk_id: bytes, data: Buffer) -> Location:
         """Stores and indexes the chunk, without syncing it. Raises StoreFull or StoreBroken."""
         self.index.require_space()
@@ -62,7 +66,7 @@ class SegmentStore:
         """Like `append` for each (id, data), with few writes. After an error, some of the chunks may be stored."""
         locations: list[Location] = []
         while rest := chunks[len(locations) :]:
-            self.index.require_space()
+            self.index.require_space(may_write=True)  # batches can arrive faster than the keeper writes
             some = self.writer.append_some(rest)
             self.index.add_new(some[0].segment, [(chunk_id, one.offset, one.length)
                                                  for (chunk_id, _), one in zip(rest, some, strict=False)])

@@ -1,11 +1,15 @@
 """Runs: the sorted, immutable files of the chunk index (DESIGN.md). Integers are big-endian.
 
-    run      magic "RMFTIRUN" | u32 version | blocks | the u32 prefix of each block's first entry | u32 CRC of those
+    run      magic "RMFTIRUN" | u32 version | blocks | footer
+    footer   the u32 prefix of each block's first entry | u32 CRC | the u64 words of the filter | u32 CRC
     block    39 entries, or fewer in the last block | u32 CRC
     entry    32 B chunk id | u64 position of its arrival | u32 segment number | u32 offset | u31 length | u1 removed
 
 A *prefix* is the first four bytes of a chunk id. A CRC also covers the file's name and the block's number, so a block
 that was written to the wrong place counts as damaged.
+
+The *filter* is a Bloom filter in which each id sets up to four bits of one word. The prefix modulo the number of words
+selects the word, and the next four bytes select the bits.
 """
 
 from __future__ import annotations
@@ -33,10 +37,17 @@ PAGE_BLOCKS = 16
 PREFIXES = 1 << 32
 SYNC_BYTES = 8 << 20
 """A run is synced at this interval while it is written, so that it never delays the journal's syncs for long."""
+PER_WORD = 8
+"""Entries per word of a filter. About one absent id in thirty then passes it."""
+MAX_FILTERED = 6 << 20
+"""The filter of a larger run has a single word, which every id passes. This bounds the memory of all filters."""
 _START, _SIZE, _CRC = len(_HEADER), ENTRY.size, 4
 _CONTENT = PER_BLOCK * _SIZE
 _BLOCK = _CONTENT + _CRC
 _WHOLE = struct.Struct(f"{_SIZE}s")
+_KEY = struct.Struct(">I4B")
+_KEY_OF_ENTRY = struct.Struct(f"{_KEY.format}{_SIZE - _KEY.size}x")
+_BIT = [1 << byte % 64 for byte in range(256)]
 
 Buffer = list[dict[bytes, bytes]]
 """Concatenated entries by chunk id. There is one dict per first byte, so that no sort covers all of them."""
@@ -55,15 +66,24 @@ class Run:
         weakref.finalize(self, os.close, self._fd)
         blocks = -(-count // PER_BLOCK)
         self._end = _START + count * _SIZE + blocks * _CRC
-        footer = files.pread_readable(self._fd, 4 * blocks + _CRC, self._end)
-        if footer[-_CRC:] != _checksum(footer[:-_CRC], self._seed):
-            raise IndexDamaged(path)
-        self._prefixes = unpack_numbers("I", footer[:-_CRC])
+        filter_start = self._end + 4 * blocks + _CRC
+        self._prefixes = self._read_numbers("I", self._end, blocks)
+        self.words = max(1, (os.fstat(self._fd).st_size - filter_start) // 8)
+        self.filter = self._read_numbers("Q", filter_start, self.words)
+        self._recent = (0, 0, b"")
+        """The range and content of the blocks that were last read. Lookups in the order of ids share them."""
+
+    def _read_numbers(self, typecode: str, start: int, count: int) -> array[int]:
+        size = count * array(typecode).itemsize
+        content = files.pread_readable(self._fd, size, start)
+        if files.pread_readable(self._fd, _CRC, start + size) != _checksum(content, self._seed):
+            raise IndexDamaged(self._path)
+        return unpack_numbers(typecode, content)
 
     def find(self, chunk_id: bytes, prefix: int) -> bytes:
         """Returns the chunk's entries, concatenated."""
         content, found = self.read(prefix, prefix + 1), b""
-        at = content.find(chunk_id) if chunk_id in content else -1
+        at = content.find(chunk_id)
         while at >= 0:
             if not at % _SIZE:
                 found += content[at : at + _SIZE]
@@ -74,6 +94,9 @@ class Run:
         """Returns the entries of all blocks that may contain a prefix in [low, high)."""
         end = bisect_left(self._prefixes, high)
         first = end - 1 if end and self._prefixes[end - 1] < low else (bisect_left(self._prefixes, low) or 1) - 1
+        recent = self._recent
+        if recent[0] == first and recent[1] == end:
+            return recent[2]
         start, content = _START + first * _BLOCK, b""
         try:
             data = os.pread(self._fd, (end - first) * _BLOCK, start)[: self._end - start]
@@ -85,6 +108,7 @@ class Run:
             if crc32(entries, self._seed ^ first + number).to_bytes(_CRC, "big") != block[-_CRC:]:
                 raise IndexDamaged(self._path)
             content += entries
+        self._recent = first, end, content
         return content
 
     def page_end(self, low: int) -> int:
@@ -94,14 +118,15 @@ class Run:
 
 
 class RunWriter:
-    """Writes a new run. Methods block and raise OSError. The last reference closes the file."""
+    """Writes a run of about `count` entries. Methods block and raise OSError. The last reference closes the file."""
 
-    def __init__(self, path: str) -> None:
+    def __init__(self, path: str, count: int) -> None:
         self.name, self._path = os.path.basename(path), path
         self._seed = crc32(self.name.encode())
         self._fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, files.FILE_MODE)
         self._close = weakref.finalize(self, os.close, self._fd)
         self._prefixes = array("I")
+        self._filter = array("Q", [0]) * (1 + count // PER_WORD if count <= MAX_FILTERED else 1)
         self._rest = b""
         self._count = self._synced = 0
         self._end = _START
@@ -117,14 +142,18 @@ class RunWriter:
     def finish(self) -> Run:
         """Syncs the file, but not its directory, and opens it for reading."""
         self._write_blocks(self._rest)
-        prefixes = pack_numbers(self._prefixes)
-        files.pwrite_all(self._fd, prefixes + _checksum(prefixes, self._seed), self._end)
+        for content in map(pack_numbers, (self._prefixes, self._filter)):
+            files.pwrite_all(self._fd, content + _checksum(content, self._seed), self._end)
+            self._end += len(content) + _CRC
         files.pwrite_all(self._fd, _HEADER, 0)
         os.fsync(self._fd)
         self._close()
         return Run(self._path, self._count)
 
     def _write_blocks(self, content: bytes) -> None:
+        words, count = self._filter, len(self._filter)
+        for prefix, a, b, c, d in _KEY_OF_ENTRY.iter_unpack(content):
+            words[prefix % count] |= _BIT[a] | _BIT[b] | _BIT[c] | _BIT[d]
         data = bytearray()
         for at in range(0, len(content), _CONTENT):
             entries = content[at : at + _CONTENT]
@@ -135,6 +164,16 @@ class RunWriter:
         if self._end - self._synced >= SYNC_BYTES:
             os.fdatasync(self._fd)
             self._synced = self._end
+
+
+def search(runs: Sequence[Run], chunk_id: bytes) -> bytes:
+    """Returns the chunk's entries in these runs, concatenated. Raises IndexDamaged."""
+    prefix, a, b, c, d = _KEY.unpack_from(chunk_id)
+    bits, content = _BIT[a] | _BIT[b] | _BIT[c] | _BIT[d], b""
+    for run in runs:
+        if run.filter[prefix % run.words] & bits == bits:
+            content += run.find(chunk_id, prefix)
+    return content
 
 
 def new_buffer() -> Buffer:

@@ -81,6 +81,30 @@ class ChunkTable:
             return location
         return None
 
+    def get_many(self, ids: Sequence[bytes]) -> list[Location | None]:
+        """Like `get` for each id, with fewer calls."""
+        current = self._runs
+        try:
+            stored = [runs.search(current, chunk_id) for chunk_id in ids] if current else [b""] * len(ids)
+        except IndexDamaged as error:
+            self._fail(error)
+            raise
+        with self.lock:
+            if current is not self._runs:
+                return list(map(self.get, ids))
+            found: list[Location | None] = []
+            last_number, name = -1, None
+            for chunk_id, content in zip(ids, stored, strict=True):
+                content += self._frozen[chunk_id[0]].get(chunk_id, b"") + self._buffer[chunk_id[0]].get(chunk_id, b"")
+                if len(content) != ENTRY.size:
+                    found.append(self.get(chunk_id) if content else None)
+                    continue
+                _, _, number, offset, length = ENTRY.unpack(content)
+                if number != last_number:
+                    last_number, name = number, self.segments.name_of(number)
+                found.append(None if name is None or length & 1 else format.make_location((name, offset, length >> 1)))
+            return found
+
     def all(self, chunk_id: bytes) -> list[Location]:
         """Returns all locations of the chunk, in the order in which they were added."""
         return list(self._copies(chunk_id))
@@ -108,10 +132,8 @@ class ChunkTable:
         """Searches the runs. The last result is kept, because a change usually follows a lookup of the same chunk."""
         stored, current = self._last_read, self._runs
         if stored[0] is not current or stored[1] != chunk_id:
-            prefix, content = int.from_bytes(chunk_id[:4], "big"), b""
             try:
-                for run in current:
-                    content += run.find(chunk_id, prefix)
+                content = runs.search(current, chunk_id)
             except IndexDamaged as error:
                 self._fail(error)
                 raise

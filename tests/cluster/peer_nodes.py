@@ -68,6 +68,9 @@ class MemoryStorage:
         known = self.chunks.get(chunk_id)
         return known and known[0]
 
+    def find_many(self, ids):
+        return list(map(self.find, ids))
+
     def append(self, chunk_id: bytes, data, segment: str = "own") -> MemoryPlace:
         self.before_append()
         with self.appending:

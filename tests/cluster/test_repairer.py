@@ -159,8 +159,8 @@ async def test_a_checkpoints_last_chunks_stand_beside_its_index_chunks(world):
 async def test_an_index_chunk_is_looked_through_again_only_if_what_it_names_may_be_missing(world, monkeypatch):
     ids, index_id = world.publish_large(600)
     looked = []
-    find = world.local_chunks.find
-    monkeypatch.setattr(world.local_chunks, "find", lambda chunk_id: looked.append(chunk_id) or find(chunk_id))
+    find = world.storage.find
+    monkeypatch.setattr(world.storage, "find", lambda chunk_id: looked.append(chunk_id) or find(chunk_id))
 
     async def looks():
         looked.clear()

@@ -126,6 +126,9 @@ class Disk:
     def find(self, chunk_id: bytes) -> Location | None:
         return self.index.get(chunk_id)
 
+    def find_many(self, ids):
+        return list(map(self.find, ids))
+
     def place(self, chunk_id: bytes, data: bytes) -> Location:
         """A worker's append, which the node is told of later."""
         self.data[self.end] = bytes(data)
@@ -253,7 +256,7 @@ class Member(CallbackEpoch):
             lambda: self.machine.settings.placement, lambda: quorum)
         hits = Deduplicator(self.name, self, self.local_chunks, self.fetcher.read, self.state)  # type: ignore[arg-type]
         in_use = InUse(self.machine.uploads.is_live, self.machine.namespace.is_current, self.fetcher.read)
-        holders = ChunkLocator(self.name, self, self._is_here)
+        holders = ChunkLocator(self.name, self, self.local_chunks.find_many)
         self.presence = Presence(self._is_here, self._others, lambda _: True, holders.who_holds, self.fetcher.read)
         self.chunks = Chunks(
             self.name, self.disk, self, self.fetcher, self.repairer, self._storing, lambda: replicas,

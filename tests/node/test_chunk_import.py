@@ -71,7 +71,7 @@ def run(folder: Path, test: Callable[[Cluster, ChunkImport], Awaitable[None]]) -
             me.number = me.machine.members.epoch(me.name)
             await test(cluster, ChunkImport(
                 me.name, me.machine, me, me.fetcher, me.chunks._coverage, me.chunks.in_use,
-                ChunkLocator(me.name, me, me._is_here), lambda: [one.name for one in cluster.members],
+                ChunkLocator(me.name, me, me.local_chunks.find_many), lambda: [one.name for one in cluster.members],
                 lambda: [SECRET]))
             background.cancel_scope.cancel()
 

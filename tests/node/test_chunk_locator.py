@@ -13,6 +13,10 @@ from raftmft.node.chunks.locator import ASK_LIMIT_S, MAX_IDS, ChunkLocator
 IDS = [bytes([n]) * 32 for n in range(3)]
 
 
+async def find_many(ids):
+    return ["a place" if chunk_id == IDS[1] else None for chunk_id in ids]
+
+
 class FakeLinks:
     """Answers by script: a value, or an exception."""
 
@@ -36,7 +40,7 @@ class FakeLinks:
 async def test_each_member_is_asked_and_this_one_looks_for_itself() -> None:
     links = FakeLinks({"b": [True, False, True], "c": PeerUnreachable("gone"), "d": [True], "e": "yes",
                        "f": [1, None, True]})
-    holders = ChunkLocator("a", links, lambda chunk_id: chunk_id == IDS[1])  # type: ignore[arg-type]
+    holders = ChunkLocator("a", links, find_many)  # type: ignore[arg-type]
     assert await holders.who_holds(IDS, ["a", "b", "c", "d", "e", "f"]) == {
         "a": [False, True, False], "b": [True, False, True], "c": None, "d": None, "e": None,
         "f": [False, False, True]}
@@ -45,7 +49,7 @@ async def test_each_member_is_asked_and_this_one_looks_for_itself() -> None:
 
 async def test_what_peers_may_ask() -> None:
     links = FakeLinks({})
-    ChunkLocator("a", links, lambda chunk_id: chunk_id == IDS[1])  # type: ignore[arg-type]
+    ChunkLocator("a", links, find_many)  # type: ignore[arg-type]
     assert await links.handler("b", {"ids": IDS}) == [False, True, False]
     assert await links.handler("b", {"ids": []}) == []
     for wrong in ({}, {"ids": 5}, {"ids": [b"short"]}, {"ids": ["x" * 32]}, {"ids": [IDS[0]] * (MAX_IDS + 1)}):

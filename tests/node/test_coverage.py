@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
@@ -40,6 +41,7 @@ class Cluster:
         self.epoch = 7
         links = SimpleNamespace(handle=lambda op, handler: setattr(self, "answer", handler), request=self.request)
         local_chunks = SimpleNamespace(find=lambda i: i if i in self.held["a"] else None, durable=self.durable)
+        local_chunks.find_many = AsyncMock(side_effect=lambda ids: list(map(local_chunks.find, ids)))
         fetcher = SimpleNamespace(read=self.read)
         replicator = SimpleNamespace(put=self.put)
         self.coverage = Coverage("a", links, local_chunks, fetcher, replicator, lambda: STORING, lambda: 3,  # type: ignore[arg-type]

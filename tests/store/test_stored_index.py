@@ -54,6 +54,7 @@ def flip(path, at):
 @pytest.mark.parametrize("seed", range(3))
 def test_the_index_matches_a_model_through_merges_failed_writes_and_restarts(tmp_path, monkeypatch, seed):
     chance, stored = random.Random(seed), index_files.IndexFiles(str(tmp_path))
+    monkeypatch.setattr(runs, "MAX_FILTERED", 4 * BUFFERED)
     index, pwrite = checkpoints.StoredTable(stored), os.pwrite
     index.on_due = lambda: None
     model = {chance.choice([bytes(4), b"\xff" * 4, chance.randbytes(4)]) + chance.randbytes(28): [] for _ in range(150)}
@@ -74,7 +75,7 @@ def test_the_index_matches_a_model_through_merges_failed_writes_and_restarts(tmp
             index.gone(new.segment)
             for others in model.values():
                 others[:] = [place for place in others if place.segment != new.segment]
-        assert index.all(chunk_id) == places
+        assert index.all(chunk_id) == places and index.get_many([chunk_id]) == (places[:1] or [None])
 
     def busy_disk(*arguments):
         if chance.random() < 0.3:
@@ -93,6 +94,7 @@ def test_the_index_matches_a_model_through_merges_failed_writes_and_restarts(tmp
                     index.sync()
                 index._open(stored)
                 assert {chunk_id: index.all(chunk_id) for chunk_id in ids} == model
+                assert index.get_many(ids) == list(map(index.get, ids))
     held = [chunk_id for chunk_id in ids if model[chunk_id]]
     assert list(index.ids()) == held and index.ids_after(held[9], 50) == held[10:60]
     assert list(index.ids(200)) == sorted(held, key=lambda chunk_id: chunk_id[0] < 200)
@@ -152,7 +154,7 @@ def test_damage_to_any_file_of_the_index_loses_no_chunk(tmp_path):
     with closing(opened(tmp_path / "whole")) as store:
         chunks = [one for one, _ in filled(store, [50] * (BUFFERED + 9))]
     names = [index_files.ROOT, *(f"index/{name}" for name in os.listdir(tmp_path / "whole/index"))]
-    harms = [os.unlink, lambda path: os.truncate(path, 30), *(partial(flip, at=at) for at in (11, 70, -1))]
+    harms = [os.unlink, lambda path: os.truncate(path, 30), *(partial(flip, at=at) for at in (11, 70, -9))]
     stops = 0
     for number, (name, harm) in enumerate(product(names, harms)):
         folder = shutil.copytree(tmp_path / "whole", tmp_path / str(number))
@@ -277,6 +279,12 @@ def test_bytes_written_and_blocks_read_hardly_grow_and_deleting_shrinks_the_inde
     assert per_chunk[1] <= 2 * per_chunk[0]
     reads = calls_of(monkeypatch, os, "pread")
     assert index.get(copies[0][0]) and len(reads) <= 9 and all(length < 4096 for _, length, _ in reads)
+    ids = [chunk_id for chunk_id, _ in copies[:1000]]
+    assert len(index._runs) >= 6
+    for some, most_reads in ((ids, 1400), (sorted(ids), 200), ([chunk_id[::-1] for chunk_id in ids], 400)):
+        reads.clear()
+        index.get_many(some)
+        assert len(reads) <= most_reads
     for copy in copies:
         index.discard(*copy)
     while index.maintain():

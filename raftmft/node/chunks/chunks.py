@@ -309,7 +309,7 @@ class Chunks:
         if len(ids) > MAX_IDS_A_REQUEST:
             raise RaftmftError(f"at most {MAX_IDS_A_REQUEST} ids are allowed per request")
         self._fetcher.expect(ids)
-        return await look_up(self._storage.find, ids)
+        return await look_up(self._storage.find_many, ids)
 
     @handles
     async def fetch(self, _: Worker, request: FetchChunk) -> Place | bytes:

@@ -16,7 +16,7 @@ import trio
 
 from raftmft.cluster.fetcher import Fetcher
 from raftmft.cluster.links import PeerLinks
-from raftmft.cluster.local_chunks import LocalChunks, look_up
+from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.cluster.replicator import Replicator
 from raftmft.cluster.walks import Walk
 from raftmft.core.manifest import ID_SIZE, Manifest, distinct_ids
@@ -140,7 +140,7 @@ class Coverage:
                         holders[chunk_id].add(member)
 
     async def _durable(self, ids: Sequence[bytes]) -> list[bool]:
-        places = await look_up(self._local_chunks.find, ids)
+        places = await self._local_chunks.find_many(ids)
         await self._local_chunks.durable(*[place for place in places if place is not None])
         return [place is not None for place in places]
 

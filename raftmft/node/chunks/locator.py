@@ -5,13 +5,13 @@ A member reports a chunk if it is in its chunk index. It does not read the data,
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import Any
 
 import trio
 
 from raftmft.cluster.links import PeerLinks
-from raftmft.cluster.local_chunks import look_up
+from raftmft.cluster.local_chunks import Place
 from raftmft.core.manifest import ID_SIZE
 from raftmft.errors import RaftmftError
 
@@ -22,10 +22,11 @@ ASK_LIMIT_S = 3.0
 
 
 class ChunkLocator:
-    """Asks other members, and answers their requests. `is_here` returns whether a chunk is stored on this node."""
+    """Asks other members, and answers their requests. `find_many` is that of LocalChunks."""
 
-    def __init__(self, me: str, links: PeerLinks, is_here: Callable[[bytes], bool]) -> None:
-        self._me, self._links, self._is_here = me, links, is_here
+    def __init__(self, me: str, links: PeerLinks,
+                 find_many: Callable[[Sequence[bytes]], Awaitable[Sequence[Place | None]]]) -> None:
+        self._me, self._links, self._find_many = me, links, find_many
         links.handle(OPERATION, self._answer)
 
     async def who_holds(self, ids: Sequence[bytes], members: Collection[str]) -> dict[str, list[bool] | None]:
@@ -35,7 +36,7 @@ class ChunkLocator:
 
         async def ask(member: str) -> None:
             if member == self._me:
-                found[member] = await look_up(self._is_here, ids)
+                found[member] = await self._are_here(ids)
                 return
             try:
                 answer = await self._links.request(member, OPERATION, {"ids": list(ids)}, timeout_s=ASK_LIMIT_S)
@@ -52,11 +53,14 @@ class ChunkLocator:
     async def copies(self, ids: Sequence[bytes], members: Collection[str]) -> list[int]:
         """Returns, for each of `ids`, how many of the members reported a copy."""
         answers = [answer for answer in (await self.who_holds(ids, members)).values() if answer is not None]
-        return [sum(answer[number] for answer in answers) for number in range(len(ids))]
+        return list(map(sum, zip(*answers, strict=True))) or [0] * len(ids)
 
     async def _answer(self, _: str, args: dict[str, Any]) -> list[bool]:
         ids = args.get("ids")
         if not isinstance(ids, list) or len(ids) > MAX_IDS or not all(
                 isinstance(chunk_id, bytes) and len(chunk_id) == ID_SIZE for chunk_id in ids):
             raise ValueError(f"ids must be at most {MAX_IDS} chunk ids")
-        return await look_up(self._is_here, ids)
+        return await self._are_here(ids)
+
+    async def _are_here(self, ids: Sequence[bytes]) -> list[bool]:
+        return [place is not None for place in await self._find_many(ids)]
