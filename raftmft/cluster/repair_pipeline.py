@@ -18,6 +18,8 @@ log = logging.getLogger(__name__)
 
 MAX_BATCHES = 8
 """Concurrent batches, of up to 1 MiB each. This is below the Fetcher's limit, so that downloads can still fetch."""
+SYNC_BYTES = 8 << 20
+"""A sync begins in the background after this much content, so that the disk works while further batches arrive."""
 BUSY_REST = 2.0
 """While clients are busy, repair rests this many times as long as it has worked. Clients get about half of a contended
 CPU, disk or link while it works, which leaves them five sixths of it in total.
@@ -27,6 +29,8 @@ BUSY_ENTRIES_S = 4.0
 between members per small file, and repair itself slows it down further.
 """
 SHORTEST_WORK_S, LONGEST_REST_S = 0.05, 5.0
+BURST_S = 0.5
+"""How long batches are started between two rests. Each burst loses a round trip, so it must last for many of them."""
 LOOK_EVERY_S = 0.5
 """How soon a wait for the budget notices a new rate."""
 
@@ -65,7 +69,7 @@ class RepairPipeline:
         self._unsynced: dict[str, Place] = {}
         """For each segment, the last chunk in it that has to be synced."""
         self._working_since = 0.0
-        self.fetched = 0
+        self.fetched = self.fetched_bytes = 0
 
     def begin(self) -> None:
         """Records the end of an idle period."""
@@ -99,29 +103,35 @@ class RepairPipeline:
 
         async def run(ids: list[bytes], charged: int) -> None:
             places = await self._fetch_batch(ids, is_obsolete)
+            size = sum([place.length for place in places.values()])
             self._keep(list(places.values()))
+            if self.fetched_bytes % SYNC_BYTES + size >= SYNC_BYTES:
+                self._local_chunks.request_sync()
             self.fetched += len(places)
-            self._budget.refund(charged - sum([place.length for place in places.values()]))
+            self.fetched_bytes += size
+            self._budget.refund(charged - size)
             absent.difference_update(places)
             slots.release()
 
-        is_over = False
-        while not is_over and not is_obsolete():
+        batch = next(batches, None)
+        while batch and not is_obsolete():
             async with trio.open_nursery() as nursery:
-                for number, batch in enumerate(batches, 1):
+                while batch:
                     await slots.acquire()
-                    if is_obsolete():
+                    if is_obsolete() or self._is_rest_due():
+                        slots.release()
                         break
                     ids = await self.absent(batch)
-                    absent -= set(batch).difference(ids)
+                    if len(ids) < len(batch):
+                        absent -= set(batch).difference(ids)
                     await self._take(size := sum([sizes[chunk_id] for chunk_id in ids]))
                     nursery.start_soon(run, ids, size)
-                    if number >= MAX_BATCHES and self._is_busy():
-                        break
-                else:
-                    is_over = True
+                    batch = next(batches, None)
             await self.rest()
         return absent
+
+    def _is_rest_due(self) -> bool:
+        return trio.current_time() - self._working_since >= BURST_S and self._is_busy()
 
     async def _take(self, size: int) -> None:
         began = trio.current_time()
@@ -159,8 +169,9 @@ class RepairPipeline:
 def _batches(sizes: Mapping[bytes, int]) -> Iterator[list[bytes]]:
     """Splits the chunks into batches that each fit into one response."""
     batch, total = list[bytes](), 0
+    overhead = ENCRYPTION_BYTES + peer.CHUNK_LENGTH.size
     for chunk_id, size in sizes.items():
-        sent = size + ENCRYPTION_BYTES + peer.CHUNK_LENGTH.size
+        sent = size + overhead
         if batch and (total + sent > CHUNK_SIZE or len(batch) == peer.MAX_GET_MANY):
             yield batch
             batch, total = [], 0

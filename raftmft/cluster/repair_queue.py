@@ -30,6 +30,8 @@ log = logging.getLogger(__name__)
 
 MAGIC = b"RMFTRPRQ\0\1"
 BLOCK_CHUNKS = 4096
+MAX_PEEKED_BLOCKS, MAX_PEEKED_BYTES = 4, 128 << 20
+"""Limits the blocks that are fetched together, without a gap between them, and the size of their content."""
 MAX_UNSAVED_CHUNKS = 1 << 16
 """The number of chunks (44 bytes each) from which the queue must be saved or drained before it grows."""
 HEAD = "head"
@@ -104,23 +106,28 @@ class RepairQueue:
                 block.unsaved = bytearray()
                 self._blocks.append(block)
             block.unsaved += _WANTED.pack(position, chunk_id, size)
-            block.first = min(block.first, position)
+            if position < block.first:
+                block.first = position
             block.chunks += 1
             block.size += size
             self.chunks += 1
             self.bytes += size
             self._unsaved += 1
 
-    async def peek(self) -> tuple[Block, list[Wanted]]:
-        """Returns the oldest block with the fewest copies, and its chunks. Raises QueueDamaged.
+    async def peek(self) -> dict[Block, list[Wanted]]:
+        """Returns the oldest blocks with the fewest copies, and their chunks. Raises QueueDamaged.
 
-        Chunks without a known copy come last, because fetching them will probably fail.
+        Chunks without a known copy come last, and a block at a time, because fetching them will probably fail.
         """
-        block = min(self._blocks, key=lambda block: (not block.copies, block.copies))
-        if block.unsaved is not None:
-            return block, list(_WANTED.iter_unpack(block.unsaved))
-        data = await trio.to_thread.run_sync(self._read, str(block.number))
-        return block, list(_WANTED.iter_unpack(data))
+        copies = min({block.copies for block in self._blocks} - {0}, default=0)
+        blocks = [block for block in self._blocks if block.copies == copies][: MAX_PEEKED_BLOCKS if copies else 1]
+        while blocks[1:] and sum(block.size for block in blocks) > MAX_PEEKED_BYTES:
+            blocks.pop()
+        peeked = {}
+        for block in blocks:
+            data = block.unsaved or await trio.to_thread.run_sync(self._read, str(block.number))
+            peeked[block] = list(_WANTED.iter_unpack(data))
+        return peeked
 
     def remove(self, block: Block) -> None:
         """Removes a block. Its file stays until the next `save`."""

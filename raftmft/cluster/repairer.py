@@ -45,6 +45,7 @@ import trio
 
 from raftmft.cluster.fetcher import Fetcher
 from raftmft.cluster.local_chunks import LocalChunks
+from raftmft.cluster.repair_intake import Copies, RepairIntake
 from raftmft.cluster.repair_marker import Marker
 from raftmft.cluster.repair_pipeline import RateBudget, RepairPipeline
 from raftmft.cluster.repair_queue import Progress, QueueDamaged, RepairQueue, Wanted
@@ -62,8 +63,6 @@ PAGE = 256
 """References per query."""
 MAX_TAIL_PAGES = 16
 """Pages beyond the horizon in one pass. If there are more, the next pass continues."""
-MAX_ASKED = 2048
-"""Missing chunks per request for the number of their copies."""
 SAVE_EVERY_S = 5.0
 MAX_UNSAVED_BYTES = 16 << 20
 """A queue with more content than this is saved before it is drained."""
@@ -80,8 +79,6 @@ log = logging.getLogger(__name__)
 Page = Sequence[tuple[int, Manifest]]
 ManifestsSince = Callable[[int, int], Page]
 """(after, limit) -> the next page of a walk; see ContentIndex.manifests_since in core/fs/content_registry.py."""
-Copies = Callable[[list[bytes]], Awaitable[Sequence[int]]]
-"""Returns how many other members store each of the given chunks (at most MAX_ASKED)."""
 
 
 class Logged(Protocol):
@@ -120,13 +117,12 @@ class Repairer:
         self._manifests_since, self._owned = manifests_since, owned
         self._applied, self._placement = applied, placement
         self._local_chunks, self._fetcher, self._marker = local_chunks, fetcher, marker
-        self._stores, self._copies = stores, copies
+        self._stores = stores
         self._queue = queue or RepairQueue()
         self._pipeline = RepairPipeline(local_chunks, fetcher, budget or RateBudget(), is_busy)
-        self._found: list[Wanted] = []
-        """Missing chunks that are not queued yet."""
+        self._intake = RepairIntake(self._queue, copies)
         self._fetched_before: int | None = None
-        """While a block of the queue is being fetched, the value of `repaired` at its start."""
+        """While blocks of the queue are being fetched, the value of `repaired` at their start."""
         self._saved_at = self._owed_since_s = 0.0
         self._period_s, self._settle_s, self._retry_s = period_s, settle_s, retry_s
         self._position, self._walked = self._marker.index, self._marker.placement
@@ -171,7 +167,7 @@ class Repairer:
     def lacking(self) -> int:
         """The number of chunks that this member is known to lack: those that are queued or `missing`."""
         fetched = 0 if self._fetched_before is None else self.repaired - self._fetched_before
-        return self.missing + len(self._found) + self._queue.chunks - fetched
+        return self.missing + self._intake.chunks + self._queue.chunks - fetched
 
     @property
     def lacking_bytes(self) -> int:
@@ -247,6 +243,13 @@ class Repairer:
         self._saved_at = trio.current_time()
         self._is_looking = True
         try:
+            async with self._intake.running():
+                await self._try_to_look(horizon)
+        finally:
+            self._is_looking = False
+
+    async def _try_to_look(self, horizon: int) -> None:
+        try:
             try:
                 await self._look(horizon)
             except WalkObsolete:
@@ -259,8 +262,6 @@ class Repairer:
         except RaftmftError as error:
             log.error("chunks were not made durable: %s", error)
             self._position, self._must_reach_end = self._marker.index, True
-        finally:
-            self._is_looking = False
 
     async def _look(self, horizon: int) -> None:
         if not self._has_resumed:
@@ -324,7 +325,7 @@ class Repairer:
     def _start_over(self) -> None:
         self._position = 0
         self._whole.clear()
-        self._found.clear()
+        self._intake.clear()
         self._queue.clear()
 
     async def _resume(self) -> None:
@@ -470,47 +471,45 @@ class Repairer:
 
     # --- the queue -------------------------------------------------------------------------------------------------
     async def _enqueue(self, wanted: list[Wanted]) -> None:
-        if len(self._found) + len(wanted) > MAX_ASKED:
-            await self._queue_found()
-        self._found += wanted
+        await self._intake.add(wanted)
         if self._queue.is_full:
             await self._save()
         while self._queue.is_full:  # it cannot be saved
-            await self._fetch_block()
-
-    async def _queue_found(self) -> None:
-        if ids := [chunk_id for _, chunk_id, _ in self._found]:
-            self._queue.add(self._found, [1] * len(ids) if self._copies is None else await self._copies(ids))
-            self._found = []
+            await self._fetch_blocks()
 
     async def _drain(self) -> None:
-        await self._queue_found()
+        await self._intake.flush()
         if self._queue.bytes > MAX_UNSAVED_BYTES:
             await self._save()
         while self._queue.chunks and len(self._owed) < MAX_OWED:
-            await self._fetch_block()
+            await self._fetch_blocks()
             await self._save_if_due()
 
-    async def _fetch_block(self) -> None:
-        block, wanted = await self._queue.peek()
+    async def _fetch_blocks(self) -> None:
+        blocks = await self._queue.peek()
         self._fetched_before = self.repaired
         try:
-            failed = await self._fetch_wanted(wanted)
+            absent = await self._fetch({chunk_id: size for wanted in blocks.values() for _, chunk_id, size in wanted})
+        finally:
+            self._fetched_before = None
+        for block, wanted in blocks.items():
+            failed = Counter(position for position, chunk_id, _ in wanted if chunk_id in absent)
             async for position in self._walk.over(list(failed), QUERY_COST):
                 if not self._at(position):
                     del failed[position]
                     self._must_reach_end = True  # the content was removed, or it has moved
-        finally:
-            self._fetched_before = None
-        self._owe(failed)
-        self._queue.remove(block)
+            self._owe(failed)
+            self._queue.remove(block)
+            if len(self._owed) >= MAX_OWED:
+                break
         await self._pipeline.sync()
 
     async def _retry_owed(self) -> None:
         failed: Counter[int] = Counter()
 
         async def fetch(wanted: list[Wanted]) -> None:
-            failed.update(await self._fetch_wanted(wanted))
+            absent = await self._fetch({chunk_id: size for _, chunk_id, size in wanted})
+            failed.update(position for position, chunk_id, _ in wanted if chunk_id in absent)
 
         owed = sorted(self._owed)
         for start in range(0, len(owed), PAGE):
@@ -532,11 +531,6 @@ class Repairer:
         for position, chunks in chunks_by_position.items():
             self._owed[position] = self._owed.get(position, 0) + chunks
 
-    async def _fetch_wanted(self, wanted: list[Wanted]) -> Counter[int]:
-        """Returns the number of chunks that could not be fetched, by position."""
-        absent = await self._fetch({chunk_id: size for _, chunk_id, size in wanted})
-        return Counter(position for position, chunk_id, _ in wanted if chunk_id in absent)
-
     async def _fetch(self, sizes: dict[bytes, int]) -> set[bytes]:
         absent = await self._pipeline.fetch(sizes, self._walk.is_obsolete)
         self._walk.check()
@@ -548,7 +542,7 @@ class Repairer:
 
     async def _save(self) -> None:
         """Saves the queue and the progress, unless the disk is full or the walk has to start over anyway."""
-        await self._queue_found()
+        await self._intake.flush()
         await self._sync()
         stamp = self._marker.stamp()  # before the check, so that a concurrent reset invalidates one or the other
         if (self._walked, self._losses) == (self._placement(), self._marker.losses) and self._fetcher.has_space():

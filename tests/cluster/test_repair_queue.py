@@ -10,7 +10,7 @@ from blake3 import blake3
 from peer_nodes import cluster_of, until
 from test_repairer import World
 
-from raftmft.cluster import fetcher, repair_pipeline, repair_queue, repairer
+from raftmft.cluster import fetcher, repair_intake, repair_pipeline, repair_queue, repairer
 from raftmft.cluster.repair_marker import Marker
 from raftmft.cluster.repair_pipeline import RateBudget
 from raftmft.core.manifest import CHUNK_SIZE
@@ -97,6 +97,7 @@ def restart(world) -> StepMeter:
 
 @pytest.fixture
 def small_steps(monkeypatch):
+    monkeypatch.setattr(repair_queue, "MAX_PEEKED_BLOCKS", 1)
     for name, value in {"SAVE_EVERY_S": 0, "PAGE": 50, "SAMPLES": 1, "SAMPLE_REFERENCES": 1}.items():
         monkeypatch.setattr(repairer, name, value)
 
@@ -172,6 +173,21 @@ async def test_a_file_that_is_deleted_while_it_is_queued_is_not_missing(world):
     assert (world.repairer.lacking, world.repairer.repaired_through) == (0, 3)
 
 
+async def test_the_walk_continues_while_copies_are_counted_and_an_abandoned_request_is_repeated(world, monkeypatch):
+    monkeypatch.setattr(repair_intake, "MAX_ASKED", 10)
+    monkeypatch.setattr(repairer, "PAGE", 10)
+    ids, unanswered = world.publish_tiny(100), []
+    with monkeypatch.context() as patch, trio.CancelScope() as scope:
+        patch.setattr(world.repairer._intake, "_copies", lambda some: unanswered.append(some) or trio.sleep_forever())
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(world.repairer.look, world.applied)
+            await until(lambda: len(unanswered) == repair_intake.MAX_REQUESTS)
+            scope.cancel()
+    assert world.repairer.lacking == 30
+    await world.repairer.look(world.applied)
+    assert world.storage.survivors() == set(ids) and world.repairer.lacking == 0
+
+
 @pytest.mark.parametrize(("rate", "is_busy", "seconds"), [(0, False, 2), (0, True, 6), (256 * 50 // 2, False, 31)])
 async def test_batches_share_round_trips_within_the_budget(world, autojump_clock, monkeypatch, rate, is_busy, seconds):
     async def run_sync(work, *args):
@@ -182,6 +198,7 @@ async def test_batches_share_round_trips_within_the_budget(world, autojump_clock
         return await world.get_many(member, ids)
 
     monkeypatch.setattr(trio.to_thread, "run_sync", run_sync)
+    monkeypatch.setattr(repair_queue, "BLOCK_CHUNKS", 1024)
     world.fetcher._get_many = distant
     world.times.update(budget=RateBudget(lambda: rate), is_busy=lambda: is_busy)
     ids = world.publish_tiny(2 * repair_pipeline.MAX_BATCHES * peer.MAX_GET_MANY)

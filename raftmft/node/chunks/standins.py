@@ -24,10 +24,11 @@ from blake3 import blake3
 
 from raftmft.cluster.fetcher import Fetcher
 from raftmft.cluster.local_chunks import LocalChunks
+from raftmft.cluster.repair_intake import Copies
 from raftmft.cluster.repair_marker import Marker
 from raftmft.cluster.repair_pipeline import RateBudget
 from raftmft.cluster.repair_queue import RepairQueue
-from raftmft.cluster.repairer import Copies, ManifestsSince, Repairer
+from raftmft.cluster.repairer import ManifestsSince, Repairer
 from raftmft.core.members import placement
 from raftmft.wakeups import beat
 

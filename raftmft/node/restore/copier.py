@@ -24,8 +24,8 @@ from math import inf
 import trio
 
 from raftmft.cluster.fetcher import Fetcher
+from raftmft.cluster.repair_intake import MAX_ASKED, Copies
 from raftmft.cluster.repair_marker import Marker
-from raftmft.cluster.repairer import MAX_ASKED, Copies
 from raftmft.cluster.walks import Walk, WalkObsolete
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
 from raftmft.errors import RaftmftError

@@ -8,8 +8,8 @@ import trio
 
 from raftmft.cluster.fetcher import Fetcher
 from raftmft.cluster.links import PeerLinks
+from raftmft.cluster.repair_intake import Copies
 from raftmft.cluster.repair_marker import Marker
-from raftmft.cluster.repairer import Copies
 from raftmft.node.backup.access import TargetAccess
 from raftmft.node.chunks.references import files_of
 from raftmft.node.chunks.space import DiskSpace
