@@ -53,6 +53,8 @@ from raftmft.wakeups import beat, next_beat
 from raftmft.wire import peer
 from raftmft.wire.frames import NONSENSE, FrameError, FrameReader
 
+UNKNOWN_REQUEST = "this member knows no request"
+"""How every version refuses a request of a later one."""
 PING_PERIOD_S = 0.5
 SILENCE_LIMIT_S = 2.5
 HEARD_WITHIN_S = 3 * PING_PERIOD_S
@@ -393,7 +395,7 @@ class PeerLinks:
         seq, op, args = peer.decode_ask(body)
         handler = self._handlers.get(op)
         if handler is None:
-            self._answer(link, seq, peer.FAILED, f"this member knows no request {op!r}")
+            self._answer(link, seq, peer.FAILED, f"{UNKNOWN_REQUEST} {op!r}")
         elif link.requests >= MAX_REQUESTS:
             self.counts["busy"] += 1
             self._answer(link, seq, peer.BUSY, "too many concurrent requests; try again")

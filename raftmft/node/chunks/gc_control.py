@@ -7,7 +7,7 @@ from typing import Any
 
 import trio
 
-from raftmft.cluster.links import PeerLinks
+from raftmft.cluster.links import UNKNOWN_REQUEST, PeerLinks
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks.count_audit import CountAudit
 from raftmft.node.chunks.reference_counts import ReferenceCounts
@@ -17,6 +17,7 @@ from raftmft.node.host.clock import now_ms
 OPERATION = "gc.control"
 STATUS, AUDIT, CANCEL, REBUILD = "status", "audit", "cancel", "rebuild"
 STATUS_LIMIT_S, ACTION_LIMIT_S = 3.0, 8.0
+NEEDS_UPGRADE = "this member's version does not report its garbage collection; upgrade it to 0.4.0 or later"
 
 
 class GcControl:
@@ -43,7 +44,7 @@ class GcControl:
                 found[member] = await (self._answer(member, question) if member == self._me else
                                        self._links.request(member, OPERATION, question, timeout_s=limit_s))
             except RaftmftError as error:
-                found[member] = str(error)
+                found[member] = NEEDS_UPGRADE if UNKNOWN_REQUEST in str(error) else str(error)
 
         async with trio.open_nursery() as nursery:
             for member in members:
