@@ -121,8 +121,8 @@ class Repairer:
         self._queue = queue or RepairQueue()
         self._pipeline = RepairPipeline(local_chunks, fetcher, budget or RateBudget(), is_busy)
         self._intake = RepairIntake(self._queue, copies)
-        self._fetched_before: int | None = None
-        """While blocks of the queue are being fetched, the value of `repaired` at their start."""
+        self._fetched_before: tuple[int, int] | None = None
+        """While blocks of the queue are being fetched, `repaired` and `repaired_bytes` at their start."""
         self._saved_at = self._owed_since_s = 0.0
         self._period_s, self._settle_s, self._retry_s = period_s, settle_s, retry_s
         self._position, self._walked = self._marker.index, self._marker.placement
@@ -149,6 +149,11 @@ class Repairer:
         return self._pipeline.fetched
 
     @property
+    def repaired_bytes(self) -> int:
+        """The size of the `repaired` chunks."""
+        return self._pipeline.fetched_bytes
+
+    @property
     def repaired_through(self) -> int:
         """The marker's Raft index. This member durably stores its share of everything published up to it."""
         return self._marker.index
@@ -166,13 +171,21 @@ class Repairer:
     @property
     def lacking(self) -> int:
         """The number of chunks that this member is known to lack: those that are queued or `missing`."""
-        fetched = 0 if self._fetched_before is None else self.repaired - self._fetched_before
+        fetched = 0 if self._fetched_before is None else self.repaired - self._fetched_before[0]
         return self.missing + self._intake.chunks + self._queue.chunks - fetched
 
     @property
     def lacking_bytes(self) -> int:
         """An estimate of the size of the `lacking` chunks."""
-        return self.lacking * (self._queue.bytes // self._queue.chunks if self._queue.chunks else CHUNK_SIZE)
+        queue = self._queue
+        fetched = 0 if self._fetched_before is None else self.repaired_bytes - self._fetched_before[1]
+        average = queue.bytes // queue.chunks if queue.chunks else CHUNK_SIZE
+        return max(0, queue.bytes - fetched) + (self.missing + self._intake.chunks) * average
+
+    @property
+    def has_queue(self) -> bool:
+        """Whether any chunks are queued. Otherwise, `lacking_bytes` is only an upper bound."""
+        return bool(self._queue.chunks)
 
     @property
     def age_s(self) -> float:
@@ -487,7 +500,7 @@ class Repairer:
 
     async def _fetch_blocks(self) -> None:
         blocks = await self._queue.peek()
-        self._fetched_before = self.repaired
+        self._fetched_before = self.repaired, self.repaired_bytes
         try:
             absent = await self._fetch({chunk_id: size for wanted in blocks.values() for _, chunk_id, size in wanted})
         finally:

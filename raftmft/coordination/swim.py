@@ -91,7 +91,8 @@ class Load:
 
     Version 0.1.0 does not report the fields from `disk` onward. The `_mib` fields are the size of the disk, the space
     left for content, the size of the stored chunks, and the reclaimable space in segments. `copied_per_min` is the
-    recent rate at which the member received missing chunks.
+    recent rate at which the member received missing chunks, and `copied_bytes_per_s` is the same in bytes.
+    `missing_bytes` is the size of the chunks that it lacks. It is 0 if none are queued, and before version 0.4.0.
 
     `https_port` is 0 if that port is off, or if the member's version has none. `https_audience` is 0 unless the member
     can serve HTTPS. Members with the same value have certificates that the same clients accept.
@@ -114,6 +115,8 @@ class Load:
     copied_per_min: int = 0
     https_port: int = 0
     https_audience: int = 0
+    missing_bytes: int = 0
+    copied_bytes_per_s: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -152,7 +152,8 @@ class Node(Components):
 
     async def _report_load(self) -> None:
         cpu, at = time.process_time(), trio.current_time()
-        moved, repaired = GrowthRate(MOVED_OVER_S), GrowthRate()
+        moved = GrowthRate(MOVED_OVER_S)
+        repaired, repaired_bytes = GrowthRate(omits_idle_start=True), GrowthRate(omits_idle_start=True)
         while True:
             await beat(LOAD_EVERY_S)
             elapsed = trio.current_time() - at
@@ -161,6 +162,8 @@ class Node(Components):
             self.measured = Load(
                 bytes_per_s=int(moved.per_s(at, sum(self.workers.moved))), cpu=min(1.0, used / elapsed),
                 mode=self._mode(), version=__version__,
+                missing_bytes=self.repairer.lacking_bytes if self.repairer.has_queue else 0,
+                copied_bytes_per_s=round(repaired_bytes.per_s(at, self.repairer.repaired_bytes)),
                 copied_per_min=round(60 * repaired.per_s(at, self.repairer.repaired)), **self.space.report())
             self.gossip.set_load(self._load())
 

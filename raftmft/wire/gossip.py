@@ -250,7 +250,8 @@ def _rumour_out(rumour: Rumour) -> list[Any]:
         load.version[:MAX_VERSION_TEXT], bool(load.has_quorum), int(load.disk), *(
             min(_clamp(number), _SMALL) for number in (load.disk_mib, load.room_mib, load.live_mib,
                                                        load.reclaimable_mib, load.copied_per_min, load.https_port,
-                                                       load.https_audience))]]
+                                                       load.https_audience)),
+        _clamp(load.missing_bytes), _clamp(load.copied_bytes_per_s)]]
 
 
 def _rumour_in(value: Any) -> Rumour:
@@ -273,7 +274,7 @@ def _load_in(value: Any) -> Load:
             and isinstance(cpu, int | float) and math.isfinite(cpu)
         ):
             return Load(sessions, rate, float(cpu), disk_free, mode, applied, missing, version, has_quorum, *_space_in(
-                more[:_SPACE_FIELDS]), *_https_in(more[_SPACE_FIELDS:]))
+                more[:_SPACE_FIELDS]), *_pair_in(more[_SPACE_FIELDS:]), *_pair_in(more[_SPACE_FIELDS + 2 :]))
     raise FrameError("a malformed load report")
 
 
@@ -285,11 +286,11 @@ def _space_in(more: list[Any]) -> tuple[Disk, int, int, int, int, int]:
     return Disk.FINE, 0, 0, 0, 0, 0
 
 
-def _https_in(more: list[Any]) -> tuple[int, int]:
-    """Decodes the HTTPS fields of a load report. Returns zeros if they are missing or invalid."""
+def _pair_in(more: list[Any]) -> tuple[int, int]:
+    """Decodes the next two numbers of a load report. Returns zeros if they are missing or invalid."""
     match more:
-        case [port, audience, *_] if _count(port) and _count(audience):
-            return port, audience
+        case [first, second, *_] if _count(first) and _count(second):
+            return first, second
     return 0, 0
 
 

@@ -96,6 +96,8 @@ def test_the_present_pace() -> None:
     pace = GrowthRate()
     assert pace.per_s(0.0, 0) == 0
     assert [pace.per_s(float(at), 10 * at) for at in (1, 15, 30, 60)] == [10] * 3 + [0]
+    pace = GrowthRate(omits_idle_start=True)
+    assert [pace.per_s(at, count) for at, count in enumerate([0, 0, 0, 10, 10, 30])] == [0, 0, 0, 10, 5, 10]
 
 
 def test_a_disk_that_cannot_be_asked_changes_nothing(tmp_path: Path) -> None:

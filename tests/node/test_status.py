@@ -118,3 +118,14 @@ def test_how_long_copying_will_take() -> None:
         "chunks": 3120, "bytes": 3120 << 20, "seconds": 240}
     assert disks(slow, {"missing_chunks": 1})["to_copy"]["seconds"] is None
     assert disks()["to_copy"] == {"chunks": 0, "bytes": 0, "seconds": 0}
+
+
+def test_the_remaining_time_allows_for_files_of_other_sizes() -> None:
+    small = {"missing_chunks": 100_000, "missing_bytes": 400 << 20}
+    after_large = {**small, "copied_per_min": 6000, "copied_bytes_per_s": 100 << 20}
+    assert disks(after_large)["to_copy"] == {"chunks": 100_000, "bytes": 400 << 20, "seconds": 19}
+    assert disks(after_large, repair_bytes_per_s=100 << 20)["to_copy"]["seconds"] == 4
+    large = {"missing_chunks": 1000, "missing_bytes": 1000 << 20}
+    after_small = {**large, "copied_per_min": 300_000, "copied_bytes_per_s": 20 << 20}
+    assert disks(after_small)["to_copy"]["seconds"] == 10
+    assert disks(after_small, repair_bytes_per_s=50 << 20)["to_copy"]["seconds"] == 20

@@ -179,15 +179,20 @@ class DiskSpace:
 
 
 class GrowthRate:
-    """Measures how fast a counter has grown over the last `over_s` seconds."""
+    """Measures how fast a counter has grown over the last `over_s` seconds.
 
-    def __init__(self, over_s: float = PACE_S) -> None:
-        self._over_s = over_s
+    With `omits_idle_start`, the period begins when the counter starts to grow after a whole period without growth.
+    """
+
+    def __init__(self, over_s: float = PACE_S, *, omits_idle_start: bool = False) -> None:
+        self._over_s, self._omits_idle_start = over_s, omits_idle_start
         self._seen: deque[tuple[float, int]] = deque()
 
     def per_s(self, now: float, count: int) -> float:
         """Records the count at `now` (seconds on any monotonic clock), and returns its growth per second."""
         seen = self._seen
+        if self._omits_idle_start and seen and seen[0][1] == count:
+            seen.clear()
         seen.append((now, count))
         while seen[0][0] < now - self._over_s:
             seen.popleft()

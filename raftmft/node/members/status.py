@@ -28,6 +28,8 @@ from raftmft.text.display import counted
 
 MAX_RULES_NAMED = 5
 """The number of broken rules named in `reasons`. `broken_rules` lists all of them."""
+CHUNK_OVERHEAD_BYTES = 16 << 10
+"""Copying a chunk takes about as long as copying this many bytes in addition to its content."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,6 +71,8 @@ class Facts:
     without_udp: Sequence[str] = ()
     is_replicas_set: bool = False
     broken_rules: Sequence[BrokenRule] = ()
+    repair_bytes_per_s: int = 0
+    """The option `repair.rate`."""
 
     def load_of(self, member: MemberRow) -> Load:
         """Returns the member's last reported load."""
@@ -214,12 +218,24 @@ def _disk_reason(facts: Facts, member: MemberRow) -> str:
 def _to_copy(facts: Facts, members: Sequence[MemberRow]) -> dict[str, Any]:
     """Returns what these members lack and how long the slowest will take at its current rate (None without progress).
     """
-    missing = {m: _load(facts, m, "missing_chunks") for m in members}
-    chunks = sum(missing.values())
-    waits = [60 * lacks // pace if (pace := _load(facts, m, "copied_per_min")) else None
-             for m, lacks in missing.items() if lacks]
-    return {"chunks": chunks, "bytes": chunks * facts.content_bytes // max(1, facts.chunk_count),
+    loads = [load for load in map(facts.load_of, members) if load.missing_chunks]
+    unsized = sum(load.missing_chunks for load in loads if not load.missing_bytes)
+    size = sum(load.missing_bytes for load in loads) + unsized * facts.content_bytes // max(1, facts.chunk_count)
+    waits = [_remaining_s(load, facts.repair_bytes_per_s) for load in loads]
+    return {"chunks": sum(load.missing_chunks for load in loads), "bytes": size,
             "seconds": None if None in waits else max((wait for wait in waits if wait is not None), default=0)}
+
+
+def _remaining_s(load: Load, limit_bytes_per_s: int) -> int | None:
+    """Divides a member's remaining work by its recent work. Only bytes count while it runs near `repair.rate`."""
+    if not load.copied_per_min:
+        return None
+    if not load.missing_bytes:
+        return 60 * load.missing_chunks // load.copied_per_min
+    overhead = 0 if 0 < limit_bytes_per_s < 2 * load.copied_bytes_per_s else CHUNK_OVERHEAD_BYTES
+    per_s = load.copied_bytes_per_s + overhead * load.copied_per_min // 60
+    at_limit_s = load.missing_bytes // limit_bytes_per_s if limit_bytes_per_s else 0
+    return max(at_limit_s, (load.missing_bytes + overhead * load.missing_chunks) // per_s)
 
 
 def _member(facts: Facts, member: MemberRow) -> dict[str, Any]:

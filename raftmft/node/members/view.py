@@ -14,6 +14,7 @@ from raftmft.coordination import routing
 from raftmft.coordination.swim import Load, MemberView
 from raftmft.core.members import placement
 from raftmft.core.members.registry import MemberRow
+from raftmft.core.options import REPAIR_RATE_KEY
 from raftmft.node.chunks.health import content_totals
 from raftmft.node.host.datadir import Seed
 from raftmft.node.members.roster import Roster
@@ -206,4 +207,5 @@ class ClusterView:
             replicas=self._wanted_replicas(), voters=status.configuration.voters,
             level=machine.settings.level, chunk_count=chunks, content_bytes=size,
             without_udp=self._gossip.without_udp() if self._gossip else (),
+            repair_bytes_per_s=machine.options.get(REPAIR_RATE_KEY),
             is_replicas_set=replicas is not None and replicas.is_set)
