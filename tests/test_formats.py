@@ -25,6 +25,7 @@ from raftmft.cluster import keyexport, keyring, repair_queue
 from raftmft.cluster.certificates import write_file
 from raftmft.cluster.repairer import Marker
 from raftmft.core.machine import database
+from raftmft.node import clean_stop
 from raftmft.node.chunks.scrubber import Mark, MarkFile
 from raftmft.node.chunks.surplus_mark import SurplusMark, write_mark
 from raftmft.node.host import datadir, export_receipts, jsonfile, spare
@@ -74,6 +75,7 @@ KNOWN = {
 }
 """All files of a data directory, by what they begin with."""
 ON_DEMAND = {
+    "state/stamp": clean_stop.MAGIC,
     "state/references.db": b"SQLite format 3\0",
     "state/recount.db": b"SQLite format 3\0",
     "state/gc.json": b'{\n "raftmft": "gc audit",\n "format": ',
@@ -217,6 +219,7 @@ def test_a_node_runs_on_what_the_others_are_made_of(member: DataDir) -> None:
             node.kill()
             node.wait()
     assert unknown_files(member.path) == []
+    assert member.is_stamped() and clean_stop.is_untouched(member, checkpoint.Checkpoint(member.checkpoint))
     assert {pattern for pattern in KNOWN if not list(member.path.glob(pattern))} == set()
     (member.path / "state" / "notes").write_bytes(b"x")
     assert unknown_files(member.path) == ["state/notes"]

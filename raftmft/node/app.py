@@ -45,9 +45,11 @@ class Node(Components):
         """Serves until `stop` is set, and returns after a clean shutdown. Raises the error of a failed component."""
         with closing(self.checkpointer):
             await self._run_components()
-        self.board.close()
-        self.storage.close()
-        close_state(self.state, self.data_dir, journal_is_whole=self.replica.journal.closed_whole)
+            self.board.close()
+            await trio.to_thread.run_sync(self.storage.close)
+            is_whole = self.replica.journal.closed_whole
+            saved = await self.checkpointer.finish() if is_whole else None
+        await trio.to_thread.run_sync(partial(close_state, self.state, self.data_dir, saved, journal_is_whole=is_whole))
         log.info("stopped cleanly")
 
     async def _run_components(self) -> None:

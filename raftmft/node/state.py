@@ -1,7 +1,7 @@
 """Opens and closes the state machine, and notifies the node's components of applied entries.
 
-After a clean stop, the SQLite file is complete, and the checkpoint is brought up to date from it. After any other stop,
-the file returns to the checkpoint, and the journal's later entries are applied again (raft/DESIGN.md).
+After a clean stop, the SQLite file is complete. After any other stop, the file returns to the checkpoint,
+and the journal's later entries are applied again (raft/DESIGN.md).
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Outcome
 from raftmft.errors import CorruptFile, ProgramTooOld, PromisesLost
 from raftmft.logs.lines import fields
+from raftmft.node.clean_stop import is_untouched, leave_stamp, matches_stamp
 from raftmft.node.host.damaged_files import set_aside
 from raftmft.node.host.datadir import DAMAGED, STARTED, DataDir
 from raftmft.raft.checkpoint import Checkpoint
@@ -115,19 +116,28 @@ def open_state(data_dir: DataDir) -> ReplicatedState:
     return state
 
 
-def prepare_state(data_dir: DataDir, journal: Journal, snapshots: SnapshotFolder) -> Checkpoint:
+def prepare_state(data_dir: DataDir, journal: Journal, snapshots: SnapshotFolder, *,
+                  verifies_all: bool = False) -> Checkpoint:
     """Makes the state file and its checkpoint equal. It can be interrupted at any point.
 
     The source is the state of a clean stop, the checkpoint, a snapshot file or an empty state, in this order. Raises
     PromisesLost if the journal continues none of them. Raises CorruptFile or ConfigError if a file is from another
-    version, and ProgramTooOld if the feature level is too high.
+    version, and ProgramTooOld if the feature level is too high. `verifies_all` reads every block of the state.
     """
     path = str(data_dir.state)
     set_aside(data_dir.damaged, *map(Path, snapshots.unread))
     for leftover in ("incoming", "copy", "old"):  # the last is from earlier releases
         Path(f"{path}.{leftover}").unlink(missing_ok=True)
     checkpoint = Checkpoint(data_dir.checkpoint)
-    if data_dir.was_clean() and data_dir.state.exists() and data_dir.state_is_whole():
+    if verifies_all:
+        checkpoint.forget_changes()
+    was_clean = data_dir.was_clean() and data_dir.state.exists()
+    is_stamped = was_clean and data_dir.is_stamped()
+    is_saved = is_stamped and not verifies_all and is_untouched(data_dir, checkpoint)
+    if is_saved or (is_stamped and matches_stamp(data_dir)):
+        database.discard_side_files(path)  # the stop has flushed the WAL, so anything new in it is another program's
+        check_format(path)
+    elif was_clean and not is_stamped and data_dir.state_is_whole():
         check_format(path)
         checkpoint.load()
         if os.path.exists(path + "-wal"):
@@ -142,9 +152,10 @@ def prepare_state(data_dir: DataDir, journal: Journal, snapshots: SnapshotFolder
                                "lost or damaged, and no intact snapshot covers the gap")
         discard(path)
         database.open_state(path).close()
-    database.settle(path)
     checkpoint.forget_changes()
-    checkpoint.copy_from(data_dir.state)
+    if not is_saved:
+        database.settle(path)
+        checkpoint.copy_from(data_dir.state)
     if checkpoint.incoming().load():  # a stop has interrupted the end of an installation
         checkpoint.incoming().delete()
     return checkpoint
@@ -199,12 +210,18 @@ def _restore_newest(path: str, journal: Journal, snapshots: SnapshotFolder) -> b
     return False
 
 
-def close_state(state: ReplicatedState, data_dir: DataDir, *, journal_is_whole: bool = True) -> None:
+def close_state(state: ReplicatedState, data_dir: DataDir, saved: Checkpoint | None = None, *,
+                journal_is_whole: bool = True) -> None:
     """Closes the state and marks the stop as clean, so that the next start need not replay the journal.
+
+    `saved` is the result of `Checkpointer.finish`. Without it, the whole file is hashed.
 
     If the journal's last write failed, no marker is written, and the next start treats this stop as a crash.
     """
     state.machine.close()
     if journal_is_whole:
-        data_dir.leave_clean_mark()
+        if saved is None:
+            data_dir.leave_clean_mark()
+        else:
+            leave_stamp(data_dir, saved)
         Path(f"{data_dir.snapshots}{GUARD}").unlink(missing_ok=True)  # earlier releases now see the feature level

@@ -97,7 +97,7 @@ class Checkpoint:
         If either the record or the sums are damaged, the copy is hashed and compared with the other.
         """
         record, root = _read_checked(self.folder / "record"), b""
-        stored = bytearray(_content(self.sums_path)[SUMS_OFFSET:])
+        stored = bytearray(content_of(self.sums_path)[SUMS_OFFSET:])
         if record is not None:
             self.index, size_bytes, root = _RECORD.unpack_from(record)
             self.sums = stored
@@ -105,7 +105,7 @@ class Checkpoint:
             if self.root == root:
                 return True
         if (root or stored) and self.path.exists():
-            self.hash_copy()
+            self.hash_file(self.path)
             if self.root == (root or blake3(stored).digest()):
                 self.seal(index_of(str(self.path)))
                 return True
@@ -165,11 +165,11 @@ class Checkpoint:
         with opened(self.path) as copy:
             if size_bytes > self.size_bytes:
                 os.posix_fallocate(copy, self.size_bytes, size_bytes - self.size_bytes)
-            record = _content(self.folder / "record")
+            record = content_of(self.folder / "record")
             try:
                 after._write_record(new_sums)
             except OSError as error:
-                if error.errno in NO_ROOM and _content(self.folder / "record") == record:
+                if error.errno in NO_ROOM and content_of(self.folder / "record") == record:
                     raise
                 raise disk_failure(self.folder, error) from error
             self.index = index
@@ -201,10 +201,10 @@ class Checkpoint:
         self.folder.mkdir(mode=0o700, exist_ok=True)
         self._remove("record", "sums")
 
-    def hash_copy(self) -> None:
-        """Takes the size and the sums from the copy."""
-        with opened(self.path) as copy:
-            self._hash(copy)
+    def hash_file(self, path: Path) -> None:
+        """Takes the size and the sums from the copy or the closed state file."""
+        with opened(path) as fd:
+            self._hash(fd)
 
     def seal(self, index: int) -> None:
         """Makes the checkpoint valid and durable, once the copy matches `size_bytes` and `sums`."""
@@ -264,7 +264,7 @@ class Checkpoint:
         """Completes an update whose blocks are durable in the copy."""
         if self.unfinished:
             with opened(self.sums_path) as fd:
-                _patch(fd, 0, _content(self.sums_path), _HEAD + self.sums)
+                _patch(fd, 0, content_of(self.sums_path), _HEAD + self.sums)
                 sync(fd, self.sums_path)
             self.unfinished = set()
             try:
@@ -345,7 +345,8 @@ def _patch(fd: int, offset: int, old: bytes, new: bytes) -> int:
     return len(differing) * WRITE_BYTES
 
 
-def _content(path: Path) -> bytes:
+def content_of(path: Path) -> bytes:
+    """Returns the content of a small file, which is empty if the file is missing or unreadable."""
     try:
         return path.read_bytes()
     except OSError as error:
@@ -360,7 +361,7 @@ def _write_checked(path: Path, body: bytes) -> None:
 
 def _read_checked(path: Path) -> bytes | None:
     """Returns the body of a file, or None if the file is missing or damaged."""
-    data = _content(path)
+    data = content_of(path)
     head, crc, body = data[: len(_HEAD)], data[len(_HEAD) : len(_HEAD) + 4], data[len(_HEAD) + 4 :]
     if not head.startswith(MAGIC) or crc != struct.pack("<I", zlib.crc32(head + body)):
         return None

@@ -34,6 +34,7 @@ T = TypeVar("T")
 LOOK_EVERY_S = 0.25
 PATIENCE_S, MAX_PATIENCE_S = 0.01, 0.5
 """How long a flush waits for readers: normally, and when the WAL is large or a checkpoint keeps failing."""
+LAST_PATIENCE_S = 2.0
 WARN_EVERY_S = 60.0
 MAX_AGE_S = 3600.0
 """Changed pages have no checksum, so they are saved after this time even if the log is short."""
@@ -86,6 +87,7 @@ class Checkpointer:
         self._file = self._track(checkpoint)
         self._lock, self._threads = trio.Lock(), trio.CapacityLimiter(1)
         self._failure: StateFailed | None = None
+        self._folder = checkpoint.folder
         self._suspects: set[int] = set()
         self._cursor = random.choice(checkpoint.blocks)  # so that frequent restarts do not leave the end unverified
         self._saved_at = self._verified_at = trio.current_time()
@@ -153,6 +155,24 @@ class Checkpointer:
                 self._warn("a long read of the state delays its checkpoint")
             patience_s = min(2 * patience_s, MAX_PATIENCE_S)
             await trio.sleep(2 * patience_s)
+
+    async def finish(self) -> Checkpoint | None:
+        """Saves a last checkpoint, once nothing is applied anymore and all effects are synced. Raises StateFailed.
+
+        Returns the checkpoint, which the closed file will equal. Returns None if it cannot be saved, or if an earlier
+        release may open the file next.
+        """
+        is_installing = self.checkpoint.folder != self._folder
+        if self.machine.needs_snapshot_files or is_installing:
+            return None
+        try:
+            if await self._step(partial(self._file.save_last, LAST_PATIENCE_S)):
+                return self.checkpoint
+            reason = f"another program is reading {self.path}"
+        except Postponed as error:
+            reason = str(error)
+        logger.warning("%s, so this stop and the next start read the whole file", reason)
+        return None
 
     async def install(self, point: SnapshotPoint, incoming: Checkpoint, copy: Path) -> bool:
         """Replaces the checkpoint with `incoming`, and the state with its synced `copy`, unless they are obsolete.

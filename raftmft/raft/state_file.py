@@ -182,6 +182,13 @@ class StateFile:
         checkpoint.update(self._fd, index, blocks)
         self.changed, self.is_copy_damaged = {}, False
 
+    def save_last(self, patience_s: float) -> bool:
+        """Saves a checkpoint that the file still equals after `close`. Returns False if a reader prevents that."""
+        if not self.flush(patience_s):  # `drain` could write another frame
+            return False
+        self.save()
+        return True
+
     def verify(self, blocks: Iterable[int]) -> None:
         """Checks blocks in both files, and repairs the checkpoint. Raises StateFailed if the state file is damaged."""
         checkpoint = self.checkpoint

@@ -17,6 +17,7 @@ import pytest
 
 from raftmft.core.machine import database
 from raftmft.errors import PromisesLost
+from raftmft.node.clean_stop import leave_stamp
 from raftmft.node.state import prepare_state
 from raftmft.raft import state_file
 from raftmft.raft.checkpoint import BLOCK_BYTES, StateFailed
@@ -81,6 +82,15 @@ class Member:
         self.write(0)  # the writer continues meanwhile
         self.file.save()
         del self.saved[:-1]
+
+    def run_and_stop(self, is_compared=True):
+        with self:
+            self.write(20, 80)
+            if is_compared:
+                self.saved.append(rows_of(self.db))
+            assert self.file.save_last(0)
+            del self.saved[:-1]
+        leave_stamp(data_dir_in(self.folder), self.file.checkpoint)
 
     def killed(self):
         return shutil.copytree(self.folder, self.folder.with_suffix(".killed"))
@@ -147,9 +157,33 @@ def test_power_may_fail_at_any_step_of_a_migration_a_flush_a_checkpoint_or_a_rec
             power.cut()
             if step % 3 == 2:
                 member.save()
+    member.run_and_stop()
     with member:
         power.cut()
     assert power.cuts > 40
+
+
+@pytest.mark.parametrize("event", ["written", "exchanged", "decayed", "copied", "no checkpoint", "no copy", "no stamp"])
+def test_the_state_of_a_clean_stop_survives_what_happens_to_one_file(tmp_path, monkeypatch, event):
+    member = Member(folder := tmp_path / "member")
+    older = shutil.copy(member.path, tmp_path / "older")
+    member.run_and_stop()
+    if event in ("written", "decayed"):
+        damage(member.path, 50)
+        os.utime(member.path, (0, 0))  # the file system's clock may not have advanced yet
+    if event == "decayed":
+        monkeypatch.setattr(state_file, "CHECKED_BYTES", 16 << 20)
+        leave_stamp(data_dir_in(folder), member.file.checkpoint)
+    elif event == "exchanged":
+        older.rename(member.path)
+    elif event == "copied":
+        folder = member.killed()
+    elif event == "no checkpoint":
+        shutil.rmtree(member.file.checkpoint.folder)
+    elif event != "written":
+        (folder / (COPY if event == "no copy" else "state/stamp")).unlink()
+    member.assert_recovers(folder)
+    assert data_dir_in(folder).was_clean() == (event in ("copied", "no checkpoint", "no copy"))
 
 
 @pytest.mark.parametrize("is_lost", [False, True])
@@ -271,7 +305,7 @@ def test_the_wal_stays_bounded_and_no_page_is_missed_beside_a_writer_and_readers
     member.assert_recovers(member.killed())
 
 
-def test_a_checkpoint_and_a_restart_cost_the_same_at_ten_times_the_size(tmp_path):
+def test_a_checkpoint_a_clean_stop_and_any_start_cost_the_same_at_ten_times_the_size(tmp_path):
     def transferred():
         lines = Path("/proc/thread-self/io").read_text().splitlines()
         return Counter({name: int(count) for name, count in map(str.split, lines[:2])})
@@ -285,7 +319,9 @@ def test_a_checkpoint_and_a_restart_cost_the_same_at_ten_times_the_size(tmp_path
             member.write(50)
             member.file.flush(0)
             saving, folder = transferred() - before, member.killed()
+        member.folder, member.path = folder, folder / STATE
         before = transferred()
+        member.run_and_stop(is_compared=False)
         start(folder)
         return saving + (transferred() - before)
 

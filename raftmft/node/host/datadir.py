@@ -34,6 +34,7 @@ SEED, SEED_FORMAT = "seed", 2
 CLEAN_MAGIC, CLEAN_FORMAT = b"raftmft clean ", 1
 CLEAN_DIGITS = 49
 """Pads the marker's first line to 64 bytes. The first release reads only that much, and so ignores the second line."""
+_CLEAN_LINE = b"%s%0*d\n" % (CLEAN_MAGIC, CLEAN_DIGITS, CLEAN_FORMAT)
 LIKELY_FORMATS = range(1, 100)
 """A format number outside this range indicates damage rather than a later version."""
 STARTED = b"raftmft started 1\n"
@@ -153,6 +154,11 @@ class DataDir:
     def clean_mark(self) -> Path:
         """Exists only while the state file is complete on disk. A clean stop creates it, and a start removes it."""
         return self.path / "state" / "clean"
+
+    @property
+    def state_stamp(self) -> Path:
+        """Describes the state file at the last clean stop (node/clean_stop.py)."""
+        return self.path / "state" / "stamp"
 
     @property
     def started_mark(self) -> Path:
@@ -403,6 +409,10 @@ class DataDir:
                               "run the version that wrote it")
         return whole and int(number) == CLEAN_FORMAT
 
+    def is_stamped(self) -> bool:
+        """Whether the clean-stop marker relies on the stamp. The first release's has no hash either, but is shorter."""
+        return self.clean_mark.read_bytes() == _CLEAN_LINE
+
     def state_is_whole(self) -> bool:
         """Whether the state file matches the hash in the clean-stop marker. SQLite would not notice a flipped bit.
 
@@ -411,14 +421,14 @@ class DataDir:
         _, _, recorded = self.clean_mark.read_bytes()[:MAX_MARK_BYTES].partition(b"\n")
         return not recorded or recorded == _hash_line(self.state)
 
-    def leave_clean_mark(self) -> None:
-        """Syncs the state file, which must be closed, and then writes the clean-stop marker."""
+    def leave_clean_mark(self, *, is_stamped: bool = False) -> None:
+        """Syncs the state file, which must be closed, and writes the clean-stop marker, by default with its hash."""
         fd = os.open(self.state, os.O_RDONLY)
         try:
             os.fsync(fd)
         finally:
             os.close(fd)
-        write_file(self.clean_mark, b"%s%0*d\n" % (CLEAN_MAGIC, CLEAN_DIGITS, CLEAN_FORMAT) + _hash_line(self.state))
+        write_file(self.clean_mark, _CLEAN_LINE if is_stamped else _CLEAN_LINE + _hash_line(self.state))
 
 
 def _hash_line(path: Path) -> bytes:

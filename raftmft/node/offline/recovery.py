@@ -104,9 +104,8 @@ class Stopped:
         discard(path)
         snapshots = SnapshotFolder(str(self.data_dir.snapshots))
         snapshots.drop_beyond(self._journal.last_index)  # as the node does at its start
-        Checkpoint(self.data_dir.checkpoint).forget_changes()  # so that every block is verified
         try:
-            prepare_state(self.data_dir, self._journal, snapshots)
+            prepare_state(self.data_dir, self._journal, snapshots, verifies_all=True)
         except PromisesLost as damage:
             if not _copy_if_consistent(self.data_dir.state, path):
                 raise CorruptFile(f"{damage.what}; recover another survivor, or restore a backup") from None
