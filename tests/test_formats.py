@@ -75,6 +75,7 @@ KNOWN = {
 }
 """All files of a data directory, by what they begin with."""
 ON_DEMAND = {
+    "keys/retired.key": keyring.MAGIC,
     "state/stamp": clean_stop.MAGIC,
     "state/references.db": b"SQLite format 3\0",
     "state/recount.db": b"SQLite format 3\0",

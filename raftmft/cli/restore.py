@@ -124,7 +124,7 @@ def _from_file(file: str, made: DataDir, settings: Settings, key_export: str | N
         raise click.UsageError("--key-export needs --passphrase-file.")
     keys = None
     if key_export is not None and passphrase_file is not None:
-        keys = read_export(Path(key_export), passphrase(passphrase_file)).keys
+        keys = read_export(Path(key_export), passphrase(passphrase_file)).keys + backups.keys_beside(Path(file))
     check_host(settings, made)
     with backups.open_backup(Path(file)) as backup, progress("restoring"), made.made():
         return backups.restore(backup, made, settings, keys, incomplete_audit=incomplete_audit)

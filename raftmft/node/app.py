@@ -57,7 +57,7 @@ class Node(Components):
         admin_port = AdminPort(self, self.listeners)
         async with trio.open_nursery() as nursery:
             for part in (self.local_chunks.run, self.links.run, self.pool.run, self.replicator.run, self.driver.run,
-                         self.snapshotter.run,
+                         self.snapshotter.run, self.retired_keys.run,
                          self._gossip, self.duties.run, self.keys.run, self._renew_if_expired, self._report_load,
                          admin_port.run, self.divergence.run, self.spare.run, self.faults.run, self.bandwidth.run):
                 nursery.start_soon(part)

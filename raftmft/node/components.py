@@ -105,6 +105,7 @@ from raftmft.node.https.services import HttpsServices
 from raftmft.node.keys.authority import Authority
 from raftmft.node.keys.clusterkeys import ClusterKeys
 from raftmft.node.keys.hostkeys import HostKeys
+from raftmft.node.keys.retired import RetiredKeys
 from raftmft.node.keys.vault import Vault
 from raftmft.node.listener.ports import ClientPorts
 from raftmft.node.members.address import Address
@@ -275,8 +276,10 @@ class Components:
         self.bulk = BulkServer(self.local_chunks, on_damaged=self.repairer.damaged, other=self.snapshotter.find,
                                shares=self.deduplicator.shares, forwarding=self.forwarding)
         self.prefaces = PrefaceGuard(placeholder_key, self.me)
+        self.retired_keys = RetiredKeys(self.data_dir.retired_key, lambda: self.state.machine.settings.key,
+                                        self.snapshotter.save)
         self.keys = ClusterKeys(
-            self.ring, self.seed, self.state, self.links,
+            self.ring, self.retired_keys, self.seed, self.state, self.links,
             (self.gossip.rekey, self.prefaces.rekey), leads=lambda: self.driver.status().role == "leader",
             execute=lambda command: self.epoch.execute(command))
         join_server = JoinServer(self.seed.cluster_id, files,

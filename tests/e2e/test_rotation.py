@@ -53,6 +53,8 @@ def test_a_host_that_joins_after_a_rotation_knows_the_new_key_only(hosts: Hosts)
     ring = first.data_dir / "keys" / "cluster.key"
     old = KeyRing.load(second.data_dir / "keys" / "cluster.key").names()
     wait_for("another key", lambda: KeyRing.load(ring).names() != old and len(KeyRing.load(ring).names()) == 1)
+    wait_for("a checkpoint with that key", lambda: not DataDir(first.data_dir).retired_key.exists())
+    assert KeyRing.load(ring).names()[0].encode() in (first.data_dir / "raft/checkpoint/state.db").read_bytes()
     third = hosts.join("h3", hosts.token(first))
     assert KeyRing.load(third.data_dir / "keys" / "cluster.key").names() == KeyRing.load(ring).names()
     hosts.start(third)

@@ -106,6 +106,11 @@ class DataDir:
         return self.keys / "cluster.key"
 
     @property
+    def retired_key(self) -> Path:
+        """The previous cluster key, from a rotation until the next checkpoint."""
+        return self.keys / "retired.key"
+
+    @property
     def chunks(self) -> Path:
         """The directory of chunk segments."""
         return self.path / "chunks"

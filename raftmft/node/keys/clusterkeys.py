@@ -26,6 +26,7 @@ from raftmft.core.outcome import Outcome
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.host.datadir import Seed
+from raftmft.node.keys.retired import RetiredKeys
 from raftmft.node.keys.sshkeys import split_keys
 from raftmft.node.keys.vault import AUTHORITY_KEY, HOST_KEY, first, resealed
 from raftmft.node.state import ReplicatedState
@@ -45,12 +46,13 @@ Execute = Callable[[Command], Awaitable[Outcome]]
 class ClusterKeys:
     """Owns the key ring, and calls each of `users` whenever the current key changes. `run` must be running."""
 
-    def __init__(self, ring: KeyRing, seed: Seed, state: ReplicatedState, links: PeerLinks, users: Sequence[Rekey], *,
-                 leads: Callable[[], bool], execute: Execute) -> None:
+    def __init__(self, ring: KeyRing, retired: RetiredKeys, seed: Seed, state: ReplicatedState, links: PeerLinks,
+                 users: Sequence[Rekey], *, leads: Callable[[], bool], execute: Execute) -> None:
         self._ring, self._seed, self._state, self._links, self._users = ring, seed, state, links, users
-        self._leads, self._execute = leads, execute
+        self._retired, self._leads, self._execute = retired, leads, execute
         self._rotation: Rotation | None = None
-        self._warned_at = float("-inf")
+        self._lacking: str | None = None
+        self._quiet_since = 0.0
         self._host_keys: tuple[object, Mapping[str, bytes]] = None, {}
         links.handle(OFFER, self._offered)
         links.handle(GET, self._asked)
@@ -102,13 +104,18 @@ class ClusterKeys:
         for entry, outcome in zip(entries, outcomes, strict=True):
             command = entry.envelope.command
             if isinstance(command, (KeyRotate, Refound)) and outcome.rejection is None:
-                # This syncs on the event loop. It is rare and short, and the old key must be erased from the disk
+                # This syncs on the event loop. It is rare and short, and the old key must be erased from the ring
                 # before the state that records the rotation can be marked as clean. An OSError stops the node.
+                self._retired.add([key for key in self._ring.keys() if key.name == command.base])
                 self._ring.rotated(command.base, command.key)
                 self._switch()
 
     def _installed(self) -> None:
-        self._ring.only(self._state.machine.settings.key)
+        name = self._state.machine.settings.key
+        replaced = [key for key in self._ring.keys() if key.name != name and key.base not in self._ring]
+        if replaced:
+            self._retired.add(replaced)
+        self._ring.only(name)
         self._switch()
 
     def _switch(self) -> None:
@@ -138,8 +145,11 @@ class ClusterKeys:
             return
         if self._state.machine.settings.cluster_id not in ("", self._seed.cluster_id):
             return  # The state is from before a restore or recovery, whose entry in the log replaces the key.
-        if trio.current_time() - self._warned_at > COMPLAIN_EVERY_S:
-            self._warned_at = trio.current_time()
+        # It is normal to lack a key briefly after a change, and to lack the previous one while the log is replayed.
+        if name != self._lacking or name in self._retired:
+            self._lacking, self._quiet_since = name, trio.current_time()
+        elif trio.current_time() - self._quiet_since > COMPLAIN_EVERY_S:
+            self._quiet_since = trio.current_time()
             log.warning("this node lacks the cluster key %s, and no connected member has provided it; retrying",
                         name or "(the first)")
 

@@ -44,6 +44,7 @@ from raftmft.core.state import State
 from raftmft.errors import ConfigError, CorruptFile, ProgramTooOld
 from raftmft.node.host.datadir import DataDir, Seed
 from raftmft.node.host.settings import Settings
+from raftmft.node.keys.retired import read_retired
 from raftmft.node.keys.sshkeys import join_keys, make_host_keys
 from raftmft.node.keys.vault import AUTHORITY_KEY, HOST_KEY, resealed
 from raftmft.node.offline.bootstrap import write_member
@@ -150,6 +151,11 @@ def open_backup(path: Path) -> BinaryIO:
         file = io.FileIO(folder.name(folder.make(str(state), checkpoint.index, 1, b"")))
     file.name = str(path)
     return io.BufferedReader(file)
+
+
+def keys_beside(path: Path) -> tuple[RingKey, ...]:
+    """Returns the replaced cluster keys that a member has kept for its checkpoint, if `path` is one."""
+    return read_retired(DataDir(path.resolve().parent.parent).retired_key) if path.is_dir() else ()
 
 
 def examine(source: BinaryIO, scratch: Path) -> Backup:
