@@ -6,7 +6,8 @@ follower: a checkpoint or a snapshot file. snapshotter.py creates, sends and fet
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from typing import Protocol
 
 from raftmft.core.machine.state_machine import Entry
@@ -105,6 +106,15 @@ class Compaction:
     def is_base_durable(self) -> bool:
         """False from `install` until the restarted journal is on disk."""
         return self._journal.durable_index >= self._journal.base_index
+
+    @contextmanager
+    def deferring_deletions(self, defer: Callable[[Callable[[], None]], None]) -> Iterator[None]:
+        """Passes the deletions of the journal's obsolete files to `defer`, instead of running them."""
+        previous, self._journal.run_deletion = self._journal.run_deletion, defer
+        try:
+            yield
+        finally:
+            self._journal.run_deletion = previous
 
     def is_due(self) -> bool:
         """Whether a snapshot is due, given how much was applied since the last one or since startup."""

@@ -26,7 +26,7 @@ from raftmft.errors import PromisesLost, RaftmftError
 from raftmft.raft import configuration, segment
 from raftmft.raft.disk import Disk, OsDisk
 from raftmft.raft.messages import LogEntry
-from raftmft.raft.stretches import Segment, Stretch, read_stretch
+from raftmft.raft.stretches import Segment, Stretch, delete_segments, read_stretch
 
 logger = logging.getLogger(__name__)
 
@@ -64,6 +64,8 @@ class Journal(PysyncobjJournal):
         self.path = path
         self.await_space: Callable[[bool], bool] = lambda refused: not refused
         """Called by `put` before it writes, and with True if the disk was full. May block. False fails the journal."""
+        self.run_deletion: Callable[[Callable[[], None]], None] = lambda delete: delete()
+        """Gets a function that deletes obsolete segments, which may be called later and in another thread."""
         self.last_index = 0
         """The index of the last entry, 0 for an empty log."""
         self.durable_index = 0
@@ -259,10 +261,7 @@ class Journal(PysyncobjJournal):
 
     def _remove_void(self) -> None:
         void, self._void = self._void, []
-        for part in void:
-            if part.file is not None:
-                part.file.close()
-            self._disk.remove(part.path)
+        self.run_deletion(lambda: delete_segments(self._disk, void))
 
     # --- to disk ---------------------------------------------------------------------------------------------------
     def take(self) -> Batch | None:

@@ -7,7 +7,8 @@ compacted only behind snapshot files (snapshots.py), which are all that such a r
 from __future__ import annotations
 
 import logging
-from collections.abc import AsyncIterator, Iterable
+import math
+from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
@@ -60,6 +61,7 @@ class Snapshotter:
         """
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._checkpointer.run)
+            nursery.start_soon(self._delete_segments)
             while True:
                 try:
                     await self._look()
@@ -69,6 +71,20 @@ class Snapshotter:
                     logger.error("cannot save the state, so the log keeps growing: %s", error)
                     await trio.sleep(AGAIN_S)
                 await beat(LOOK_EVERY_S)
+
+    async def _delete_segments(self) -> None:
+        """Deletes the journal's obsolete segments in a thread. Cancellation waits for those that are queued."""
+        send, receive = trio.open_memory_channel[Callable[[], None]](math.inf)  # one item per checkpoint
+
+        async def drain() -> None:
+            with receive, trio.CancelScope(shield=True):
+                async for delete in receive:
+                    await trio.to_thread.run_sync(delete)
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(drain)
+            with send, self._driver.compaction.deferring_deletions(send.send_nowait):
+                await trio.sleep_forever()
 
     async def _look(self) -> None:
         compaction, needs_files = self._driver.compaction, self._machine.needs_snapshot_files

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from raftmft.errors import PromisesLost
 from raftmft.raft import segment
-from raftmft.raft.disk import File
+from raftmft.raft.disk import Disk, File
 from raftmft.raft.messages import LogEntry
 
 
@@ -57,3 +57,11 @@ def read_stretch(stretch: Stretch, end: int) -> list[LogEntry]:
                 void = segment.number(body)
                 found = {index: entry for index, entry in found.items() if index < void}
     return [found[index] for index in sorted(found) if index >= stretch.first]
+
+
+def delete_segments(disk: Disk, segments: list[Segment]) -> None:
+    """Closes and deletes segments. Blocks, and raises OSError."""
+    for part in segments:
+        if part.file is not None:
+            part.file.close()
+        disk.remove(part.path)

@@ -374,3 +374,14 @@ async def test_a_long_read_delays_the_checkpoint_but_no_commit_and_stops_resting
     await until(lambda: host.checkpointer.checkpoint.index == host.machine.applied)
     assert not checkpointer.readers_awaited.is_set()
     await cluster.stop()
+
+
+async def test_segments_are_deleted_off_the_event_loop(cluster: LiveCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    threads = []
+    monkeypatch.setattr(journal.OsDisk, "remove", lambda *_: threads.append(threading.current_thread()))
+    await cluster.start()
+    leader = await cluster.leader()
+    await fill_until_compacted(leader, 1, [leader])
+    for host in cluster.hosts.values():
+        await host.stop()
+    assert threads and threading.current_thread() not in threads
