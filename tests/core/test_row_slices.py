@@ -83,3 +83,13 @@ def test_the_cursors_do_not_depend_on_how_entries_are_batched(world, monkeypatch
         world.apply(c.UserAdd(f"user{seq}"), identity=c.CommandId("id-n1", epoch, seq))
     assert {("users",), ("outcomes",)} <= set(world.machine._db.execute("SELECT name FROM digest_cursors"))
     assert world.replayed().digest() == world.machine.digest()
+
+
+def test_wide_rows_are_read_in_smaller_slices_that_still_cover_them(world):
+    db, tables, read = world.machine._db, {"audit_blooms": "version"}, []
+    db.executemany("INSERT INTO audit_blooms VALUES (?, x'00')", [(version,) for version in range(6)])
+    db.row_factory = lambda _, row: (len(row) == 2 and read.append(row[0])) or row
+    for _ in range(5):
+        advance_slices(db, tables)
+        digest_slices(db, tables)
+    assert read == [5, 4, 5, 3, 5, 2, 5, 1, 5, 0]

@@ -20,6 +20,8 @@ HEAD_ROWS = 1000
 MAX_SLICE_ROWS = 16_000
 MAX_KEY_COLUMNS = 4
 """The number of key columns in `digest_cursors`."""
+ROW_WEIGHTS = {"audit_blooms": 64}
+"""Each row of these tables counts as this many, because it has tens of kilobytes."""
 _ROWS_PER_UPDATE = 100
 
 Tables = Mapping[str, str]
@@ -32,8 +34,8 @@ def digest_slices(db: sqlite3.Connection, tables: Tables) -> bytes:
     for table, key in tables.items():
         sha.update(b"%s\n" % table.encode())
         for count, start in filter(None, [(HEAD_ROWS, ()), cursors.get(table)]):
-            rows = _descend(db, table, key, start, "*", count)
-            while page := rows.fetchmany(_ROWS_PER_UPDATE):
+            rows = _descend(db, table, key, start, "*", _rows(table, count))
+            while page := rows.fetchmany(_rows(table, _ROWS_PER_UPDATE)):
                 sha.update(ascii(page).encode())  # repr() depends on the Unicode tables of the Python version
     return sha.digest()
 
@@ -44,11 +46,15 @@ def advance_slices(db: sqlite3.Connection, tables: Tables) -> None:
     db.execute("DELETE FROM digest_cursors")
     for table, key in tables.items():
         for count, start in filter(None, [cursors.get(table), (HEAD_ROWS, ())]):
-            if following := _descend(db, table, key, start, key, 1, skip=count).fetchone():
+            if following := _descend(db, table, key, start, key, 1, skip=_rows(table, count)).fetchone():
                 padding = [None] * (MAX_KEY_COLUMNS - len(following))
                 db.execute("INSERT INTO digest_cursors VALUES (?,?,?,?,?,?)",
                            (table, min(2 * count, MAX_SLICE_ROWS), *following, *padding))
                 break
+
+
+def _rows(table: str, count: int) -> int:
+    return max(1, count // ROW_WEIGHTS.get(table, 1))
 
 
 def _cursors(db: sqlite3.Connection) -> dict[str, tuple[int, Sequence[Any]]]:
