@@ -1,5 +1,6 @@
 """Packing changes no answer of the audit log, and no root of its tree."""
 
+import json
 import os
 from hashlib import sha256
 from itertools import product
@@ -13,10 +14,12 @@ from raftmft.core.audit.log import FIELDS, AuditLog, ChainBroken, line_of
 from raftmft.core.audit.merkle import climb, leaf_of, salt_of
 from raftmft.core.audit.proofs import draft, prove
 from raftmft.core.audit.query import AuditQuery
+from raftmft.core.audit.removed import SETTING, Removed
 from raftmft.core.fs.content_registry import all_contents
 from raftmft.core.machine import database
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code
+from raftmft.node.audit.reading import AuditReader
 from raftmft.node.state import ReplicatedState
 from tests.core.machine_world import World, open_machine, path
 from tests.database_images import copy_state
@@ -125,3 +128,30 @@ def test_a_copy_leaves_out_the_room_of_what_was_packed(world, tmp_path, monkeypa
     copy_state(world.machine.path, copy)
     assert database.copy_if_sparse(copy, packed) and os.path.getsize(packed) < before / 2
     assert open_machine(packed).digest() == world.machine.digest()
+
+
+@pytest.mark.parametrize("work", [AuditLog.verify, AuditLog.query, AuditLog.search])
+async def test_a_scan_holds_no_transaction_while_it_reads_a_pack_and_follows_new_packs(world, work):
+    async def fetch(chunk):
+        if len(world.chunks) < 4:
+            pack(world, 8)
+        _, frames, flushed = world.machine._db.execute("PRAGMA wal_checkpoint").fetchone()
+        assert flushed == frames
+        return world.chunks[chunk]
+
+    expected = work(world.log)
+    pack(world, 8, 8)
+    assert await AuditReader(world.machine.path, fetch).scan(work) == expected and len(world.chunks) == 4
+
+
+async def test_a_scan_starts_again_if_retention_overtakes_it(world):
+    async def fetch(chunk):
+        db = world.machine._db
+        db.execute("REPLACE INTO settings VALUES (?, ?)", (SETTING, json.dumps(Removed(16))))
+        for table in ("audit_packs", "audit_blooms"):
+            db.execute(f"DELETE FROM {table} WHERE version < ?", (world.index,))
+        return world.chunks[chunk]
+
+    expected = world.log.query()[16:]
+    pack(world, 8, 8, 8)
+    assert await AuditReader(world.machine.path, fetch).scan(AuditLog.query) == expected

@@ -57,6 +57,10 @@ class ChainBroken(RaftmftError):
         self.index = index
 
 
+class PackRemoved(RaftmftError):
+    """Retention has removed a pack between two transactions of a read, which must start again."""
+
+
 def _no_chunks(_: bytes) -> bytes:
     raise RaftmftError("they are packed")
 
@@ -66,10 +70,13 @@ class AuditLog:
 
     Long reads, and any read that may need packs, should run in a thread and within one transaction
     (node/audit/reading.py). They raise PackUnreadable if a pack cannot be read.
+
+    With `renews`, queries and `verify` begin a new transaction at each pack. They end in a state that may be newer than
+    the one in which they began, and may raise PackRemoved.
     """
 
-    def __init__(self, db: sqlite3.Connection, read: ReadChunk = _no_chunks) -> None:
-        self._db, self._read = db, read
+    def __init__(self, db: sqlite3.Connection, read: ReadChunk = _no_chunks, *, renews: bool = False) -> None:
+        self._db, self._read, self._renews = db, read, renews
         self.protocols = RecordProtocols(db, read)
         self.may_match: Callable[[Pack, AuditQuery], bool] = lambda pack, wanted: True
         """Lets queries skip the packs that are known to have no matching record."""
@@ -206,10 +213,12 @@ class AuditLog:
         removed = self.removed
         if not self.is_removal_recorded(absent):
             return removed.last
+        self._require_from(removed.records)
         start, previous = removed.records, removed.head
-        for pack in self.packs():
+        for pack in self._walk(0, "version > ?1"):
             if (pack.start, pack.previous) != (start, previous):
                 return pack.first
+            self._renew()
             if pack.last > after_index and pack not in absent and root_of(self.lines_of(pack)) != pack.root:
                 return pack.first
             start, previous = start + pack.records, pack.head
@@ -230,7 +239,9 @@ class AuditLog:
     def records_in(self, pack: Pack, wanted: AuditQuery, backward: bool = False) -> Iterator[Record]:
         """Yields the matching records of one pack."""
         if may_hold(self._db, pack, wanted.keys()) and self.may_match(pack, wanted):
+            self._renew()
             lines = self.lines_of(pack)
+            self._require_from(pack.start)
             self.protocols.learn(pack, lines)
             lines = wanted.sift(lines)
             yield from filter(wanted.fits, (_record(json.loads(line.decode()), chained)
@@ -256,9 +267,36 @@ class AuditLog:
 
     def _from_packs(self, wanted: AuditQuery, backward: bool) -> Iterator[Record]:
         # A pack is newer than its records, so its key lets a query for recent ones skip the rows of older packs.
-        for pack in listed(self._db, "version > ?1 AND last > ?1 AND first < ?2 AND last_ms >= ?3 AND first_ms < ?4",
-                           wanted.after, wanted.before, wanted.since, wanted.until, backward=backward):
+        for pack in self._walk(wanted.after, "version > ?1 AND last > ?2 AND first < ?3 AND last_ms >= ?4 AND "
+                               "first_ms < ?5", wanted.after, wanted.before, wanted.since, wanted.until,
+                               backward=backward):
             yield from self.records_in(pack, wanted, backward)
+
+    def _walk(self, version: int, where: str, *values: int, backward: bool = False) -> Iterator[Pack]:
+        """Yields the packs that match `where`, in which ?1 is the version after which the walk continues.
+
+        A forward walk ends in a transaction that has no further pack, so that the unpacked records follow it.
+        """
+        while packs := listed(self._db, where, version, *values, backward=backward):
+            listed_records = self.packed()[0]
+            for pack in packs:
+                self._renew()
+                self._require_from(pack.start)
+                yield pack
+            if backward or not self._renews:
+                return
+            self._require_from(listed_records)
+            version = packs[-1].version
+
+    def _renew(self) -> None:
+        """Ends the transaction. The next one holds nothing until its first query."""
+        if self._renews:
+            self._db.rollback()
+            self._db.execute("BEGIN")
+
+    def _require_from(self, record: int) -> None:
+        if self._renews and self.removed.records > record:
+            raise PackRemoved("retention has removed audit records while they were read; try again")
 
     def _first_at(self, time_ms: int) -> tuple[int, int]:
         """Returns lower and upper bounds for the first index at or after `time_ms`. Record times never decrease."""

@@ -100,7 +100,7 @@ class AuditApi:
                 records, continuation = work(audit, known is not None)
             return audit.with_protocols(records), continuation
 
-        return await self._reader.read(filtered)
+        return await self._reader.scan(filtered)
 
     def _shown(self, records: list[dict[str, Any]]) -> list[dict[str, Any]]:
         names = {m.id: m.name for m in self._state.machine.members.list()}
@@ -112,7 +112,12 @@ class AuditApi:
         through = self._state.applied
         query = _filters(call)
         limit = query.pop("limit", 1000)
-        records, removed = await self._find(lambda audit, _: (audit.page(AuditQuery(**query), limit)[0], audit.removed))
+
+        def page(audit: AuditLog, _: bool) -> tuple[list[Record], Removed]:
+            preceding = audit.removed  # before the page, which may end in a later transaction
+            return audit.page(AuditQuery(**query), limit)[0], preceding
+
+        records, removed = await self._find(page)
         protocols = [record.pop("protocol") for record in records]  # a record has only what its hash covers
         return {"through": max(through, removed.at), "records": records, "protocols": protocols,
                 **removal(removed, query)}
@@ -125,7 +130,7 @@ class AuditApi:
 
     async def _verify(self, _: Call) -> Any:
         await self._epoch.barrier()
-        return await self._reader.read(_verdict)
+        return await self._reader.scan(_verdict)
 
 
 def removal(removed: Removed, query: dict[str, Any]) -> dict[str, Any]:

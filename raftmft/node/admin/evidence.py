@@ -108,7 +108,7 @@ class EvidenceApi:
     async def _access(self, call: Call) -> Any:
         await self._epoch.barrier()
         folder, users = call.query["folder"], []
-        reads = await self._reader.read(lambda audit: who_did(audit, AuditQuery(kind="open", **call.query)))
+        reads = await self._reader.scan(lambda audit: who_did(audit, AuditQuery(kind="open", **call.query)))
         if not reads and not self._machine.catalog.has(FOLDER, folder):
             raise Rejected(Code.NOT_FOUND, missing(FOLDER, folder))
         readers = await who_may(self._machine, folder)

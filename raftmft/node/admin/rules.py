@@ -190,7 +190,7 @@ class RulesApi:
             past = [event.facts] if (event := machine.events.get(call.query["event"])) else []
         else:
             wanted = AuditQuery(after=index - 1, before=index + 1)
-            records = await self._reader.read(lambda audit: audit.with_protocols(audit.page(wanted, 1)[0]))
+            records = await self._reader.scan(lambda audit: audit.with_protocols(audit.page(wanted, 1)[0]))
             past = [{**facts, "event": trigger, "time": record["time"], "index": index, "key": "test"}
                     for record in records for trigger, facts in [machine.triggers.read(record)] if trigger]
         if not past:

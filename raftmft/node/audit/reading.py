@@ -4,18 +4,19 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Awaitable, Callable
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import TypeVar
 
 import trio
 
-from raftmft.core.audit.log import AuditLog
+from raftmft.core.audit.log import AuditLog, PackRemoved
 from raftmft.core.machine.database import open_reader
 from raftmft.core.sqlite_errors import read_failure
 from raftmft.errors import RaftmftError
 
 T = TypeVar("T")
 MAX_THREADS = 2
+MAX_SCANS = 3
 FETCH_LIMIT_S = 20.0
 
 Fetch = Callable[[bytes], Awaitable[bytes | bytearray]]
@@ -35,16 +36,26 @@ class AuditReader:
         """
         return await trio.to_thread.run_sync(self._read, work, limiter=self._threads)
 
+    async def scan(self, work: Callable[[AuditLog], T]) -> T:
+        """Like `read`, but with a transaction per pack (see AuditLog), so that a long `work` delays no checkpoint.
+
+        `work` is repeated if retention overtakes it, the last time in a single transaction.
+        """
+        for _ in range(MAX_SCANS):
+            with suppress(PackRemoved):
+                return await trio.to_thread.run_sync(self._read, work, True, limiter=self._threads)
+        return await self.read(work)
+
     async def chunk(self, chunk_id: bytes) -> bytes | bytearray:
         """Returns the content of a pack. Raises RaftmftError or OSError."""
         with trio.move_on_after(FETCH_LIMIT_S):
             return await self._fetch(chunk_id)
         raise RaftmftError(f"no member returned the audit pack within {FETCH_LIMIT_S:.0f} s")
 
-    def _read(self, work: Callable[[AuditLog], T]) -> T:
+    def _read(self, work: Callable[[AuditLog], T], renews: bool = False) -> T:
         try:
             with closing(open_reader(self._path)) as db:
                 db.execute("BEGIN")
-                return work(AuditLog(db, lambda chunk_id: trio.from_thread.run(self.chunk, chunk_id)))
+                return work(AuditLog(db, lambda chunk_id: trio.from_thread.run(self.chunk, chunk_id), renews=renews))
         except sqlite3.Error as error:
             raise read_failure(error, "the audit log") from None
