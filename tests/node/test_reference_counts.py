@@ -272,6 +272,16 @@ async def test_the_log_is_bounded_and_counts_that_fall_out_of_it_are_rebuilt(sit
         await site.require_clean_disk()
 
 
+@pytest.mark.parametrize("damage", ["ids = zeroblob(32)", "delta = 0", "depth = 0", "source = 64"])
+async def test_a_damaged_row_of_the_log_causes_a_rebuild_and_no_deletion(site, damage, caplog):
+    async with site.running():
+        await site.require_clean_disk()
+        site.put("a", site.large())
+        site.machine._db.execute(f"UPDATE reference_log SET {damage} WHERE seq = ?", (site.counts.head().seq,))
+        await site.require_clean_disk()
+        assert "log of references is damaged" in caplog.text
+
+
 async def test_the_counts_follow_a_backlog_without_a_pass(site, monkeypatch, autojump_clock):
     monkeypatch.setattr(reference_counts, "BACKLOG_ROWS", 10)
     async with site.running():

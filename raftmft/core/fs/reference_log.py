@@ -4,6 +4,9 @@ Triggers (tables.py) write it, so no command can forget to. It keeps the newest 
 a running checksum, by which a reader recognizes that the log continues the one that it has read. `apply` never reads
 the log and members do not compare it, because SQLite does not define the order in which one statement visits its rows.
 
+A new row is on a page that has no checksum yet, and one wrong bit would make a count too low. Each row therefore has
+an `echo` of its values in another encoding, which the reader compares.
+
 A reader begins with a *scan* of the tables, one page per read transaction. Before each page it reads the log to its
 end, and takes only the changes to rows that the scan has passed. The sum of what it has received therefore always
 equals the references in the scanned part of the state, at the log row that it has reached.
@@ -18,11 +21,12 @@ import sqlite3
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from raftmft.core.fs.tables import LOGGED
+from raftmft.core.fs.tables import LOGGED, echo_of
 from raftmft.errors import RaftmftError
 
 PAGE = 1024
 _BEFORE_ALL, _AFTER_ALL = -(1 << 63), (1 << 63) - 1
+_IS_INTACT = f"echo IS {echo_of('delta, position, source, key, owner, size, depth', 'ids')}"
 
 Change = tuple[int, int, int, int, int, int, int, str]
 """+1 or -1, the owner, the position, the inode or 0, and the manifest's size, depth, number of ids and hex ids."""
@@ -30,6 +34,10 @@ Change = tuple[int, int, int, int, int, int, int, str]
 
 class LogGap(RaftmftError):
     """The log does not continue at the reader's cursor, so the reader must start again."""
+
+
+class LogDamaged(LogGap):
+    """A row of the log does not match its echo."""
 
 
 class Cursor(NamedTuple):
@@ -61,10 +69,13 @@ def read(db: sqlite3.Connection, cursor: Cursor, until: int) -> tuple[list[Chang
     last = min(head(db).seq if cursor.is_scanning else until, cursor.seq + PAGE)
     if last <= cursor.seq:
         return _scan(db, cursor) if cursor.is_scanning else ([], cursor)
-    rows, _, chain = db.execute("SELECT count(*), max(seq), chain FROM reference_log WHERE seq > ? AND seq <= ?",
-                                (cursor.seq, last)).fetchone()
+    rows, intact, _, chain = db.execute(
+        f"SELECT count(*), sum({_IS_INTACT}), max(seq), chain FROM reference_log WHERE seq > ? AND seq <= ?",
+        (cursor.seq, last)).fetchone()
     if rows != last - cursor.seq:
         raise LogGap("the state's log of references is incomplete")
+    if intact != rows:
+        raise LogDamaged("the state's log of references is damaged; check this host's disk and memory")
     changes = _changes(db, "delta, owner, position, key * (source = 0), size, depth",
                        "reference_log WHERE seq > ? AND seq <= ? AND (source, key) <= (?, ?)",
                        cursor.seq, last, cursor.source, cursor.key)

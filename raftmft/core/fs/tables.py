@@ -193,9 +193,14 @@ LOGGED = (
 """These are part of the layout of feature level 13. A later table must get its triggers at its own level."""
 
 
+def echo_of(numbers: str, ids: str) -> str:
+    """Returns SQL that repeats the seven numbers and the ids of a log row as text. SQL has no hash function."""
+    return f"printf('%d %d %d %d %d %d %d %s', {numbers}, hex({ids}))"
+
+
 def _log_triggers(source: int, logged: Logged) -> Iterator[str]:
-    values = f"@.{logged.key}, {logged.owner}, @.size, {logged.depth}, @.ids"
-    compared = f"({values}, {logged.condition})"
+    values = f"@.{logged.key}, {logged.owner}, @.size, {logged.depth}"
+    compared = f"({values}, @.ids, {logged.condition})"
     has_changed = f" AND {compared.replace('@', 'old')} != {compared.replace('@', 'new')}"
     update = f"UPDATE OF {logged.key}, size, ids, {logged.columns}".rstrip(", ")
     for name, event, row, delta, also in (
@@ -203,16 +208,17 @@ def _log_triggers(source: int, logged: Logged) -> Iterator[str]:
             ("gained", update, "new", 1, has_changed), ("lost", update, "old", -1, has_changed)):
         chain = (f"((SELECT chain FROM reference_log ORDER BY seq DESC LIMIT 1) * 1000003 + "
                  f"@.{logged.key} % {_CHAIN_MODULUS} * 8191 + {delta} * @.size) % {_CHAIN_MODULUS}")
+        numbers = f"{delta}, {logged.position}, {source}, {values}"
         yield (f"CREATE TRIGGER {logged.table}_reference_{name} AFTER {event} ON {logged.table} "
                f"WHEN {logged.condition}{also} BEGIN INSERT INTO reference_log "
-               f"VALUES (NULL, {chain}, {delta}, {logged.position}, {source}, {values}); END").replace("@", row)
+               f"VALUES (NULL, {chain}, {numbers}, @.ids, {echo_of(numbers, '@.ids')}); END").replace("@", row)
 
 
 _REFERENCE_LOG = (
     # See reference_log.py.
     """CREATE TABLE reference_log (
         seq INTEGER PRIMARY KEY, chain INTEGER, delta INTEGER, position INTEGER, source INTEGER, key INTEGER,
-        owner INTEGER, size INTEGER, depth INTEGER, ids BLOB)""",
+        owner INTEGER, size INTEGER, depth INTEGER, ids BLOB, echo TEXT)""",
     f"INSERT INTO reference_log (seq, chain) SELECT 0, coalesce(max(version), 0) % {_CHAIN_MODULUS} FROM inodes "
     "WHERE version > 0",
     f"CREATE TRIGGER reference_log_grown AFTER INSERT ON reference_log WHEN new.seq % {_TRIM_EVERY} = 0 "

@@ -19,7 +19,7 @@ from typing import Any, TypeVar
 import trio
 
 from raftmft.core.features import THIRTEENTH
-from raftmft.core.fs.reference_log import Cursor, LogGap
+from raftmft.core.fs.reference_log import Cursor, LogDamaged, LogGap
 from raftmft.core.machine.database import discard
 from raftmft.core.manifest import ID_SIZE
 from raftmft.core.sqlite_errors import Cause, InvalidContent, cause_of, describe, log_sql_error
@@ -220,6 +220,10 @@ class ReferenceCounts:
                 if await self.advance(file, until, rests=self.is_building):
                     self._blocked_since_s = math.inf
                     return file
+            except LogDamaged as damage:
+                log.error("rebuilding the reference counts, because %s", damage, extra=fields(file=self._machine.path))
+                self.on_damage(str(damage))
+                await self._discard()
             except LogGap as gap:
                 log.info("rebuilding the reference counts, because %s", gap, extra=fields(file=str(self.path)))
                 await self._discard()
