@@ -125,8 +125,8 @@ class RepairQueue:
             blocks.pop()
         peeked = {}
         for block in blocks:
-            data = block.unsaved or await trio.to_thread.run_sync(self._read, str(block.number))
-            peeked[block] = list(_WANTED.iter_unpack(data))
+            saved = b"" if block.unsaved else await trio.to_thread.run_sync(self._read, str(block.number))
+            peeked[block] = list(_WANTED.iter_unpack(block.unsaved or saved))
         return peeked
 
     def remove(self, block: Block) -> None:
