@@ -16,6 +16,7 @@ import trio
 from starlette.responses import Response
 
 from raftmft.cluster.walks import QUERY_COST, Walk
+from raftmft.node.host.allocator import trim_heap
 
 T = TypeVar("T")
 MAX_BYTES_AT_ONCE = 256 << 10
@@ -46,6 +47,7 @@ async def large_response(value: dict[str, Any]) -> Response:
         for piece in _ENCODER.iterencode(value):
             body += piece.encode()
         release(value)
+        trim_heap()
         return bytes(body)
 
     return Response(await trio.to_thread.run_sync(encode), media_type="application/json")

@@ -24,6 +24,7 @@ from raftmft.core.outcome import Code, Outcome
 from raftmft.errors import NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected, value_of
+from raftmft.node.host.allocator import trim_heap
 from raftmft.node.state import ReplicatedState
 from raftmft.node.tenants.proposing import arrange, for_level
 from raftmft.wire.commands import decode_outcome, encode_outcome
@@ -92,8 +93,10 @@ async def run_plan(epoch: Epoch, state: ReplicatedState, steps: Iterable[plans.S
             if refusal.code != Code.BUSY:
                 raise
         else:
-            parts.clear()  # the state has them now
-            staging.clear()
+            if parts:  # the state has them now
+                parts.clear()
+                staging.clear()
+                await trio.to_thread.run_sync(trim_heap)
             return await _finish(epoch, plan)
     raise NotApplied("another large change is in progress, so nothing was changed; try again")
 
@@ -130,6 +133,7 @@ def _rehearse(path: str, staging: Sequence[Stage], start: Start) -> None:
         raise Rejected(refusal.code, str(refusal).partition(plans.STOPPED)[0]) from None
     finally:
         copy.abandon()
+        trim_heap()
 
 
 async def _start(epoch: Epoch, staging: Sequence[Stage], start: Start) -> None:
