@@ -1,5 +1,7 @@
 """The digest of rows at a comparison point has a bounded cost, and successive points cover every row."""
 
+import tracemalloc
+
 import pytest
 
 from raftmft.core import commands as c
@@ -93,3 +95,15 @@ def test_wide_rows_are_read_in_smaller_slices_that_still_cover_them(world):
         advance_slices(db, tables)
         digest_slices(db, tables)
     assert read == [5, 4, 5, 3, 5, 2, 5, 1, 5, 0]
+
+
+def test_the_parts_of_a_long_plan_are_not_all_in_memory_at_once(world, monkeypatch):
+    monkeypatch.setattr(row_slices, "HEAD_ROWS", 1000)
+    for part in range(20):
+        world.ok(c.Stage("plan", part, b"x" * 100_000))
+    tracemalloc.start()
+    try:
+        digest_slices(world.machine._db, world.machine.tables)
+        assert tracemalloc.get_traced_memory()[1] < 1_000_000
+    finally:
+        tracemalloc.stop()

@@ -20,8 +20,8 @@ HEAD_ROWS = 1000
 MAX_SLICE_ROWS = 16_000
 MAX_KEY_COLUMNS = 4
 """The number of key columns in `digest_cursors`."""
-ROW_WEIGHTS = {"audit_blooms": 64}
-"""Each row of these tables counts as this many, because it has tens of kilobytes."""
+ROW_WEIGHTS = {"audit_blooms": 64, "staged": 64}
+"""Each row of these tables counts as this many, because it has tens of kilobytes or more."""
 _ROWS_PER_UPDATE = 100
 
 Tables = Mapping[str, str]
