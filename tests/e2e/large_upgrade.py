@@ -1,10 +1,12 @@
 """A cluster of 0.3.0 with many files is upgraded host by host, while a client uploads, downloads and deletes.
 
 Each host is killed several times during its first starts, at moments that the seed decides, so that the migrations of
-its state and its indexes are interrupted. In the end, every member must have every file and no deleted one.
+its state and its indexes are interrupted, and once more while it builds its reference counts. In the end, every member
+must have every file and no deleted one.
 """
 
 import argparse
+import json
 import os
 import random
 import signal
@@ -18,12 +20,14 @@ from bench.storage.growth import command
 from bench.storage.growth_site import Site
 from raftmft.core.manifest import ENCRYPTION_BYTES
 from raftmft.store.format import aligned
-from tests.e2e.harness import Cluster, process_is_alive
+from tests.e2e.harness import Cluster, process_is_alive, wait_for
 from tests.e2e.populate import content_of, path_of, populate
 from tests.e2e.released import RELEASED_0_3, released_commands, start_released
 
 FILE_BYTES = 16
 KILL_AFTER_S = ((1, 3), (3, 10), (10, 30))
+SERVED_BY = {"n1": "n3", "n2": "n1", "n3": "n2"}
+"""The node that the client uses while another is restarted."""
 
 
 class Partner:
@@ -66,6 +70,21 @@ def upgrade(site, name, chance, in_round):
         with in_round:
             process.kill()
             process.wait()
+    start(site, name)
+
+
+def interrupt_counting(site, name, in_round):
+    def is_counting():
+        rows = json.loads(site.cluster.run("gc", "status", "-o", "json", node=name, check=False).stdout)["members"]
+        return any(row["name"] == name and row["state"] == "building" and row["counted"] for row in rows)
+
+    wait_for(f"{name} to count references, which ends too soon if there are few files", is_counting, 300)
+    with in_round:
+        site.cluster.kill(name)
+    start(site, name)
+
+
+def start(site, name):
     site.start(name)
     site.wait("a healthy cluster", lambda: site.cluster.run("status", node=name, check=False).returncode == 0)
 
@@ -93,12 +112,16 @@ def run(cluster, files, seed):
     with ThreadPoolExecutor() as pool:
         client = pool.submit(partner.run)
         try:
-            for name, serving in (("n1", "n3"), ("n2", "n1"), ("n3", "n2")):
+            for name, serving in SERVED_BY.items():
                 partner.node = serving
                 upgrade(site, name, chance, partner.in_round)
                 assert not client.done(), client.result()
                 report(f"{name} is upgraded; {len(partner.uploaded)} rounds, the longest {partner.longest_s:.1f} s")
             cluster.wait_upgraded()
+            for name, serving in SERVED_BY.items():
+                partner.node = serving
+                interrupt_counting(site, name, partner.in_round)
+                report(f"{name} was killed while it counted references")
         finally:
             partner.stop.set()
         client.result()
