@@ -155,7 +155,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
                         help="keep the populated nodes here, so that later runs can measure the remaining parts")
     parser.add_argument("--files", type=int, nargs="+", default=[100_000, 1_000_000],
                         help="the sizes, from 2000, each ten times the previous one (default: 100000 1000000)")
-    parser.add_argument("--only", nargs="+", choices=[*PARTS, "repair"], default=[*PARTS, "repair"], help="the parts")
+    parser.add_argument("--only", nargs="*", choices=[*PARTS, "repair"], default=[*PARTS, "repair"], help="the parts")
     parser.add_argument("--entries", type=int, default=100_000, help="the number of log entries in the row `entries`")
     parser.add_argument("--repair-files", type=int, default=100_000, help="the number of files in the part `repair`")
     parser.add_argument("--release", default="", metavar="COMMIT", help="measure this commit, from version 0.3.0 on")
@@ -164,7 +164,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 def run(options: argparse.Namespace) -> None:
     parts = [part for name, part in PARTS.items() if name in options.only]
     costs, sizes, repair = {}, {}, {}
-    for files in options.files if parts else ():
+    for files in () if options.only == ["repair"] else options.files:
         with data_folder(options, files) as folder, ExitStack() as stack:
             start = "later start" if (folder / "c").exists() else "first start"
             site = stack.enter_context(populated_site(folder / "c", 1, files, FILE_BYTES, options.release))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import sys
@@ -149,6 +150,7 @@ def populated_site(folder: Path, nodes: int, files: int, size: int, release: str
         with dev_cluster(folder, nodes, release=release) as cluster:
             cluster.sftp("n1", f"put {__file__} first\n")
             cluster.settle()
+        (folder / "cluster.json").write_text(json.dumps(cluster.about))  # raftmft dev has deleted it
     else:
         (cluster := Cluster(folder, nodes)).read_about()
     program = folder.with_name(f"{folder.name}-program") if release else CHECKOUT
