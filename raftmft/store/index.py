@@ -52,13 +52,13 @@ class ChunkIndex(StoredTable):
         Only the directory's owner may set `persistent`. Without it, the index's files are ignored and all hint files
         are read into memory, which shows what the segments themselves contain.
         """
+        os.makedirs(directory, files.DIRECTORY_MODE, exist_ok=True)
         super().__init__(IndexFiles(os.fspath(directory)) if persistent else None)
         self._directory = os.fspath(directory)
         self.problems: list[str] = []
         self._on_lost = on_lost
         self.busy: list[str] = []
         self.changing = threading.Lock()
-        os.makedirs(self._directory, files.DIRECTORY_MODE, exist_ok=True)
         self._is_opening = True
         if self._files is None:
             self._compare(lock_wait_s)

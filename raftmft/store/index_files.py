@@ -8,6 +8,7 @@
 from __future__ import annotations
 
 import os
+import re
 import secrets
 import struct
 from collections.abc import Collection, Iterator
@@ -22,7 +23,7 @@ from raftmft.store.errors import IndexDamaged, StoreBroken
 
 ROOT = "index.hint-000000"
 """Versions up to 0.3.0 take this name for an orphaned hint file and delete it, which invalidates the index."""
-FOLDER = "index"
+_PART = re.compile(r"index\.[0-9a-f]{16}\.(run|log|root)")
 ROOT_MAGIC, LOG_MAGIC = b"RMFTINDX", b"RMFTILOG"
 _VERSION = (1).to_bytes(4, "big")
 _ROOT_HEADER, _LOG_HEADER = ROOT_MAGIC + _VERSION, LOG_MAGIC + _VERSION
@@ -37,16 +38,17 @@ class IndexFiles:
         self._log = ""
         self.log_bytes = 0
         """The size of the log, or 0 if there is no root yet."""
+        with os.scandir(directory) as found:
+            self._parts = {one.name for one in found if _PART.fullmatch(one.name)}
+        """The index's files that may exist, except the root. A checkpoint must not have to list all segments."""
 
     def path(self, name: str) -> str:
-        return os.path.join(self.directory, FOLDER, name)
+        return os.path.join(self.directory, name)
 
     def new_path(self, suffix: str) -> str:
         """Returns a path that no file of this or any other index has had."""
-        if not os.path.isdir(self.path("")):
-            os.mkdir(self.path(""), files.DIRECTORY_MODE)
-            files.fsync_directory(self.directory)
-        return self.path(secrets.token_hex(8) + suffix)
+        self._parts.add(name := f"index.{secrets.token_hex(8)}{suffix}")
+        return self.path(name)
 
     def read_root(self) -> Any:
         """Returns the state of the last checkpoint, or None. Raises IndexDamaged, also for another format version."""
@@ -95,7 +97,7 @@ class IndexFiles:
         body = msgpack.packb([os.path.basename(log), state])
         _create(log, _LOG_HEADER)
         _create(temporary, _ROOT_HEADER, body, crc32(body, crc32(_ROOT_HEADER)).to_bytes(4, "big"))
-        files.fsync_directory(self.path(""))
+        files.fsync_directory(self.directory)
         with _opened(self.directory, os.O_RDONLY) as directory:
             os.rename(temporary, self._root)
             try:
@@ -115,15 +117,15 @@ class IndexFiles:
         self._log, self.log_bytes = "", 0
         with suppress(FileNotFoundError):
             os.unlink(self._root)
-        if os.path.isdir(self.path("")):
+        if self._parts:
             files.fsync_directory(self.directory)
 
     def delete_unused(self, runs: Collection[str]) -> None:
         """Deletes all files of the index except the root, the log and these runs."""
-        with suppress(FileNotFoundError):
-            for name in os.listdir(self.path("")):
-                if name.endswith((".run", ".log", ".root")) and name != self._log and name not in runs:
-                    os.unlink(self.path(name))
+        for name in self._parts - {self._log, *runs}:
+            with suppress(FileNotFoundError):
+                os.unlink(self.path(name))
+            self._parts.remove(name)
 
     def _record_header(self, changes: bytes | memoryview, offset: int) -> bytes:
         return _RECORD.pack(len(changes), crc32(changes, crc32(f"{self._log} {offset}".encode())))

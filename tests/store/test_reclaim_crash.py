@@ -80,7 +80,7 @@ class PowerCuts:
             if names is not self._names and names == self._names:
                 continue
             shutil.rmtree(self._left, ignore_errors=True)
-            (self._left / "index").mkdir(parents=True)
+            self._left.mkdir()
             for name, content in contents.items():
                 (self._left / name).write_bytes(content)
                 # The worst case for the index: no modification time reveals a change.

@@ -153,7 +153,7 @@ def test_trusting_the_index_about_an_unfinished_segment_would_be_noticed(tmp_pat
 def test_damage_to_any_file_of_the_index_loses_no_chunk(tmp_path):
     with closing(opened(tmp_path / "whole")) as store:
         chunks = [one for one, _ in filled(store, [50] * (BUFFERED + 9))]
-    names = [index_files.ROOT, *(f"index/{name}" for name in os.listdir(tmp_path / "whole/index"))]
+    names = [path.name for path in tmp_path.glob("whole/index.*")]
     harms = [os.unlink, lambda path: os.truncate(path, 30), *(partial(flip, at=at) for at in (11, 70, -9))]
     stops = 0
     for number, (name, harm) in enumerate(product(names, harms)):
@@ -244,7 +244,7 @@ def test_on_a_full_disk_the_buffer_is_bounded_and_deleting_frees_space(tmp_path,
             for (chunk_id, _), place in old:
                 store.drop(chunk_id, place)
         assert reclaimed(store).on_disk < before - 19_000 * BUFFERED
-        assert store.index._buffered == 3 * BUFFERED and len(os.listdir(tmp_path / "index")) == 2
+        assert store.index._buffered == 3 * BUFFERED and len(list(tmp_path.glob("index.*.*"))) == 2
     filled(store, [20], first=2000)
     store.close()
     assert list(opened(tmp_path).index.ids()) == list(store.index.ids())
@@ -297,7 +297,7 @@ def test_bytes_written_and_blocks_read_hardly_grow_and_deleting_shrinks_the_inde
         index.discard(*copy)
     while index.maintain():
         pass
-    assert not list(tmp_path.glob("index/*.run"))
+    assert not list(tmp_path.glob("index.*.run"))
 
 
 def test_reclaiming_and_scrubbing_one_segment_do_not_visit_the_others(tmp_path, monkeypatch):
@@ -352,7 +352,7 @@ async def test_the_keeper_writes_in_a_thread_and_stops_the_node_when_the_index_i
         for number in range(BUFFERED + 1):
             store.append(*chunk(number, 20))
         await until(lambda: store.index._runs)
-        flip(next(tmp_path.glob("index/*.run")), 70)
+        flip(next(tmp_path.glob("index.*.run")), 70)
         with pytest.raises(IndexDamaged):
             store.find(chunk(0, 20)[0])
     assert threading.current_thread() not in threads and not (tmp_path / index_files.ROOT).exists()
