@@ -109,6 +109,8 @@ def members(site: Site, _: argparse.Namespace) -> None:
     with site.measured("two joins"):
         site.join("n2")
         site.join("n3")
+        site.wait_copies("n2")
+        site.wait_copies("n3")
     command(site, "config", "set", "repair.after_s", str(REPAIR_AFTER_S))
     with site.measured("death and return"):
         site.cluster.kill("n3")

@@ -95,13 +95,17 @@ class Site:
         wait_for("the start", are_ready, LIMIT_S)
 
     def join(self, name: str) -> None:
-        """Adds a member, and waits until it stores all content."""
+        """Adds a member, and waits until it has the state."""
         folder, hosts = self.cluster.folder, Hosts(self.cluster.folder)
         hosts.join(name, hosts.token(Host("n1", folder / "n1")))
         (port,) = re.findall(r"(?m)^admin_port = (\d+)", (folder / name / "raftmft.toml").read_text())
         self.cluster.about["nodes"].append(
             {"name": name, "data_dir": str(folder / name), "admin": f"http://127.0.0.1:{port}"})
-        self.start(name)
+        self.cluster.start_node(name)
+        self.wait("its state", lambda: self.metric("file_bytes", name) >= self.metric("file_bytes") > 0)
+
+    def wait_copies(self, name: str) -> None:
+        """Waits until a member stores all content."""
         self.wait("its copies", lambda: self.metric("chunk_bytes", name) >= self.metric("chunk_bytes") > 0)
 
     def wait_quiet(self) -> None:
