@@ -187,7 +187,6 @@ class Components:
             self.storage.close()
             raise
         self._make_links()
-        self._make_service()
 
     # --- creating ---------------------------------------------------------------------------------
     def _make_raft(self, opened: NodeFiles) -> None:
@@ -291,7 +290,8 @@ class Components:
                                      on_secret=None if self._secret is None else partial(
                                          self._secret.answer, lambda: self.inviting.standing()))
 
-    def _make_service(self) -> None:
+    def make_services(self) -> None:
+        """Creates the remaining components. With the constructor, this would be too long a step of the event loop."""
         self.epoch = Epoch(self.driver, self.me, lambda: self.state.machine.settings.level,
                            lambda: self.state.machine.members.epoch(self.me), lambda: self.duties.level_due())
         self.state.subscribe(self.epoch.applied, [ExpireMember])

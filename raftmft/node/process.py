@@ -166,6 +166,8 @@ async def _serve(opened: NodeFiles, settings: Settings, listeners: Listeners, dr
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
         state = await trio.to_thread.run_sync(open_state, opened.data_dir)
         node = Node(opened, state, settings, listeners, None if log_file is None else log_file.fd, secret)
+        await trio.lowlevel.checkpoint()
+        node.make_services()
         if drain_timeout_s is not None:
             node.drain_s = float(drain_timeout_s)
         async with trio.open_nursery() as nursery:
