@@ -1,7 +1,6 @@
 """The entry point finds every benchmark, and short runs of the benchmarks produce figures.
 
-The suite loads every benchmark, and runs the fast ones and those that check a bound of the product. Those that measure
-a real cluster for many seconds run only in the soak.
+The suite loads every benchmark, and runs those that check a bound of the product. The others run only in the soak.
 """
 
 from __future__ import annotations
@@ -71,6 +70,7 @@ def test_an_unknown_name_gets_a_suggestion(name: str, suggestion: str, capsys: p
     assert f"Did you mean {suggestion}?" in capsys.readouterr().err
 
 
+@pytest.mark.soak
 def test_commits(tmp_path: Path) -> None:
     words = "commits", "--seconds", "0.2", "--proposers", "4", "--dir", str(tmp_path)
     (line,) = run(*words)
@@ -89,6 +89,7 @@ def test_snapshots(tmp_path: Path) -> None:
     assert next(row for row in rows if row["kind"] == "install")["installed"] == 1
 
 
+@pytest.mark.soak
 def test_audit_log(tmp_path: Path) -> None:
     unpacked, packed = run("audit-log", "--records", "3000", "--unpacked", "1000", "--keep", "512",
                            "--dir", str(tmp_path))
@@ -155,6 +156,7 @@ def test_checkpoints() -> None:
     assert all(row["percent"] < 1 and row["most_ids_bytes"] <= 4096 for row in json.loads(line)["rows"])
 
 
+@pytest.mark.soak
 def test_links() -> None:
     (line,) = run("links", "--mib", "32", "--rounds", "1")
     result = json.loads(line)
@@ -194,6 +196,7 @@ def test_memory(tmp_path: Path) -> None:
     assert all(row["node_mib"] > 10 and row["worker_mib"] > 10 for row in rows)
 
 
+@pytest.mark.soak
 def test_scrub(tmp_path: Path) -> None:
     (line,) = run("scrub", "--mib", "8", "--dir", str(tmp_path))
     assert all(row["gb_per_s"] > 0 and row["cpu_s_per_gb"] > 0 for row in json.loads(line)["rows"])
@@ -226,6 +229,7 @@ def test_user_import() -> None:
     assert [row["kind"] for row in json.loads(line)["rows"]] == ["passwd", "sftpgo", "csv"]
 
 
+@pytest.mark.soak
 def test_sweep() -> None:
     (line,) = run("sweep", "--chunks", "10000")
     result = json.loads(line)

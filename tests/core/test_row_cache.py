@@ -74,7 +74,7 @@ def fill(machine: Machine) -> None:
         assert machine._state.cache.may_have_rows[table] in (False, True)
 
 
-@pytest.mark.parametrize("seed", range(scaled(2, 10)))
+@pytest.mark.parametrize("seed", range(scaled(1, 10)))
 @pytest.mark.slow
 def test_the_cache_matches_the_database_after_every_entry(tmp_path: Path, seed: int) -> None:
     author, chance = Author(World(tmp_path / "author", bootstrap=False)), random.Random(seed)

@@ -49,7 +49,7 @@ def assert_well(cluster: Cluster, *names: str) -> None:
         cluster.sftp(name, f"put {Path(__file__)} through-{name}")
 
 
-@pytest.mark.parametrize("times", [1, 2])
+@pytest.mark.parametrize("times", [pytest.param(1, marks=pytest.mark.soak), 2])
 def test_who_was_away_while_all_others_renewed_comes_back(cluster: Cluster, times: int) -> None:
     leader = cluster.leader()
     away, other = (name for name in cluster.names if name != leader)
