@@ -16,6 +16,7 @@ from typing import NamedTuple
 
 from raftmft.store import files, format
 from raftmft.store.index import ChunkIndex
+from raftmft.store.writer import MAX_CHUNKS
 
 SLACK = 2 * files.PAGE
 """A segment with at most this much waste is not reclaimed."""
@@ -24,7 +25,9 @@ WORTH, MOST = 1 / 8, 1 / 5
 punching holes would leave more waste than MOST.
 """
 SMALL = 1 / 16
-"""A finished segment below this fraction of the full size is small. If more than MAX_SMALL are, they are merged."""
+"""A finished segment is small if it has less than this fraction of a full one's bytes and of its chunks. If more than
+MAX_SMALL are, they are merged.
+"""
 MAX_SMALL = 32
 MAX_UNSEEN = 64
 """How many of a new segment's predecessors are looked for. Any others are found when their writer ends."""
@@ -61,7 +64,7 @@ class Space:
         self._on_disk = 0
         self._lock = threading.Lock()
         for segment in index.segments.names:  # now, while no request is waiting
-            self._consider(segment)
+            self._consider(segment, at_start=True)
         self.usage()
 
     def look(self, writer: str) -> None:
@@ -168,7 +171,7 @@ class Space:
         self._open.update(format.segment_name(writer, one) for one in range(max(last + 1, number - MAX_UNSEEN), number))
         self._last_numbers[writer] = max(last, number)
 
-    def _consider(self, segment: str) -> bool:
+    def _consider(self, segment: str, *, at_start: bool = False) -> bool:
         """Decides whether the segment is due. Returns False if it is not known to be finished."""
         index, segments = self._index, self._index.segments
         self._due.pop(segment, None)
@@ -179,10 +182,13 @@ class Space:
                 self._joined.discard(segment)
                 return False
             taken, live, live_then = segments.disk_bytes[row], segments.live_bytes[row], segments.treated[row] - 1
-        if taken < self._small_bytes:
+            copies, garbage = segments.copies[row], segments.garbage_bytes[row]
+        if taken < self._small_bytes and copies < MAX_CHUNKS * SMALL:
             self._small.add(segment)
         waste = taken - live
         growth = waste if live_then < 0 else live_then - live
+        if at_start:  # Otherwise, each start would revisit all segments for the waste around their holes.
+            growth = garbage
         if live != live_then and (
                 not live or segment in self._joined or growth > max(SLACK, live * WORTH)
                 or waste > max(SLACK, live * MOST)

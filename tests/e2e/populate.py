@@ -20,8 +20,8 @@ from raftmft.raft.snapshots import SnapshotFolder
 from raftmft.store.writer import SegmentWriter
 
 PER_DIRECTORY = 1000
-PER_SEGMENT = 70_000
-"""With fewer tiny chunks, a segment would count as small (store/space.py), and the node would rewrite them all."""
+PER_SEGMENT = 60_000
+"""About as many as files of 4 KiB fill."""
 
 
 def populate(cluster, files, size):

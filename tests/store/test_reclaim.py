@@ -9,7 +9,7 @@ import threading
 
 import pytest
 
-from raftmft.store import files, format, space
+from raftmft.store import files, format, space, writer
 from raftmft.store.disk import SegmentStore
 from raftmft.store.errors import ChunkCorrupt, StoreFull
 from raftmft.store.index import ChunkIndex
@@ -90,6 +90,27 @@ def test_many_small_segments_are_joined_and_then_left_alone(tmp_path):
     assert len(left) == 2
     check_held(store, [c for c, _ in chunks])
     assert not store.reclaim() and sorted(path.name for path in tmp_path.glob("node*")) == left
+    store.close()
+
+
+def test_segments_that_are_full_of_tiny_chunks_are_not_merged(tmp_path, monkeypatch):
+    for module in (space, writer):
+        monkeypatch.setattr(module, "MAX_CHUNKS", 16)
+    store = opened(tmp_path)
+    filled(store, [50] * 16 * (space.MAX_SMALL + 1))
+    assert len(list(tmp_path.glob("*.seg"))) > space.MAX_SMALL and not store.reclaim()
+    store.close()
+
+
+def test_a_start_reclaims_dropped_copies_but_does_not_revisit_the_waste_around_holes(tmp_path):
+    store = opened(tmp_path)
+    for (chunk_id, _), place in filled(store, [1000] * 700)[::8]:
+        store.drop(chunk_id, place)
+    for is_due in (True, False):
+        store.close()
+        store = opened(tmp_path)
+        assert space.WORTH < store.usage().reclaimable / store.usage().live < space.MOST
+        assert store.reclaim() == is_due
     store.close()
 
 
