@@ -78,6 +78,8 @@ def interrupt_counting(site, name, in_round):
         rows = json.loads(site.cluster.run("gc", "status", "-o", "json", node=name, check=False).stdout)["members"]
         return any(row["name"] == name and row["state"] == "building" and row["counted"] for row in rows)
 
+    if name != "n1":  # it may have finished while the others were restarted
+        site.cluster.run("gc", "rebuild", "--member", name, "--no-wait")
     wait_for(f"{name} to count references, which ends too soon if there are few files", is_counting, 300)
     with in_round:
         site.cluster.kill(name)
