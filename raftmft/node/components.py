@@ -15,7 +15,7 @@ import errno
 import logging
 import secrets
 import socket
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -247,7 +247,8 @@ class Components:
                                  lambda: self.state.applied, self.local_chunks, self.fetcher, self.repair_mark,
                                  placement=self.placement,
                                  stores=lambda: any(member.id == self.me for member in self.view.storing()),
-                                 copies=self._copies_on_any, is_busy=is_busy, logged=self.logged, budget=budget,
+                                 copies=lambda ids: self._copies_on_any(ids, self.view.full_replicas()),
+                                 is_busy=is_busy, logged=self.logged, budget=budget,
                                  left_to_restore=source.known_in_backup, queue=RepairQueue(self.data_dir.repair_queue))
         self.scrubber = Scrubber(self.storage, self.local_chunks, self.repairer, self.data_dir.scrub_mark,
                                  lambda: self.state.machine.options.get(SCRUB_KEY), now_ms,
@@ -452,10 +453,10 @@ class Components:
         """Returns the current placement epoch."""
         return self.state.machine.settings.placement
 
-    async def _copies_on_any(self, ids: list[bytes]) -> list[int]:
+    async def _copies_on_any(self, ids: list[bytes], presumed: Collection[str] = ()) -> list[int]:
         """Counts the copies on the other members, including those that are leaving."""
         return await self.locator.copies(ids, [m.id for m in self.view.members()
-                                               if m.id != self.me and self.view.alive(m.id)])
+                                               if m.id != self.me and self.view.alive(m.id)], presumed)
 
     def placing(self) -> Placing:
         """Returns the inputs that currently determine the owners of chunks."""

@@ -47,6 +47,14 @@ async def test_each_member_is_asked_and_this_one_looks_for_itself() -> None:
     assert set(links.asked) == {(member, ASK_LIMIT_S) for member in "bcdef"}
 
 
+async def test_a_presumed_copy_counts_without_a_request_unless_its_member_is_absent() -> None:
+    links = FakeLinks({"b": [True, False, True]})
+    locator = ChunkLocator("a", links, find_many)  # type: ignore[arg-type]
+    assert await locator.copies(IDS, ["b", "c"], presumed={"c", "dead"}) == [2, 1, 2]
+    assert await locator.copies(IDS, [], presumed={"dead"}) == [0, 0, 0]
+    assert links.asked == [("b", ASK_LIMIT_S)]
+
+
 async def test_what_peers_may_ask() -> None:
     links = FakeLinks({})
     ChunkLocator("a", links, find_many)  # type: ignore[arg-type]

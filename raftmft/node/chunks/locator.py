@@ -50,10 +50,11 @@ class ChunkLocator:
                 nursery.start_soon(ask, member)
         return found
 
-    async def copies(self, ids: Sequence[bytes], members: Collection[str]) -> list[int]:
-        """Returns, for each of `ids`, how many of the members reported a copy."""
-        answers = [answer for answer in (await self.who_holds(ids, members)).values() if answer is not None]
-        return list(map(sum, zip(*answers, strict=True))) or [0] * len(ids)
+    async def copies(self, ids: Sequence[bytes], members: Collection[str], presumed: Collection[str] = ()) -> list[int]:
+        """Returns, for each of `ids`, how many of the members reported a copy. The `presumed` ones count unasked."""
+        asked = [member for member in members if member not in presumed]
+        answers = [answer for answer in (await self.who_holds(ids, asked)).values() if answer is not None]
+        return list(map(sum, zip([len(members) - len(asked)] * len(ids), *answers, strict=True)))
 
     async def _answer(self, _: str, args: dict[str, Any]) -> list[bool]:
         ids = args.get("ids")

@@ -140,6 +140,13 @@ class ClusterView:
             return self._is_storing
         return self._seed.me in placement.owners(chunk_id, storing, replicas)
 
+    def full_replicas(self) -> set[str]:
+        """Returns the members that own every chunk and report none as missing. It is a hint, and no proof of a copy."""
+        storing = {member.id for member in self.storing()}
+        if len(storing) > self._wanted_replicas():
+            return set()
+        return storing & {member for member, view in self._seen().items() if view.load and not view.load.missing_chunks}
+
     def alive(self, member_id: str) -> bool:
         """Returns whether gossip reports the member as alive."""
         assert self._gossip is not None, "the view is asked before it listens to the gossip"
