@@ -40,11 +40,11 @@ class Member:
 
 
 @pytest.fixture
-def member(tmp_path, autojump_clock):
+def member(tmp_path):
     return Member(tmp_path)
 
 
-async def test_the_key_outlasts_a_full_disk_and_a_crash(member, caplog):
+async def test_the_key_outlasts_a_full_disk_and_a_crash(member, caplog, autojump_clock):
     member.save.side_effect = OSError("full")
     member.rotate(K2)
     assert await member.kept_after(40) == [K1] and FIRST not in member.ring
@@ -55,7 +55,7 @@ async def test_the_key_outlasts_a_full_disk_and_a_crash(member, caplog):
     assert await member.kept_after(1) == []
 
 
-async def test_a_change_during_the_checkpoint_needs_another(member):
+async def test_a_change_during_the_checkpoint_needs_another(member, autojump_clock):
     def change():
         member.rotate(K3)
         member.save.side_effect = trio.sleep_forever
@@ -65,7 +65,7 @@ async def test_a_change_during_the_checkpoint_needs_another(member):
     assert await member.kept_after(1) == [K1, K2]
 
 
-async def test_only_a_lasting_lack_of_the_key_is_logged(member, caplog):
+async def test_only_a_lasting_lack_of_the_key_is_logged(member, caplog, autojump_clock):
     member.settings.key = name_of(K2)
     for is_logged in (False, True):
         await member.kept_after(8)
