@@ -52,6 +52,8 @@ class ScriptedServer(socketserver.ThreadingTCPServer):
         self.commands: list[str] = []
         self.stored_bytes = 0
         self.sessions: list[Session] = []
+        self.is_closing = False
+        """Ends the sessions that `hang_up` cannot reach: those that are starting or in their TLS handshake."""
         self.endpoint = Endpoint(kind=FTPS, host=HOST, port=self.server_address[1], addresses=[HOST], user="u",
                                  password=PASSWORD, ca=CA_PEM)
 
@@ -61,6 +63,7 @@ class ScriptedServer(socketserver.ThreadingTCPServer):
 
     def __exit__(self, *_: object) -> None:
         self.shutdown()
+        self.is_closing = True
         for session in self.sessions:
             session.hang_up()
         self.server_close()
@@ -86,7 +89,7 @@ class Session(socketserver.BaseRequestHandler):
         self.reader = self.request.makefile("rb")
         with suppress(OSError), self.listener:
             self.reply(self.server.greeting)
-            while line := self.reader.readline().decode().removesuffix("\r\n"):
+            while not self.server.is_closing and (line := self.reader.readline().decode().removesuffix("\r\n")):
                 self.server.commands.append(line)
                 verb, _, argument = line.partition(" ")
                 action = self.server.script.get(verb) or getattr(type(self), f"do_{verb}", "502 Not implemented")
