@@ -328,6 +328,20 @@ async def test_chunks_of_an_abandoned_upload_are_deleted_after_a_restart(site, i
         assert await site.sweeper.look() + await site.sweeper.look() == 2
 
 
+async def test_a_crash_does_not_repeat_the_walk_that_follows_a_rebuild_of_the_chunk_index(site):
+    site.put("a")
+    index, durable = site.disk.index, [0]
+    index.stored_since = lambda position, _: ([], position) if position else None
+    index.sync = lambda: durable.append(index.checked)
+    index.ids_after = Mock(wraps=index.ids_after)
+    for is_first_start in (True, False):
+        index.checked = durable[-1]
+        index.ids_after.reset_mock()
+        async with site.running():
+            assert await site.sweeper.look() + await site.sweeper.look() == 0
+        assert index.ids_after.called == is_first_start
+
+
 async def test_chunks_in_use_do_not_hide_the_rest_of_the_queue(site, monkeypatch):
     monkeypatch.setattr(count_file, "MAX_RETRIED", 2)
     site.used.update(keys := [key_of(site.store()) for _ in range(6)])

@@ -68,6 +68,7 @@ from raftmft.node.chunks.surplus import Surplus
 from raftmft.node.epoch import Epoch
 from raftmft.node.state import ReplicatedState
 from raftmft.store.disk import SegmentStore
+from raftmft.store.errors import StoreFull
 from raftmft.store.format import Location
 
 log = logging.getLogger(__name__)
@@ -303,6 +304,9 @@ class Sweeper:
             await self._examine(ids)
             if position != index.checked:
                 index.mark_checked(position)
+            if listed is None:
+                with suppress(StoreFull):  # without this sync, a crash only makes the walk start again
+                    await trio.to_thread.run_sync(index.sync)
             if len(ids) < EXAMINED_AT_ONCE:
                 return listed is None
         return True
