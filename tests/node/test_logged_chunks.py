@@ -5,6 +5,7 @@ tests/sim/mutants has patches that these tests must catch.
 """
 
 from contextlib import asynccontextmanager
+from unittest.mock import patch
 
 import pytest
 import trio
@@ -245,12 +246,23 @@ async def test_an_owner_whose_disk_was_full_stores_its_chunks_later(owner):
         assert dict(owner.store.chunks) == files
 
 
-async def test_a_failed_write_stops_the_member_and_the_chunk_is_stored_at_its_next_start(owner):
+@pytest.mark.parametrize("is_checkpointed", [False, True])
+async def test_a_failed_write_stops_the_member_and_the_chunk_is_stored_at_its_next_start(owner, is_checkpointed):
+    """The sync that stops the member runs in a thread, so a checkpoint can finish before it."""
     with pytest.RaisesGroup(StoreBroken):
         async with owner.running():
+            await owner.confirm()
             owner.store.is_broken = True
-            await owner.put(b"a", b"content")
-            await owner.compact()
+            with patch.object(owner.chunks, "request_sync") as delayed:
+                chunk_id = await owner.put(b"a", b"content")
+                if is_checkpointed:
+                    await owner.compact()
+            delayed.assert_called_once_with()
+            owner.chunks.request_sync()
+            await trio.sleep_forever()
     owner.store.is_broken = False
     async with owner.running():
+        if is_checkpointed:
+            assert not owner.store.find(chunk_id), "the entry is not applied again, but it is still in the journal"
+            await owner.confirm()
         assert [data for _, data in owner.store.chunks] == [b"content"]
