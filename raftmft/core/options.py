@@ -50,6 +50,7 @@ from raftmft.text.display import clipped
 MAX_VALUE_CHARS = 4096
 MAX_CERTIFICATES_CHARS = 65_536
 MAX_NETWORKS = 256
+MAX_VOTERS = 63
 MAX_RATE = 1_000_000
 MAX_STARTUPS = 1_000_000
 MAX_DIRECTORIES = 10**18 - 1
@@ -121,6 +122,13 @@ def _whole(low: int, high: int) -> Callable[[str], int]:
     return parse
 
 
+def _voters(text: str) -> int:
+    count = _whole(0, MAX_VOTERS)(text)
+    if count and (count < 3 or count % 2 == 0):
+        raise ValueError(text)
+    return count
+
+
 def _rate(text: str) -> int:
     if not text.isascii():
         raise ValueError(text)
@@ -179,6 +187,7 @@ ENCRYPTION_KEY, ON, OFF = "content.encryption", "on", "off"
 OPENS_KEY, RELAXED, OPENS_SINCE = "audit.opens", "relaxed", "opens_since"
 INLINE_KEY = "upload.inline"
 SYMLINKS_KEY = "symlinks.create"
+VOTERS_KEY = "raft.max_voters"
 PROTOCOLS_KEY = "login.protocols"
 READS_KEY, LEASED = "reads.mode", "leased"
 PUBLIC_ADDRESS_KEY = "sftp.public_address"
@@ -332,6 +341,10 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
     Option(FTP_CERTIFICATES_KEY, "word", OFF, "on or off",
            "whether every FTPS login requires a client certificate in addition to the password",
            _one_of(ON, OFF), level=TWELFTH),
+    Option(VOTERS_KEY, "int", "5", f"an odd number, 3 to {MAX_VOTERS}, or 0",
+           "number of members that vote; the others store content and serve clients, and replace voters that fail; 0 "
+           "lets all members vote, and is the default in clusters that were created before feature level 13", _voters,
+           level=THIRTEENTH),
     Option(SYMLINKS_KEY, "word", ON, "on or off",
            "whether users can create symbolic links; existing links are not affected", _one_of(ON, OFF),
            level=THIRTEENTH),
@@ -369,6 +382,16 @@ class Options:
     def uploads_are_inline(self) -> bool:
         """Whether a small upload may be a single log entry (fs/inline_uploads.py)."""
         return self._settings.level >= EIGHTH and self.get(INLINE_KEY) == ON
+
+    @property
+    def voter_limit(self) -> int:
+        """The number of members that should vote, or 0 for all.
+
+        An inline upload is acknowledged when a majority of the voters has it. The limit is therefore raised until that
+        majority is as large as the write quorum of `replicas`.
+        """
+        limit = self.get(VOTERS_KEY) if self._settings.level >= THIRTEENTH else 0
+        return int(max(limit, self.get("replicas") // 2 * 2 + 1)) if limit else 0
 
     @property
     def reads_are_leased(self) -> bool:

@@ -380,7 +380,7 @@ class Components:
         bootstrap = bootstrap_command(self.seed) if self.seed.founder else None
         self.duties = LeaderDuties(self.driver, self.state, bootstrap, self.view.dead, self.me)
         self.handover = Handover(self.me, self.links, self.driver, self.roster, self.repairer,
-                                 self.view.states, self.restoring.lacks_share)
+                                 self.view.states, self.restoring.lacks_share, self.duties.nominate)
         self.confirmation = Confirmation(
             self.me, self.logged, lambda: self.state.applied, self.view.placed, self.handover.markers,
             lambda chunk_id: self.view.takers(chunk_id, self.space.takes), self.coverage.ensure_chunks)

@@ -57,6 +57,8 @@ class BaseEngine(SyncObj):
         self._rng, self._on_append, self._on_uncertain = rng, on_append, on_uncertain
         self._voters: tuple[int, set[str]] = (0, set())
         self._win_waits = False
+        self.demoted: set[str] = set()
+        """On a leader, the member that the latest configuration demotes, until `withholds_demotion` is false."""
         self.offer: SnapshotOffer | None = None
         """The snapshot that this member, as leader, offers to lagging followers. Its term is set when it is sent."""
         self.offered: tuple[str, SnapshotOffer] | None = None
@@ -101,15 +103,32 @@ class BaseEngine(SyncObj):
         return (self.state() == LEADER and self._configurations[-1][0] <= commit
                 and self.journal.term_at(commit) == self.term())
 
-    def step_towards(self, listed: Collection[str], ready: Collection[str]) -> bool:
+    def step_towards(self, listed: Collection[str], ready: Collection[str], surplus: Collection[str]) -> bool:
         """Appends the next configuration toward `listed`, if one is needed and allowed. Returns whether it did."""
         if not self.is_settled():
             return False
-        step = configuration.next_step(self.configuration, self.member, listed, ready)
+        step = configuration.next_step(self.configuration, self.member, listed, ready, surplus)
         if step is None:
             return False
         self.append([(step.encode(), self.journal.last_index + 1, self.term())])
         return True
+
+    def withholds_demotion(self) -> bool:
+        """Whether the member in `demoted` must not be sent the log yet, because no majority has its demotion.
+
+        If the leader failed now, the others might need its vote. With the longest log it would refuse them, and as a
+        learner it would not become a candidate itself.
+        """
+        index = self._configurations[-1][0]
+        copies = sum(self.progress[voter].match >= index for voter in self._SyncObj__otherNodes)
+        if copies >= self.followers_needed and self.journal.durable_index >= index:
+            self.demoted = set()
+        return bool(self.demoted)
+
+    def _find_demoted(self) -> None:
+        index, latest = self._configurations[-1]
+        before = self.configuration_at(index - 1) if index > self.commit_index() else latest
+        self.demoted = set(before.voters).intersection(latest.learners)
 
     def append(self, entries: list[LogEntry]) -> None:
         """Appends entries that directly follow the end of the log. A configuration among them applies immediately."""
@@ -146,11 +165,13 @@ class BaseEngine(SyncObj):
         others = {Peer(voter) for voter in self.configuration.voters if voter != self.member}
         if self.member not in self.configuration.voters:
             self._SyncObj__raftElectionDeadline = math.inf
+            self._SyncObj__transferInProgress = False
         elif self._SyncObj__raftElectionDeadline == math.inf:
             self._put_off_election()
         self._SyncObj__otherNodes, self.followers_needed = others, (len(others) + 1) // 2
         if self.state() != LEADER:
             return
+        self._find_demoted()
         now, wanted = patches.monotonic(), sorted([*(node.id for node in others), *self.configuration.learners])
         self.progress = {member: self.progress.get(member) or Progress(self.journal.last_index + 1)
                          for member in wanted}
@@ -282,6 +303,7 @@ class BaseEngine(SyncObj):
         next_index = self.journal.last_index + 1
         others = [node.id for node in self._SyncObj__otherNodes]
         self.progress = {member: Progress(next_index) for member in sorted([*others, *self.configuration.learners])}
+        self._find_demoted()
         self.on_elected()
         super()._SyncObj__onBecomeLeader()
 

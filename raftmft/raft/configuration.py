@@ -6,7 +6,8 @@ majorities always overlap. A leader appends a new configuration only after the p
 are committed. The second condition fixes a known bug in the dissertation, published on raft-dev in 2015.
 
 A *learner* receives the log but does not count toward any majority. The state machine's member list decides which hosts
-are members, and the leader moves the configuration toward that list with `next_step`.
+are members, and the leader moves the configuration toward that list with `next_step`. voters.py decides which of them
+vote. A learner that has joined the cluster and stays without a vote is shown as a *non-voter*.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ class Configuration:
 
     def with_learner(self, member: str) -> Configuration:
         """Returns a copy in which `member` is a learner."""
-        return Configuration(self.voters, tuple(sorted({*self.learners, member})))
+        return Configuration(tuple(m for m in self.voters if m != member), tuple(sorted({*self.learners, member})))
 
     def without(self, member: str) -> Configuration:
         """Returns a copy without `member`."""
@@ -65,13 +66,13 @@ def decode(command: bytes) -> Configuration:
     return Configuration(voters, learners)
 
 
-def next_step(present: Configuration, leader: str, listed: Collection[str], ready: Collection[str]) -> (
-        Configuration | None):
+def next_step(present: Configuration, leader: str, listed: Collection[str], ready: Collection[str],
+              surplus: Collection[str] = ()) -> Configuration | None:
     """Returns the next configuration, or None if no change is needed. The goal is that exactly those in `listed` are
-    members, and that each becomes a voter once it is in `ready`.
+    members, that those in `ready` vote, and that those in `surplus` do not.
 
-    Unlisted members are removed first, because they may prevent a majority. The leader is never removed: it must
-    transfer its leadership first.
+    Unlisted members are removed first, because they may prevent a majority. The leader is never removed or demoted: it
+    must transfer its leadership first.
     """
     for member in present.learners + present.voters:
         if member not in listed and member != leader:
@@ -79,6 +80,9 @@ def next_step(present: Configuration, leader: str, listed: Collection[str], read
     for member in present.learners:
         if member in ready:
             return present.with_voter(member)
+    for member in present.voters:
+        if member in surplus and member != leader:
+            return present.with_learner(member)
     for member in sorted(listed):
         if member not in present.voters and member not in present.learners:
             return present.with_learner(member)

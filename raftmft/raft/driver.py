@@ -193,9 +193,9 @@ class RaftDriver:
         """The number of callers that are waiting for a read barrier."""
         return len(self._deadlines)
 
-    def want_members(self, listed: Collection[str], ready: Collection[str]) -> None:
+    def want_members(self, listed: Collection[str], ready: Collection[str], surplus: Collection[str] = ()) -> None:
         """See Replica.want_members."""
-        self._replica.want_members(listed, ready)
+        self._replica.want_members(listed, ready, surplus)
         self._wake.set()
 
     def submit(self, envelope: Envelope, timeout_s: float,

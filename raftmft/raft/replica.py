@@ -138,7 +138,7 @@ class Replica:
         self._is_apply_paused = False
         self._more_commands = False
         self._persisting_since = 0.0
-        self._wanted: tuple[Collection[str], Collection[str]] | None = None
+        self._wanted: tuple[Collection[str], Collection[str], Collection[str]] | None = None
         self._dropped, self._dropped_logged_at = 0, float("-inf")
 
     # --- driven from outside -----------------------------------------------------------------------------------------
@@ -229,12 +229,12 @@ class Replica:
         """Queues a proposal for the next tick. Raises NotApplied if the queue is full."""
         self.table.add(proposal)
 
-    def want_members(self, listed: Collection[str], ready: Collection[str]) -> None:
-        """Requests one step toward a configuration whose members are `listed` and whose voters are also `ready`.
+    def want_members(self, listed: Collection[str], ready: Collection[str], surplus: Collection[str] = ()) -> None:
+        """Requests one step toward a configuration whose members are `listed`. See configuration.next_step.
 
         The leader takes the step in its next tick, if it may. The request is then dropped, so it must be repeated.
         """
-        self._wanted = (listed, ready)
+        self._wanted = (listed, ready, surplus)
 
     def install(self, snapshot: SnapshotPoint, load: Callable[[], None]) -> bool:
         """See Compaction.install."""

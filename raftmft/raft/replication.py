@@ -222,6 +222,8 @@ class Replication(Elections):
                 self._send_to(member, progress, shared, heartbeat)
 
     def _send_to(self, member: str, progress: Progress, shared: Shared, heartbeat: bool) -> None:
+        if member in self.demoted and self.withholds_demotion():
+            return
         if progress.next <= self.journal.base_index:
             if heartbeat and self.offer is not None:
                 self.outbox.early(member, replace(self.offer, term=self.term()))

@@ -196,7 +196,7 @@ class Hosts:
             done = self.run("status", "-o", "json", "--data-dir", str(host.data_dir))
             members = json.loads(done.stdout)["members"] if done.returncode in (0, 3) else []
             return len(members) == count and all(
-                m["state"] == "alive" and m["role"] in ("leader", "follower", "witness") for m in members)
+                m["state"] == "alive" and m["role"] != "learner" for m in members)
 
         wait_for(f"{count} members", all_alive, 40)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import FIFTH, FIRST, NINTH, SECOND
+from raftmft.core.command import FIFTH, FIRST, NINTH, SECOND, THIRTEENTH
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_1 = (
@@ -36,10 +36,17 @@ _LEVEL_9 = (
     "OR EXISTS (SELECT 1 FROM settings WHERE key IN ('feature_level', 'key'))",
 )
 
+_LEVEL_13 = (
+    # In an existing cluster all members keep their votes, because a limit lowers the number of tolerated failures.
+    "INSERT INTO settings SELECT 'default.raft.max_voters', '0' WHERE EXISTS (SELECT 1 FROM users) "
+    "OR EXISTS (SELECT 1 FROM settings WHERE key IN ('feature_level', 'key'))",
+)
+
 LAYOUTS = {
     FIRST: Layout(_LEVEL_1, [
         Table("members", "id", 6), Table("certificates", "fingerprint", 7), Table("tokens", "token", 8)]),
     SECOND: Layout(_LEVEL_2),
     FIFTH: Layout(_LEVEL_5, [Table("writers", "id", 16)]),
     NINTH: Layout(_LEVEL_9),
+    THIRTEENTH: Layout(_LEVEL_13),
 }

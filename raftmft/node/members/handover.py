@@ -45,14 +45,15 @@ class Handover:
     """Performs these operations, and answers the related requests from other members.
 
     `states` returns each member's liveness by id: alive, suspect or dead. `is_restoring` returns whether this member
-    still copies its share of a backup's content, which the repairer does not count. The constructor registers the
-    request handlers.
+    still copies its share of a backup's content, which the repairer does not count. `nominate` makes this leader give
+    a member a vote. The constructor registers the request handlers.
     """
 
     def __init__(self, me: str, links: PeerLinks, driver: RaftDriver, roster: Roster, repairer: Repairer,
-                 states: Callable[[], Mapping[str, str]], is_restoring: Callable[[], bool] = lambda: False) -> None:
+                 states: Callable[[], Mapping[str, str]], is_restoring: Callable[[], bool] = lambda: False,
+                 nominate: Callable[[str], None] = lambda _: None) -> None:
         self._me, self._links, self._driver, self._roster, self._repairer = me, links, driver, roster, repairer
-        self.states, self._is_restoring = states, is_restoring
+        self.states, self._is_restoring, self._nominate = states, is_restoring, nominate
         links.handle(HAND_OVER, self._asked_to_hand_over)
         links.handle(STANDING, self._asked_for_standing)
 
@@ -69,7 +70,7 @@ class Handover:
                     return
                 if leader == self._me:
                     with trio.move_on_after(1.0):
-                        await self._driver.hand_over(member)
+                        await self._hand_over(member)
                 elif leader is not None:
                     try:
                         await self._links.request(leader, HAND_OVER, {"to": member}, timeout_s=ANSWER_LIMIT_S)
@@ -79,7 +80,7 @@ class Handover:
         if self._driver.status().leader is None:
             raise NoQuorum("no quorum: there is no leader, so leadership cannot be transferred")
         raise RaftmftError("the leadership transfer timed out: check with raftmft status that the other member is "
-                           "alive and is a voter")
+                           "alive and has caught up")
 
     async def lacking(self, placement: int, index: int) -> list[Lacking]:
         """Returns the storing members, sorted by name, that do not durably store their share yet.
@@ -131,12 +132,17 @@ class Handover:
             return self._standing()
         return await self._links.request(member, STANDING, timeout_s=ANSWER_LIMIT_S)
 
+    async def _hand_over(self, to: str | None) -> None:
+        if to is not None:
+            self._nominate(to)
+        await self._driver.hand_over(to)
+
     async def _asked_to_hand_over(self, _: str, args: dict[str, Any]) -> dict[str, Any]:
         to = args.get("to")
         if to is not None and not isinstance(to, str):
             raise ValueError("`to` must be a member's id")
         with trio.move_on_after(ANSWER_LIMIT_S / 2):
-            await self._driver.hand_over(to)
+            await self._hand_over(to)
         return {}
 
     async def _asked_for_standing(self, _: str, __: dict[str, Any]) -> dict[str, Any]:

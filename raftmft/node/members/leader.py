@@ -1,7 +1,9 @@
 """The leader's tasks: bootstrapping the cluster, ending the sessions of dead members, and promoting listed members.
 
-A listed host first becomes a learner. It becomes a voter once it is running and has nearly the whole log, and
-MemberReady then adds it to the placement. A member that is no longer listed is removed from the Raft configuration.
+A listed host first becomes a learner. Once it is running and has nearly the whole log, it becomes a voter unless there
+are enough of them (raft/voters.py). In both cases, MemberReady then adds it to the placement.
+
+A member that is no longer listed is removed from the Raft configuration.
 Each step is derived from the current state, so if the leader dies between two steps, the next leader continues. The
 feature level is raised in the same way.
 
@@ -22,6 +24,7 @@ from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.state import ReplicatedState
 from raftmft.raft.driver import RaftDriver
+from raftmft.raft.voters import Candidate, VoterPolicy
 from raftmft.wakeups import beat
 
 log = logging.getLogger(__name__)
@@ -29,9 +32,6 @@ log = logging.getLogger(__name__)
 LOOK_EVERY_S = 0.25
 SILENT_FOR_S = 3.0
 ATTEMPT_S = 4.0
-CAUGHT_UP_ENTRIES = 256
-"""A learner within this many entries of the end of the log can be promoted without delaying commits."""
-FRESH_S = 1.0
 HAND_OVER_LIMIT_S = 2.0
 
 
@@ -42,6 +42,7 @@ class LeaderDuties:
                  dead_members: Callable[[], Mapping[str, float]], me: str) -> None:
         self._driver, self._state, self._bootstrap, self._dead = driver, state, bootstrap, dead_members
         self._me = me
+        self._voters = VoterPolicy()
 
     async def run(self) -> None:
         """Checks for work every LOOK_EVERY_S until cancelled."""
@@ -52,6 +53,10 @@ class LeaderDuties:
                 except RaftmftError as error:
                     log.info("a leader task is postponed: %s", error)
             await beat(LOOK_EVERY_S)
+
+    def nominate(self, member: str) -> None:
+        """Makes `member` a voter if necessary, because the leadership is to be transferred to it."""
+        self._voters.nominate(member, trio.current_time())
 
     def level_due(self) -> int:
         """Returns the feature level that the leader is about to activate, or 0 if there is none."""
@@ -92,12 +97,19 @@ class LeaderDuties:
             with trio.move_on_after(HAND_OVER_LIMIT_S):
                 await self._driver.hand_over()  # the next leader removes this member from the configuration
             return
-        near = status.last_index - CAUGHT_UP_ENTRIES
-        ready = [row.id for row in rows if row.epoch and status.matched.get(row.id, 0) >= near
-                 and status.contacts.get(row.id, float("inf")) < FRESH_S]
-        self._driver.want_members([row.id for row in rows], ready)
-        if status.is_settled:
-            for row in rows:
-                if not row.joined and row.id in status.configuration.voters:
-                    log.info("member %s has caught up and is now a voter", row.name, extra=fields(member=row.id))
-                    await self._driver.propose(Envelope(MemberReady(row.id)), timeout_s=ATTEMPT_S)
+        if status.role != "leader":
+            return
+        candidates = [Candidate(row.id, row.zone, is_retiring=row.mode in ("draining", "leaving"),
+                                is_witness=row.mode == "witness", has_booted=row.epoch > 0) for row in rows]
+        plan = self._voters.plan(status, candidates, self._state.machine.options.voter_limit, trio.current_time())
+        if not status.is_settled:
+            return
+        self._driver.want_members([row.id for row in rows], plan.promote, plan.demote)
+        for row in rows:
+            if row.joined and row.id in plan.promote + plan.demote:
+                log.info("making member %s a %s", row.name, "voter" if plan.promote else "non-voter",
+                         extra=fields(member=row.id))
+            elif not row.joined and row.id in plan.in_place:
+                log.info("member %s has caught up and is now a %s", row.name,
+                         "voter" if row.id in status.configuration.voters else "non-voter", extra=fields(member=row.id))
+                await self._driver.propose(Envelope(MemberReady(row.id)), timeout_s=ATTEMPT_S)

@@ -247,7 +247,7 @@ def _member(facts: Facts, member: MemberRow) -> dict[str, Any]:
     if member.id == facts.leader:
         role = "leader"
     elif member.id not in facts.voters:
-        role = "learner"
+        role = "non-voter" if member.joined else "learner"
     else:
         role = "witness" if member.mode == "witness" else "follower"
     sessions = load.get("sessions")

@@ -1,0 +1,163 @@
+"""Chooses which members vote when their number is limited (`raft.max_voters`). Pure: the caller supplies the time.
+
+The leader takes one step at a time. It promotes a member while there are too few voters, and demotes one while there
+are too many. To replace a voter, it first promotes the successor. The limit is odd, so the additional voter raises the
+majority by one and provides that vote itself: the cluster tolerates as many failures during the exchange as before it.
+
+A voter is replaced only if that strictly lowers the `_Cost` of the voters, so the steps come to an end, and a member
+that returns does not take its vote back without a reason. Nothing is stored. A new leader continues from the
+configuration, and only has to observe the members again.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter, deque
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import lru_cache
+from typing import NamedTuple
+
+from raftmft.raft.replica import RaftStatus
+
+FRESH_S = 1.0
+CAUGHT_UP_ENTRIES = 256
+"""A member is *caught up* if it answered within FRESH_S, and either lacks at most this many entries or has all that
+were committed FRESH_S ago. The second case applies under load, when a single batch is larger."""
+REPLACE_AFTER_S = 10.0
+"""A member has *failed* if it has not been caught up for this long. An ordinary restart takes less."""
+STABLE_S, PROBATION_S = 3.0, 60.0
+"""A member replaces a working voter only after it has been caught up for STABLE_S, or PROBATION_S if it had failed."""
+NOMINATION_S = 3.0
+"""How long a request to transfer the leadership entitles a member to a vote."""
+
+
+class Candidate(NamedTuple):
+    """A listed member. `is_retiring` means that it is draining or leaving."""
+
+    id: str
+    zone: str = ""
+    is_retiring: bool = False
+    is_witness: bool = False
+    has_booted: bool = True
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """The next step: at most one member in `promote` and `demote` together. `in_place` has the members that need no
+    further step to join: the voters and, if there are enough of them, the others that are caught up.
+    """
+
+    promote: tuple[str, ...]
+    demote: tuple[str, ...]
+    in_place: frozenset[str]
+
+
+class _Cost(NamedTuple):
+    """The drawbacks of a set of voters, most important first. Only sets of the same size are compared."""
+
+    failed: int
+    beyond_minority: int
+    """By how many voters the fullest zone exceeds what the cluster can lose."""
+    retiring: int
+    concentration: int
+    non_witnesses: int
+    """Voting is a witness's only purpose."""
+    in_small_zones: int
+    """Of two zones, the larger one gets the majority, as it does without a limit."""
+
+
+class VoterPolicy:
+    """Observes the members on the leader, and plans promotions and demotions. Call `plan` several times per FRESH_S."""
+
+    def __init__(self) -> None:
+        self._term, self._leads_since_s = 0, 0.0
+        self._commits: deque[tuple[float, int]] = deque()
+        self._caught_up_since_s: dict[str, float] = {}
+        self._behind_since_s: dict[str, float] = {}
+        self._on_probation: set[str] = set()
+        self._nominee, self._nominated_until_s = "", -math.inf
+
+    def nominate(self, member: str, now_s: float) -> None:
+        """Gives `member` a vote as soon as it is caught up, so that it can become the leader."""
+        self._nominee, self._nominated_until_s = member, now_s + NOMINATION_S
+
+    def plan(self, status: RaftStatus, members: Sequence[Candidate], limit: int, now_s: float) -> Plan:
+        """Returns the next step for the leader whose status this is. A `limit` of 0 lets all members vote."""
+        self._observe(status, members, now_s)
+        everyone = tuple(members)
+        voters = frozenset(member.id for member in members).intersection(status.configuration.voters)
+        ready = frozenset(self._caught_up_since_s).intersection(status.configuration.learners)
+        failed = frozenset(m for m, since_s in self._behind_since_s.items() if now_s - since_s >= REPLACE_AFTER_S)
+        stable = frozenset(m for m, since_s in self._caught_up_since_s.items()
+                           if now_s - since_s >= (PROBATION_S if m in self._on_probation else STABLE_S))
+        self._on_probation = (self._on_probation | failed) - stable
+        nominee = self._nominee if now_s < self._nominated_until_s else ""
+        replaceable = voters - {status.member, nominee}
+
+        if not limit or len(voters) < limit:
+            return Plan(_best_change(everyone, voters, failed, ready & stable or ready), (), voters)
+        promote: tuple[str, ...] = ()
+        demote: tuple[str, ...] = ()
+        if nominee in ready:
+            promote = (nominee,)
+        elif len(voters) == limit:
+            successors = ready & stable or (ready if voters & failed else frozenset())
+            promote = _best_successor(everyone, voters, failed, successors, replaceable)
+        elif now_s - self._leads_since_s >= FRESH_S:  # until then, a working voter may not have answered yet
+            behind = voters.intersection(self._behind_since_s)
+            demote = _best_change(everyone, voters, failed, behind or replaceable)
+        return Plan(promote, demote, voters | ready)
+
+    def _observe(self, status: RaftStatus, members: Sequence[Candidate], now_s: float) -> None:
+        """Records since when each other member has been caught up, or behind."""
+        commits = self._commits
+        if status.term != self._term:
+            self._term, self._leads_since_s = status.term, now_s
+            self._caught_up_since_s, self._behind_since_s = {}, {}
+            commits.clear()
+        if status.is_settled:  # a new leader's commit index may be far too low
+            commits.append((now_s, status.commit_index))
+        while commits and now_s - commits[0][0] > FRESH_S:
+            commits.popleft()
+        required = max(1, min(status.last_index - CAUGHT_UP_ENTRIES, commits[0][1] if commits else math.inf))
+        others = {member.id for member in members} - {status.member}
+        answering = {m.id for m in members if m.has_booted and status.contacts.get(m.id, math.inf) < FRESH_S}
+        caught_up = {member for member in answering if status.matched.get(member, 0) >= required}
+        self._caught_up_since_s = {member: self._caught_up_since_s.get(member, now_s) for member in caught_up}
+        self._behind_since_s = {member: self._behind_since_s.get(member, now_s) for member in others - caught_up}
+        self._on_probation &= others
+
+
+def _best_change(members: tuple[Candidate, ...], voters: frozenset[str], failed: frozenset[str],
+                 choices: frozenset[str]) -> tuple[str, ...]:
+    """Returns the one of `choices` whose promotion or demotion leaves the best voters, or () if there are none."""
+    # Among equals, the members with the lowest ids vote.
+    ordered = sorted(choices, reverse=choices <= voters)
+    return tuple(sorted(ordered, key=lambda member: _cost(members, voters ^ {member}, failed))[:1])
+
+
+@lru_cache(maxsize=1)  # the arguments rarely change
+def _best_successor(members: tuple[Candidate, ...], voters: frozenset[str], failed: frozenset[str],
+                    successors: frozenset[str], replaceable: frozenset[str]) -> tuple[str, ...]:
+    """Returns the successor whose exchange for a replaceable voter gains the most, or () if none gains anything."""
+    exchanges = [(_cost(members, voters ^ {new, old}, failed), (new,)) for new in successors for old in replaceable]
+    unchanged: tuple[_Cost, tuple[str, ...]] = (_cost(members, voters, failed), ())
+    return min([unchanged, *exchanges])[1]
+
+
+def _cost(members: tuple[Candidate, ...], voters: frozenset[str], failed: frozenset[str]) -> _Cost:
+    voting = [member for member in members if member.id in voters]
+    sizes, votes = Counter(map(_zone, members)), Counter(map(_zone, voting))
+    return _Cost(
+        failed=len(voters & failed),
+        beyond_minority=max(0, max(votes.values()) - (len(voting) - 1) // 2),
+        retiring=sum(member.is_retiring for member in voting),
+        concentration=sum(count * count for count in votes.values()),
+        non_witnesses=sum(not member.is_witness for member in voting),
+        in_small_zones=-sum(sizes[zone] * count for zone, count in votes.items()))
+
+
+def _zone(member: Candidate) -> str:
+    """A member without a zone is a zone of its own, as in the placement of chunks."""
+    return member.zone or f"\0{member.id}"

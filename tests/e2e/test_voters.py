@@ -1,0 +1,42 @@
+"""`raft.max_voters` on real processes: a non-voter is a full member, and gets a vote when one is needed."""
+
+from __future__ import annotations
+
+import json
+import os
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.harness import Cluster, wait_for
+
+
+def non_voters(cluster: Cluster, node: str) -> list[str]:
+    return [member["name"] for member in cluster.status(node).get("members", []) if member["role"] == "non-voter"]
+
+
+@pytest.mark.timings({"raft.voters.REPLACE_AFTER_S": 2.0})
+def test_non_voters_serve_clients_can_lead_and_replace_dead_voters(five: Cluster, tmp_path: Path) -> None:
+    assert json.loads(five.run("config", "get", "raft.max_voters", "-o", "json").stdout)["value"] == "5"
+    five.run("config", "set", "raft.max_voters", "3")
+
+    def two_non_voters(node: str) -> list[str]:
+        return wait_for("two non-voters", lambda: found if len(found := non_voters(five, node)) == 2 else [])
+
+    leader, other = two_non_voters("n1")
+    content = {"small": os.urandom(100), "large": os.urandom(200_000)}
+    for name, data in content.items():
+        (tmp_path / name).write_bytes(data)
+    five.sftp(leader, f"lcd {tmp_path}\nput small\nput large")
+    five.sftp(other, f"lcd {tmp_path}\nget small small.back\nget large large.back")
+    assert {name: (tmp_path / f"{name}.back").read_bytes() for name in content} == content
+
+    five.run("member", "transfer-leader", leader)
+    first, second = sorted(set(five.names) - {leader, *two_non_voters(leader)})
+    assert five.status(leader)["can_lose"]["members"] == 1
+    five.kill(first)
+    wait_for("the dead voter to be replaced", lambda: first in non_voters(five, leader))
+    five.kill(second)
+    wait_for("both dead voters to be replaced", lambda: non_voters(five, leader) == [first, second])
+    assert five.status(leader)["can_lose"]["members"] == 1
+    five.sftp(leader, "rename small renamed")
