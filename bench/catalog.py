@@ -37,6 +37,7 @@ BENCHMARKS = {
         "backup": "Backup and restore compared with restic, client throughput meanwhile, and a second site",
     },
     "cluster": {
+        "scaling": "Throughput and CPU time by process with 3, 5 and 9 nodes that have equal CPU quotas",
         "failover": "How long writes pause when the leader is killed",
         "rolling-upgrade": "Failed uploads during a rolling upgrade and rolling restarts",
         "repair": "How fast a member that lost its disk gets its copies back",

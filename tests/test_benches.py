@@ -248,6 +248,15 @@ def test_compare(tmp_path: Path) -> None:
 
 
 @pytest.mark.soak
+def test_scaling(tmp_path: Path) -> None:
+    (line,) = run("scaling", "--nodes", "1", "3", "--rounds", "1", "--seconds", "2", "--sessions", "2", "--release", "",
+                  "--dir", str(tmp_path), "--plot", str(tmp_path / "plot.svg"))
+    rows = json.loads(line)["rows"]
+    assert len(rows) == (tmp_path / "plot.svg").read_text().count("<circle") == 8
+    assert all(row["per_s"] > 0 == row["failed_sessions"] and 0 < row["busiest_quota"] < 1.1 for row in rows)
+
+
+@pytest.mark.soak
 def test_https(tmp_path: Path) -> None:
     printed = subprocess.run(["scripts/bench", "https", "--rounds", "1", "--mib", "8", "--files", "5", "--memory-gb",
                               "0.02", "--dir", tmp_path], cwd=CHECKOUT, stdout=subprocess.PIPE, check=True).stdout

@@ -90,12 +90,12 @@ def workers_per_node(nodes: int) -> int:
 
 @contextmanager
 def dev_cluster(folder: Path, nodes: int, *, release: str = "", settings: Sequence[str] = (),
-                search_path: Sequence[Path] = ()) -> Iterator[Cluster]:
-    """Runs a cluster of this checkout, or of the commit `release`. This host's cores are divided among the workers.
+                search_path: Sequence[Path] = (), workers: int = 0) -> Iterator[Cluster]:
+    """Runs a cluster of this checkout, or of the commit `release`. By default, the workers share this host's cores.
 
     `settings` are cluster options as KEY=VALUE. `search_path` is added to the PYTHONPATH of the cluster's processes.
     """
-    cluster = Cluster(folder, nodes, "--workers", str(workers_per_node(nodes)))
+    cluster = Cluster(folder, nodes, "--workers", str(workers or workers_per_node(nodes)))
     program = CHECKOUT
     if release:
         if not released.is_in_history(release):

@@ -1,0 +1,207 @@
+"""Measures how throughput grows with the number of hosts. Requires root, and takes about half an hour.
+
+Each node has one worker, and runs in a cgroup of its own with the same CPU quota. The quota is small enough that the
+largest cluster and its clients leave part of this machine idle. Each round starts a new cluster of every size, one at a
+time and in rotating order. The release is measured at the smallest and the largest size, on the same Python.
+
+The clients are OpenSSH's `sftp`, with a fixed number of sessions per node. They connect to the nodes round
+robin, and the cluster routes them. Small files have 4 KiB and large files 16 MiB. Every upload has unique content, and
+each download is a random file among the uploaded ones. Timing starts when all sessions are transferring.
+
+The figures are medians. CPU time is in milliseconds per file or per MB, and in parentheses without the idle load, which
+is measured for each process before the first session:
+
+  per s     files or MB per second
+  gain      the ratio to the smallest cluster of the same version
+  busiest   CPU time of the busiest host
+  leader    CPU time of the leader's main process
+  main      CPU time of all main processes
+  workers   CPU time of all other processes of the nodes
+  quota     how much of its quota the busiest host and the average host used
+  machine   CPU usage of this machine, including the clients; near 100%, lower --cores
+
+The JSON output also has the CPU time of each process in each round.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import statistics
+import sys
+import tempfile
+import time
+from collections import defaultdict
+from collections.abc import Iterator
+from contextlib import ExitStack
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+from bench.cluster import scaling_plot
+from bench.cluster.scaling_load import Load, Workload
+from bench.common import cgroups, processes, servers
+from bench.common.sftp import MIB
+from raftmft import __version__
+from tests.e2e.harness import Cluster
+from tests.e2e.released import RELEASED_0_3
+
+WORKLOADS = [
+    Workload("small uploads", is_upload=True, size=4096, batch=4, sessions_per_node=8),
+    Workload("small downloads", is_upload=False, size=4096, batch=4, sessions_per_node=8),
+    Workload("large uploads", is_upload=True, size=16 * MIB, batch=1, sessions_per_node=2),
+    Workload("large downloads", is_upload=False, size=16 * MIB, batch=1, sessions_per_node=2),
+]
+MACHINE_SHARE = 0.54
+"""The default share of this machine for the largest cluster. Clients that download need most of the rest."""
+WARM_UP_S = 1.0
+CPU_COLUMNS = ("busiest", "leader", "main", "workers")
+MEDIANS = ("per_s", "busiest_quota", "mean_quota", "machine",
+           *(f"{column}_{kind}" for column in CPU_COLUMNS for kind in ("ms", "net_ms")))
+
+Cores = dict[str, dict[str, float]]
+"""The cores that each node used, under the keys "main" and "workers"."""
+
+
+@dataclass(frozen=True, slots=True)
+class Usage:
+    """The CPU usage between two monotonic times. `machine` is the busy share of all cores."""
+
+    began: float
+    ended: float
+    cores: Cores
+    machine: float
+
+
+def _idle_machine_s() -> float:
+    idle, waiting_for_disk = Path("/proc/stat").read_text().split(maxsplit=6)[4:6]
+    return (int(idle) + int(waiting_for_disk)) / os.sysconf("SC_CLK_TCK") / (os.cpu_count() or 1)
+
+
+def usage_during(cluster: Cluster, seconds: float) -> Usage:
+    """Measures the CPU usage of the nodes for this long."""
+    families = {name: processes.family(cluster.pid(name)) for name in cluster.names}
+    before_ms = {pid: processes.cpu_ms(pid) for family in families.values() for pid in family}
+    began, idle_s = time.monotonic(), _idle_machine_s()
+    time.sleep(seconds)
+    ended = time.monotonic()
+    used = {pid: max(0.0, processes.cpu_ms(pid) - ms) / 1e3 / (ended - began) for pid, ms in before_ms.items()}
+    cores = {name: {"main": used[main], "workers": sum(used[pid] for pid in others)}
+             for name, (main, *others) in families.items()}
+    return Usage(began, ended, cores, 1 - (_idle_machine_s() - idle_s) / (ended - began))
+
+
+def figures(per_s: float, busy: Usage, idle: Usage, leader: str, quota: float) -> dict[str, float]:
+    """Returns the figures of one workload in one round, under the keys in MEDIANS."""
+    def by_column(cores: Cores) -> dict[str, float]:
+        return {"busiest": sum(cores[busiest].values()), "leader": cores[leader]["main"],
+                **{kind: sum(host[kind] for host in cores.values()) for kind in ("main", "workers")}}
+
+    hosts = {name: sum(host.values()) for name, host in busy.cores.items()}
+    busiest = max(hosts, key=hosts.__getitem__)
+    found = {"per_s": per_s, "busiest_quota": hosts[busiest] / quota,
+             "mean_quota": statistics.mean(hosts.values()) / quota, "machine": busy.machine}
+    for column, cores in by_column(busy.cores).items():
+        found[f"{column}_ms"] = 1e3 * cores / per_s if per_s else 0.0
+        found[f"{column}_net_ms"] = 1e3 * (cores - by_column(idle.cores)[column]) / per_s if per_s else 0.0
+    return found
+
+
+def one_round(release: str, nodes: int, options: argparse.Namespace) -> Iterator[dict[str, Any]]:
+    """Starts a cluster, and yields the result of each workload on it."""
+    with ExitStack() as stack:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=options.dir))).absolute()
+        cluster = stack.enter_context(servers.dev_cluster(folder / "cluster", nodes, release=release, workers=1,
+                                                          settings=() if release else options.set))
+        server, stored = servers.server_of(cluster), defaultdict[int, list[str]](list)
+        for pid in server.pids:
+            stack.enter_context(cgroups.cpu_quota(pid, options.cores))
+        time.sleep(WARM_UP_S)
+        idle = usage_during(cluster, options.seconds / 2)
+        for workload in (workload for workload in WORKLOADS if workload.name.startswith(options.only)):
+            sessions = options.sessions or workload.sessions_per_node
+            load = Load(server, replace(workload, sessions_per_node=sessions), stored[workload.size])
+            with load.running():
+                time.sleep(WARM_UP_S)
+                busy = usage_during(cluster, options.seconds)
+            per_s, leader = load.units_between(busy.began, busy.ended) / (busy.ended - busy.began), cluster.leader()
+            yield {"workload": workload.name, "unit": workload.unit, "version": version_of(release), "nodes": nodes,
+                   "sessions": sessions * nodes, "failed_sessions": load.failed_sessions, "leader": leader,
+                   **figures(per_s, busy, idle, leader, options.cores), "cores": busy.cores, "idle_cores": idle.cores}
+
+
+def version_of(release: str) -> str:
+    """Returns the name under which a commit's results are shown."""
+    return {"": __version__, RELEASED_0_3: "0.3.0"}.get(release, release)
+
+
+def summarize(results: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Returns the medians of the rounds, by workload. The first round must begin with each version's smallest size."""
+    names = ("workload", "unit", "version", "nodes", "sessions")
+    grouped = defaultdict(list)
+    for result in results:
+        grouped[tuple(result[name] for name in names)].append(result)
+    rows, smallest = [], dict[tuple[str, str], float]()
+    for key, rounds in grouped.items():
+        row = dict(zip(names, key, strict=True))
+        row |= {name: statistics.median(one[name] for one in rounds) for name in MEDIANS}
+        base = smallest.setdefault((row["workload"], row["version"]), row["per_s"])
+        rows.append({**row, "gain": row["per_s"] / base if base else 0.0,
+                     "failed_sessions": sum(one["failed_sessions"] for one in rounds)})
+    return [row for workload in WORKLOADS for row in rows if row["workload"] == workload.name]
+
+
+def print_header(title: str) -> None:
+    """Prints the names of the columns."""
+    print(f"\n{title:16}{'version':>9}{'nodes':>6}{'per s':>7}{'gain':>6}", *(f"{name:>13}" for name in CPU_COLUMNS),
+          f"{'quota':>10} machine", file=sys.stderr)
+
+
+def print_row(row: dict[str, Any]) -> None:
+    """Prints the figures of one round, or their medians."""
+    gain = f"{row['gain']:.2f}" if "gain" in row else ""
+    print(f"{row['workload']:16}{row['version']:>9}{row['nodes']:6}{row['per_s']:7.1f}{gain:>6}",
+          *(f"{row[f'{name}_ms']:.2f} ({row[f'{name}_net_ms']:.2f})".rjust(13) for name in CPU_COLUMNS),
+          f"{row['busiest_quota']:5.0%}{row['mean_quota']:5.0%}{row['machine']:8.0%}",
+          f"{row['failed_sessions']} sessions failed" if row["failed_sessions"] else "", file=sys.stderr)
+
+
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--dir", type=Path, help="directory for the data, with 10 GB free")
+    parser.add_argument("--nodes", type=int, nargs="+", default=[3, 5, 9], help="sizes of the cluster (default: 3 5 9)")
+    parser.add_argument("--rounds", type=int, default=5, help="number of rounds")
+    parser.add_argument("--seconds", type=float, default=6.0, help="how long each workload is timed")
+    parser.add_argument("--cores", type=float, help="CPU quota per node (default: 0.12 for nine nodes on two cores)")
+    parser.add_argument("--sessions", type=int, help="sessions per node (default: 8 for small files, 2 for large ones)")
+    parser.add_argument("--only", choices=["small", "large"], default="", help="transfer only these files")
+    parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="an option for this checkout")
+    parser.add_argument("--release", default=RELEASED_0_3, metavar="COMMIT",
+                        help='the commit to compare with, or "" for none (default: version 0.3.0)')
+    parser.add_argument("--plot", type=Path, metavar="FILE", help="draw the throughput in this SVG file")
+
+
+def run(options: argparse.Namespace) -> None:
+    cgroups.require()
+    sizes = sorted(set(options.nodes))
+    options.cores = options.cores or min(1.0, MACHINE_SHARE * len(os.sched_getaffinity(0)) / sizes[-1])
+    if options.cores < cgroups.MIN_CORES:
+        raise SystemExit(f"a quota of {options.cores:.2f} cores is below the minimum of {cgroups.MIN_CORES}; "
+                         "use fewer --nodes or more --cores")
+    subjects = [("", nodes) for nodes in sizes]
+    subjects += [(options.release, nodes) for nodes in sorted({sizes[0], sizes[-1]}) if options.release]
+    results = []
+    for number in range(options.rounds):
+        print_header(f"round {number + 1} of {options.rounds}")
+        first = number % len(subjects)
+        for release, nodes in subjects[first:] + subjects[:first]:
+            for result in one_round(release, nodes, options):
+                results.append(result)
+                print_row(result)
+    rows = summarize(results)
+    print_header("medians")
+    for row in rows:
+        print_row(row)
+    print(json.dumps({"cores_per_node": options.cores, "rows": rows, "each_round": results}))
+    if options.plot:
+        options.plot.write_text(scaling_plot.svg(rows))
