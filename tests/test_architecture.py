@@ -36,10 +36,11 @@ ALLOWED: dict[str, tuple[set[str], set[str]]] = {
               "aiosmtplib", "aiormq", "aiokafka",
               "prometheus_client", "ifaddr", "segno", "authlib", "joserfc", "ldap3", "cronsim", "bcrypt",
               "pydantic", "pydantic_core", "yaml"}),
-    "files": (STORAGE, {"blake3"}),
+    "transport": (STORAGE, {"msgpack"}),
+    "files": (STORAGE | {"transport"}, {"blake3"}),
     # A protocol reaches chunks only through files/.
     "protocols": ({"core", "wire", "logs", "traces", "files"}, {"asyncssh", "cryptography", "h11"}),
-    "worker": (STORAGE | {"traces", "files", "protocols"}, {"uvloop"}),
+    "worker": (STORAGE | {"traces", "transport", "files", "protocols"}, {"uvloop"}),
     "bench": ({"core", "files", "protocols"}, set()),
     "drill": ({"core", "files", "protocols", "bench"}, {"jinja2", "blake3"}),
     "cli": (STORAGE | {"raft", "cluster", "node", "files", "protocols", "bench", "drill", "outbound", "repository"},

@@ -304,9 +304,13 @@ def _harden(context: ssl.SSLContext, files: CertificateFiles) -> ssl.SSLContext:
     context.verify_flags |= ssl.VERIFY_X509_STRICT
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.load_cert_chain(files.certificate, files.key)
-    for authority in authority_file.trusted(files.authority.read_bytes()):
-        context.load_verify_locations(cadata=_anchor(authority).decode())
+    context.load_verify_locations(cadata=trust_anchors(files))
     return context
+
+
+def trust_anchors(files: CertificateFiles) -> str:
+    """Returns the PEM certificates against which those of other members are verified."""
+    return b"".join(map(_anchor, authority_file.trusted(files.authority.read_bytes()))).decode()
 
 
 def _anchor(authority: x509.Certificate) -> bytes:

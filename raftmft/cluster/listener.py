@@ -24,7 +24,7 @@ from raftmft.cluster.limited_log import LimitedLog
 from raftmft.cluster.tls import TlsStream
 from raftmft.logs.lines import fields
 from raftmft.store import descriptors
-from raftmft.wire import joining, peer, preface
+from raftmft.wire import data, joining, peer, preface
 from raftmft.wire.frames import FrameError
 
 MAX_HANDSHAKES = 128
@@ -70,12 +70,14 @@ class PeerListener:
     `on_control` and `on_bulk` receive (member, stream) and run for the lifetime of the connection. `on_relay` takes
     ownership of a raw socket with the preface unread, and must hand it over or close it within HANDSHAKE_TIMEOUT_S.
     `directory` is called for each connection. `join_door` answers joining hosts, and `on_secret` answers hosts that
-    present a join secret.
+    present a join secret. `on_data` passes a copy of a data connection's socket to a worker.
     """
 
     def __init__(self, me: LocalIdentity, directory: Directory, *, on_control: Serve, on_bulk: Serve,
                  on_relay: TakeRelay, join_server: JoinServer | None = None,
-                 on_secret: TakeRelay | None = None) -> None:
+                 on_secret: TakeRelay | None = None,
+                 on_data: Callable[[socket.socket, str], Awaitable[None]] | None = None) -> None:
+        self._on_data = on_data
         self._join_server, self._on_secret = join_server, on_secret
         self._me, self._directory = me, directory
         self._on_control, self._on_bulk, self._on_relay = on_control, on_bulk, on_relay
@@ -129,6 +131,10 @@ class PeerListener:
                     self.counts["relay"] += 1
                     ours = False
                     await self._on_relay(sock)
+                    return
+                if first == data.MAGIC[:1] and self._on_data is not None:
+                    self.counts["data"] += 1
+                    await self._on_data(sock, address)
                     return
                 if first == discovery.MAGIC[:1] and self._on_secret is not None:
                     await self._on_secret(sock)

@@ -190,6 +190,7 @@ SYMLINKS_KEY = "symlinks.create"
 VOTERS_KEY = "raft.max_voters"
 PROTOCOLS_KEY = "login.protocols"
 READS_KEY, LEASED = "reads.mode", "leased"
+TRANSPORT_KEY, DIRECT = "replication.transport", "direct"
 PUBLIC_ADDRESS_KEY = "sftp.public_address"
 LINK_DAYS_KEY, LINK_MAIL_KEY = "links.max_days", "links.mail_rule"
 PUBLIC_URL_KEY = "https.public_url"
@@ -243,6 +244,10 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
     Option(REPAIR_RATE_KEY, "size", "0", "bytes a second, like 100MB",
            "maximum bandwidth with which each member fetches copies for repair and rebalancing; 0 means no limit",
            _rate, level=THIRTEENTH),
+    Option(TRANSPORT_KEY, "word", "tls", "tls or direct",
+           "how members send each other large chunks that are already encrypted: direct omits TLS for them, which "
+           "saves CPU time, but an eavesdropper sees which chunks are equal, and can read recorded chunks if a "
+           "content key ever leaks", _one_of("tls", DIRECT), level=THIRTEENTH),
     Option(ALGORITHMS_KEY, "word", MODERN, "modern, fips or compat",
            "the algorithms that new SSH connections may use; fips permits only those that FIPS 140-3 allows, and "
            "compat adds SHA-1 for old clients", _one_of(*SERVED)),

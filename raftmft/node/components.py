@@ -122,6 +122,7 @@ from raftmft.node.members.renewal import Renewal
 from raftmft.node.members.rollover import Rollover
 from raftmft.node.members.roster import INTRODUCTION, Roster
 from raftmft.node.members.view import ClusterView
+from raftmft.node.members.worker_peers import WorkerPeers
 from raftmft.node.offline.bootstrap import bootstrap_command
 from raftmft.node.opening import NodeFiles
 from raftmft.node.pulls.service import PullService
@@ -284,10 +285,14 @@ class Components:
             execute=lambda command: self.epoch.execute(command))
         join_server = JoinServer(self.seed.cluster_id, files,
                                  {JOIN: self._admit, RENEW: self._renew, RETURN: self._take_back}, self.keys.present)
-        self._reloads = (me.reload, join_server.reload)
+        self.worker_peers = WorkerPeers(self.seed, self.state, self.roster, self.view, files, self.links.connected,
+                                        lambda: self.workers)
+        self.gossip.subscribe(self.worker_peers.gossiped)
+        self._reloads = (me.reload, join_server.reload, self.worker_peers.reload)
         self.authority = Authority(self.state, files.authority, self.keys.authority_keys, now_ms)
         self.listener = PeerListener(me, self.roster.directory, on_control=self.links.serve, on_bulk=self.bulk.serve,
                                      on_relay=RelayServer(self.prefaces, self._relayed).take, join_server=join_server,
+                                     on_data=self.worker_peers.take,
                                      on_secret=None if self._secret is None else partial(
                                          self._secret.answer, lambda: self.inviting.standing()))
 
@@ -470,11 +475,13 @@ class Components:
         self.links.send(member, INTRODUCTION, self.roster.introduction())
         self.divergence.link_up(member)
         self.outages.link_up(member)
+        self.worker_peers.refresh()
 
     def _members_changed(self, gone: set[str]) -> None:
         """Reacts to a change of the members or their addresses, and disconnects those that have lost access."""
         self.links.refresh()
         self.listener.recheck()
+        self.worker_peers.refresh()
         self.spare.kick()
         self.ports.check_names()
         for member in gone:
@@ -486,6 +493,7 @@ class Components:
     def _link_down(self, member: str) -> None:
         self.driver.peer_disconnected(member)
         self.outages.link_down(member)
+        self.worker_peers.refresh()
         self.pool.cut_off(member)  # Otherwise, pending requests would wait for a stopped process.
 
     def _is_dead(self, member: str) -> bool:
@@ -505,6 +513,7 @@ class Components:
         return self.epoch.is_valid and not self.stop.is_set() and self.measured.mode != WITNESS
 
     def _greet(self, worker: Worker) -> Greeting:
+        self.worker_peers.greet(worker)
         return Greeting(self.settings.name, self.worker_settings.greet(worker), str(self.data_dir.chunks), worker.name,
                         self.settings.segment_bytes, WINDOW_CHUNKS, f"raftmft_{__version__}",
                         self.settings.traces_endpoint, self.board.descriptor, self.state.machine.path)

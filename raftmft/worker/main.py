@@ -42,6 +42,7 @@ from raftmft.protocols.ssh.passwords import take_passwords_as_sent
 from raftmft.protocols.ssh.server import Connection, Server, assert_patched_names
 from raftmft.store import descriptors
 from raftmft.store.contentkeys import ContentKeys
+from raftmft.transport.peers import Peers
 from raftmft.wire.frames import FrameError
 from raftmft.wire.refusal import refusal
 from raftmft.wire.worker import handover
@@ -49,6 +50,7 @@ from raftmft.wire.worker.chunks import TidySegment
 from raftmft.wire.worker.control import Drain, Hello, Settings
 from raftmft.wire.worker.ftp import FtpConfig
 from raftmft.wire.worker.logins import KillConnections, KillSession
+from raftmft.wire.worker.members import Credentials, Members
 from raftmft.wire.worker.message import Message
 from raftmft.wire.worker.reports import ConfirmReports
 from raftmft.wire.worker.routing import Routes, handles
@@ -81,6 +83,8 @@ class Worker:
     def __init__(self, link_socket: socket.socket, handover_socket: socket.socket) -> None:
         self._link_socket, self._handover = link_socket, handover_socket
         self._link = Link(self._handle_request, lambda: _exit(EXIT_NODE_GONE))
+        self._link.on_notification = self._notified
+        self._peers = Peers()
         self._connections: Connections | None = None
         self._writer: ChunkWriter | None = None
         self._local_reads: LocalReads | None = None
@@ -111,12 +115,17 @@ class Worker:
             os.close(hello.board_fd)
         reader = ChunkReader(link, hello.store_dir, self._keys)
         self._connections = Connections(link, writer, reader, hello.window_chunks)
-        self._link.on_notification = self._connections.pacer.receive
         self._banner = hello.banner_version
         self._use_settings(hello.settings)
         self._handover.setblocking(False)
         loop.add_reader(self._handover.fileno(), self._arrivals)
         await self._connections.tick()
+
+    def _notified(self, message: Message) -> None:
+        if isinstance(message, Members | Credentials):
+            self._peers.update(message)
+        elif self._connections is not None:
+            self._connections.pacer.receive(message)
 
     def _use_settings(self, settings: Settings) -> None:
         """Applies settings. Host keys and algorithms affect only new connections, and content keys apply immediately.
@@ -188,6 +197,9 @@ class Worker:
             self._local_reads.take_file(message, fds[0])
             return
         connection = socket.socket(fileno=fds[0])
+        if isinstance(message, handover.NewDataConnection):
+            self._peers.accept(connection, message.address, message.ticket)
+            return
         self._connections.handed_over += 1
         if message is None:
             log.error("closing a connection that the node handed over with a malformed message")

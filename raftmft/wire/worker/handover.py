@@ -5,6 +5,8 @@ They do not use the link. Each is one packet on a SEQPACKET socket, with the des
 
 from __future__ import annotations
 
+from typing import get_args
+
 import msgpack
 
 from raftmft.core.protocols import SFTP
@@ -45,6 +47,14 @@ class NewPull(Notification):
     address: str
 
 
+@message("handover.data")
+class NewDataConnection(Notification):
+    """The descriptor is an unauthenticated data connection (wire/data.py). Only a companion has a ticket."""
+
+    address: str
+    ticket: bytes
+
+
 @message("handover.log")
 class NewLogFile(Notification):
     """The descriptor is the reopened log file, which becomes the worker's standard error."""
@@ -60,8 +70,8 @@ class ReportPipe(Notification):
     """The descriptor is the non-blocking write end of the worker's report pipe (reports.py)."""
 
 
-Handover = NewConnection | NewFtpConnection | NewPull | NewLogFile | PlacesFile | ReportPipe
-_KINDS = {kind.NAME: kind for kind in (NewConnection, NewFtpConnection, NewPull, NewLogFile, PlacesFile, ReportPipe)}
+Handover = NewConnection | NewFtpConnection | NewPull | NewDataConnection | NewLogFile | PlacesFile | ReportPipe
+_KINDS = {kind.NAME: kind for kind in get_args(Handover)}
 
 
 def encode(handover: Handover) -> bytes:
