@@ -40,7 +40,7 @@ from raftmft.raft.snapshots import SnapshotFolder
 from raftmft.repository import keys
 from raftmft.repository.errors import ObjectDamaged
 from raftmft.repository.snapshots import read_snapshot
-from raftmft.store import format, index_files, runs
+from raftmft.store import format, index_files, open_journal, runs
 from raftmft.store.index import ChunkIndex
 from raftmft.store.writer import SegmentWriter
 from tests import forked
@@ -76,6 +76,7 @@ KNOWN = {
 """All files of a data directory, by what they begin with."""
 ON_DEMAND = {
     "keys/retired.key": keyring.MAGIC,
+    "opens/*": open_journal.MAGIC,
     "state/stamp": clean_stop.MAGIC,
     "state/references.db": b"SQLite format 3\0",
     "state/recount.db": b"SQLite format 3\0",

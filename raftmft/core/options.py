@@ -98,7 +98,13 @@ class Option:
 
     def level_of(self, text: str) -> int:
         """Returns the feature level from which the option can have this value."""
+        if (self.key, text) == (OPENS_KEY, JOURNALED):
+            return THIRTEENTH
         return max(self.level, level_of_protocols(text) if self.kind == "protocols" else 0)
+
+    def allowed_at(self, level: int) -> str:
+        """Returns `allowed` as the rejections at a feature level word it."""
+        return "strict or relaxed" if self.key == OPENS_KEY and level < THIRTEENTH else self.allowed
 
 
 @dataclass(frozen=True, slots=True)
@@ -184,7 +190,8 @@ HOSTS_KEY = "rules.allowed_hosts"
 SESSIONS_KEY, UPLOAD_KEY, DOWNLOAD_KEY = "limit.sessions", "limit.upload_rate", "limit.download_rate"
 BAN_AFTER_KEY, WINDOW_KEY, BAN_KEY, ALWAYS_KEY = "guess.ban_after", "guess.window_s", "guess.ban_s", "guess.always"
 ENCRYPTION_KEY, ON, OFF = "content.encryption", "on", "off"
-OPENS_KEY, RELAXED, OPENS_SINCE = "audit.opens", "relaxed", "opens_since"
+OPENS_KEY, OPENS_SINCE = "audit.opens", "opens_since"
+STRICT, JOURNALED, RELAXED = "strict", "journaled", "relaxed"
 INLINE_KEY = "upload.inline"
 SYMLINKS_KEY = "symlinks.create"
 VOTERS_KEY = "raft.max_voters"
@@ -225,10 +232,11 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
     Option(ENCRYPTION_KEY, "word", OFF, "on or off",
            "whether newly uploaded content is encrypted on disk; the default is on, but off in clusters that had "
            "files before feature level 2", _one_of(ON, OFF), level=SECOND),
-    Option(OPENS_KEY, "word", "strict", "strict or relaxed",
+    Option(OPENS_KEY, "word", STRICT, "strict, journaled or relaxed",
            "when opening a file for reading is recorded in the audit log: with strict, before the client gets a "
-           "response; with relaxed, in batches within 1 second, so the records of a node's last second can be lost "
-           "if it crashes", _one_of("strict", RELAXED)),
+           "response; with journaled, on the node's disk before the response and in the log within 1 second, so the "
+           "records of a node's last second are lost only with its disk; with relaxed, within 1 second, so they can "
+           "be lost if the node crashes", _one_of(STRICT, JOURNALED, RELAXED)),
     Option(KEEP_RECORDS_KEY, "int", "20000", "a whole number, 0 to 100000000",
            "number of recent audit records that stay in the replicated state; older records are packed into chunks; "
            "0 disables packing", _whole(0, 100_000_000), level=FIFTH),
@@ -379,9 +387,14 @@ class Options:
         return value
 
     @property
-    def opens_are_relaxed(self) -> bool:
-        """Whether opens for reading are audited after the response instead of before it."""
-        return bool(self.get(OPENS_KEY) == RELAXED)
+    def opens_are_deferred(self) -> bool:
+        """Whether opens for reading are committed after the response instead of before it."""
+        return bool(self.get(OPENS_KEY) != STRICT)
+
+    @property
+    def opens_are_journaled(self) -> bool:
+        """Whether a deferred open must be in a local journal before the response."""
+        return bool(self.get(OPENS_KEY) == JOURNALED)
 
     @property
     def uploads_are_inline(self) -> bool:
@@ -443,7 +456,8 @@ class Options:
                     raise ValueError(text)
                 text = option.render(option.parse(text))
             except ValueError:
-                raise Refuse(Code.INVALID, f"{key} must be {option.allowed}, not '{clipped(text, 64)}'") from None
+                allowed = option.allowed_at(self._settings.level)
+                raise Refuse(Code.INVALID, f"{key} must be {allowed}, not '{clipped(text, 64)}'") from None
         if key in self.guards and not self.guards[key](option.parse(text or option.default), command.actor):
             return {"value": self._text(key), "done": False}
         self._state.db.execute("DELETE FROM settings WHERE key = ?", (_row_key(key),))
@@ -457,7 +471,7 @@ class Options:
             self._settings.replicas_changed(self.get("replicas"))
         if key == OPENS_KEY:
             self._settings.put(OPENS_SINCE, self._state.index)
-        if self.opens_are_relaxed:
+        if self.opens_are_deferred:
             # From this entry on, members may serve reads that are not in the log yet. Each reports its progress later.
             self._state.db.execute("UPDATE members SET reads_from = ? WHERE reads_from = 0 AND epoch > 0 AND "
                                    "epoch = nonce_epoch", (self._state.index,))

@@ -113,6 +113,7 @@ class Node(Components):
             nursery.start_soon(self.transfers.run)
             nursery.start_soon(self.failures.run)
             nursery.start_soon(self.logouts.run)
+            nursery.start_soon(self.open_journals.run)
             nursery.start_soon(self.sign_ins.run)
             nursery.start_soon(self.link_visitors.run)
             nursery.start_soon(self.outages.run)

@@ -140,6 +140,7 @@ from raftmft.node.services.inline_uploads import InlineUploads
 from raftmft.node.services.local_opens import LocalOpens
 from raftmft.node.services.logins import Logins
 from raftmft.node.services.logouts import Logouts
+from raftmft.node.services.open_journals import JournalService
 from raftmft.node.services.reads import Reads
 from raftmft.node.services.resumable import ResumableUploads
 from raftmft.node.services.whole_files import WholeFiles
@@ -349,7 +350,8 @@ class Components:
                                    lambda user: self.state.machine.profiles.rates(user),
                                    lambda: self.workers.live.values())
         self.state.subscribe(self.bandwidth.changed, Bandwidth.COMMANDS)
-        self.local_opens = LocalOpens(self.state, self.reads, in_use, self.storage.index)
+        self.open_journals = JournalService(self.state, self.epoch, self.me, self.reads, self.data_dir, self.poller)
+        self.local_opens = LocalOpens(self.state, self.reads, in_use, self.storage.index, self.open_journals)
         inline_uploads = InlineUploads(self.state, self.epoch, self.chunks,
                                        lambda: self.view.can_store(self.space.takes), self.view.has_witness)
         self.failures = Failures(self.state.machine, self.epoch, self.me)

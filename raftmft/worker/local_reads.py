@@ -3,9 +3,12 @@
 `LocalReads` wraps the link, so the file layer does not know who answers. The node answers whenever the worker cannot
 be sure: without a lease, while an unapplied entry could change the answer, and after any error.
 
-An open is answered here only if `audit.opens` is relaxed and all chunks in its manifest have known locations. It is
+An open is answered here only if opens are deferred and all chunks in its manifest have known locations. It is
 written to the report pipe before it is returned, with no await since the state was read. The node therefore learns of
 it even if this process is killed, and the reply to `ConfirmReports` proves that the pipe has all earlier opens.
+
+A journaled open is appended to this worker's journal at the same moment, so both have the same order. It is returned
+once it is synced there. If the sync fails or is late, it is returned once the node has committed it.
 """
 
 from __future__ import annotations
@@ -16,22 +19,31 @@ import os
 import time
 from contextlib import suppress
 from select import PIPE_BUF
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
+from raftmft.core.fs import downloads
 from raftmft.core.outcome import Rejection
 from raftmft.files.board import BoardReader
 from raftmft.files.errors import Refused
 from raftmft.files.node_link import NodeLink, Reply
+from raftmft.store.open_journal import SYNC_LIMIT_S, JournalWriter
 from raftmft.store.shared_places import SharedPlaces
 from raftmft.wire import link as wire
 from raftmft.wire.worker.board import Record
 from raftmft.wire.worker.chunks import BadChunk
-from raftmft.wire.worker.handover import PlacesFile, ReportPipe
+from raftmft.wire.worker.handover import JournalFile, PlacesFile, ReportPipe
 from raftmft.wire.worker.logins import EndSession
 from raftmft.wire.worker.message import Notification, Request
 from raftmft.wire.worker.names import ListDirectory, SetAttrs, Stat
 from raftmft.wire.worker.reads import Opened, OpenFile, ReadEnded
-from raftmft.wire.worker.reports import FIRST_LOCAL_OPEN, CollectReports, OpenedLocally, RecordedId
+from raftmft.wire.worker.reports import (
+    FIRST_LOCAL_OPEN,
+    CollectReports,
+    ConfirmReports,
+    OpenedLocally,
+    RecordedId,
+    encode_open,
+)
 from raftmft.wire.worker.uploads import CopyData, PrepareUpload
 from raftmft.wire.worker.whole_files import EndArchive
 
@@ -49,6 +61,14 @@ _AFTER_REPORTS = frozenset({OpenFile, SetAttrs, EndArchive, EndSession})
 """The requests that refer to earlier opens, or whose records must follow theirs."""
 
 
+class _Unsynced(NamedTuple):
+    """A journaled open that must not be returned yet."""
+
+    session: int
+    opened: Opened
+    is_synced: asyncio.Future[bool]
+
+
 class LocalReads:
     """A NodeLink that sends only what the worker cannot answer itself."""
 
@@ -63,9 +83,22 @@ class LocalReads:
         """Whether the node accepts further local opens."""
         self._next_open = FIRST_LOCAL_OPEN
         self._has_uncollected = False
+        self._journal: JournalWriter | None = None
+        self._sync_timer: asyncio.TimerHandle | None = None
 
-    def take_file(self, kind: PlacesFile | ReportPipe, fd: int) -> None:
-        """Takes a descriptor that the node has passed. Local opens need both kinds."""
+    def confirm(self, request: ConfirmReports) -> None:
+        """Takes note of what the node has committed, and of whether it accepts further opens."""
+        self.may_open = request.may_open
+        if self._journal is not None:
+            self._journal.recorded = request.recorded
+
+    def take_file(self, kind: PlacesFile | ReportPipe | JournalFile, fd: int) -> None:
+        """Takes a descriptor that the node has passed. Only journaled opens need the journal."""
+        if isinstance(kind, JournalFile):
+            with suppress(OSError):  # without a free descriptor, the node answers these opens
+                journal = self._journal = JournalWriter(kind.name, fd)
+                asyncio.get_running_loop().add_reader(journal.ready_fd, journal.deliver)
+            return
         if isinstance(kind, ReportPipe):
             self._report_pipe = fd
             return
@@ -84,6 +117,8 @@ class LocalReads:
             self._busy_s += time.monotonic() - began_s
             if isinstance(reply, Rejection):
                 raise Refused(reply.code, reply.text)
+            if type(reply) is _Unsynced:
+                reply = await self._when_durable(*reply)
             if reply is not None:
                 return cast(Reply, reply)
         if self._report_pipe < 0:
@@ -131,21 +166,48 @@ class LocalReads:
         return reader.answer(message, record)
 
     def _open(self, reader: StateReader, request: OpenFile, record: Record, operation_id: str,
-              began_s: float) -> Opened | None:
+              began_s: float) -> Opened | _Unsynced | None:
         # For a checksum, the node adds the digests that it has cached.
         if not self.may_open or self._places is None or request.checksum:
             return None
         found: LocalOpen | None = reader.answer(request, record)
         if found is None:
             return None
-        opened, resolved, at = found
+        opened, journal = found.opened, self._journal
+        *_, resolved, _, _, at, label, time_ms = found.record
+        payload = encode_open(found.record) if time_ms else b""
+        position = journal.end_of(payload) if payload and journal is not None else 0
+        if payload and not position:
+            return None
         opened.open, opened.places = self._next_open, list(map(self._places.get, opened.content.id_list()))
         if None in opened.places or not self._report(OpenedLocally(
                 request.session, opened.open, request.path, resolved, opened.file, opened.version, opened.content,
-                opened.digest, at, operation_id, time.monotonic() - began_s)):
+                opened.digest, at, operation_id, time.monotonic() - began_s, label, time_ms, position)):
             return None
         self._next_open += 1
+        if not payload or journal is None:
+            return opened
+        loop = asyncio.get_running_loop()
+        is_synced: asyncio.Future[bool] = loop.create_future()
+        journal.append(payload, lambda result: None if is_synced.cancelled() else is_synced.set_result(result))
+        if self._sync_timer is None:
+            self._sync_timer = loop.call_later(SYNC_LIMIT_S, self._expire_syncs, journal)
+        return _Unsynced(request.session, opened, is_synced)
+
+    async def _when_durable(self, session: int, opened: Opened, is_synced: asyncio.Future[bool]) -> Opened:
+        """Returns an open once its record is synced or committed. After an error or cancellation, the read is ended."""
+        try:
+            if not await is_synced:
+                await self._link.request(RecordedId(session, opened.open))
+        except BaseException:
+            self.notify(ReadEnded(session, opened.open, 0, opened.content.size, downloads.FAILED, ()))
+            raise
         return opened
+
+    def _expire_syncs(self, journal: JournalWriter) -> None:
+        self._sync_timer = None
+        if journal.expire():
+            self._sync_timer = asyncio.get_running_loop().call_later(SYNC_LIMIT_S, self._expire_syncs, journal)
 
     def _report(self, report: Notification) -> bool:
         """Writes a report to the pipe, completely or not at all. Returns whether it did."""

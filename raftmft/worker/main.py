@@ -192,7 +192,7 @@ class Worker:
             os.close(fds[0])
             log.info("switched to the reopened log file")
             return
-        if isinstance(message, handover.PlacesFile | handover.ReportPipe):
+        if isinstance(message, handover.PlacesFile | handover.ReportPipe | handover.JournalFile):
             assert self._local_reads is not None
             self._local_reads.take_file(message, fds[0])
             return
@@ -312,7 +312,7 @@ class Worker:
     @handles
     async def _confirm_reports(self, _: Connections, request: ConfirmReports) -> None:
         assert self._local_reads is not None
-        self._local_reads.may_open = request.may_open
+        self._local_reads.confirm(request)
 
     @handles
     async def _apply_settings(self, _: Connections, settings: Settings) -> None:

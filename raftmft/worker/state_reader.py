@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
+from raftmft.core.fs.commands import DeferredOpen
 from raftmft.core.identity.access.permissions import reader
 from raftmft.core.machine.view import StateView
 from raftmft.core.names import path_text
@@ -34,11 +35,10 @@ LOG_ERRORS_EVERY_S = 60.0
 
 
 class LocalOpen(NamedTuple):
-    """A resolved open. `opened` has neither an ID nor places yet. OpenedLocally describes the other fields."""
+    """A resolved open. `opened` has neither an ID nor places yet."""
 
     opened: Opened
-    resolved: str
-    at: int
+    record: DeferredOpen
 
 
 class StateReader:
@@ -140,7 +140,7 @@ class _Questions:
     def _open(self, request: OpenFile, record: Record) -> LocalOpen | None:
         """Leaves refusals to the node, which logs them, and knows the exceptions for a sender's own upload."""
         view, path = self.view, request.path
-        if not view.options.opens_are_relaxed:
+        if not view.options.opens_are_deferred:
             return None
         found = view.fs.opens.look(request.session, path)
         if isinstance(found, Rejection):
@@ -151,4 +151,5 @@ class _Questions:
         if record.uploads and (resolved != path_text(path)
                                or record.may_change(path[-1], value["file"], value["attrs"]["nlink"])):
             return None
-        return LocalOpen(answers.opened(0, value, answers.content_of(value), [], {}), resolved, view.applied())
+        return LocalOpen(answers.opened(0, value, answers.content_of(value), [], {}),
+                         view.fs.opens.deferred(value, principal, resolved, view.applied(), time.time_ns() // 10**6))

@@ -28,15 +28,15 @@ from raftmft.files.errors import Refused
 from raftmft.memory_file import create_memory_file
 from raftmft.node.state import ReplicatedState
 from raftmft.node.workers.board import Board
-from raftmft.store import shared_places
+from raftmft.store import open_journal, shared_places
 from raftmft.wire import frames
 from raftmft.wire import link as wire
 from raftmft.wire.worker.chunks import BadChunk
-from raftmft.wire.worker.handover import PlacesFile, ReportPipe
+from raftmft.wire.worker.handover import JournalFile, PlacesFile, ReportPipe
 from raftmft.wire.worker.logins import EndSession
 from raftmft.wire.worker.names import ListDirectory, Stat
 from raftmft.wire.worker.reads import OpenFile, ReadEnded
-from raftmft.wire.worker.reports import CollectReports, OpenedLocally
+from raftmft.wire.worker.reports import CollectReports, OpenedLocally, RecordedId
 from raftmft.wire.worker.uploads import PrepareUpload
 from raftmft.worker.local_reads import LocalReads
 from tests.database_images import copy_state
@@ -120,6 +120,30 @@ def it(tmp_path: Path) -> Iterator[Setup]:
     os.close(setup.write_end)
     setup.board.close()
     setup.world.machine.close()
+
+
+@pytest.mark.parametrize("case", ["synced", "failed", "cancelled"])
+def test_a_journaled_open_is_returned_only_when_it_is_durable(it: Setup, tmp_path: Path, case: str) -> None:
+    async def open_with_journal() -> None:
+        it.reads.take_file(JournalFile(file.name), os.open(file, os.O_RDONLY if case == "failed" else os.O_WRONLY))
+        it.reads._busy_s = 0.0  # otherwise the request may yield before it begins
+        opening = asyncio.create_task(it.reads.request(OpenFile(it.ann, path("a"))))
+        if case == "cancelled":
+            asyncio.get_running_loop().call_soon(opening.cancel)
+        with suppress(asyncio.CancelledError):
+            assert (await opening).content == content(10)
+
+    it.world.ok(c.ConfigSet("audit.opens", "journaled"))
+    assert it.open("a") == NODE and not it.reports(), "the worker has no journal yet"
+    open_journal.create(file := tmp_path / "journal", "cluster")
+    asyncio.run(open_with_journal())
+    report, *ends = it.reports()
+    assert [end.ending for end in ends] == ["failed"] * (case == "cancelled")
+    if case == "synced":
+        assert [end for end, _ in open_journal.read(file, 0).records] == [report.position]
+    elif case == "failed":
+        assert it.sent[1:] == [RecordedId(it.ann, report.open)] and it.open("a") == NODE
+    it.reads._journal.close()
 
 
 def test_a_download_sends_no_message_and_is_reported_before_its_reply(it: Setup) -> None:

@@ -7,6 +7,7 @@ from retention_world import HOUR
 from transfers_world import Indexed, digest
 
 from raftmft.core import commands as c
+from raftmft.core.audit.formats import iso
 from raftmft.core.audit.kinds import LOCATIONS
 from raftmft.core.command import NINTH, Verdict
 from raftmft.core.fs.partials import EXPIRE_AFTER_MS
@@ -236,6 +237,22 @@ def test_a_download_whose_interruption_is_noticed_after_its_resume_is_one_row(w)
     w.fetch("a", w.login(), part=(60, 100))
     w.ok(c.ReadReport((stalled,)))
     assert [(one.result, one.detail) for one in w.transfers(kind="download")] == [("ok", "interrupted and resumed")]
+
+
+def test_a_replayed_open_shows_its_time_and_is_completed_only_by_a_resume(w):
+    w.send("a", 100)
+    w.ok(c.ConfigSet("audit.opens", "journaled"))
+    w.ok(c.OpenJournalBegin("j", "id-n1"))
+    opens, began_ms = w.machine.opens, w.now_ms
+    replay = c.OpenJournalReplay("j", ((64, opens.deferred(*opens.look(w.ann, (b"a",)), w.index, began_ms)),))
+    w.ok(c.Logout(w.ann))
+    w.now_ms += 3_600_000
+    w.ok(replay)
+    w.ok(replay)
+    (one,) = w.transfers(kind="download")
+    assert one.result == "failed" and one.detail.endswith(f"it began at {iso(began_ms)}")
+    w.fetch("a", w.login(), part=(60, 100))
+    assert w.rows(kind="download") == ["download /ann/a failed connection lost", "download /ann/a ok"]
 
 
 def test_a_copy_on_the_server_is_an_upload_and_no_download(w):

@@ -7,6 +7,8 @@ from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from typing import Any
 
+import trio
+
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.errors import RaftmftError
 from raftmft.node.errors import Rejected
@@ -21,10 +23,15 @@ class _Steps:
 
     def __init__(self) -> None:
         self.waiting: deque[Callable[[], Awaitable[None]]] = deque()
-        self.start_task = self.waiting.append
+        self.changed = trio.lowlevel.ParkingLot()
+
+    def start_task(self, work: Callable[[], Awaitable[None]]) -> None:
+        self.waiting.append(work)
+        self.changed.unpark()
 
     def answer(self, responder: Responder[Any]) -> None:
         """`responded` reads the result."""
+        self.changed.unpark()
 
 
 _STEPS: ContextVar[_Steps] = ContextVar("steps")
@@ -39,7 +46,7 @@ async def responded(begin: Callable[[Responder[Any]], object], message: Any = No
     try:
         begin(reply)
         while not reply.is_over:
-            await steps.waiting.popleft()()
+            await (steps.waiting.popleft()() if steps.waiting else steps.changed.park())
     finally:
         reply.fail(RaftmftError("abandoned"))
     if reply.error is not None:

@@ -43,7 +43,7 @@ NOT_CONFIGURATION = {
     "audit_packs", "audit_blooms", "rule_marks", "events", "unclosed", "writers", "held", "fresh", "tombstones",
     "protected_trash", "stale_histories",
     "downloads", "event_results", "plans", "plan_steps", "expiry_grace", "directory_counts", "directory_scan",
-    "symlinks", "symlink_scan", "digest_cursors", "reference_log",
+    "symlinks", "symlink_scan", "digest_cursors", "reference_log", "open_journals",
     "restored_trees", "backup_jobs", "content_stamps", "histories", "past_inodes", "past_names",
     "share_link_downloads", "share_link_codes", "share_link_mail",
     "lookups", "rule_totals",

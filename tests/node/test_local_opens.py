@@ -16,9 +16,12 @@ import trio.testing
 from raftmft.core import commands as c
 from raftmft.errors import NoQuorum, RaftmftError
 from raftmft.node.chunks.inuse import InUse, keys_of
+from raftmft.node.host.datadir import DataDir
 from raftmft.node.services import reads as reads_module
 from raftmft.node.services.local_opens import CONFIRM_EVERY_S, LocalOpens
+from raftmft.node.services.open_journals import JournalService
 from raftmft.node.services.reads import Reads
+from raftmft.polling import Poller
 from raftmft.store.table import ChunkTable
 from raftmft.wire import link as wire
 from raftmft.wire.worker.handover import ReportPipe
@@ -31,7 +34,7 @@ from tests.node.test_reads import ME, Log
 class Node:
     """The node's services, and its one worker, which has one session. The file `f` exists."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: World, folder: Path) -> None:
         world.rise()
         world.user()
         self.world, self.session = world, world.login()
@@ -43,7 +46,8 @@ class Node:
         self.reads = Reads(self.log, self.log, ME)
         self.in_use = InUse(lambda _: False, world.machine.namespace.is_current, self.log.value)
         me: Any = self
-        self.service = LocalOpens(self.log, self.reads, self.in_use, ChunkTable())
+        journals = JournalService(self.log, self.log, ME, self.reads, DataDir(folder), Poller())
+        self.service = LocalOpens(self.log, self.reads, self.in_use, ChunkTable(), journals)
         self.service.worker_greeted(me)
         self.number, self.sessions, self.addresses = 0, {self.session: "ann"}, {self.session: "192.0.2.1:5000"}
         self.link, self.process = self, SimpleNamespace(kill=lambda: setattr(self, "is_killed", True))
@@ -57,13 +61,13 @@ class Node:
 
     async def request(self, message: ConfirmReports) -> None:
         await self.is_running.wait()
-        self.may_open = message.may_open
+        self.may_open, self.released = message.may_open, message.recorded
 
-    def open(self, at: int = 0) -> int:
+    def open(self, at: int = 0, position: int = 0) -> int:
         self.opens += 1
         os.write(self.pipe, wire.notification(OpenedLocally(
             self.session, FIRST_LOCAL_OPEN + self.opens, (b"f",), f"/f{self.opens}", self.file["file"],
-            self.file["version"], content(10), "", at or self.world.index, "op.1", 0.001)))
+            self.file["version"], content(10), "", at or self.world.index, "op.1", 0.001, position=position)))
         return FIRST_LOCAL_OPEN + self.opens
 
     def close(self, number: int) -> None:
@@ -81,7 +85,7 @@ async def until(condition: Callable[[], object], limit_s: float = 1.0) -> None:
 
 @asynccontextmanager
 async def running(folder: Path) -> AsyncIterator[Node]:
-    node = Node(World(folder / "state"))
+    node = Node(World(folder / "state"), folder)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(node.reads.run)
         nursery.start_soon(node.service.run)
@@ -90,6 +94,17 @@ async def running(folder: Path) -> AsyncIterator[Node]:
         nursery.cancel_scope.cancel()
     os.close(node.pipe)
     node.world.machine.close()
+
+
+async def test_a_worker_may_reuse_its_journal_only_after_the_commit(
+        tmp_path: Path, autojump_clock: trio.testing.MockClock) -> None:
+    async with running(tmp_path) as node:
+        node.open(position=500_000)
+        for _ in range(2):
+            await node.service.confirm_all()
+        assert not node.released
+        await until(lambda: node.released == 500_000)
+        assert node.recorded() == ["/f1"]
 
 
 async def test_opens_and_ends_are_recorded_once_in_order_within_a_second(

@@ -55,8 +55,8 @@ class Log(CallbackEpoch):
         return value_of(await self.execute(command))
 
     def batches(self) -> list[int]:
-        """How many opens each RecordOpens had."""
-        return [len(command.opens) for command in self.commands if isinstance(command, c.RecordOpens)]
+        """How many opens each batch had."""
+        return [len(command.opens) for command in self.commands if isinstance(command, c.RecordOpens | c.RecordReads)]
 
     def records(self, kind: str = "open") -> list[dict[str, Any]]:
         return [r for r in self.machine.audit.query(kind=kind) if r["outcome"] != "ok, to write"]

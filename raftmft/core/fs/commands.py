@@ -4,8 +4,16 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from raftmft.core.command import EIGHTH, ELEVENTH, FIRST, SIXTH, Attrs, Command, Path, Verdict, command
+from raftmft.core.command import EIGHTH, ELEVENTH, FIRST, SIXTH, THIRTEENTH, Attrs, Command, Path, Verdict, command
 from raftmft.core.manifest import Manifest
+
+DeferredOpen = tuple[int, str, str, int, int, str, int, str, int, str, int]
+"""An open that was answered before it was recorded: (session, user, address, file, version, path, size, digest, at,
+label, time_ms). `at` is the Raft index of the state that was read, `label` the file's location in a shared folder or
+"", and `time_ms` the host's time if the open is journaled, or 0.
+"""
+EndedRead = tuple[int, int, int, int, str, tuple[tuple[int, int], ...]]
+"""See ReadReport."""
 
 
 @command(30, FIRST)
@@ -50,6 +58,45 @@ class ReadReport(Command):
     """
 
     ends: tuple[tuple[int, int, int, int, str, tuple[tuple[int, int], ...]], ...]
+
+
+@command(450, THIRTEENTH)
+class RecordReads(Command):
+    """RecordOpens and a following ReadReport in one entry. Value: {}.
+
+    Each item of `opens` begins with the member's sequence number. `journals` has the position that these opens reach in
+    each open journal.
+    """
+
+    member: str
+    opens: tuple[tuple[int, DeferredOpen], ...]
+    reads_from: int
+    journals: tuple[tuple[str, int], ...]
+    ends: tuple[EndedRead, ...]
+
+
+@command(451, THIRTEENTH)
+class OpenJournalBegin(Command):
+    """Lists a new open journal of `member` (open_journals.py). Value: {}."""
+
+    journal: str
+    member: str
+
+
+@command(452, THIRTEENTH)
+class OpenJournalReplay(Command):
+    """Records opens from the journal of a process that has ended. Each item begins with its position. Value: {}."""
+
+    journal: str
+    opens: tuple[tuple[int, DeferredOpen], ...]
+
+
+@command(453, THIRTEENTH)
+class OpenJournalEnd(Command):
+    """Removes a journal from the list. `problem` is "", or says why it was not replayed completely. Value: {}."""
+
+    journal: str
+    problem: str
 
 
 @command(32, FIRST)

@@ -1,16 +1,16 @@
 """Tracks the files that are open for reading. Each *open* is pinned to one version of its file, and is audited.
 
 By default, an open is one log entry (OpenRead), so it is resolved, pinned and recorded before the client gets an
-answer. Its ID is the Raft index of that entry. If `audit.opens` is relaxed, the member answers from its own state after
-a read barrier, and records its opens in batches within a second (RecordOpens). The ID of such an open is the negated
-sequence number that the member gave it.
+answer. Its ID is the Raft index of that entry. If `audit.opens` is relaxed or journaled, opens are *deferred*: the
+member answers from its own state after a read barrier, and records its opens in batches within a second (RecordReads,
+or RecordOpens below feature level 13). The ID of such an open is the negated sequence number that the member gave it.
 
 Which content may be deleted depends on the oldest state that is still being read; see "Copies and deletion" in
 docs/contract.md. A recorded open stores the Raft index of that state in `at`. For opens that are not recorded yet, each
 member has a watermark, `reads_from`: none of its current or future unrecorded opens reads an older state.
 
-- The watermark is set by the entry that makes opens relaxed, which a member has applied before it answers such an open.
-  It is also set when a member boots while opens are relaxed.
+- The watermark is set by the entry that defers opens, which a member has applied before it answers such an open. It is
+  also set when a member boots while opens are deferred.
 - The member advances it with each batch.
 - It is reset to 0 when it reaches the entry that made opens strict again, because the member answers no unrecorded
   opens after that entry.
@@ -22,13 +22,16 @@ member fails first, or sends no report within REPORT_LIMIT_MS after the session 
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
+from raftmft.core.audit.formats import iso
 from raftmft.core.audit.log import AuditWriter, Subject
 from raftmft.core.command import Handlers, Path
 from raftmft.core.fs import downloads
-from raftmft.core.fs.commands import OpenRead, ReadEnd, ReadReport, RecordOpens
+from raftmft.core.fs.commands import DeferredOpen, EndedRead, OpenRead, ReadEnd, ReadReport, RecordOpens, RecordReads
 from raftmft.core.fs.namespace import FILE, Namespace, entry_of, not_found
+from raftmft.core.fs.open_journals import OpenJournals
 from raftmft.core.fs.ranges import Range
 from raftmft.core.identity.access.permissions import Principal, reader
 from raftmft.core.identity.access.rights import READ, need
@@ -49,6 +52,14 @@ _COLUMNS = "id, session, member, user, address, inode, path, digest, version, at
 _OUTCOMES = {downloads.CLOSED: "incomplete", downloads.LOST: "connection lost", downloads.STALLED: "connection lost",
              downloads.CHECKSUM: "checksum", downloads.UNKNOWN: UNKNOWN, downloads.ARCHIVED: IN_ARCHIVE}
 """The audit outcomes of reads that do not complete a download. Any other ending is recorded as "failed"."""
+_OPENED_AT = ", opened at "
+_Row = tuple[Any, ...]
+"""The _COLUMNS of an open."""
+
+
+def opened_at(outcome: str) -> str:
+    """Returns the ISO 8601 time in the audit outcome of a journaled open, or "" for any other open."""
+    return outcome.partition(_OPENED_AT)[2]
 
 
 class Opens:
@@ -57,8 +68,10 @@ class Opens:
     def __init__(self, state: State, options: Options, namespace: Namespace, audit: AuditWriter) -> None:
         self._state, self._options, self._namespace, self._audit = state, options, namespace, audit
         self.downloads = downloads.Downloads(state)
+        self.journals = OpenJournals(state, audit, self._record_replayed)
         self.handlers: Handlers = {
-            OpenRead: self.open, ReadEnd: self.read_end, RecordOpens: self.record, ReadReport: self.report}
+            OpenRead: self.open, ReadEnd: self.read_end, RecordOpens: self.record, ReadReport: self.report,
+            RecordReads: self.record_reads, **self.journals.handlers}
 
     def count(self) -> int:
         """Returns the number of recorded opens whose end has not been recorded."""
@@ -78,7 +91,7 @@ class Opens:
         return 0 if row is None else int(row[0])
 
     def recorded(self, member: str) -> int:
-        """Returns the sequence number of the member's last open that RecordOpens has recorded, or 0."""
+        """Returns the sequence number of the member's last deferred open that is recorded, or 0."""
         row = self._state.db.execute("SELECT opens_recorded FROM members WHERE id = ?", (member,)).fetchone()
         return 0 if row is None else int(row[0])
 
@@ -86,13 +99,18 @@ class Opens:
         """Resolves an open without recording it. Returns OpenRead's value without the ID, the principal, and the
         resolved path.
 
-        The caller must record the open later with RecordOpens, and must not call this while the state machine is
-        applying a batch.
+        The caller must record the open later, and must not call this while the state machine is applying a batch.
         """
         try:
             return self._resolve(session, path)
         except Refuse as refusal:
             return refusal.rejection
+
+    def deferred(self, value: dict[str, Any], who: Principal, path: str, at: int, now_ms: int) -> DeferredOpen:
+        """Returns the record for what `look` has just found in the state at the Raft index `at`."""
+        return (who.session, who.user, who.address, value["file"], value["version"], path, value["size"],
+                value["digest"], at, self._label(who.user, path) or "",
+                now_ms if self._options.opens_are_journaled else 0)
 
     # --- apply ---------------------------------------------------------------------------------------------------
     def open(self, command: OpenRead) -> dict[str, Any]:
@@ -117,31 +135,17 @@ class Opens:
 
     def record(self, command: RecordOpens) -> dict[str, Any]:
         """Records opens that were already answered, each only once, and advances the member's watermark."""
-        state, member = self._state, command.member
-        row = state.db.execute("SELECT opens_recorded, reads_from FROM members WHERE id = ?", (member,)).fetchone()
-        if row is None:
-            raise Refuse(Code.NOT_FOUND, f"{clipped(member, 64)} is no member of this cluster")
-        if len(command.opens) > MAX_RECORDS:
-            raise Refuse(Code.INVALID, f"at most {MAX_RECORDS} opens at once")
-        recorded, reads_from = row
-        lives = {session: state.db.execute("SELECT 1 FROM sessions WHERE id = ? AND member = ?",
-                                           (session, member)).fetchone()
-                 for session in {one[1] for one in command.opens}}
-        for number, session, user, address, inode, version, path, size, digest, at in command.opens:
-            if number <= recorded:
-                continue  # recorded by an earlier proposal whose outcome the member did not learn
-            if not 0 < at <= state.index:
-                raise Refuse(Code.INVALID, "an open cannot have read a state that is still to come")
-            recorded = number
-            state.db.execute("INSERT INTO opens VALUES (?,?,?,?,?,?,?,?,?,?,?)",
-                             (session, -number, member, user, address, inode, version, path, digest, at,
-                              0 if lives[session] else max(1, state.now_ms)))
-            self._audit.record("open", user=user, path=path, member=member, address=address, session=session,
-                               size=size, digest=digest, outcome=f"ok, as of index {at}",
-                               target=self._label(user, path))
-        is_over = not self._options.opens_are_relaxed and command.reads_from >= self._options.opens_since
-        state.db.execute("UPDATE members SET opens_recorded = ?, reads_from = ? WHERE id = ?",
-                         (recorded, 0 if is_over else max(reads_from, command.reads_from), member))
+        opens = [(one[0], (*one[1:], self._label(one[2], one[6]) or "", 0)) for one in command.opens]
+        self._insert(self._record_deferred(command.member, opens, command.reads_from))
+        return {}
+
+    def record_reads(self, command: RecordReads) -> dict[str, Any]:
+        """Like `record` followed by `report`. Most small downloads begin and end in one batch, and need no row."""
+        rows = self._record_deferred(command.member, command.opens, command.reads_from)
+        self.journals.advance(command.journals)
+        ending = {end[:2] for end in command.ends}
+        self._insert([row for row in rows if (row[1], row[0]) not in ending])
+        self._report(command.ends, {(row[1], row[0]): row for row in rows if (row[1], row[0]) in ending})
         return {}
 
     def read_end(self, command: ReadEnd) -> dict[str, Any]:
@@ -157,13 +161,7 @@ class Opens:
 
     def report(self, command: ReadReport) -> dict[str, Any]:
         """Like `read_end`, but only a read that completes a download has the outcome "ok"."""
-        if len(command.ends) > MAX_READ_ENDS:
-            raise Refuse(Code.INVALID, f"at most {MAX_READ_ENDS} ends of reads at once")
-        for session, number, sent, size, ending, ranges in command.ends:
-            row = self._state.db.execute(
-                f"SELECT {_COLUMNS} FROM opens WHERE session = ? AND id = ?", (session, number)).fetchone()
-            if row is not None:
-                self._judge(row, max(0, sent), size, ending, ranges)
+        self._report(command.ends, {})
         return {}
 
     # --- for other handlers --------------------------------------------------------------------------------------
@@ -174,7 +172,7 @@ class Opens:
 
     def member_begins(self, member: str) -> None:
         """Sets the watermark of a member that begins a boot epoch, if it may answer opens before they are recorded."""
-        if self._options.opens_are_relaxed:
+        if self._options.opens_are_deferred:
             self._state.db.execute("UPDATE members SET reads_from = ? WHERE id = ?", (self._state.index, member))
 
     def member_gone(self, member: str) -> None:
@@ -215,6 +213,69 @@ class Opens:
         return len(rows) == SWEEP_AT_ONCE
 
     # --- helpers -------------------------------------------------------------------------------------------------
+    def _record_deferred(self, member: str, opens: Sequence[tuple[int, DeferredOpen]], reads_from: int) -> list[_Row]:
+        """Audits the opens that are not recorded yet, advances the watermark, and returns the rows to insert."""
+        state = self._state
+        row = state.db.execute("SELECT opens_recorded, reads_from FROM members WHERE id = ?", (member,)).fetchone()
+        if row is None:
+            raise Refuse(Code.NOT_FOUND, f"{clipped(member, 64)} is no member of this cluster")
+        if len(opens) > MAX_RECORDS:
+            raise Refuse(Code.INVALID, f"at most {MAX_RECORDS} opens at once")
+        recorded, watermark = row
+        rows = []
+        for number, opened in opens:
+            if number <= recorded:
+                continue  # recorded by an earlier proposal whose outcome the member did not learn
+            *_, at, _, _ = opened
+            if not 0 < at <= state.index:
+                raise Refuse(Code.INVALID, "an open cannot have read a state that is still to come")
+            recorded = number
+            rows.append(self._record_open(member, -number, opened))
+        is_over = not self._options.opens_are_deferred and reads_from >= self._options.opens_since
+        state.db.execute("UPDATE members SET opens_recorded = ?, reads_from = ? WHERE id = ?",
+                         (recorded, 0 if is_over else max(watermark, reads_from), member))
+        return rows
+
+    def _record_open(self, member: str, number: int, opened: DeferredOpen) -> _Row:
+        session, user, address, inode, version, path, size, digest, at, label, time_ms = opened
+        when = _OPENED_AT + iso(time_ms) if time_ms > 0 else ""
+        self._audit.record("open", user=user, path=path, member=member, address=address, session=session, size=size,
+                           digest=digest, outcome=f"ok, as of index {at}{when}", target=label or None)
+        return number, session, member, user, address, inode, path, digest, version, at
+
+    def _record_replayed(self, member: str, opened: DeferredOpen) -> None:
+        """Records an open whose process has died. It counts as an interrupted download only if it can be resumed."""
+        _, user, _, inode, version, _, _, digest, _, _, time_ms = opened
+        row, content = self._record_open(member, 0, opened), self._namespace.content(inode)
+        if (content is not None and (content[0], content[2]) == (version, digest)
+                and self._namespace.profiles.get(user) and time_ms > self._state.now_ms - downloads.KEEP_MS):
+            self._judge(row, None, 0, downloads.UNKNOWN, ())
+        else:
+            self._record_end(row, None, UNKNOWN)
+
+    def _insert(self, rows: Sequence[_Row]) -> None:
+        for row in rows:
+            self._state.db.execute(
+                f"INSERT INTO opens ({_COLUMNS}, left_ms) VALUES (?1,?2,?3,?4,?5,?6,?7,?8,?9,?10, "
+                "?11 * (NOT EXISTS (SELECT 1 FROM sessions WHERE id = ?2 AND member = ?3)))",
+                (*row, max(1, self._state.now_ms)))
+
+    def _report(self, ends: Sequence[EndedRead], unstored: dict[tuple[int, int], _Row]) -> None:
+        """Records ends of reads. `unstored` has those of their opens that are not in the table, by session and ID."""
+        if len(ends) > MAX_READ_ENDS:
+            raise Refuse(Code.INVALID, f"at most {MAX_READ_ENDS} ends of reads at once")
+        for session, number, sent, size, ending, ranges in ends:
+            if unstored and (ending != downloads.CLOSED or ranges != ((0, size),)):
+                self._insert([*unstored.values()])  # the outcome of a partial read depends on the other opens
+                unstored.clear()
+            if (row := unstored.pop((session, number), None)) is None:
+                row = self._state.db.execute(
+                    f"SELECT {_COLUMNS} FROM opens WHERE session = ? AND id = ?", (session, number)).fetchone()
+                if row is None:
+                    continue
+                self._forget(number, session, row[5])
+            self._judge(row, max(0, sent), size, ending, ranges)
+
     def _resolve(self, session: int, path: Path) -> tuple[dict[str, Any], Principal, str]:
         visitors = self._namespace.visitors
         principal = reader(self._state, session, visitors.check_link)
@@ -246,22 +307,22 @@ class Opens:
             return None
         return profile.view.label(tuple(bytes_of(path).split(b"/")[1:]))
 
-    def _end(self, row: tuple[Any, ...], *, size: int | None, outcome: str) -> None:
+    def _end(self, row: _Row, *, size: int | None, outcome: str) -> None:
         self._forget(row[0], row[1], row[5])
         self._record_end(row, size, outcome)
 
-    def _end_unknown(self, row: tuple[Any, ...]) -> None:
+    def _end_unknown(self, row: _Row) -> None:
         if self._namespace.fresh.is_on:
+            self._forget(row[0], row[1], row[5])
             self._judge(row, None, 0, downloads.UNKNOWN, ())
         else:
             self._end(row, size=None, outcome=UNKNOWN)
 
-    def _judge(self, row: tuple[Any, ...], sent: int | None, size: int, ending: str, ranges: tuple[Range, ...]) -> None:
-        """Ends an open and records its outcome. An interrupted read that is reported after its resume gets two records:
-        one for its own end, and one for the completed download.
+    def _judge(self, row: _Row, sent: int | None, size: int, ending: str, ranges: tuple[Range, ...]) -> None:
+        """Records the outcome of an open that is not in the table. An interrupted read that is reported after its
+        resume gets two records: one for its own end, and one for the completed download.
         """
-        number, session, _, user, _, inode, _, _, version, at = row
-        self._forget(number, session, inode)
+        _, session, _, user, _, inode, _, _, version, at = row
         is_complete = self.downloads.completes(downloads.Read(user, session, at, inode, version, size, ending, ranges))
         if not is_complete or ending != downloads.CLOSED:
             self._record_end(row, sent, _OUTCOMES.get(ending, "failed"))
@@ -269,7 +330,7 @@ class Opens:
             self._record_end(row, sent if ending == downloads.CLOSED else None, "ok",
                              Subject(inode if self._namespace.is_current(inode, version) else 0))
 
-    def _record_end(self, row: tuple[Any, ...], size: int | None, outcome: str, subject: Subject | None = None) -> None:
+    def _record_end(self, row: _Row, size: int | None, outcome: str, subject: Subject | None = None) -> None:
         _, session, member, user, address, _, path, digest, _, _ = row
         self._audit.record("read_end", user=user, path=path, member=member, address=address, session=session,
                            size=size, digest=digest, outcome=outcome, subject=subject)

@@ -25,7 +25,7 @@ def _count(row: str, sign: str) -> str:
 
 _LEVEL_1 = (
     # An open outlives its session (left_ms > 0) until the member reports its end or is declared dead. `id` is the Raft
-    # index of its entry, or its negated sequence number if RecordOpens recorded it. `at` is the Raft index of the state
+    # index of its entry, or its negated sequence number if it was recorded later. `at` is the Raft index of the state
     # that it reads.
     """CREATE TABLE opens (
         session INTEGER NOT NULL, id INTEGER NOT NULL, member TEXT NOT NULL, user TEXT NOT NULL,
@@ -226,6 +226,13 @@ _REFERENCE_LOG = (
     *(trigger for source, logged in enumerate(LOGGED) for trigger in _log_triggers(source, logged)),
 )
 
+_OPEN_JOURNALS = (
+    # See open_journals.py. `name` is that of the member, and `began` is a Raft index.
+    """CREATE TABLE open_journals (
+        id TEXT PRIMARY KEY, member TEXT NOT NULL, name TEXT NOT NULL, began INTEGER NOT NULL,
+        recorded INTEGER NOT NULL) WITHOUT ROWID""",
+)
+
 LAYOUTS = {
     FIRST: Layout(_LEVEL_1, [
         Table("opens", "session, id", 16), Table("inodes", "id", 17), Table("dentries", "parent, name", 18),
@@ -237,6 +244,6 @@ LAYOUTS = {
     EIGHTH: Layout(_LEVEL_8),
     ELEVENTH: Layout(_RESUMABLE, [Table("resumable", "id")]),
     TWELFTH: Layout(_OVERWRITES, [Table("overwrites", "file, uid")]),
-    THIRTEENTH: Layout((*_SYMLINKS, *_REFERENCE_LOG), [
-        Table("symlinks", "inode"), Table("symlink_scan", "inode")]),
+    THIRTEENTH: Layout((*_SYMLINKS, *_REFERENCE_LOG, *_OPEN_JOURNALS), [
+        Table("symlinks", "inode"), Table("symlink_scan", "inode"), Table("open_journals", "id")]),
 }

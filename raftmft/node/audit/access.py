@@ -9,6 +9,7 @@ import trio
 from raftmft.core.audit.formats import iso
 from raftmft.core.audit.log import AuditLog
 from raftmft.core.audit.query import AuditQuery
+from raftmft.core.fs.opens import opened_at
 from raftmft.core.identity.access.fields import GROUP, moment_ms
 from raftmft.core.identity.access.rights import READ
 from raftmft.core.machine.state_machine import Machine
@@ -28,10 +29,11 @@ def who_did(audit: AuditLog, wanted: AuditQuery) -> dict[str, dict[str, Any]]:
     for record in audit.records(wanted):
         to_write = record["outcome"].endswith("to write")
         if record["size"] or not to_write:
-            one = seen.setdefault(record["user"], {**NEVER, "first": record["time"]})
+            time = opened_at(record["outcome"]) or iso(record["time"])
+            one = seen.setdefault(record["user"], {**NEVER, "first": time, "last": time})
             one["in_place" if to_write else "opens"] += 1
-            one["last"] = record["time"]
-    return {user: {**one, "first": iso(one["first"]), "last": iso(one["last"])} for user, one in seen.items()}
+            one["first"], one["last"] = min(one["first"], time), max(one["last"], time)
+    return seen
 
 
 async def who_may(machine: Machine, folder: str) -> dict[str, dict[str, list[str]]]:

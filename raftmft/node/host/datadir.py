@@ -211,6 +211,11 @@ class DataDir:
         return self.keys / "return"
 
     @property
+    def open_journals(self) -> Path:
+        """The directory of the open journals (store/open_journal.py). It is kept when the member is replaced."""
+        return self.path / "opens"
+
+    @property
     def damaged(self) -> Path:
         """The directory of damaged files (host/damaged_files.py)."""
         return self.path / DAMAGED

@@ -1,6 +1,6 @@
 """Lets workers answer opens themselves, and takes over these opens for recording (worker/local_reads.py).
 
-While reads are leased and opens are relaxed, each worker has a *report pipe* and the shared cache of chunk locations.
+While reads are leased and opens are deferred, each worker has a *report pipe* and the shared cache of chunk locations.
 It writes each open to the pipe before it replies to the client, and later the end of the read. Nothing waits on a pipe
 that has just been read, so a report wakes no process. The reports in a pipe survive the worker.
 
@@ -10,6 +10,8 @@ depends on its opens, and when the worker has exited. From then on, the opens ar
 
 A worker may have read the state without having reported the open yet. Before the node states which content is in use,
 or advances its watermark, it therefore has the worker *confirm* its reports, and then collects them.
+
+For journaled opens, the worker also gets a journal (open_journals.py). Each confirmation says how much of it is free.
 """
 
 from __future__ import annotations
@@ -20,13 +22,12 @@ import os
 import time
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import islice
 from select import PIPE_BUF
 
 import trio
 
-from raftmft.core.commands import ConfigSet, FeatureRaise, Refound
-from raftmft.core.identity.commands import Arrange, PlanStep
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
@@ -34,10 +35,11 @@ from raftmft.memory_file import create_memory_file
 from raftmft.node import oplog
 from raftmft.node.chunks.inuse import InUse
 from raftmft.node.errors import Rejected
-from raftmft.node.services.reads import End, Reads
+from raftmft.node.services.open_journals import JournalService
+from raftmft.node.services.reads import OPTION_CHANGES, End, Reads
 from raftmft.node.state import ReplicatedState
 from raftmft.node.workers.workers import Worker
-from raftmft.store import shared_places
+from raftmft.store import open_journal, shared_places
 from raftmft.store.table import ChunkTable
 from raftmft.wire import frames
 from raftmft.wire import link as wire
@@ -59,7 +61,6 @@ RESUME_AFTER_S = 0.25
 """How often the node checks whether a worker that may not answer opens can resume."""
 MAX_PRELOADED, PRELOADED_AT_ONCE = shared_places.CAPACITY // 2, 256
 """How many of the chunks that are already stored are added to a new cache of locations."""
-_CHANGES = (Arrange, ConfigSet, FeatureRaise, PlanStep, Refound)
 
 
 @dataclass(slots=True, eq=False)
@@ -70,6 +71,12 @@ class _Pipe:
     fd: int
     reads_from: int
     """No open that is still to be collected has read a state older than this Raft index."""
+    journal: str
+    """The name of the worker's journal, which exists only if opens have been journaled."""
+    recorded: int = 0
+    released: int = 0
+    """The position up to which the journal is committed, and the one that the worker knows."""
+    has_exited: trio.Event = field(default_factory=trio.Event)
     may_open: bool = False
     is_ended: bool = False
     is_due: trio.Event = field(default_factory=trio.Event)
@@ -94,14 +101,17 @@ class _LoggedOpen:
 class LocalOpens:
     """Serves the report.* messages. `run` must be running."""
 
-    def __init__(self, state: ReplicatedState, reads: Reads, in_use: InUse, index: ChunkTable) -> None:
+    def __init__(self, state: ReplicatedState, reads: Reads, in_use: InUse, index: ChunkTable,
+                 journals: JournalService) -> None:
         self._state, self._reads, self._in_use, self._index = state, reads, in_use, index
+        self._journals = journals
         self._without_pipe: set[Worker] = set()
         self._pipes: dict[Worker, _Pipe] = {}
         self._places_fd = -1
         self._changed = trio.Event()
-        state.subscribe(lambda *_: self._changed.set(), _CHANGES)
+        state.subscribe(lambda *_: self._changed.set(), OPTION_CHANGES)
         state.on_installed(lambda: self._changed.set())
+        reads.on_recorded = self._release_journals
         in_use.collect_opens = self.confirm_all
         reads.uncollected_from = lambda: [pipe.reads_from for pipe in self._pipes.values() if not pipe.is_ended]
 
@@ -112,7 +122,7 @@ class LocalOpens:
                 while True:
                     self._changed = trio.Event()
                     options = self._state.machine.options
-                    if options.reads_are_leased and options.opens_are_relaxed:
+                    if options.reads_are_leased and options.opens_are_deferred:
                         try:
                             self._equip(nursery)
                         except OSError as error:
@@ -147,6 +157,7 @@ class LocalOpens:
         self._without_pipe.discard(worker)
         if (pipe := self._pipes.pop(worker, None)) is not None:
             self._collect(pipe)
+            pipe.has_exited.set()
         return pipe is not None
 
     @handles
@@ -175,7 +186,7 @@ class LocalOpens:
             with suppress(OSError):  # if the user's pipes have reached their limit, the default size will do
                 fcntl.fcntl(read_end, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
             worker = self._without_pipe.pop()
-            pipe = self._pipes[worker] = _Pipe(worker, read_end, self._state.applied)
+            pipe = self._pipes[worker] = _Pipe(worker, read_end, self._state.applied, self._journals.new_name())
             nursery.start_soon(self._serve, pipe, write_end)
 
     def _share_places(self) -> shared_places.SharedPlaces:
@@ -197,7 +208,7 @@ class LocalOpens:
                 await trio.lowlevel.checkpoint()
 
     async def _serve(self, pipe: _Pipe, write_end: int) -> None:
-        """Passes the pipe to its worker, and collects it until the worker has closed it."""
+        """Passes the pipe to its worker, collects it until the worker has closed it, and then retires its journal."""
         try:
             try:
                 await pipe.worker.pass_file(handover.PlacesFile(), self._places_fd)
@@ -209,6 +220,7 @@ class LocalOpens:
                 os.close(write_end)
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._keep_confirming, pipe)
+                nursery.start_soon(self._journals.provide, pipe.journal, partial(self._pass_journal, pipe))
                 while not pipe.is_ended:
                     await trio.lowlevel.wait_readable(pipe.fd)
                     await trio.sleep(COLLECT_DELAY_S)
@@ -218,14 +230,30 @@ class LocalOpens:
             pipe.is_ended = True
             pipe.confirmed.set()
             os.close(pipe.fd)
+        await pipe.has_exited.wait()
+        await self._journals.retire(pipe.journal)
+
+    async def _pass_journal(self, pipe: _Pipe, fd: int) -> None:
+        try:
+            with suppress(trio.ClosedResourceError):  # the worker has exited
+                await pipe.worker.pass_file(handover.JournalFile(pipe.journal), fd)
+        finally:
+            os.close(fd)
+
+    def _release_journals(self, positions: dict[str, int]) -> None:
+        for pipe in self._pipes.values():
+            pipe.recorded = positions.get(pipe.journal, pipe.recorded)
+            if pipe.recorded - pipe.released >= open_journal.RING_BYTES // 8:
+                pipe.is_due.set()
 
     async def _keep_confirming(self, pipe: _Pipe) -> None:
         """Has the worker confirm its reports, with one request at a time, which also says whether it may open files."""
         while True:
             confirmed, pipe.confirmed, pipe.is_due = pipe.confirmed, trio.Event(), trio.Event()
             applied, pipe.may_open = self._state.applied, not self._reads.is_full
+            pipe.released = pipe.recorded
             try:
-                await pipe.worker.link.request(ConfirmReports(pipe.may_open))
+                await pipe.worker.link.request(ConfirmReports(pipe.may_open, pipe.released))
             except (trio.BrokenResourceError, trio.ClosedResourceError):
                 pass  # the worker is dead or about to be killed, and its sessions end with it
             except RaftmftError as error:
@@ -274,10 +302,12 @@ class LocalOpens:
             raise ValueError("the session is not one of this worker")
         if not 0 < report.at <= self._state.applied or max(report.file, report.version) >= 1 << 63 or content.problem():
             raise ValueError("the state has never had this version of a file")
+        if max(report.time_ms, report.position) >= 1 << 63:
+            raise ValueError("a time or position is out of range")
         user, address = worker.sessions[session], worker.addresses[session]
         number = pipe.ids[session, report.open] = self._reads.answered(
-            session, user, address, report.file, report.version, report.resolved, content.size, report.digest,
-            report.at)
+            (session, user, address, report.file, report.version, report.resolved, content.size, report.digest,
+             report.at, report.label, report.time_ms), pipe.journal, report.position)
         self._in_use.opened(session, number, report.file, report.version, content)
         pipe.reads_from = max(pipe.reads_from, report.at)
         if oplog.is_logged(OpenFile.NAME):

@@ -2,7 +2,7 @@
 
 In strict mode (the default), each open is a command that is committed before the reply. In relaxed mode
 (`audit.opens`), the reply comes from this node's state after a read barrier, so it is still linearizable, and the open
-waits in memory to be recorded in a batch (RecordOpens). Waiting opens are recorded after RECORD_DELAY_S, when there are
+waits in memory to be recorded in a batch (RecordReads). Waiting opens are recorded after RECORD_DELAY_S, when there are
 RECORDS_AT_ONCE of them, before the end of a read or session is recorded, before a command that refers to an open, and
 on a drain. While MAX_WAITING are waiting, because the Raft log is slow or unreachable, further opens are strict, so
 that none is dropped. Opens that a worker has answered itself join the same list (local_opens.py).
@@ -10,76 +10,91 @@ that none is dropped. Opens that a worker has answered itself join the same list
 Only one batch is in progress at a time, and its opens stay in the list until its outcome is known. The list is thus in
 the order in which opens were answered. A batch with an unknown outcome is proposed again, and the state machine skips
 the numbers that it has already recorded (core/fs/opens.py). Waiting opens are lost only if this process ends.
+
+Journaled mode is relaxed mode with one more step, which closes that gap: the reply waits until the open is synced in a
+local journal (open_journals.py). Without space in a journal, the open is strict. If the sync fails or is late, the
+reply waits for the batch instead.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
-from dataclasses import dataclass
+import math
+from collections.abc import Callable, Iterable, Sequence
+from itertools import islice
 from typing import Any, NamedTuple
 
 import trio
 
-from raftmft.core.commands import OpenRead, Path, ReadEnd, RecordOpens
-from raftmft.core.features import SIXTH
+from raftmft.core.commands import Arrange, ConfigSet, FeatureRaise, Path, PlanStep, Refound
+from raftmft.core.features import SIXTH, THIRTEENTH
 from raftmft.core.fs import downloads
-from raftmft.core.fs.commands import ReadReport
+from raftmft.core.fs.commands import DeferredOpen, OpenRead, ReadEnd, ReadReport, RecordOpens, RecordReads
 from raftmft.core.fs.ranges import Range
 from raftmft.core.outcome import Rejection
-from raftmft.errors import RaftmftError
+from raftmft.errors import NoQuorum, RaftmftError
 from raftmft.logs.lines import fields
-from raftmft.node.epoch import Epoch
+from raftmft.node.epoch import OPERATION_LIMIT_S, Epoch
 from raftmft.node.errors import Rejected
+from raftmft.node.host.clock import now_ms
 from raftmft.node.services.batches import Batcher
 from raftmft.node.state import ReplicatedState
 from raftmft.node.workers.responder import Responder
+from raftmft.store.open_journal import SYNC_LIMIT_S, JournalWriter
 from raftmft.wakeups import beat
 from raftmft.wire.worker.reads import ReadEnded
+from raftmft.wire.worker.reports import encode_open
 
 log = logging.getLogger(__name__)
 
-READ_END_DELAY_S = 0.25
+READ_END_DELAY_S = 0.4
+"""Shorter than RECORD_DELAY_S, so that the opens of small files share an entry with their ends."""
 READ_ENDS_AT_ONCE = 500
 READ_ENDS_WAITING = 50_000
 RECORD_DELAY_S = 0.5
-"""Relaxed opens must be in the log within one second. The other half of it is for the commit."""
+"""Deferred opens must be in the log within one second. The other half of it is for the commit."""
 RECORDS_AT_ONCE = 500
 RECORD_BYTES_AT_ONCE = 256 << 10
-"""Limits the size of a batch to well below the maximum size of a command (wire/commands.py)."""
+"""Keeps a batch, with READ_ENDS_AT_ONCE ends, below the maximum size of a command (wire/commands.py)."""
 MAX_WAITING = 10_000
 LOOK_EVERY_S = 5.0
 REPORT_EVERY_S = 60.0
 """How often a node without opens reports the index from which it reads. Deletion of old content waits for that."""
 AGAIN_S = 0.25
-_FIXED_BYTES = 100
+OPTION_CHANGES = (Arrange, ConfigSet, FeatureRaise, PlanStep, Refound)
+"""The commands that can change how opens are answered."""
+_FIXED_BYTES = 150
 
 
-@dataclass(frozen=True, slots=True)
-class Open:
-    """An open that was answered but is not recorded yet. RecordOpens describes the fields."""
+class Open(NamedTuple):
+    """An open that was answered but is not recorded yet. If it is journaled, it ends at `position` in `journal`."""
 
     number: int
-    session: int
-    user: str
-    address: str
-    file: int
-    version: int
-    path: str
-    size: int
-    digest: str
-    at: int
+    record: DeferredOpen
+    journal: str
+    position: int
+    due_s: float
 
     @property
-    def fields(self) -> tuple[int, int, str, str, int, int, str, int, str, int]:
-        """The fields in the order that RecordOpens uses."""
-        return (self.number, self.session, self.user, self.address, self.file, self.version, self.path, self.size,
-                self.digest, self.at)
+    def session(self) -> int:
+        """The session that has opened the file."""
+        return self.record[0]
 
     @property
-    def size_bytes(self) -> int:
-        """An approximate upper bound for its size in a command."""
-        return _FIXED_BYTES + 4 * (len(self.path) + len(self.user) + len(self.address)) + len(self.digest)
+    def at(self) -> int:
+        """The Raft index of the state that was read."""
+        return self.record[8]
+
+
+def batch_length(opens: Iterable[DeferredOpen]) -> int:
+    """Returns how many of the first opens fit in one command."""
+    length = size = 0
+    for _, user, address, _, _, path, _, digest, _, label, _ in islice(opens, RECORDS_AT_ONCE):
+        size += _FIXED_BYTES + 4 * len(user + address + path + label) + len(digest)
+        if length and size > RECORD_BYTES_AT_ONCE:
+            break
+        length += 1
+    return length
 
 
 class End(NamedTuple):
@@ -119,11 +134,16 @@ class Reads:
         self._last_number = 0
         self._recording = trio.Lock()
         self._wake = trio.Event()
+        self._journaled = trio.Event()
         self._ends: Batcher[End] = Batcher(
             self._commit_ends, delay_s=READ_END_DELAY_S, most_at_once=READ_ENDS_AT_ONCE,
             most_waiting=READ_ENDS_WAITING)
         self.uncollected_from: Callable[[], list[int]] = list
         """Returns, for each worker that answers opens, the oldest state that its uncollected ones can have read."""
+        self.on_recorded: Callable[[dict[str, int]], None] = lambda positions: None
+        """Called after each batch, with the position that it has reached in each journal."""
+        self.journal: JournalWriter | None = None
+        """The journal for the opens that the node answers."""
 
     @property
     def is_full(self) -> bool:
@@ -135,40 +155,45 @@ class Reads:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._ends.run)
             nursery.start_soon(self._run_records)
+            nursery.start_soon(self._expire_syncs)
             nursery.start_soon(self._report_position)
 
     def open(self, session: int, path: Path, reply: Responder[Any], opened: Callable[[dict[str, Any]], object],
              rejected: Callable[[Rejected], object]) -> None:
         """Opens a file and calls the step `opened` with the result of OpenRead, or the step `rejected`.
 
-        In relaxed mode, the open is recorded later. If the request is abandoned, the open may still be recorded
-        although nothing was read.
+        Unless opens are strict, the open is committed later. If the request is abandoned, the open may still be
+        recorded although nothing was read.
         """
         machine = self._state.machine
 
         def commit() -> None:
             reply.after_commit(self._epoch, OpenRead(session, path), opened, rejected=rejected)
 
-        def read() -> object:
-            if not machine.options.opens_are_relaxed:  # check again in the state that is read (core/fs/opens.py)
+        def read() -> None:  # no await may separate reading the state from queueing the open
+            if not machine.options.opens_are_deferred:  # check again in the state that is read (core/fs/opens.py)
+                return commit()
+            found = machine.opens.look(session, path)
+            if isinstance(found, Rejection):
+                rejected(Rejected(found.code, found.text))
+                return
+            value, record = found[0], machine.opens.deferred(*found, self._state.applied, now_ms())
+            if not machine.options.opens_are_journaled:
+                opened({"open": self.answered(record), **value})
+            elif not self._open_journaled(record, value, reply, opened):
                 commit()
-                return None
-            try:
-                value = self._answer(session, path)
-            except Rejected as refusal:
-                return rejected(refusal)
-            return opened(value)
 
-        if machine.options.opens_are_relaxed and not self.is_full:
+        if machine.options.opens_are_deferred and not self.is_full:
             reply.after_barrier(self._epoch, read)
         else:
             commit()
 
-    def answered(self, session: int, user: str, address: str, file: int, version: int, path: str, size: int,
-                 digest: str, at: int) -> int:
-        """Queues an open that was answered from the state at the Raft index `at`, and returns its ID."""
-        self._last_number = max(self._last_number, self._state.machine.opens.recorded(self._member)) + 1
-        self._waiting.append(Open(self._last_number, session, user, address, file, version, path, size, digest, at))
+    def answered(self, record: DeferredOpen, journal: str = "", position: int = 0) -> int:
+        """Queues an open for recording, and returns its ID. The opens of a journal must be queued in its order."""
+        if not self._waiting:
+            self._last_number = max(self._last_number, self._state.machine.opens.recorded(self._member))
+        self._last_number += 1
+        self._waiting.append(Open(self._last_number, record, journal, position, trio.current_time() + RECORD_DELAY_S))
         if len(self._waiting) in (1, RECORDS_AT_ONCE):
             self._wake.set()
         return -self._last_number
@@ -202,56 +227,87 @@ class Reads:
             while self._waiting and self._waiting[0].number <= last:
                 await self._record_some()
 
-    # --- relaxed opens -------------------------------------------------------------------------------
-    def _answer(self, session: int, path: Path) -> dict[str, Any]:
-        """Answers an open from the current state and queues it for recording. No await may separate the two."""
-        found = self._state.machine.opens.look(session, path)
-        if isinstance(found, Rejection):
-            raise Rejected(found.code, found.text)
-        value, who, where = found
-        number = self.answered(session, who.user, who.address, value["file"], value["version"], where, value["size"],
-                               value["digest"], self._state.applied)
-        return {"open": number, **value}
+    # --- deferred opens ------------------------------------------------------------------------------
+    def _open_journaled(self, record: DeferredOpen, value: dict[str, Any], reply: Responder[Any],
+                        opened: Callable[[dict[str, Any]], object]) -> bool:
+        """Calls the step `opened` once the record is durable. Returns False if the journal cannot take it."""
+        journal, payload = self.journal, encode_open(record)
+        if journal is None or not (position := journal.end_of(payload)):
+            return False
+        value = {"open": self.answered(record, journal.name, position), **value}
 
-    async def _record_some(self) -> None:
-        """Records the oldest batch, which may be empty. Only one task may call this at a time."""
-        batch, size = 0, 0
-        for one in self._waiting[:RECORDS_AT_ONCE]:
-            size += one.size_bytes
-            if batch and size > RECORD_BYTES_AT_ONCE:
-                break
-            batch += 1
-        taken = self._waiting[:batch]
-        oldest = min([self._state.applied, *self.uncollected_from(), *[one.at for one in self._waiting[batch:]]])
-        await self._epoch.value(RecordOpens(self._member, tuple(one.fields for one in taken), oldest))
-        del self._waiting[:batch]  # new opens were only appended
+        async def commit() -> dict[str, Any]:
+            try:
+                with trio.move_on_after(OPERATION_LIMIT_S - 2 * SYNC_LIMIT_S):
+                    await self.record()
+                    return value
+                raise NoQuorum("no quorum: the download could not be recorded")
+            except RaftmftError:
+                self.ended(End(record[0], value["open"], 0, value["size"], downloads.FAILED, ()))
+                raise
+
+        def written(is_synced: bool) -> None:
+            if is_synced:
+                reply.resume(lambda: opened(value))
+            else:
+                reply.in_task(commit, then=opened)
+
+        journal.append(payload, written)
+        self._journaled.set()
+        return True
+
+    async def _expire_syncs(self) -> None:
+        while True:
+            await self._journaled.wait()
+            await trio.sleep(SYNC_LIMIT_S)
+            if self.journal is None or not self.journal.expire():
+                self._journaled = trio.Event()
+
+    async def _record_some(self, ends: Sequence[End] = ()) -> bool:
+        """Records the oldest batch, which may be empty. Only one task may call this at a time.
+
+        Returns whether it has also recorded `ends`, which is possible if no open is left behind.
+        """
+        length = batch_length(one.record for one in self._waiting)
+        taken, left = self._waiting[:length], self._waiting[length:]
+        oldest = min([self._state.applied, *self.uncollected_from(), *[one.at for one in left]])
+        positions = {one.journal: one.position for one in taken if one.position}
+        if is_combined := self._state.machine.settings.level >= THIRTEENTH:
+            await self._epoch.value(RecordReads(self._member, tuple([one[:2] for one in taken]), oldest,
+                                                tuple(positions.items()), tuple([end[:] for end in ends if not left])))
+        else:
+            await self._epoch.value(
+                RecordOpens(self._member, tuple((one.number, *one.record[:9]) for one in taken), oldest))
+        del self._waiting[:length]  # new opens were only appended
+        if self.journal is not None:
+            self.journal.recorded = positions.get(self.journal.name, self.journal.recorded)
+        self.on_recorded(positions)
+        return is_combined and not left
 
     async def _run_records(self) -> None:
         while True:
-            await self._wake.wait()
-            self._wake = trio.Event()
-            if len(self._waiting) < RECORDS_AT_ONCE:
-                with trio.move_on_after(RECORD_DELAY_S):
+            due_s = self._waiting[0].due_s if self._waiting else math.inf
+            if len(self._waiting) < RECORDS_AT_ONCE and trio.current_time() < due_s:
+                self._wake = trio.Event()
+                with trio.move_on_at(due_s):
                     await self._wake.wait()
+                continue
             try:
                 await self.record()
             except RaftmftError as error:
                 log.warning("%d opens could not be recorded yet: %s", len(self._waiting), error,
                             extra=fields(count=len(self._waiting)))
                 await trio.sleep(AGAIN_S)
-            self._wake = trio.Event()
-            if self._waiting:
-                self._wake.set()
 
     async def _report_position(self) -> None:
-        """Periodically records the index from which this member reads, or that it has stopped relaxed opens."""
+        """Periodically records the index from which this member reads, or that it has stopped deferring opens."""
         reported_at = trio.current_time()
         while True:
             await beat(LOOK_EVERY_S)
-            opens, is_relaxed = self._state.machine.opens, self._state.machine.options.opens_are_relaxed
+            opens, is_deferred = self._state.machine.opens, self._state.machine.options.opens_are_deferred
             if not opens.reads_from(self._member):
                 continue
-            if is_relaxed and (self._waiting or trio.current_time() - reported_at < REPORT_EVERY_S):
+            if is_deferred and (self._waiting or trio.current_time() - reported_at < REPORT_EVERY_S):
                 continue
             try:
                 async with self._recording:
@@ -261,7 +317,11 @@ class Reads:
                 log.debug("could not record this node's read position; will retry: %s", error)
 
     async def _commit_ends(self, ends: list[End]) -> None:
-        await self.record()  # an end that precedes its open would be ignored
+        last = self._last_number
+        async with self._recording:  # an end that precedes its open would be ignored
+            while self._waiting and self._waiting[0].number <= last:
+                if await self._record_some(ends):
+                    return
         if self._state.machine.settings.level >= SIXTH:
             await self._epoch.execute(ReadReport(tuple(end[:] for end in ends)))
         else:

@@ -84,16 +84,21 @@ class Responder(Generic[_Reply]):
         """Calls `release` before the reply is sent, or when the request is abandoned. It must not raise."""
         self._at_end += (release,)
 
+    def resume(self, step: Callable[[], object]) -> None:
+        """Calls `step` from a callback, unless the request has ended meanwhile."""
+        if not self.is_over:
+            try:
+                step()
+            except Exception as error:
+                self.fail(error)
+
     def after_barrier(self, epoch: Epoch, step: Callable[[], object]) -> None:
         """Calls `step` after a read barrier, or ends the request with the barrier's error."""
         def passed(result: int | RaftmftError) -> None:
             if isinstance(result, RaftmftError):
                 self.fail(result)
-            elif not self.is_over:
-                try:
-                    step()
-                except Exception as error:
-                    self.fail(error)
+            else:
+                self.resume(step)
 
         epoch.read_then(passed, parent=self.span)
 

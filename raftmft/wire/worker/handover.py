@@ -70,7 +70,15 @@ class ReportPipe(Notification):
     """The descriptor is the non-blocking write end of the worker's report pipe (reports.py)."""
 
 
-Handover = NewConnection | NewFtpConnection | NewPull | NewDataConnection | NewLogFile | PlacesFile | ReportPipe
+@message("handover.journal")
+class JournalFile(Notification):
+    """The descriptor is the worker's open journal (store/open_journal.py)."""
+
+    name: str
+
+
+Handover = (NewConnection | NewFtpConnection | NewPull | NewDataConnection | NewLogFile | PlacesFile | ReportPipe
+            | JournalFile)
 _KINDS = {kind.NAME: kind for kind in get_args(Handover)}
 
 

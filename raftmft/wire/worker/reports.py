@@ -6,8 +6,14 @@ The node reads the pipe in batches (node/services/local_opens.py). All other mes
 
 from __future__ import annotations
 
+from typing import cast, get_args
+
+import msgpack
+
 from raftmft.core.command import Path
+from raftmft.core.fs.commands import DeferredOpen
 from raftmft.core.manifest import Manifest
+from raftmft.wire.frames import FrameError, unpack
 from raftmft.wire.worker.message import Notification, Request, message
 from raftmft.wire.worker.reads import ReadEnded
 
@@ -33,6 +39,11 @@ class OpenedLocally(Notification):
     """The Raft index of the state that was read."""
     operation_id: str
     took_s: float
+    label: str = ""
+    time_ms: int = 0
+    """See DeferredOpen."""
+    position: int = 0
+    """Where the open's record ends in the worker's journal, or 0 if it is not journaled."""
 
 
 @message("report.collect")
@@ -55,3 +66,22 @@ class ConfirmReports(Request[None]):
     """Allows or forbids local opens. The reply confirms that all opens that have read the state are in the pipe."""
 
     may_open: bool
+    recorded: int = 0
+    """The position up to which the worker's journal is committed."""
+
+
+def encode_open(opened: DeferredOpen) -> bytes:
+    """Returns the payload of an open's record in a journal."""
+    return bytes(msgpack.packb(opened))
+
+
+def decode_open(payload: bytes) -> DeferredOpen | None:
+    """Returns the open in a journal's record, or None if the payload is malformed."""
+    try:
+        values = unpack(payload)
+    except FrameError:
+        return None
+    if type(values) is not list or tuple(map(type, values)) != get_args(DeferredOpen):
+        return None
+    is_in_range = all(0 <= value < 1 << 63 for value in values if type(value) is int)
+    return cast(DeferredOpen, tuple(values)) if is_in_range else None

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from raftmft.core.audit.kinds import Failure
-from raftmft.core.fs.opens import IN_ARCHIVE
+from raftmft.core.fs.opens import IN_ARCHIVE, UNKNOWN, opened_at
 from raftmft.node.transfers.indexing.failures import ENDING, REPORT, Failures
 from raftmft.node.transfers.indexing.sessions import MAX_OPEN, bounded
 from raftmft.node.transfers.indexing.values import DOWNLOAD, OK
@@ -32,6 +32,8 @@ class Read(NamedTuple):
     is_download: bool
     no: int
     time: int
+    opened_at: str = ""
+    """The time of a journaled open, which is recorded much later if its node has failed."""
 
 
 class Downloads:
@@ -46,7 +48,7 @@ class Downloads:
         reads = self._writer.session(record).reads
         handles = reads.setdefault(record.path, [])
         handles.append([record.location, place.upload if place else 0, record.size, "checksum" not in record.outcome,
-                        record.no, record.time])
+                        record.no, record.time, opened_at(record.outcome)])
         del handles[:-MAX_OPEN]
         bounded(reads)
 
@@ -83,6 +85,8 @@ class Downloads:
             return
         part = size_text(record.size or 0) + ("" if read.size is None else f" of {size_text(read.size)}")
         reason, detail, _ = _ENDINGS.get(record.outcome, _OTHER_ENDING)
+        if record.outcome == UNKNOWN and read.opened_at:
+            detail += f"; it began at {read.opened_at}"
         failure = Failure(reason, detail.format(part=part))
         if (recent := self._failures.find(record, DOWNLOAD, ENDING, read.location, reason)) is not None:
             no = self._failures.complete(recent, row, ENDING, read.location, failure)
