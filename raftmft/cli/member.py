@@ -62,8 +62,8 @@ def list_members(client: Client, output: str) -> None:
 def drain(client: Client, output: str, name: str, wait: bool, timeout: float) -> None:
     """Send new sessions to other members.
 
-    Use this before maintenance. The member NAME keeps its open sessions, its vote and its chunks. Run 'raftmft member
-    undrain' afterward.
+    Use this before maintenance. The member NAME keeps its open sessions and its chunks. A non-voter may take over its
+    vote. Run 'raftmft member undrain' afterward.
     """
     if not wait:
         say(output, _set(client, name, mode="draining"), f"new sessions go to members other than {name}")

@@ -27,7 +27,7 @@ ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
 END_LIMIT_S = 30.0
 LEAST_REPLICAS = 2
 """Scaling to fewer pods shuts the cluster down: no member leaves, and none waits."""
-MIN_VOTERS_TO_SPARE_ONE = 3
+MIN_MEMBERS_TO_SPARE_ONE = 3
 NO_QUORUM_LIMIT_S = 30.0
 """After this long without a quorum there is no service left to protect, and the update may be what repairs it."""
 Document = Mapping[str, Any]
@@ -99,12 +99,13 @@ def wait_while_needed(client: Client, pods: StatefulSet, name: str, deadline: fl
 
 def _why_wait(client: Client, pods: StatefulSet, name: str, status: Document) -> str:
     """Returns why the member should not stop yet, or "" if it can stop or if waiting would change nothing."""
-    voters = [member for member in status["members"] if member["role"] != "learner"]
-    if len(voters) < MIN_VOTERS_TO_SPARE_ONE:
+    joined = [member for member in status["members"] if member["role"] != "learner"]
+    voters = {member["name"] for member in joined if member["role"] != "non-voter"}
+    if len(joined) < MIN_MEMBERS_TO_SPARE_ONE:
         return ""
     if status["verdict"] == "no-quorum":
         return "the cluster has no quorum at the moment"
-    others = [member for member in voters if member["name"] != name]
+    others = [member for member in joined if member["name"] != name]
     storing = [member for member in others if member["mode"] != "witness"]
     fetching = [member["name"] for member in storing if member["state"] == "alive" and member["missing_chunks"]]
     if fetching and (len(storing) == 1 or not status["can_lose"]["disks"]):
@@ -115,7 +116,7 @@ def _why_wait(client: Client, pods: StatefulSet, name: str, status: Document) ->
     if not awaited:
         return ""
     # Counted here because the node's answer includes members that are stopping: they vote until they have drained.
-    if 2 * (len(others) - len(unavailable)) <= len(voters):
+    if 2 * len(voters - {name, *unavailable}) <= len(voters):
         needed = "the others would have no quorum"
     else:
         needed = client.get(f"{_path(name)}/stopping")["needed"]

@@ -84,7 +84,7 @@ def _check(member: Stopped, although_others_answer: bool) -> None:
                           "start it with raftmft node")
     if not although_others_answer and (answering := member.answering()):
         where = ", ".join(f"{row.name} at {row.host}:{row.peer_port}" for row in answering)
-        raise ConfigError(f"other members answer ({where}): if a majority is running, there is nothing to recover; "
+        raise ConfigError(f"other members answer ({where}): if they have a quorum, there is nothing to recover; "
                           "otherwise stop them first, because recovery removes them, or give --although-others-answer "
                           "if other programs use these ports")
 
@@ -106,13 +106,15 @@ def _document(member: Stopped, cluster_id: str | None) -> dict[str, Any]:
             "recovered": cluster_id is not None, "term": at.term, "last_index": at.last_index,
             "last_term": at.last_term, "commit_index": at.commit_index, "given_up": [m.name for m in survivor.others],
             "users": survivor.users, "files": survivor.files, "file_bytes": survivor.file_bytes,
-            "packed_audit_records": survivor.packed_records}
+            "packed_audit_records": survivor.packed_records, "is_voter": survivor.me.id in at.configuration.voters}
 
 
 def _tell(member: Stopped) -> None:
     survivor = member.survivor
     at, me = survivor.standing, survivor.me
     about = me.mode if me.joined else f"{me.mode}, still a learner: it may be far behind other members"
+    if me.joined and me.id not in at.configuration.voters:
+        about += ", a non-voter: changes were acknowledged without it, so compare it with any surviving voter"
     for name, text in (
         ("cluster", f"{survivor.cluster} (id {survivor.cluster_id})"), ("survivor", f"{me.name} ({about})"),
         ("log", f"ends at entry {at.last_index} of term {at.last_term}; current term {at.term}; entries up to "

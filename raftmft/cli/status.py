@@ -151,7 +151,7 @@ def _lines(document: dict[str, Any]) -> list[str]:
         f"leader {document['leader'] or '(none)'}, term {document['term']}, commit index {document['commit_index']}; "
         f"can lose {counted(lose['members'], 'member')}, {counted(lose['disks'], 'disk')}; "
         f"{_missing(document)}; {_level(document)}", *filter(None, [document.get("under_replicated_note")]),
-        *_serving(members), *zone_tolerance.describe_zones(document.get("zones", [])),
+        *_voting(document), *_serving(members), *zone_tolerance.describe_zones(document.get("zones", [])),
         *([_space(document)] if "live_bytes" in document else []),
         *restore_lines(document), *backup_lines(document)]
     roles = table_lines(("name", "mode", "role", "state", "applied", "sessions", "load", "disk free", "version"), [
@@ -165,6 +165,15 @@ def _lines(document: dict[str, Any]) -> list[str]:
         for m in members if m.get("disk_size_bytes") or "disk" in m and not _is_current(m)], width)  # 0.1.0 has none
     return [*(line for text in prose for line in wrapped(text, width)), *roles, *(["", *disks] if disks[1:] else []),
             *_attention(document, width)]
+
+
+def _voting(document: dict[str, Any]) -> list[str]:
+    """Returns a line that names the voters, unless all members vote. Earlier versions do not report `voting`."""
+    voting = document.get("voting")
+    if not voting or not voting["non_voters"]:
+        return []
+    return [f"a quorum needs {voting['quorum']} of the voters {', '.join(voting['voters'])}; not voting: "
+            f"{', '.join(voting['non_voters'])} (raft.max_voters)"]
 
 
 def _is_current(member: dict[str, Any]) -> bool:

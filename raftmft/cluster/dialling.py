@@ -3,13 +3,14 @@
 Normally, the member with the greater id dials. That is not enough for a member that was removed, or whose certificate
 was revoked, while it was offline. The others never dial it, so it would never learn that it is not listed. A member
 that has had no links to a majority for ALONE_S therefore dials all members that it knows. The condition is a majority
-rather than any link, because two excluded members may still be linked to each other.
+rather than any link, because two excluded members may still be linked to each other. It needs a majority of both the
+members and the voters, because any number of non-voters can be excluded while they are offline.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 ALONE_S = 3.0
 """Long enough for a normal start, even of all members together, and for a broken link to be restored."""
@@ -21,8 +22,8 @@ log = logging.getLogger(__name__)
 class DialSchedule:
     """Decides which members `me` dials. Call `wanted` at short intervals, because it tracks the time in isolation."""
 
-    def __init__(self, me: str) -> None:
-        self._me = me
+    def __init__(self, me: str, voters: Callable[[], Iterable[str]] = tuple) -> None:
+        self._me, self._voters = me, voters
         self._alone_since: float | None = None
         self._is_told = False
 
@@ -35,7 +36,8 @@ class DialSchedule:
         turn.
         """
         others, up = set(known) - {self._me}, set(linked)
-        if 2 * (len(others & up) + 1) > len(others) + 1:
+        groups = (others | {self._me}, set(self._voters()))
+        if all(2 * len(group & (up | {self._me})) > len(group) for group in groups if group):
             self._alone_since, self._is_told = None, False
         elif self._alone_since is None:
             self._alone_since = now

@@ -104,7 +104,7 @@ class PeerLinks:
     def __init__(self, me: LocalIdentity, addresses: Addresses, directory: Directory, *,
                  on_up: Callable[[str], None] = lambda member: None,
                  on_down: Callable[[str], None] = lambda member: None,
-                 dial_all: Callable[[], bool] = lambda: False,
+                 dial_all: Callable[[], bool] = lambda: False, voters: Callable[[], tuple[str, ...]] = tuple,
                  on_removed: Callable[[], object] = lambda: None, poller: Poller | None = None) -> None:
         self._poller = poller or Poller()
         self._me, self._addresses, self._directory = me, addresses, directory
@@ -115,7 +115,7 @@ class PeerLinks:
         self._handlers: dict[str, Handler] = {SUCCEED: self._expect_successor}
         self._asked: dict[int, tuple[_Link, trio.Event, list[Any]]] = {}
         self._next_seq = 0
-        self._turns = DialSchedule(me.member)
+        self._turns = DialSchedule(me.member, voters)
         self._changed = trio.Event()
         self.together = _Together()
         self.counts: Counter[str] = Counter()

@@ -1,9 +1,9 @@
 """The leader's plan for rotating the cluster key after a host that knew it has been excluded.
 
 The leader sends a new key to all reachable members over the links, which only listed members have. Each member stores
-the key durably before it answers. Once a majority has the key, every quorum includes a member that has it, and the
-rotation is committed. A member that was offline fetches the key later. If the leader dies during a rotation, the next
-leader starts again with its own key, and the commit erases earlier offers.
+the key durably before it answers. Once a majority of the voters has the key, every quorum includes a member that has
+it, and the rotation is committed. A member that was offline fetches the key later. If the leader dies during a
+rotation, the next leader starts again with its own key, and the commit erases earlier offers.
 
 A key covers only the exclusions that happened before it was generated. A member that is removed during a rotation may
 have received the new key, so its removal requires another rotation.
@@ -41,6 +41,6 @@ class Rotation:
         """Returns the reachable members that do not have the key yet."""
         return sorted(set(members) & set(reachable) - self.holders)
 
-    def may_commit(self, members: Collection[str]) -> bool:
-        """Returns whether a majority of the members has the key on disk."""
-        return len(self.holders & set(members)) > len(members) // 2
+    def may_commit(self, voters: Collection[str]) -> bool:
+        """Returns whether a majority of the voters has the key on disk."""
+        return len(self.holders & set(voters)) > len(voters) // 2

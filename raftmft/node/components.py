@@ -223,7 +223,7 @@ class Components:
         self.links = PeerLinks(me, self.roster.peer_addresses, self.roster.directory,
                                on_up=self._link_up, on_down=self._link_down,
                                dial_all=lambda: self.address.is_stale(), on_removed=self.removed.set,
-                               poller=self.poller)
+                               voters=self.view.voters, poller=self.poller)
         self.links.on_message(RAFT, self.driver.receive)
         self.links.on_message(GOSSIP, self.gossip.came_by_link)
         self.links.on_message(INTRODUCTION, self.roster.introduced)
@@ -283,7 +283,7 @@ class Components:
         self.keys = ClusterKeys(
             self.ring, self.retired_keys, self.seed, self.state, self.links,
             (self.gossip.rekey, self.prefaces.rekey), leads=lambda: self.driver.status().role == "leader",
-            execute=lambda command: self.epoch.execute(command))
+            voters=self.view.voters, execute=lambda command: self.epoch.execute(command))
         join_server = JoinServer(self.seed.cluster_id, files,
                                  {JOIN: self._admit, RENEW: self._renew, RETURN: self._take_back}, self.keys.present)
         self.worker_peers = WorkerPeers(self.seed, self.state, self.roster, self.view, files, self.links.connected,

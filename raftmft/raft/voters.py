@@ -1,12 +1,15 @@
 """Chooses which members vote when their number is limited (`raft.max_voters`). Pure: the caller supplies the time.
 
 The leader takes one step at a time. It promotes a member while there are too few voters, and demotes one while there
-are too many. To replace a voter, it first promotes the successor. The limit is odd, so the additional voter raises the
-majority by one and provides that vote itself: the cluster tolerates as many failures during the exchange as before it.
+are too many. The limit is odd, so neither kind of exchange lowers the number of tolerated failures:
 
-A voter is replaced only if that strictly lowers the `_Cost` of the voters, so the steps come to an end, and a member
-that returns does not take its vote back without a reason. Nothing is stored. A new leader continues from the
-configuration, and only has to observe the members again.
+- A failed voter is demoted first, provided that a successor is ready. The majority stays the same throughout, so the
+  quorum never depends on the successor.
+- A working voter is demoted after its successor was promoted, which raises the majority by one and adds one vote. This
+  happens only while all voters are caught up, and only if it strictly lowers their `_Cost`. The steps therefore come to
+  an end, and a member that returns does not take its vote back without a reason.
+
+Nothing is stored. A new leader continues from the configuration, and only has to observe the members again.
 """
 
 from __future__ import annotations
@@ -56,7 +59,6 @@ class Plan:
 class _Cost(NamedTuple):
     """The drawbacks of a set of voters, most important first. Only sets of the same size are compared."""
 
-    failed: int
     beyond_minority: int
     """By how many voters the fullest zone exceeds what the cluster can lose."""
     retiring: int
@@ -94,19 +96,21 @@ class VoterPolicy:
         self._on_probation = (self._on_probation | failed) - stable
         nominee = self._nominee if now_s < self._nominated_until_s else ""
         replaceable = voters - {status.member, nominee}
+        behind = voters.intersection(self._behind_since_s)
 
         if not limit or len(voters) < limit:
-            return Plan(_best_change(everyone, voters, failed, ready & stable or ready), (), voters)
+            return Plan(_best_change(everyone, voters, ready & stable or ready), (), voters)
         promote: tuple[str, ...] = ()
         demote: tuple[str, ...] = ()
         if nominee in ready:
             promote = (nominee,)
-        elif len(voters) == limit:
-            successors = ready & stable or (ready if voters & failed else frozenset())
-            promote = _best_successor(everyone, voters, failed, successors, replaceable)
-        elif now_s - self._leads_since_s >= FRESH_S:  # until then, a working voter may not have answered yet
-            behind = voters.intersection(self._behind_since_s)
-            demote = _best_change(everyone, voters, failed, behind or replaceable)
+        elif len(voters) > limit:
+            if now_s - self._leads_since_s >= FRESH_S:  # until then, a working voter may not have answered yet
+                demote = _best_change(everyone, voters, voters & failed or behind or replaceable)
+        elif not behind:
+            promote = _best_successor(everyone, voters, ready & stable, replaceable)
+        elif ready:
+            demote = _best_change(everyone, voters, voters & failed)
         return Plan(promote, demote, voters | ready)
 
     def _observe(self, status: RaftStatus, members: Sequence[Candidate], now_s: float) -> None:
@@ -129,28 +133,26 @@ class VoterPolicy:
         self._on_probation &= others
 
 
-def _best_change(members: tuple[Candidate, ...], voters: frozenset[str], failed: frozenset[str],
-                 choices: frozenset[str]) -> tuple[str, ...]:
+def _best_change(members: tuple[Candidate, ...], voters: frozenset[str], choices: frozenset[str]) -> tuple[str, ...]:
     """Returns the one of `choices` whose promotion or demotion leaves the best voters, or () if there are none."""
     # Among equals, the members with the lowest ids vote.
     ordered = sorted(choices, reverse=choices <= voters)
-    return tuple(sorted(ordered, key=lambda member: _cost(members, voters ^ {member}, failed))[:1])
+    return tuple(sorted(ordered, key=lambda member: _cost(members, voters ^ {member}))[:1])
 
 
 @lru_cache(maxsize=1)  # the arguments rarely change
-def _best_successor(members: tuple[Candidate, ...], voters: frozenset[str], failed: frozenset[str],
-                    successors: frozenset[str], replaceable: frozenset[str]) -> tuple[str, ...]:
+def _best_successor(members: tuple[Candidate, ...], voters: frozenset[str], successors: frozenset[str],
+                    replaceable: frozenset[str]) -> tuple[str, ...]:
     """Returns the successor whose exchange for a replaceable voter gains the most, or () if none gains anything."""
-    exchanges = [(_cost(members, voters ^ {new, old}, failed), (new,)) for new in successors for old in replaceable]
-    unchanged: tuple[_Cost, tuple[str, ...]] = (_cost(members, voters, failed), ())
+    exchanges = [(_cost(members, voters ^ {new, old}), (new,)) for new in successors for old in replaceable]
+    unchanged: tuple[_Cost, tuple[str, ...]] = (_cost(members, voters), ())
     return min([unchanged, *exchanges])[1]
 
 
-def _cost(members: tuple[Candidate, ...], voters: frozenset[str], failed: frozenset[str]) -> _Cost:
+def _cost(members: tuple[Candidate, ...], voters: frozenset[str]) -> _Cost:
     voting = [member for member in members if member.id in voters]
     sizes, votes = Counter(map(_zone, members)), Counter(map(_zone, voting))
     return _Cost(
-        failed=len(voters & failed),
         beyond_minority=max(0, max(votes.values()) - (len(voting) - 1) // 2),
         retiring=sum(member.is_retiring for member in voting),
         concentration=sum(count * count for count in votes.values()),

@@ -114,6 +114,8 @@ const COMMON = {
     return (members ? `Tolerates ${failures}. ` : "The next node failure will stop the service. ")
       + (disks ? `Files survive ${losses}.` : "The next disk failure may cause data loss.");
   },
+  voting: ({ voters, non_voters, quorum }) =>
+    `A quorum needs ${quorum} of the voters ${listed(voters)}. Not voting: ${listed(non_voters)}.`,
   zone: ({ name, can_lose, reason }) =>
     (can_lose ? `Tolerates the loss of zone ${name}.` : `Does not tolerate the loss of zone ${name}: ${reason}.`),
   serving: (members) => `New sessions are routed to ${
@@ -124,7 +126,7 @@ const COMMON = {
         : "A leader election is in progress. If it takes more than a few seconds, check the nodes' logs and disks.",
       "If only this node is isolated, the other nodes are still serving clients. "
         + "Service resumes automatically when the quorum is restored.",
-      "If a majority of the hosts is permanently lost, use Recover cluster on the Backups page.",
+      "If a majority of the voters is permanently lost, use Recover cluster on the Backups page.",
     ],
     dead: (name) => `${name} is not responding. Start its node, or remove the member if the host is permanently lost.`,
     suspect: (name) => `${name} is responding slowly. If this continues, check its load and its network.`,
@@ -389,7 +391,7 @@ const COMMON = {
       after: `Pass this token to raftmft join on the new host. ${ONCE}`,
       hints: { ttl_s: "Example: 30m. Default: 1 hour." } }),
     drain: action("Drain", "New sessions are routed to other members. "
-      + "This member keeps its current sessions, its vote and its content."),
+      + "This member keeps its current sessions and its content. A non-voter may take over its vote."),
     undrain: action("Undrain", "The member returns to service. This also cancels an unfinished removal."),
     mode: action("Set mode", "A standby accepts sessions only when no active member can. "
       + "A witness votes but stores no content."),
@@ -406,7 +408,7 @@ const COMMON = {
     drill: action("Failover drill", "A drill makes members fail on purpose, one at a time, which ends their sessions. "
       + "This dialog only shows the command and changes nothing.", {
       after: "Run this command on the host of a member. It writes a report." }),
-    recover: action("Recover cluster", "Use this only if a majority of the members is permanently lost. One surviving "
+    recover: action("Recover cluster", "Use this only if a majority of the voters is permanently lost. One surviving "
       + "member continues alone, all others are excluded permanently, and any change that it had not received is "
       + "lost. This dialog only shows the command and changes nothing.", {
       after: "Stop all nodes. Compare the survivors with raftmft recover --dry-run, "

@@ -56,7 +56,8 @@ class Pod:
             {name: "dead" if word == "dead" else "alive" for name, word in words.items()},
             {name: asdict(Load(disk_free=1 << 40, has_quorum=True)) | LOADS.get(word, {})
              for name, word in words.items()},
-            {}, "files-0" if has_quorum else None, 1, 1, has_quorum, self.copies, 100, list(words))
+            {}, "files-0" if has_quorum else None, 1, 1, has_quorum, self.copies, 100,
+            [name for name, word in words.items() if word != "non-voter"])
         if path == "/api/v1/status":
             return describe(facts)
         if not has_quorum:
@@ -84,7 +85,7 @@ def pod(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Pod:
 @pytest.mark.parametrize(("others", "copies", "reason"), [
     ("dead up", 3, "no quorum; waiting for files-1"), ("up stopping", 3, "no quorum; waiting for files-2"),
     ("starting up", 3, "no quorum; waiting for files-1"), ("dead up up", 3, "no quorum"),
-    ("silent up", 3, "no quorum; waiting for files-1"),
+    ("silent up", 3, "no quorum; waiting for files-1"), ("stopping up non-voter non-voter", 3, "no quorum"),
     ("dead up up up", 2, "no copy on the other members"), ("fetching witness", 3, "still being copied on files-1"),
     ("dead fetching up up", 3, "still being copied on files-2")])
 def test_a_needed_member_waits_until_the_timeout(pod: Pod, others: str, copies: int, reason: str) -> None:

@@ -53,3 +53,8 @@ def test_it_is_told_once(caplog: pytest.LogCaptureFixture) -> None:
     for now in range(20):
         wanted(turns, float(now))
     assert len(caplog.records) == 1 and "no links to a majority" in caplog.text
+
+
+def test_non_voters_that_are_linked_only_to_each_other_dial_all() -> None:
+    turns = DialSchedule("a", lambda: "efg")
+    assert [wanted(turns, now, "bcd", "abcdefg") for now in (0, ALONE_S)] == ["", "efg"]

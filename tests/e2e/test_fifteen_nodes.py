@@ -1,4 +1,4 @@
-"""A cluster of fifteen real nodes keeps every acknowledged file when its largest minority is killed."""
+"""A cluster of fifteen real nodes keeps every acknowledged file when seven are killed, two of them voters."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from raftmft.cli.client import Client
-from tests.e2e.harness import Cluster
+from tests.e2e.harness import Cluster, wait_for
 
 pytestmark = pytest.mark.soak
 NODES, KILLED = 15, 7
@@ -50,7 +50,10 @@ def test_acknowledged_files_survive_the_failure_of_seven_nodes(fifteen: Cluster,
     """With three copies, some chunks are stored only on killed nodes. Those return with their nodes."""
     old = upload(fifteen, fifteen.names, tmp_path, "old")
     leader = fifteen.leader()
-    order = sorted(fifteen.names, key=lambda name: name != leader)
+    wait_for("five voters", lambda: len(fifteen.status(leader)["voting"]["voters"]) == 5)
+    voting = fifteen.status(leader)["voting"]
+    voters = sorted(voting["voters"], key=lambda name: name != leader)
+    order = [*voters[:2], *voting["non_voters"], *voters[2:]]
     killed, survivors = order[:KILLED], order[KILLED:]
     fifteen.kill(*killed)
     fifteen.settle(*survivors, copies=False)
@@ -69,6 +72,7 @@ def test_acknowledged_files_survive_the_failure_of_seven_nodes(fifteen: Cluster,
     download(fifteen, survivors[0], readable, tmp_path)
     new = upload(fifteen, survivors, tmp_path, "new")
     download(fifteen, survivors[-1], new, tmp_path)
+    wait_for("new voters", lambda: fifteen.status(survivors[0])["can_lose"]["members"] == 2)
 
     fifteen.restart(*killed)
     fifteen.settle()

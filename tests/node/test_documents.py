@@ -106,6 +106,18 @@ async def test_an_upgraded_cluster_exports_that_its_uploads_are_not_inline(tmp_p
     assert not new.machine.options.uploads_are_inline
 
 
+async def test_only_a_new_cluster_limits_its_voters_and_an_export_says_so(tmp_path: Path) -> None:
+    upgraded, new = Cluster(tmp_path / "upgraded", 12), Cluster(tmp_path / "new")
+    assert upgraded.machine.options.voter_limit == 0
+    for member in MEMBERS:
+        upgraded.ok(c.MemberBoot(member.id, b"upgraded", "2", 13))
+    upgraded.ok(c.FeatureRaise(13))
+    assert (upgraded.machine.options.voter_limit, new.machine.options.voter_limit) == (0, 5)
+    assert "raft.max_voters=0" in str(await upgraded.api.get(f"{V1}/export/left-out"))
+    new.ok(c.ConfigSet("replicas", "6"))
+    assert new.machine.options.voter_limit == 7, "a majority must be as large as the write quorum"
+
+
 # --- secrets -----------------------------------------------------------------------------------------------------
 async def test_a_user_without_its_seed_stays_locked_out_until_the_seed_is_given(cluster: Cluster) -> None:
     file = "users: {ann: {totp: {file: ann.seed}}}"

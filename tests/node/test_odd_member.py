@@ -37,7 +37,7 @@ class Host:
     def status(self) -> RaftStatus:
         """As the driver's."""
         return RaftStatus(self.name, "follower", None, 1, self.committed, 1, 1, True,
-                          configuration=Configuration(tuple(self.group.names)))
+                          configuration=self.group.configuration)
 
     def on_message(self, kind: str, callback: Callable[[str, bytes], None]) -> None:
         """As the control links'."""
@@ -61,6 +61,7 @@ class Group:
 
     def __init__(self, directory: Path, size: int) -> None:
         self.directory, self.names = directory, [f"m{number}" for number in range(size)]
+        self.configuration = Configuration(tuple(self.names))
         self.hosts = {name: Host(self, name) for name in self.names}
         self.index, self.cut = 1, set[str]()
 
@@ -122,6 +123,14 @@ async def test_equal_members_go_on(group: Group, caplog: pytest.LogCaptureFixtur
     assert not caplog.records and not any(host.ended.is_set() for host in group.hosts.values())
     claims = group.hosts["m0"].divergence._comparison.own()
     assert [claim.point for claim in claims] == [EVERY, 2 * EVERY, 3 * EVERY, 4 * EVERY]
+
+
+async def test_a_non_voter_that_differs_from_the_voters_stops(group: Group) -> None:
+    group.configuration = group.configuration.with_learner("m2")
+    group.damage_apply("m2")
+    group.apply(EVERY)
+    await group.hosts["m2"].ended.wait()
+    assert [name for name, host in group.hosts.items() if host.error] == ["m2"]
 
 
 async def test_who_catches_up_looks_at_its_rows_only_at_the_end(group: Group) -> None:

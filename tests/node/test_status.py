@@ -32,6 +32,16 @@ def test_all_well() -> None:
     assert [m["role"] for m in document["members"]] == ["follower", "leader", "follower"]
 
 
+@pytest.mark.parametrize(("dead", "tolerated"), [("", 1), ("45", 1), ("1", 0)])
+def test_only_voters_count_toward_the_tolerated_failures(dead: str, tolerated: int) -> None:
+    members = [MemberRow(f"id{n}", f"n{n}", "h", 1, 1, 1, "f", joined=int(n < 6)) for n in range(1, 7)]
+    states = {m.id: "dead" if m.id[-1] in dead else "alive" for m in members}
+    document = status(members=members, states=states, voter_limit=3)
+    assert document["can_lose"]["members"] == tolerated
+    assert document["voting"] == {"voters": ["n1", "n2", "n3"], "non_voters": ["n4", "n5"], "quorum": 2, "limit": 3}
+    assert [m["role"] for m in document["members"][3:]] == ["non-voter", "non-voter", "learner"]
+
+
 def test_a_dead_member() -> None:
     document = status(states={**ALIVE, "id3": "dead"})
     assert document["verdict"] == "degraded" and document["reasons"] == ["member n3 is dead"]

@@ -66,3 +66,11 @@ def test_a_link_that_talks_is_believed_when_gossip_is_not() -> None:
                          [(3, 3, 2), (5, 5, 3), (2, 3, 1), (1, 3, 1), (2, 2, 2), (4, 5, 2)])
 def test_what_is_left_when_any_minority_is_gone(storing: int, voters: int, least: int) -> None:
     assert least_holders(storing, voters) == least
+
+
+@pytest.mark.parametrize(("voters", "is_inline"), [("abc", False), ("abcde", True)])
+def test_an_inline_upload_needs_a_majority_as_large_as_the_write_quorum(voters: str, is_inline: bool) -> None:
+    made = view("sssss")
+    made._state.machine.options["replicas"] = 5
+    made._driver.status().configuration.voters = tuple(voters)
+    assert made.can_store(lambda _: True) == is_inline

@@ -170,3 +170,17 @@ def test_a_leader_that_is_not_listed_stays_until_it_handed_over(three: Bench) ->
     three.replica.want_members(["a", "c"], ["a", "c"])
     three.tick()
     assert three.engine.configuration == Configuration(("a", "b", "c"))
+
+
+def test_a_member_is_sent_its_demotion_only_after_a_majority_has_it(three: Bench) -> None:
+    """Otherwise it could have the longest log when the leader fails, refuse every vote, and not stand itself."""
+    def receivers() -> set[str]:
+        return {to for _ in range(20) for to, message in three.tick() if isinstance(message, AppendEntries)}
+
+    three.lead()
+    three.replica.want_members(["a", "b", "c"], [], ["b", "c"])
+    three.tick()
+    assert three.engine.configuration == Configuration(("a", "b"), ("c",)), "the leader keeps its vote"
+    assert receivers() == {"a"}
+    three.acknowledge("a")
+    assert receivers() == {"a", "c"}

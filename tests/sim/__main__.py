@@ -9,7 +9,7 @@ import time
 from collections import Counter
 
 from tests.sim.many import run_many
-from tests.sim.seeds import SECONDS, Report, is_leased, run_seed, uncovered
+from tests.sim.seeds import SECONDS, Report, has_non_voters, is_leased, run_seed, uncovered
 
 TRACE_SHOWN = 80
 PROGRESS_S = 2.0
@@ -38,6 +38,7 @@ def main() -> int:
     parser.add_argument("--jobs", type=int, default=0, help="processes; by default one a core")
     parser.add_argument("--quiet", action="store_true", help="calm seeds: hardly a term may pass")
     parser.add_argument("--leased", action="store_true", help="only the seeds that use read leases")
+    parser.add_argument("--non-voters", action="store_true", help="only the seeds that limit the number of voters")
     parser.add_argument("--trace", action="store_true", help="print every event and message of --seed")
     options = parser.parse_args()
     if options.trace:
@@ -47,6 +48,7 @@ def main() -> int:
     reports: list[Report] = []
     started = shown = time.monotonic()
     seeds = (seed for seed in itertools.count(options.seed) if is_leased(seed) or not options.leased)
+    seeds = (seed for seed in seeds if has_non_voters(seed) or not options.non_voters)
     for report in run_many(itertools.islice(seeds, options.seeds), options.seconds, jobs=options.jobs,
                            calm=options.quiet):
         reports.append(report)

@@ -22,6 +22,7 @@ from raftmft.raft.timing import Timing
 from raftmft.wire.commands import encode_envelope
 from tests.sim.machine import MemoryState, SqliteState
 from tests.sim.member import Member
+from tests.sim.voters import Voting
 from tests.sim.world import World
 
 TICK_S = Timing().tick_s
@@ -52,6 +53,8 @@ class Cluster(World):
         self.names = [f"n{i}" for i in range(size + joiners)]
         # Who shall be a member (None: that never changes). Those removed are not cut off: they may disturb as they can.
         self.listed: set[str] | None = set(self.founders) if joiners else None
+        self.voting: Voting | None = None
+        """Limits the number of voters. Without it, every listed member votes."""
         self.cut: set[frozenset[str]] = set()
         self.cut_ways: set[tuple[str, str]] = set()
         self.entries: dict[int, tuple[Entry, Outcome]] = {}
@@ -180,7 +183,9 @@ class Cluster(World):
             return False
         engine = leader.replica.engine
         wanted = Configuration(tuple(sorted(self.listed)))
-        return engine.is_settled() and engine.has_quorum() and engine.configuration == wanted
+        is_reached = (self.voting.is_reached(engine.configuration, self.listed) if self.voting
+                      else engine.configuration == wanted)
+        return engine.is_settled() and engine.has_quorum() and is_reached
 
     # --- a client of its own ------------------------------------------------------------------------------------------
     def propose(self, name: str, timeout_s: float = 1.0, retries: int = 3) -> CommandId | None:

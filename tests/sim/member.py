@@ -18,6 +18,7 @@ from tests.sim.frontend import Frontend
 from tests.sim.leases import SimBoard
 from tests.sim.machine import State
 from tests.sim.snapshots import Snapshots
+from tests.sim.voters import VoterDuties
 
 if TYPE_CHECKING:
     from tests.sim.cluster import Cluster
@@ -104,6 +105,7 @@ class Member:
         if cluster.is_leased:
             self.replica.lease.host, self.replica.lease.clock = self.board, self.board.clock
         self.frontend = Frontend(self)
+        self._voter_duties = VoterDuties(cluster, cluster.voting, self.replica) if cluster.voting else None
         for other in cluster.members.values():
             if other is not self and other.replica is not None:
                 self.replica.connected(other.name)
@@ -265,6 +267,9 @@ class Member:
         if self.name not in listed and self.cluster.now >= self._hand_over_at:
             self._hand_over_at = self.cluster.now + HAND_OVER_EVERY_S
             replica.engine.hand_over()
+        if self._voter_duties is not None:
+            self._voter_duties.lead(listed)
+            return
         last = replica.journal.last_index
         ready = {m for m, progress in replica.engine.progress.items() if progress.match >= last - CAUGHT_UP_ENTRIES}
         replica.want_members(listed, ready)

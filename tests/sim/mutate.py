@@ -2,8 +2,8 @@
 
 A mutant is a patch of raftmft in tests/sim/mutants/ whose first line says which rule it breaks. Each is applied to a
 copy of the source tree, and seeds are run there until one fails. `Run: quiet` in the first line has the quiet scenarios
-run, and `Run: leased` only the seeds that use read leases. `Run:` and the path of a test file runs those tests
-instead, for a rule about parts that the simulation does not have.
+run, `Run: leased` only the seeds that use read leases, and `Run: non-voters` only those with non-voters. `Run:` and the
+path of a test file runs those tests instead, for a rule about parts that the simulation does not have.
 """
 
 from __future__ import annotations
@@ -80,7 +80,7 @@ def hunt(name: str, seeds: int = MAX_SEEDS, first: int = 0) -> Verdict:
         tree = Path(folder)
         apply(name, tree)
         command = [sys.executable, "-m", "tests.sim", "--seeds", str(seeds), "--seed", str(first)]
-        command += [f"--{kind}" for kind in ("quiet", "leased") if f"Run: {kind}" in first_line(name)]
+        command += [f"--{kind}" for kind in ("quiet", "leased", "non-voters") if f"Run: {kind}" in first_line(name)]
         done = subprocess.run(command, cwd=tree, env={**os.environ, "PYTHONHASHSEED": "0", "PYTHONPATH": str(tree)},
                               capture_output=True, text=True, timeout=LIMIT_S)
     found = _FAILED.search(done.stdout)

@@ -49,6 +49,8 @@ class Nemesis:
             if name not in kept:
                 kept.append(name)
         self.faults = {name: faults[name] for name in kept}
+        if cluster.voting is not None:
+            self.faults["voting"] = (4, cluster.voting.change)
         if cluster.is_leased:
             leases = LeaseFaults(patterns)
             leases.drift()
@@ -260,6 +262,8 @@ class Nemesis:
         wanted = set(self.rng.sample(names, self.rng.randrange(1, len(names) + 1)))
         if self.rng.random() < 0.6 and len(wanted) < 3:
             wanted |= set(self.rng.sample(names, min(3, len(names))))
+        if cluster.voting is not None:  # enough members for some to have no vote
+            wanted |= set(self.rng.sample(names, min(4, len(names))))
         return self.patterns.want(wanted)
 
     def wipe(self) -> bool:

@@ -11,22 +11,25 @@ from random import Random
 
 from raftmft.core.commands import NoOp, UserSet
 from raftmft.core.machine import outcome_cache
-from raftmft.raft import compaction, journal, patches, stamped
+from raftmft.raft import compaction, journal, patches, stamped, voters
 from raftmft.raft.timing import Timing
 from tests.sim.clients import Clients
 from tests.sim.cluster import Cluster
 from tests.sim.machine import MemoryState, SqliteState
 from tests.sim.nemesis import Nemesis
+from tests.sim.voters import Voting
 
 SECONDS, COMMANDS, FAULTS = 60.0, 500, 10
 MAX_SECONDS = 240.0
 SMALL = {(outcome_cache, "MAX_KEPT"): 16, (journal, "SEGMENT_BYTES"): 4 << 10, (journal, "MEMORY_BYTES"): 16 << 10,
          (compaction, "SNAPSHOT_ENTRIES"): 60, (compaction, "KEEP_BYTES"): 4 << 10,
+         (voters, "CAUGHT_UP_ENTRIES"): 5, (voters, "REPLACE_AFTER_S"): 1.0, (voters, "STABLE_S"): 0.5,
+         (voters, "PROBATION_S"): 3.0,
          (stamped, "ROUTINE"): stamped.prefixes([NoOp, UserSet])}
 """Bounds that are small here, so that they are met: outcomes kept, bytes of a segment, of the log in memory, entries
 between snapshots, bytes of log that are kept though a snapshot has them. The clients' writes count as file traffic.
 """
-COVERED = ("elections", "truncations", "membership changes", "installs", "leased reads")
+COVERED = ("elections", "truncations", "membership changes", "installs", "leased reads", "demotions")
 LEAST_SHARE = 0.2
 
 
@@ -50,6 +53,11 @@ def is_leased(seed: int) -> bool:
     return seed % 3 == 2
 
 
+def has_non_voters(seed: int) -> bool:
+    """Whether the seed limits the number of voters."""
+    return seed % 4 == 3
+
+
 def run_seed(seed: int, seconds: float = SECONDS, *, verbose: bool = False) -> Report:
     """Runs one seed. Failures are reported, not raised."""
     taste = Random(f"raftmft {seed}")
@@ -59,6 +67,8 @@ def run_seed(seed: int, seconds: float = SECONDS, *, verbose: bool = False) -> R
     cluster = Cluster(seed, taste.choice((3, 3, 5)), joiners=taste.choice((1, 2)), timing=timing,
                       machine=SqliteState if real else MemoryState, is_leased=is_leased(seed))
     cluster.verbose, cluster.confirms_late = verbose, seed % 5 == 1
+    if has_non_voters(seed):
+        cluster.voting, cluster.listed = Voting(cluster), set(cluster.names)
     clients = Clients(cluster)
     nemesis = Nemesis(cluster, clients)
     report = Report(seed)
@@ -91,7 +101,7 @@ def small_bounds() -> Iterator[None]:
 
 
 def _play(cluster: Cluster, clients: Clients, nemesis: Nemesis, seconds: float) -> None:
-    for name in cluster.founders:
+    for name in sorted(cluster.listed or ()):
         cluster.members[name].start()
     clients.begin()
     nemesis.begin()

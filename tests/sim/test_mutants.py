@@ -11,7 +11,7 @@ from tests.sim import mutate
 
 needs_git = pytest.mark.skipif(shutil.which("git") is None, reason="git is missing: apt-get install git")
 MUST_BE_THERE = {
-    "commit_by_minority", "unconfirmed_read",
+    "commit_by_minority", "unconfirmed_read", "non_voter_in_quorum", "promoted_too_early",
     "ack_before_fsync", "skip_barrier", "skip_read_barrier", "forget_vote", "ignore_ack_terms", "apply_twice",
     "unverified_tail", "uncontested_rollback", "stale_command", "noterm", "norollback", "noprevote",
     "skip_read_round", "read_before_own_entry", "join_read_round",
@@ -33,7 +33,7 @@ def test_a_mutant_fits_the_source(name: str, tmp_path: Path) -> None:
     assert changed, "the patch changes nothing"
     for path in changed:
         compile(path.read_text(), str(path), "exec")
-    assert mutate.first_line(name).endswith((".", "Run: quiet", "Run: leased", ".py"))
+    assert mutate.first_line(name).endswith((".", "Run: quiet", "Run: leased", "Run: non-voters", ".py"))
     assert "diff" not in mutate.first_line(name)
 
 

@@ -151,7 +151,7 @@ class MemberReturn(Command):
 
 @command(6, FIRST)
 class MemberReady(Command):
-    """Records that the leader has promoted `member` to a voter, which includes it in chunk placement. Value: {}."""
+    """Records that `member` has caught up with the log, which includes it in chunk placement. Value: {}."""
 
     member: str
 

@@ -1,6 +1,6 @@
 """The member list and each member's boot epoch.
 
-A member is admitted as a learner (admission.py). It has *joined* once the leader has promoted it to a voter, and only
+A member is admitted as a learner (admission.py). It has *joined* once it has caught up with the log, and only
 then takes part in chunk placement. Any change to the storing members, their weights or their zones starts a new
 placement epoch.
 """
@@ -156,7 +156,7 @@ class Members:
         return bool(is_ended) and self._sessions.has_expired(member, epoch + 1)
 
     def ready(self, command: MemberReady) -> dict[str, Any]:
-        """Records that a learner has become a voter and can own chunks."""
+        """Records that a learner has caught up and can own chunks."""
         member = self._known(command.member)
         if not member.joined:
             self._state.db.execute("UPDATE members SET joined = 1 WHERE id = ?", (member.id,))

@@ -63,6 +63,7 @@ def _of_cluster(node: NodeContext) -> dict[str, float]:
         **{metric: counts.get(kind, 0) for metric, kind in ATTENTION.items()},
         "inspector_failures": node.outages.inspector_failures,
         "members": len(facts.members), "members_alive": list(facts.states.values()).count("alive"),
+        "voters": len(facts.voters), "voters_alive": sum(facts.states.get(one) == "alive" for one in facts.voters),
         "can_lose_members": status["can_lose"]["members"], "can_lose_disks": status["can_lose"]["disks"],
         "copies_to_make": status["to_copy"]["chunks"], "feature_level": facts.level,
         "copies_kept": status["copies"]["kept"], "copies_configured": status["copies"]["configured"],
@@ -88,6 +89,7 @@ def _of_raft(node: NodeContext) -> dict[str, float]:
     return {
         "raft_term": raft.term, "raft_commit_index": raft.commit_index, "raft_applied_index": node.state.applied,
         "raft_log_bytes": node.replica.journal.size_bytes, "raft_snapshot_index": node.driver.compaction.latest_index,
+        "raft_is_voter": raft.member in raft.configuration.voters,
         "raft_is_leader": raft.role == "leader", "has_quorum": node.view.has_quorum(),
         "raft_leader_changes": node.driver.leader_changes, "dropped_raft_messages": raft.dropped_messages,
         "reads_leased": node.state.machine.options.reads_are_leased, "has_read_lease": raft.has_lease,

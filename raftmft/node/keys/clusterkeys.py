@@ -47,9 +47,10 @@ class ClusterKeys:
     """Owns the key ring, and calls each of `users` whenever the current key changes. `run` must be running."""
 
     def __init__(self, ring: KeyRing, retired: RetiredKeys, seed: Seed, state: ReplicatedState, links: PeerLinks,
-                 users: Sequence[Rekey], *, leads: Callable[[], bool], execute: Execute) -> None:
+                 users: Sequence[Rekey], *, leads: Callable[[], bool], voters: Callable[[], Sequence[str]],
+                 execute: Execute) -> None:
         self._ring, self._seed, self._state, self._links, self._users = ring, seed, state, links, users
-        self._retired, self._leads, self._execute = retired, leads, execute
+        self._retired, self._leads, self._voters, self._execute = retired, leads, voters, execute
         self._rotation: Rotation | None = None
         self._lacking: str | None = None
         self._quiet_since = 0.0
@@ -166,7 +167,8 @@ class ClusterKeys:
         async with trio.open_nursery() as nursery:
             for member in rotation.to_ask(members, self._links.connected()):
                 nursery.start_soon(self._give, rotation, member)
-        if not rotation.may_commit(members) or not rotation.suits(settings.key, settings.owes_rotation):
+        voters = set(members).intersection(self._voters())
+        if not rotation.may_commit(voters) or not rotation.suits(settings.key, settings.owes_rotation):
             return
         old = self.present()
         host_keys, host_keys_at = unseal(old, HOST_KEY, settings.sealed_host_key), settings.host_keys_at

@@ -108,8 +108,10 @@ class Divergence:
                     with trio.move_on_after(REPEAT_S):
                         await self._news.wait()
                     self._news = trio.Event()
-                    voters = self._raft.status().configuration.voters
-                    for member in voters:
+                    configuration = self._raft.status().configuration
+                    voters = configuration.voters
+                    # A non-voter needs the voters' digests to notice that it differs from them.
+                    for member in voters + (configuration.learners if self._me in voters else ()):
                         if member != self._me:
                             self.link_up(member)
                     for difference in self._comparison.judge(voters):

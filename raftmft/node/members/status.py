@@ -73,6 +73,8 @@ class Facts:
     broken_rules: Sequence[BrokenRule] = ()
     repair_bytes_per_s: int = 0
     """The option `repair.rate`."""
+    voter_limit: int = 0
+    """The number of members that should vote, or 0 for all."""
 
     def load_of(self, member: MemberRow) -> Load:
         """Returns the member's last reported load."""
@@ -111,10 +113,11 @@ def describe(facts: Facts) -> dict[str, Any]:
     warnings = [f"{copies.text} ({copies.advice})"] if copies.are_too_few else []
     warnings += _rule_warnings(facts.broken_rules)
     reasons += warnings
+    non_voters = sorted(m.name for m in facts.members if m.joined and m.id not in facts.voters)
     availability = "ok" if is_well else "degraded"
     if not facts.has_quorum or facts.leader is None:
         availability = "no-quorum"
-        reasons.insert(0, "a majority of the members is unreachable")
+        reasons.insert(0, f"a majority of the {'voters' if non_voters else 'members'} is unreachable")
     lacks_protection = copies.are_too_few or any(rule.affects_inspection for rule in facts.broken_rules)
     verdict = "degraded" if availability == "ok" and lacks_protection else availability
     voting = [m for m in facts.members if m.id in facts.voters]
@@ -130,6 +133,8 @@ def describe(facts: Facts) -> dict[str, Any]:
         "leader": names.get(facts.leader or "", None), "term": facts.term, "commit_index": facts.commit_index,
         "can_lose": {"members": max(0, len([m for m in voting if m not in dead]) - majority) if facts.has_quorum else 0,
                      "disks": disks},
+        "voting": {"voters": sorted(m.name for m in voting), "non_voters": non_voters, "quorum": majority,
+                   "limit": facts.voter_limit},
         "under_replicated": under_replicated, "feature_level": facts.level,
         "under_replicated_note": (_dead_copies_note(facts, dead_storing, len(here), replicas)
                                   or _full_disks_note(to_copy["chunks"] - missing)),

@@ -53,6 +53,10 @@ class ClusterView:
         """Returns the member with this id, or None."""
         return next((m for m in self.members() if m.id == member_id), None)
 
+    def voters(self) -> tuple[str, ...]:
+        """Returns the ids of the members that vote, according to this member's log."""
+        return self._driver.status().configuration.voters
+
     def storing(self) -> list[placement.StorageMember]:
         """Returns the members that store chunks."""
         rows = self._roster.rows()
@@ -93,7 +97,13 @@ class ClusterView:
         return max(floor, min(wanted, sum(self.is_here(member.id) for member in storing)))
 
     def can_store(self, has_space: Callable[[str], bool]) -> bool:
-        """Returns whether a write quorum of the storing members is alive and has space for content."""
+        """Returns whether a write quorum of the storing members is alive and has space for an inline upload.
+
+        Its entry must also be on that many disks when it is committed, which is not so while voters are missing after
+        `replicas` was raised.
+        """
+        if len(self.voters()) // 2 + 1 < self.write_quorum():
+            return False
         return sum(self.is_here(member.id) and has_space(member.id) for member in self.storing()) >= self.write_quorum()
 
     def has_witness(self) -> bool:
@@ -212,6 +222,7 @@ class ClusterView:
             recorded_sessions={m.id: machine.sessions.count(m.id) for m in self.members()}, leader=status.leader,
             term=status.term, commit_index=status.commit_index, has_quorum=status.has_quorum,
             replicas=self._wanted_replicas(), voters=status.configuration.voters,
+            voter_limit=machine.options.voter_limit,
             level=machine.settings.level, chunk_count=chunks, content_bytes=size,
             without_udp=self._gossip.without_udp() if self._gossip else (),
             repair_bytes_per_s=machine.options.get(REPAIR_RATE_KEY),

@@ -35,6 +35,7 @@ export function Cluster() {
         <p>${T.canLose(status.can_lose)}</p>
         <p>${text(T.serving(status.members))}</p>
         ${status.zones.map((zone) => html`<p>${text(T.zone(zone))}</p>`)}`}
+      ${!live.blindSince && status.voting?.non_voters.length > 0 && html`<p>${text(T.voting(status.voting))}</p>`}
     </section>
     <${Problems} />
     ${facts({
