@@ -25,10 +25,10 @@ from raftmft.files.errors import Refused
 from raftmft.files.user_session import UserSession
 from raftmft.logs.lines import fields
 from raftmft.protocols.host import Authenticator, Client, Host
-from raftmft.protocols.ssh import channel, encryption, hardening, negotiation, quirks
+from raftmft.protocols.ssh import channel, cipher_offer, encryption, hardening, negotiation, quirks
 from raftmft.protocols.ssh.channel import WINDOW_BYTES, WindowedChannel
+from raftmft.protocols.ssh.cipher_offer import GcmPreferringConnection
 from raftmft.protocols.ssh.keyboard_interactive import Challenge, KeyboardInteractive
-from raftmft.protocols.ssh.negotiation import NegotiatingConnection
 from raftmft.protocols.ssh.options import MAX_PKTSIZE, ServerOptions
 from raftmft.protocols.ssh.public_keys import KeyVerifier
 from raftmft.protocols.ssh.scp.command_line import Command
@@ -63,6 +63,7 @@ def assert_patched_names() -> None:
     quirks.assert_patched_names()
     encryption.assert_patched_names()
     negotiation.assert_patched_names()
+    cipher_offer.assert_patched_names()
     connection = asyncssh.SSHServerConnection
     for name in ("send_userauth_success", "validate_public_key"):
         assert inspect.iscoroutinefunction(getattr(connection, name, None)), f"asyncssh has no async {name}"
@@ -75,7 +76,7 @@ def assert_patched_names() -> None:
             "self._session_id"} <= names, "asyncssh renamed its state"
 
 
-class Connection(NegotiatingConnection):
+class Connection(GcmPreferringConnection):
     """One SSH connection. `is_clear` is set while no key exchange is in progress and the peer is reading."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, options: ServerOptions, client: Client) -> None:
