@@ -37,9 +37,9 @@ def test_the_cipher_is_asyncsshs(name: str, mac: str) -> None:
         header = len(packet).to_bytes(4, "big")
         line = memoryview(b"".join(theirs.encrypt_packet(number, header, packet)))
         assert b"".join(ours.encrypt(number, header, packet)) == line
-        assert opener.length(line[:4]) == opener.length(line[:4]) == len(packet)
+        assert opener.unpack_length(line, 0) == opener.unpack_length(line, 0) == (len(packet),)
         assert opener.open(number, line) == packet
-    opener.length(line[:4])
+    opener.unpack_length(line, 0)
     with pytest.raises(asyncssh.MACError):
         opener.open(4, line)  # the same once more
 

@@ -14,7 +14,7 @@ import inspect
 from typing import Any
 
 import asyncssh
-from asyncssh.constants import MSG_CHANNEL_EXTENDED_DATA
+from asyncssh.constants import MSG_CHANNEL_EXTENDED_DATA, MSG_CHANNEL_WINDOW_ADJUST
 from asyncssh.packet import String, UInt32
 
 from raftmft.files.write.buffers import MAX_WINDOW_BYTES, WorkerBudget
@@ -46,6 +46,8 @@ class WindowedChannel(asyncssh.SSHServerChannel[bytes]):
 
     has_more_input = False
     """Whether the connection has received more than the data that is being delivered."""
+    expected_bytes = 0
+    """How much data the session needs to complete a request whose beginning it has."""
     _conn: Any
     _send_buf: list[tuple[Any, asyncssh.DataType]]
     _session: Any
@@ -98,28 +100,28 @@ class WindowedChannel(asyncssh.SSHServerChannel[bytes]):
         finally:
             self._recv_window -= waiting
 
-    def take(self, data: memoryview, has_more_input: bool) -> bool:
-        """Accepts data as asyncssh would. Returns False, and changes nothing, if the client may not send it."""
-        size = len(data)
-        window = self._recv_window - size
-        if self._recv_state != "open" or window < 0:
-            return False
-        self.has_more_input = has_more_input
-        is_adjustment_due = 2 * window < self._init_recv_window
-        if is_adjustment_due or self._recv_paused or self._send_state != "open" or not size or self._session is None:
-            self._accept_data(data)
-        else:
-            self._recv_window = window
-            self._session.data_received(data, None)
-        return True
+    def take(self, pieces: list[memoryview], size: int, adjustment: int, has_more_input: bool) -> int:
+        """Accepts `size` bytes of data and a window adjustment as asyncssh would.
 
-    def widen_window(self, size: int) -> bool:
-        """Accepts a window adjustment as asyncssh would. Returns False, and changes nothing, unless input is open."""
-        if self._recv_state != "open":
-            return False
-        self._send_window += size
-        self._flush_send_buf()
-        return True
+        The caller has checked that input is open and that the data fits into the window. Returns how much more data
+        the client has announced and is allowed to send.
+        """
+        if adjustment:
+            self._send_window += adjustment
+            if self._send_buf:
+                self._flush_send_buf()
+        if not size:
+            return 0
+        self.has_more_input = has_more_input
+        if self._recv_paused or self._send_state != "open" or self._session is None:
+            self._accept_data(b"".join(pieces))  # the copy uses only as much memory as the window counts
+            return 0
+        self._recv_window -= size
+        if 2 * self._recv_window < self._init_recv_window:
+            self.send_packet(MSG_CHANNEL_WINDOW_ADJUST, UInt32(self._init_recv_window - self._recv_window))
+            self._recv_window = self._init_recv_window
+        self._session.pieces_received(pieces)
+        return self.expected_bytes and min(self.expected_bytes, self._recv_window)
 
     def write(self, data: Any, datatype: Any = None) -> None:
         """Sends data like asyncssh, but does not copy `bytes`."""
@@ -128,7 +130,7 @@ class WindowedChannel(asyncssh.SSHServerChannel[bytes]):
             super().write(data, datatype)
         elif size <= self._send_window and not self._send_buf:
             self._send_window -= size
-            self._conn.send_data(self._send_chan, data, self._send_pktsize)
+            self._conn.send_data(self._send_chan, (data,), self._send_pktsize)
         else:
             self._send_buf.append((bytes(data), None))
             self._send_buf_len += size
@@ -136,22 +138,29 @@ class WindowedChannel(asyncssh.SSHServerChannel[bytes]):
 
     def _flush_send_buf(self) -> None:
         while self._send_buf and self._send_window:
-            data, datatype = self._send_buf[0]
-            view = memoryview(data)
-            size = min(len(view), self._send_window)
+            datatype = self._send_buf[0][1]
             if datatype is not None:
-                size = min(size, self._send_pktsize)
-            if size < len(view):
-                self._send_buf[0] = view[size:], datatype
-            else:
-                del self._send_buf[0]
-            self._send_buf_len -= size
-            self._send_window -= size
-            if datatype is None:
-                self._conn.send_data(self._send_chan, view[:size], self._send_pktsize)
-            else:
-                self.send_packet(MSG_CHANNEL_EXTENDED_DATA, UInt32(datatype), String(bytes(view[:size])))
+                data = self._take_unsent(min(self._send_window, self._send_pktsize))
+                self.send_packet(MSG_CHANNEL_EXTENDED_DATA, UInt32(datatype), String(bytes(data)))
+                continue
+            blocks = []
+            while self._send_buf and self._send_window and self._send_buf[0][1] is None:
+                blocks.append(self._take_unsent(self._send_window))
+            self._conn.send_data(self._send_chan, blocks, self._send_pktsize)
         super()._flush_send_buf()  # it finds nothing to send, but pauses or resumes the session and sends a pending EOF
+
+    def _take_unsent(self, most_bytes: int) -> memoryview:
+        """Removes the beginning of the oldest waiting block, and counts it against the client's window."""
+        data, datatype = self._send_buf[0]
+        view, size = memoryview(data), len(data)
+        if size > most_bytes:
+            size = most_bytes
+            self._send_buf[0] = view[size:], datatype
+        else:
+            del self._send_buf[0]
+        self._send_buf_len -= size
+        self._send_window -= size
+        return view[:size]
 
     def _process_exec_request(self, packet: Any) -> bool:
         """Starts a command like asyncssh, but accepts names that are not valid UTF-8."""

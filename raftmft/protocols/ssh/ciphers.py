@@ -7,6 +7,7 @@ options.py offers needs a class here.
 from __future__ import annotations
 
 import hmac
+import struct
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from typing import Any
@@ -23,6 +24,8 @@ from cryptography.hazmat.primitives.hmac import HMAC
 from raftmft.protocols.ssh import umac
 
 HEADER_BYTES = 4
+_HEADER = struct.Struct(">I")
+_NONCE = struct.Struct(">4sQ")
 _CHANGED = "MAC verification failed"
 _HASHES: dict[str, hashes.HashAlgorithm] = {"sha1": hashes.SHA1(), "sha256": hashes.SHA256(), "sha512": hashes.SHA512()}
 
@@ -38,9 +41,8 @@ class PacketCipher(ABC):
     length_unauthenticated = False
     """If set, asyncssh discards input after a bad packet. That defends CBC ciphers, which are not offered."""
 
-    def length(self, header: memoryview) -> int:
-        """Returns the length of the next packet. It may be called repeatedly until that packet is decrypted."""
-        return int.from_bytes(header, "big")
+    unpack_length: Callable[[memoryview, int], tuple[int]] = _HEADER.unpack_from
+    """Returns the length of the next packet, which begins at the offset. It may be called again until `open`."""
 
     @abstractmethod
     def encrypt(self, seq: int, header: bytes, packet: bytes) -> tuple[bytes, ...]:
@@ -69,17 +71,15 @@ class _Gcm(PacketCipher):
         self._count = int.from_bytes(nonce[4:], "big")
 
     def encrypt(self, seq: int, header: bytes, packet: bytes) -> tuple[bytes, ...]:
-        return header, self._aead.encrypt(self._nonce(), packet, header)
+        nonce, self._count = _NONCE.pack(self._fixed, self._count), (self._count + 1) & 0xFFFFFFFFFFFFFFFF
+        return header, self._aead.encrypt(nonce, packet, header)
 
     def open(self, seq: int, line: memoryview) -> bytes:
+        nonce, self._count = _NONCE.pack(self._fixed, self._count), (self._count + 1) & 0xFFFFFFFFFFFFFFFF
         try:
-            return self._aead.decrypt(self._nonce(), line[HEADER_BYTES:], line[:HEADER_BYTES])
+            return self._aead.decrypt(nonce, line[HEADER_BYTES:], line[:HEADER_BYTES])
         except InvalidTag:
             raise asyncssh.MACError(_CHANGED) from None
-
-    def _nonce(self) -> bytes:
-        count, self._count = self._count, (self._count + 1) & 0xFFFFFFFFFFFFFFFF
-        return self._fixed + count.to_bytes(8, "big")
 
 
 class _Hmac:
@@ -129,9 +129,9 @@ class _EncryptAndMac(_Ctr):
     padded_header_bytes = HEADER_BYTES
     _header = b""
 
-    def length(self, header: memoryview) -> int:
-        self._header = self._header or self._crypt(header)
-        return int.from_bytes(self._header, "big")
+    def unpack_length(self, data: memoryview, offset: int) -> tuple[int]:
+        self._header = self._header or self._crypt(data[offset : offset + HEADER_BYTES])
+        return _HEADER.unpack(self._header)
 
     def encrypt(self, seq: int, header: bytes, packet: bytes) -> tuple[bytes, ...]:
         return self._crypt(header), self._crypt(packet), self._tag(seq, header, packet)

@@ -3,12 +3,13 @@
 For each packet, asyncssh 2.24 creates a new cipher or HMAC object, copies all buffered input, and requests random
 padding. It also sends an empty packet before each real one, which only CBC needs. This module uses one cipher object
 per key (ciphers.py), splits the input with memory views, and passes file content directly between the channel and the
-cipher. Window adjustments also go directly to the channel. All other packets, including malformed ones, go through
-asyncssh, which reports any errors.
+cipher. Consecutive packets with data or window adjustments for one channel form a *run*, which the channel gets in one
+call. All other packets, including malformed ones, go through asyncssh, which reports any errors.
 """
 
 from __future__ import annotations
 
+import asyncio
 import inspect
 import os
 import struct
@@ -18,16 +19,21 @@ from typing import Any
 
 import asyncssh
 from asyncssh.constants import MSG_CHANNEL_DATA, MSG_CHANNEL_WINDOW_ADJUST, MSG_IGNORE, MSG_USERAUTH_LAST
-from asyncssh.packet import UInt32
+from asyncssh.packet import String, UInt32
 
 from raftmft.protocols.ssh.channel import WindowedChannel
 from raftmft.protocols.ssh.ciphers import HEADER_BYTES, REPLACEMENTS, PacketCipher, in_place_of
+from raftmft.protocols.ssh.receiving import Receiver
 
+MAX_RUN_PACKETS = 64
+MAX_RUN_BYTES = 296 << 10
+"""A run cannot be interrupted, so it is only a little longer than the longest packet."""
 BLOCK_BYTES = 16
 _LEAST_PADDING = 4
 _CHANNEL_HEAD = struct.Struct(">BBII")
 """The padding length, packet type and channel number, and the length of the data or the increase of the window."""
 _HEAD_BYTES = _CHANNEL_HEAD.size
+_NO_HEAD = (0, 0, 0, 0)
 # Padding is required (RFC 4253, section 6). It needs to be random only for ciphers that reveal equal blocks.
 _PADDINGS = [os.urandom(count) for count in range(BLOCK_BYTES + _LEAST_PADDING)]
 
@@ -59,67 +65,99 @@ class EncryptedConnection(asyncssh.SSHServerConnection):
     _recv_encryption: Any
     _send_encryption: Any
 
-    _missing_bytes = 0
-    """How many bytes the packet at the start of `_inpbuf` lacks, or 0 if that is not known."""
+    _expected_bytes = 0
+    """How much more data the channel of the latest run needs to complete a request."""
 
-    def data_received(self, data: bytes, datatype: asyncssh.DataType = None) -> None:
-        """Processes input like asyncssh, but copies only the bytes that complete a partly received packet."""
-        missing, self._missing_bytes = self._missing_bytes, 0
-        if 0 < missing < len(data):
-            rest = memoryview(data)[missing:]
-            self._inpbuf += memoryview(data)[:missing]
-            self._recv_data()
-            if self._transport is None:
-                return
-            self._inpbuf = self._inpbuf + rest if self._inpbuf else rest
-        else:
-            self._inpbuf += data
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Has the input delivered to `process_input`."""
+        transport.set_protocol(Receiver(transport, self))
+        super().connection_made(transport)
+
+    @property
+    def unparsed(self) -> bytes:
+        """The input that is not processed yet."""
+        unparsed: bytes = self._inpbuf
+        return unparsed
+
+    def process_input(self, data: memoryview) -> int:
+        """Processes `unparsed` followed by new input. Returns how many more bytes the client is known to be sending."""
+        if self._transport is None:
+            return 0
+        self._inpbuf = bytes(data) if self._recv_encryption is None else data
         self._recv_data()
+        return self._expected_bytes and self._expected_bytes - len(self._inpbuf)
 
     def _recv_data(self) -> None:
-        if self._recv_encryption is not None:
-            self._inpbuf = memoryview(self._inpbuf)
-        super()._recv_data()
-        self._inpbuf = bytes(self._inpbuf)  # a view would keep the whole buffer alive
+        try:
+            super()._recv_data()
+        finally:
+            self._inpbuf = bytes(self._inpbuf)  # other connections read into the same buffer
 
     def _recv_pkthdr(self) -> bool:
-        """Processes the whole next packet, not only its header, if it is encrypted and has arrived completely."""
+        """Processes a run of encrypted packets, and the packet that ends it. Returns whether more may be processed."""
         cipher = self._recv_encryption
         if cipher is None:
             return super()._recv_pkthdr()
         if type(cipher) in REPLACEMENTS:
             cipher = self._recv_encryption = in_place_of(cipher)
-        arrived = self._inpbuf
-        arrived_bytes = len(arrived)
-        if arrived_bytes < HEADER_BYTES:
-            return False
-        length = cipher.length(arrived[:HEADER_BYTES])
-        if length > self._max_recv_pktlen:
-            raise asyncssh.ProtocolError("Max packet size exceeded")
-        end = HEADER_BYTES + length + cipher.tag_bytes
-        if arrived_bytes < end:
-            self._missing_bytes = end - arrived_bytes
-            return False
-        packet = cipher.open(self._recv_seq, arrived[:end])
-        self._inpbuf = arrived[end:]
-        if length >= _HEAD_BYTES and self._pass_to_channel(packet, length, arrived_bytes > end):
-            self._auth_final = True
-            self._recv_seq = (self._recv_seq + 1) & 0xFFFFFFFF
-            return True
-        cipher.opened, self._pktlen = packet, length
-        self._packet, self._inpbuf = arrived[:BLOCK_BYTES], arrived[BLOCK_BYTES:]
+        has_more = self._receive_run(cipher)
+        if cipher.opened is None:
+            return has_more
+        self._expected_bytes, self._pktlen = 0, len(cipher.opened)
+        self._packet, self._inpbuf = bytes(self._inpbuf[:BLOCK_BYTES]), self._inpbuf[BLOCK_BYTES:]
         return self._recv_packet()
 
-    def _pass_to_channel(self, packet: bytes, length: int, has_more_input: bool) -> bool:
-        """Passes data or a window adjustment to its channel. Returns False for any other packet, and an invalid one."""
-        padding, kind, number, size = _CHANNEL_HEAD.unpack_from(packet)
+    def _receive_run(self, cipher: PacketCipher) -> bool:
+        """Passes a run to its channel, and returns whether a complete packet follows.
+
+        If that packet is for asyncssh and had to be decrypted to find that out, it is left in `cipher.opened`.
+        """
+        arrived = memoryview(self._inpbuf)
+        arrived_bytes, framing_bytes = len(arrived), HEADER_BYTES + cipher.tag_bytes
+        channel: WindowedChannel | None = None
+        pieces: list[memoryview] = []
+        start = data_bytes = adjustment = 0
+        run_number, packets_left, has_more = -1, MAX_RUN_PACKETS, True
+        while start + HEADER_BYTES <= arrived_bytes:
+            (length,) = cipher.unpack_length(arrived, start)
+            if length > self._max_recv_pktlen:
+                raise asyncssh.ProtocolError("Max packet size exceeded")
+            end = start + framing_bytes + length
+            if end > arrived_bytes or not packets_left or (start and end > MAX_RUN_BYTES):
+                has_more = end <= arrived_bytes
+                break
+            packet = cipher.open(self._recv_seq, arrived[start:end])
+            padding, kind, number, size = _CHANNEL_HEAD.unpack_from(packet) if length >= _HEAD_BYTES else _NO_HEAD
+            if number != run_number:
+                if channel is not None:  # this packet is already decrypted, so it becomes a run of its own
+                    channel.take(pieces, data_bytes, adjustment, has_more_input=True)
+                    pieces, data_bytes, adjustment, packets_left = [], 0, 0, 1
+                run_number, channel = number, self._fast_path_channel(number)
+            body_bytes = length - padding - _HEAD_BYTES
+            if (channel and padding and kind == MSG_CHANNEL_DATA and size == body_bytes
+                    and data_bytes + size <= channel._recv_window):
+                pieces.append(memoryview(packet)[_HEAD_BYTES:-padding])
+                data_bytes += size
+            elif channel and padding and kind == MSG_CHANNEL_WINDOW_ADJUST and not body_bytes:
+                adjustment += size
+            else:
+                cipher.opened = packet
+                break
+            self._recv_seq = (self._recv_seq + 1) & 0xFFFFFFFF
+            start = end
+            packets_left -= 1
+        else:
+            has_more = False
+        self._inpbuf = arrived[start:]
+        if channel is not None:
+            self._expected_bytes = channel.take(pieces, data_bytes, adjustment, has_more)
+        return has_more
+
+    def _fast_path_channel(self, number: int) -> WindowedChannel | None:
         channel = self._channels.get(number)
-        if not isinstance(channel, WindowedChannel) or not padding or not self._auth_complete or self._decompressor:
-            return False
-        end = length - padding
-        if kind == MSG_CHANNEL_DATA:
-            return _HEAD_BYTES + size == end and channel.take(memoryview(packet)[_HEAD_BYTES:end], has_more_input)
-        return kind == MSG_CHANNEL_WINDOW_ADJUST and end == _HEAD_BYTES and channel.widen_window(size)
+        if isinstance(channel, WindowedChannel) and channel._recv_state == "open" and not self._decompressor:
+            return channel if self._auth_complete else None
+        return None
 
     def send_packet(self, pkttype: int, *args: Any, handler: Any = None) -> None:
         """Sends a packet, on the fast path if possible. IGNORE packets are dropped."""
@@ -130,21 +168,32 @@ class EncryptedConnection(asyncssh.SSHServerConnection):
         elif pkttype != MSG_IGNORE:
             super().send_packet(pkttype, *args, handler=handler)
 
-    def send_data(self, channel: int, data: bytes | memoryview, most_bytes: int) -> None:
-        """Sends data in packets of at most `most_bytes`, with one system call if possible.
+    def send_data(self, channel: int, blocks: Sequence[bytes | memoryview], most_bytes: int) -> None:
+        """Sends blocks of data in packets of at most `most_bytes`, with one system call if possible.
 
         The caller has checked that the data fits into the channel's window.
         """
-        cipher, buffers, view = self._fast_path_cipher(), list[bytes](), memoryview(data)
-        for start in range(0, len(view), most_bytes):
-            piece = view[start : start + most_bytes]
-            size = len(piece)
-            if cipher is None:
-                super().send_packet(MSG_CHANNEL_DATA, UInt32(channel), UInt32(size), bytes(piece))
-            else:
-                padding = _padding_bytes(cipher, _HEAD_BYTES + size)
-                head = _CHANNEL_HEAD.pack(padding, MSG_CHANNEL_DATA, channel, size)
-                buffers += self._encrypt(cipher, b"".join((head, piece, _PADDINGS[padding])))
+        cipher = self._fast_path_cipher()
+        if cipher is None:
+            data = b"".join(blocks)
+            for start in range(0, len(data), most_bytes):
+                super().send_packet(MSG_CHANNEL_DATA, UInt32(channel), String(data[start : start + most_bytes]))
+            return
+        buffers: list[bytes] = []
+        framed_size = 0
+        for view in map(memoryview, blocks):
+            end = len(view)
+            for start in range(0, end, most_bytes):
+                size = most_bytes if start + most_bytes <= end else end - start
+                if size != framed_size:  # packets of equal size share their framing
+                    framed_size, padding = size, _padding_bytes(cipher, _HEAD_BYTES + size)
+                    length = _HEAD_BYTES + size + padding
+                    header = length.to_bytes(HEADER_BYTES, "big")
+                    head = _CHANNEL_HEAD.pack(padding, MSG_CHANNEL_DATA, channel, size)
+                packet = b"".join((head, view[start : start + size], _PADDINGS[padding]))
+                buffers += cipher.encrypt(self._send_seq, header, packet)
+                self._send_seq = (self._send_seq + 1) & 0xFFFFFFFF
+                self._rekey_bytes_sent += length
         self._write(buffers)
 
     def _fast_path_cipher(self) -> PacketCipher | None:

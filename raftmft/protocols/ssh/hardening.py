@@ -31,7 +31,8 @@ from raftmft.protocols.ssh.encryption import EncryptedConnection
 from raftmft.protocols.ssh.options import ServerOptions
 
 TURN_S = 0.005
-MAX_UNPARSED_BYTES = 1 << 20
+MAX_UNPARSED_BYTES = 512 << 10
+"""Reading pauses above this. With one more read, a connection has at most 1 MiB of unprocessed input."""
 MAX_DEFERRED = 1000
 """Limits the replies that wait for a key exchange. A client that follows RFC 4253, section 7.1, causes only a few."""
 MAX_LOGIN_REQUESTS = 64
@@ -92,7 +93,7 @@ class HardenedConnection(EncryptedConnection):
                 self._transport.resume_reading()
 
     def _recv_pkthdr(self) -> bool:
-        """Processes the next packet, unless this connection's turn is over."""
+        """Processes the next run of packets, unless this connection's turn is over."""
         return time.monotonic() < self._turn_ends_s and super()._recv_pkthdr()
 
     def _next_turn(self) -> None:

@@ -20,7 +20,7 @@ class Serving(Protocol):
     def heard_s(self) -> float:
         """The monotonic time at which data last arrived."""
 
-    def feed(self, data: bytes) -> None:
+    def feed(self, *pieces: bytes | memoryview) -> None:
         """Called with data from the client."""
 
     def eof(self) -> None:
@@ -68,6 +68,11 @@ class SftpChannel(asyncssh.SSHServerSession[bytes]):
         """Passes on data from the client."""
         if self._engine is not None:
             self._engine.feed(data)
+
+    def pieces_received(self, pieces: list[memoryview]) -> None:
+        """Passes on the data of several packets."""
+        if self._engine is not None:
+            self._engine.feed(*pieces)
 
     def eof_received(self) -> bool:
         """Passes on the end of input. The channel stays open until the client's requests are complete."""

@@ -10,6 +10,8 @@ class Channel(Protocol):
 
     has_more_input: bool
     """Whether more input has arrived than `feed` is being given, so that replies are worth collecting."""
+    expected_bytes: int
+    """`feed` may set this to the size of the rest of a request, so that the worker is not woken for less."""
 
     def write(self, data: bytes) -> None:
         """Sends data, or buffers it until the window has space."""

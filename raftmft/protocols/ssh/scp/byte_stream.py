@@ -32,10 +32,11 @@ class ByteStream:
         """The monotonic time at which data last arrived."""
 
     # --- from the channel ------------------------------------------------------------------------
-    def feed(self, data: bytes) -> None:
+    def feed(self, *pieces: bytes | memoryview) -> None:
         """Buffers data from the client."""
         self.heard_s = time.monotonic()
-        self._unread += data
+        for piece in pieces:
+            self._unread += piece
         self._arrived.set()
         if not self._is_paused and len(self._unread) > MAX_UNREAD_BYTES:
             self._is_paused = True

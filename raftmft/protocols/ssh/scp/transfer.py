@@ -75,9 +75,9 @@ class Scp:
         """The monotonic time at which data last arrived."""
         return self.stream.heard_s
 
-    def feed(self, data: bytes) -> None:
+    def feed(self, *pieces: bytes | memoryview) -> None:
         """Called with data from the client."""
-        self.stream.feed(data)
+        self.stream.feed(*pieces)
 
     def eof(self) -> None:
         """Called when the client has finished sending."""

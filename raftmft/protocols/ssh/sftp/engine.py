@@ -78,14 +78,14 @@ class Engine:
         self.task = self._loop.create_task(self._run())
 
     # --- from the channel ------------------------------------------------------------------------
-    def feed(self, data: bytes) -> None:
+    def feed(self, *pieces: bytes | memoryview) -> None:
         """Parses data from the client, and serves or queues its requests."""
         if self._is_ending or self._is_lost:
             return
         self.heard_s = time.monotonic()
         self._attempts_left = TURNS
         try:
-            for body in self._packets.feed(data):
+            for body in self._packets.feed(*pieces):
                 self._accept(p.parse(body) if self._is_begun else self._begin(body), body.nbytes)
             if self._packets.error is not None:
                 raise self._packets.error
@@ -93,6 +93,7 @@ class Engine:
             log.info("ending an SFTP session after a protocol error: %s", error, extra=fields(**self._operations.about))
             self._exit_status = 1
             self.eof()
+        self._channel.expected_bytes = self._packets.missing_bytes
         if self._unsent:
             if self._channel.has_more_input:
                 self._flush_soon()

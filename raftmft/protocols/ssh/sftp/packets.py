@@ -141,33 +141,43 @@ class PacketReader:
     """Splits a byte stream into packet bodies. Buffers at most one incomplete packet of up to MAX_PACKET bytes."""
 
     def __init__(self) -> None:
-        self._pieces: list[bytearray | memoryview] = []
-        self._missing = 0
+        self._pieces: list[bytes | bytearray | memoryview] = []
+        self.missing_bytes = 0
         """How many bytes the pieces lack to form a body (if `_is_body`) or a length field. 0 between packets."""
         self._is_body = False
         self.error: PacketError | None = None
         """Set if the input is invalid after the bodies that `feed` has returned. No further packet is returned."""
 
-    def feed(self, data: bytes) -> list[memoryview]:
+    def feed(self, *pieces: bytes | memoryview) -> list[memoryview]:
         """Returns the complete packet bodies, as views that stay valid. The caller must check `error` afterwards."""
-        if self.error is not None:
-            return []
         bodies: list[memoryview] = []
-        view, offset, end = memoryview(data), 0, len(data)
+        for piece in pieces:
+            size = len(piece)
+            if JOINED_BYTES <= size < self.missing_bytes:  # the middle of a large WRITE
+                self._pieces.append(piece)
+                self.missing_bytes -= size
+            elif self.error is None:
+                self._split(memoryview(piece), size, bodies)
+        return bodies
+
+    def _split(self, view: memoryview, end: int, bodies: list[memoryview]) -> None:
+        """Appends the bodies that a piece of `end` bytes completes."""
+        offset = 0
         while offset < end:
-            if not self._missing and end - offset >= 4:
+            if not self.missing_bytes and end - offset >= 4:
                 (length,) = U32.unpack_from(view, offset)
                 if not 1 <= length <= MAX_PACKET:
-                    return self._refuse(length, bodies)
+                    self._refuse(length)
+                    return
                 offset += 4
                 if offset + length <= end:
                     bodies.append(view[offset : offset + length])
                     offset += length
                     continue
-                self._missing, self._is_body = length, True
-            elif not self._missing:
-                self._missing, self._is_body = 4, False
-            piece = view[offset : offset + self._missing]
+                self.missing_bytes, self._is_body = length, True
+            elif not self.missing_bytes:
+                self.missing_bytes, self._is_body = 4, False
+            piece = view[offset : offset + self.missing_bytes]
             offset += len(piece)
             if (whole := self._collect(piece, end)) is None:
                 break
@@ -176,15 +186,15 @@ class PacketReader:
                 continue
             (length,) = U32.unpack(whole)
             if not 1 <= length <= MAX_PACKET:
-                return self._refuse(length, bodies)
-            self._missing, self._is_body = length, True
-        return bodies
+                self._refuse(length)
+                return
+            self.missing_bytes, self._is_body = length, True
 
     def _collect(self, piece: memoryview, buffer_bytes: int) -> bytes | None:
         """Adds a piece from a buffer of the given size. Returns the length field or the body if that completes it."""
         pieces, size = self._pieces, len(piece)
-        self._missing -= size
-        if not self._missing:
+        self.missing_bytes -= size
+        if not self.missing_bytes:
             self._pieces = []
             return b"".join((*pieces, piece))
         if size >= JOINED_BYTES and 2 * size > buffer_bytes:
@@ -195,9 +205,8 @@ class PacketReader:
             pieces.append(bytearray(piece))  # a copy, so that the rest of the buffer can be freed
         return None
 
-    def _refuse(self, length: int, bodies: list[memoryview]) -> list[memoryview]:
+    def _refuse(self, length: int) -> None:
         self.error = PacketError(f"invalid packet length {length}; it must be between 1 and {MAX_PACKET}")
-        return bodies
 
 
 def parse(body: memoryview) -> Request:
