@@ -61,7 +61,7 @@ async def copy(lookup: Lookup, source: ReadFile | WriteHandle, target: Upload, r
             target.adopt(source.content.manifest, source.digest)
         else:
             await _copy_range(source, request.offset, end, target, at)
-        if target.checkpoints.is_behind():
+        if not target.checkpoints.may_acknowledge(target.prefix.end):
             await target.checkpoints.now()
     except RaftmftError as error:
         target.saves.poison(error)

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
+from functools import partial
 from typing import NamedTuple, TypeVar
 
 from raftmft.core.fs import downloads
@@ -264,6 +266,19 @@ def writable(handle: OrdinaryHandle) -> Upload:
         raise FileError(Reason.NOT_FOUND)
     handle.written = handle.upload.joins
     return handle.upload
+
+
+def acknowledgment_delay(handle: Handle) -> Callable[[], Awaitable[None]] | None:
+    """Returns what to await before the latest write is acknowledged, or None if it may be acknowledged now.
+
+    Further writes may run during the wait. If it raises one of FILE_ERRORS, the write has failed.
+    """
+    ordinary = handle.ordinary if type(handle) is InlineHandle else handle
+    if type(ordinary) is not WriteHandle:
+        return None
+    upload = ordinary.upload
+    end = upload.prefix.end
+    return None if upload.checkpoints.may_acknowledge(end) else partial(upload.until_acknowledgeable, end)
 
 
 class OpenHandles:

@@ -109,6 +109,7 @@ class FileSession:
 
     def __init__(self, services: FileServices, user: UserSession) -> None:
         self.user, self.keeps_partials = user, True
+        self.delays_acknowledgments = False  # a protocol that sets it must obey `handles.acknowledgment_delay`
         self._services, self._traffic = services, services.traffic
         self._up, self._down = services.pacer.paces(user.id)
         self._handles = OpenHandles(user)
@@ -313,6 +314,8 @@ class FileSession:
                         path=path, window=services.window_chunks, is_append=is_append, is_truncated=is_truncated)
         if not self.keeps_partials:
             upload.checkpoints.disable()
+        elif self.delays_acknowledgments:
+            upload.checkpoints.delay_acknowledgments()
         self.user.opened(upload)
         return upload
 

@@ -7,6 +7,7 @@ import random
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -105,4 +106,34 @@ def test_a_worker_that_missed_its_ticks_holds_writes_back(tmp_path: Path, monkey
         node.now_ms += PROMISED_MS
         await node.upload.write(6, memoryview(b"after"))
         assert node.kept_bytes == 6
+    asyncio.run(asyncio.wait_for(main(), 120))
+
+
+def test_a_timed_checkpoint_waits_for_no_later_save_and_leaves_a_new_tail_to_the_next(
+        tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def main() -> None:
+        node = SlowCommits(tmp_path, monkeypatch, 0)
+        upload = node.upload
+        await upload.write(0, memoryview(b"old"))
+        node.now_ms = 1000
+        await upload.write(3, memoryview(node.rng.randbytes(MIB)))
+        await upload.saves.acknowledged()
+        with mock.patch.object(type(upload.saves), "numbers", [5]):  # a later save that does not end
+            upload.checkpoints.tick()
+            await upload.checkpoints._idle()
+        assert node.kept_bytes == MIB
+        while node.kept_bytes < upload.size:
+            await node.step()
+            assert node.now_ms < 1000 + PROMISED_MS
+    asyncio.run(asyncio.wait_for(main(), 120))
+
+
+def test_quick_checkpoints_become_rarer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def main() -> None:
+        node = SlowCommits(tmp_path, monkeypatch, 0)
+        while len(node.committed) < 2:
+            assert node.upload.try_write(node.upload.size, memoryview(bytes(MIB)))
+            await node.upload.saves.acknowledged()
+            await node.upload.checkpoints._idle()
+        assert [manifest.size // MIB for _, manifest in node.committed] == [8, 22]
     asyncio.run(asyncio.wait_for(main(), 120))

@@ -9,15 +9,18 @@ from collections.abc import Callable
 from pathlib import Path
 from random import Random
 from typing import Any
+from unittest import mock
 
 import asyncssh
 import pytest
+from asyncssh.constants import MSG_IGNORE
 from asyncssh.encryption import GCMEncryption, get_encryption
 
 from raftmft.protocols.ssh import umac
 from raftmft.protocols.ssh.ciphers import in_place_of
+from raftmft.protocols.ssh.sftp import packets as p
 from tests.sftp.fake_node import CONNECTION_ENDED, FakeNode
-from tests.sftp.raw_client import RawSftp
+from tests.sftp.raw_client import RawSftp, s
 
 GCM, CTR = "aes128-gcm@openssh.com", "aes128-ctr"
 CONTENT = Random(7).randbytes(3_000_001)
@@ -83,6 +86,28 @@ def test_packets_cut_anywhere(node: FakeNode, name: str, mac: str) -> None:
         await exchange(sftp, "/cut")
         await sftp.close()
     asyncio.run(main())
+
+
+@every_kind
+def test_packets_of_two_channels_and_other_packets_arrive_together(node: FakeNode, name: str, mac: str) -> None:
+    async def main() -> None:
+        first = await RawSftp.open(node, encryption_algs=[name], mac_algs=[mac])
+        connection, chance, wire = first.connection, Random(5), bytearray()
+        channels = [first, await RawSftp.open(node, connection)]
+        send_packet = connection.send_packet
+
+        def send_with_few_ignores(kind: int, *args: Any, **options: Any) -> None:
+            if kind != MSG_IGNORE or chance.random() < 0.02:
+                send_packet(kind, *args, **options)
+
+        with mock.patch.multiple(connection, _send=wire.extend, send_packet=send_with_few_ignores):
+            senders = [first] * 200 + chance.choices(channels, k=100)
+            numbers = [sftp.send(p.EXTENDED, s("limits@openssh.com")) for sftp in senders]
+        connection._send(bytes(wire))
+        for sftp, number in zip(senders, numbers, strict=True):
+            await sftp.answer(number)
+        await first.close()
+    asyncio.run(asyncio.wait_for(main(), 60))
 
 
 @every_kind

@@ -255,3 +255,15 @@ def test_syncs_that_wait_are_one(tmp_path: Path) -> None:
         assert count == 2, "one that ran, and one for all that came meanwhile"
 
     asyncio.run(main())
+
+
+def test_a_sequential_upload_that_lacks_memory_stores_each_chunk_once(tmp_path: Path) -> None:
+    async def main() -> None:
+        account = Account(tmp_path, random.Random(0))
+        upload = make(account, tmp_path, [])
+        upload._budget._most = 2
+        while upload.size < 4 * MIB:
+            await upload.write(upload.size, memoryview(account.rng.randbytes(250_000)))
+        await upload.publish()
+        assert len(account.appended) == 5
+    asyncio.run(main())

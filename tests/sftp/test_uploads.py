@@ -199,27 +199,37 @@ def test_a_checkpoint_does_not_publish(node: FakeNode) -> None:
     assert node.files["anna"][key_of("kept")].digest, "a checkpoint in the middle does not cost the digest"
 
 
-def test_checkpoints_follow_the_stream_closely(own_node: FakeNode) -> None:
-    """At most 16 MiB behind: with checkpoints held back, no more than that is acknowledged."""
+@pytest.mark.parametrize("ending", ["commit", "failure", "eof"])
+def test_writes_are_stored_but_not_acknowledged_while_a_checkpoint_is_due(own_node: FakeNode, ending: str) -> None:
+    """With checkpoints held back, at most 16 MiB are acknowledged. `answer` checks the order of the replies."""
     own_node.gate("fs.checkpoint")
+    piece, count, allowed = os.urandom(p.MAX_DATA), 82, 16 * MIB // p.MAX_DATA
 
     async def test(sftp: RawSftp) -> None:
         handle = await sftp.open_file("stream", PUT)
-        piece = os.urandom(p.MAX_DATA)
-        numbers = [sftp.send_write(handle, i * len(piece), piece) for i in range(120)]
-        acknowledged = 0
-        with pytest.raises(TimeoutError):
-            for number in numbers:
-                # Silence is taken for the stop only once all has come that must.
-                await asyncio.wait_for(sftp.answer(number), 1.0 if acknowledged > 8 * MIB else None)
-                acknowledged += len(piece)
-        assert 8 * MIB < acknowledged <= 16 * MIB
-        own_node.open_gate("fs.checkpoint")
-        for number in numbers[acknowledged // len(piece):]:
+        numbers = [sftp.send_write(handle, i * len(piece), piece) for i in range(count)]
+        refused = sftp.send_write(b"unknown", 0, b"x")
+        if ending == "eof":
+            sftp.stdin.write_eof()
+        else:
+            other = sftp.send(p.REALPATH, s("/"))
+        for number in numbers[:allowed]:
             await sftp.answer(number)
-        await sftp.close_handle(handle)
+        first_held = asyncio.create_task(sftp.answer(numbers[allowed]))
+        await asyncio.to_thread(wait_for, "the saves", lambda: len(own_node.ops("chunk.put")) >= 20)
+        await RawSftp.open(own_node, sftp.connection)  # earlier replies have arrived after this round trip
+        assert not first_held.done()
+        if ending == "failure":
+            own_node.trouble["fs.checkpoint"] = ("no_quorum", "no majority")
+        own_node.open_gate("fs.checkpoint")
+        for reply in (first_held, *map(sftp.answer, numbers[allowed + 1:])):
+            await (expect(4, "no quorum", reply) if ending == "failure" else reply)
+        await expect(4, "Failure", sftp.answer(refused))
+        if ending == "commit":
+            await sftp.answer(other)
+            await sftp.close_handle(handle)
+            assert own_node.content("stream") == piece * count
     run(own_node, test)
-    assert len(own_node.content("stream")) == 120 * p.MAX_DATA
 
 
 @pytest.mark.timed

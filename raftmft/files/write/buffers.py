@@ -49,8 +49,9 @@ class Slot:
 
     __slots__ = ("_pooled", "buffer", "is_dirty", "stable")
 
-    def __init__(self, buffer: bytearray, *, is_dirty: bool) -> None:
-        self.buffer: bytearray | memoryview = buffer
+    def __init__(self, buffer: bytearray, *, is_dirty: bool, is_large: bool = False) -> None:
+        """A slot that is expected to become large uses the pool from its first write, which saves a copy."""
+        self.buffer: bytearray | memoryview = memoryview(buffer) if is_large else buffer
         self._pooled: memoryview | None = None
         self.is_dirty = is_dirty
         self.stable = 0 if is_dirty else len(buffer)
@@ -198,12 +199,17 @@ class Budget:
         return len(self._slots) + self._leaving
 
     async def evict_oldest(self) -> None:
-        """Starts storing the oldest slot to free its memory, or waits for a change if that is not possible."""
-        oldest = next(iter(self._slots), None)
-        if oldest is None:
+        """Starts storing the oldest slot to free its memory, or waits for a change if that is not possible.
+
+        It also waits if half of the slots are already being stored. The oldest slot of a sequential upload is the one
+        that is being filled, which would have to be read back and stored again.
+        """
+        if self._leaving >= len(self._slots):
             await self.changed.wait()
-        elif not oldest[0].let_go(oldest[1]):
-            await oldest[0].stored_more()
+            return
+        upload, number = next(iter(self._slots))
+        if not upload.let_go(number):
+            await upload.stored_more()
 
     def took(self, upload: SlotOwner, number: int) -> None:
         """Records that a slot is in memory."""

@@ -1,9 +1,15 @@
 """Checkpoints commit the durable prefix of an upload, so that any node can resume it (docs/contract.md, promise 3).
 
-A checkpoint is due when EVERY_BYTES more are stored and acknowledged, or EVERY_S after a byte was written. In the
-second case, copies of unfinished slots are stored too. Writes wait while a checkpoint is late, and before the prefix
-gets more than MAX_BEHIND_BYTES ahead of the last checkpoint. Only resumable uploads and uploads to names without a
-published file have checkpoints. A failed checkpoint poisons the upload.
+A checkpoint is due when enough further bytes are stored and acknowledged, or EVERY_S after a byte was written. In the
+second case, copies of unfinished slots are stored too, unless their bytes have only just arrived. Only resumable
+uploads and uploads to names without a published file have checkpoints. A failed checkpoint poisons the upload.
+
+No write is acknowledged while a checkpoint is late, or if the prefix is more than MAX_BEHIND_BYTES ahead of the last
+checkpoint. For most protocols, accepting a write acknowledges it, so the write itself waits. A protocol that replies to
+each write may store MAX_UNACKNOWLEDGED_BYTES more and delay only the replies, so that saves continue during a commit.
+
+Each checkpoint is a log entry, so the interval grows from EVERY_BYTES to twice that if the client need not stop for it:
+it is the furthest that the client is known to go beyond a checkpoint, less what arrived while the last one was made.
 
 The last chunk of a manifest must end where the file ends. If the prefix ends inside a stored chunk, because bytes after
 a gap arrived first, the checkpoint stores a copy of that chunk's beginning. The prefix therefore never shrinks.
@@ -32,6 +38,10 @@ EVERY_S = 1.0
 """Measured from the first byte that no checkpoint covers. With TICK_S and the commit, the total stays below 2 s."""
 TICK_S = 0.2
 MAX_BEHIND_BYTES = 16 << 20
+MAX_UNACKNOWLEDGED_BYTES = 16 << 20
+"""As much as OpenSSH's client sends without waiting for a reply. These bytes are in the store, not in memory."""
+MARGIN_BYTES = 2 << 20
+"""Subtracted from the interval, which therefore shrinks whenever the client had to stop."""
 LATE_S = 1.7
 """Writes wait if a checkpoint is not complete this long after its first byte, so that delays do not extend the 2 s."""
 
@@ -70,6 +80,12 @@ class Checkpoints:
         self._running: asyncio.Task[None] | None = None
         self._late_at = math.inf
         self._is_stopped = False
+        self._unacknowledged_bytes = 0
+        self._interval_bytes = EVERY_BYTES
+        self._reach_bytes = MAX_BEHIND_BYTES
+        """How far the client is known to write beyond a checkpoint."""
+        self._slots_end, self._last_slot_at = chunk_count(upload.size) * CHUNK_SIZE, -math.inf
+        """The end of the furthest slot that the upload has reached, and when it did."""
 
     @property
     def size(self) -> int:
@@ -80,10 +96,16 @@ class Checkpoints:
         """Prevents all checkpoints, so that no partial upload can remain. Call it before the first write."""
         self._is_kept = False
 
+    def delay_acknowledgments(self) -> None:
+        """Lets writes run ahead. The caller must check `may_acknowledge` before it acknowledges one."""
+        self._unacknowledged_bytes = MAX_UNACKNOWLEDGED_BYTES
+
     def written(self) -> None:
         """Records that bytes were written or the size has changed."""
         if self._written_at is None and self._is_kept:
             self._written_at = time.monotonic()
+        if self._upload.size > self._slots_end:
+            self._slots_end, self._last_slot_at = chunk_count(self._upload.size) * CHUNK_SIZE, time.monotonic()
 
     def written_since(self, began_s: float) -> None:
         """Records that the bytes so far were acknowledged to the client as early as this monotonic time."""
@@ -92,7 +114,8 @@ class Checkpoints:
 
     def stored(self) -> None:
         """Starts a checkpoint if enough chunks were acknowledged. Called after each save."""
-        if self._may_run() and self._stored_prefix() - self._done >= EVERY_BYTES:
+        due = self._done + self._interval_bytes
+        if self._upload.prefix.end >= due and self._may_run() and self._stored_prefix() >= due:
             self._start(with_tail=False)
 
     def tick(self) -> None:
@@ -101,10 +124,15 @@ class Checkpoints:
             self._start(with_tail=True)
 
     def is_behind(self) -> bool:
-        """Returns whether further writes must wait for a checkpoint."""
-        return self._is_kept and not self._is_stopped and not self._upload.is_removed and (
-            self._upload.prefix.end - self._done > MAX_BEHIND_BYTES - MAX_DATA  # one write may add MAX_DATA
-            or time.monotonic() >= (self._next_late_at() if self._running is None else self._late_at))
+        """Returns whether further writes must wait for a checkpoint. One write may add MAX_DATA."""
+        return not self.may_acknowledge(self._upload.prefix.end + MAX_DATA - self._unacknowledged_bytes)
+
+    def may_acknowledge(self, end: int) -> bool:
+        """Returns whether a write may be acknowledged after which the prefix ended at `end`."""
+        if not self._is_kept or self._is_stopped or self._upload.is_removed:
+            return True
+        late_at = self._next_late_at() if self._running is None else self._late_at
+        return end - self._done <= MAX_BEHIND_BYTES and time.monotonic() < late_at
 
     def catch_up(self, *, is_idle: bool) -> None:
         """Starts a checkpoint for waiting writes, unless a save is in progress (`is_idle` is False)."""
@@ -165,10 +193,14 @@ class Checkpoints:
         upload = self._upload
         began, self._written_at, is_next_late = time.monotonic(), None, False
         try:
+            end = upload.prefix.end
             if with_tail:
-                await self.store_copies()
-                await upload.saves.acknowledged()
-            await self._commit(with_tail, is_asked)
+                if not is_asked and self._may_omit_tail(began):
+                    end, self._written_at = self._slots_end - CHUNK_SIZE, self._last_slot_at
+                else:
+                    await self.store_copies()
+                await self._saved_up_to(end)
+            await self._commit(with_tail and self._stored_prefix() < end, is_asked)
             if self._written_at is not None:
                 is_next_late = time.monotonic() >= self._written_at + LATE_S
             elif upload.prefix.end > self._done:
@@ -183,6 +215,20 @@ class Checkpoints:
         if is_next_late:
             self.tick()
         self.stored()
+
+    def _may_omit_tail(self, now: float) -> bool:
+        """Returns whether the only unfinished slot is so new that the next checkpoint is early enough for it."""
+        upload, start = self._upload, self._slots_end - CHUNK_SIZE
+        return (now - self._last_slot_at < min(TICK_S, EVERY_S) and self._done < start < upload.prefix.end
+                and upload.slots.keys() == {start // CHUNK_SIZE})
+
+    async def _saved_up_to(self, end: int) -> None:
+        """Waits for the saves before an offset, while later ones continue. Raises the upload's failure."""
+        saves = self._upload.saves
+        saves.check()
+        while any(number * CHUNK_SIZE < end for number in saves.numbers):
+            await saves.changed.wait()
+            saves.check()
 
     async def _commit(self, with_tail: bool, is_asked: bool) -> None:
         """Commits the currently stored prefix. Gives up without an error if the prefix is overwritten meanwhile.
@@ -210,7 +256,14 @@ class Checkpoints:
         size = end
         await upload.writer.sync()
         await upload.link.request(Checkpoint(upload.session, upload.id, upload.path, manifest), upload.begun_by)
+        self._adapt_interval(size)
         self._done = size
+
+    def _adapt_interval(self, committed: int) -> None:
+        end = self._upload.prefix.end
+        self._reach_bytes = min(max(self._reach_bytes, end - self._done), MAX_BEHIND_BYTES + self._unacknowledged_bytes)
+        spare_bytes = self._reach_bytes - (end - committed) - MARGIN_BYTES
+        self._interval_bytes = min(max(EVERY_BYTES, spare_bytes), 2 * EVERY_BYTES)
 
     # --- the prefix in the store -----------------------------------------------------------------
     def _stored_prefix(self) -> int:

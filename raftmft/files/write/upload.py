@@ -111,31 +111,53 @@ class Upload:
             self.saves.check()
         if not size:
             return True
-        first, last = offset // CHUNK_SIZE, (end - 1) // CHUNK_SIZE
-        slots, new = self.slots, 0
-        for number in range(first, last + 1):
-            if number not in slots:
-                if number in self.saves or self.table.is_stored(number):
-                    return False
-                new += 1
-        if (new and not self._budget.has_capacity(new)) or self.saves.is_full or self.checkpoints.is_behind():
+        if self.saves.is_full or self.checkpoints.is_behind():
             return False
-        taken = 0
-        for number in range(first, last + 1):
-            position = max(0, offset - number * CHUNK_SIZE)
-            count = min(CHUNK_SIZE - position, size - taken)
-            slot = slots.get(number) or self._take_in(number, Slot(bytearray(), is_dirty=True))
-            slot.write(position, data[taken : taken + count])
-            taken += count
-            if position + count == CHUNK_SIZE and number not in self.saves:
-                self._save(number)
-        self.size = max(self.size, end)
+        slot, position = self.slots.get(offset // CHUNK_SIZE), offset % CHUNK_SIZE
+        if slot is not None and position + size < CHUNK_SIZE:
+            slot.write(position, data)
+        elif not self._try_write_slots(offset, data):
+            return False
+        if end > self.size:
+            self.size = end
         self.is_changed = True
         self._copied_digest = ""
         self._touched_s = time.time()
         self.prefix.add(offset, end)
         self.checkpoints.written()
         return True
+
+    def _try_write_slots(self, offset: int, data: memoryview) -> bool:
+        """Performs a write that begins or completes a slot. Returns False, and changes nothing, if it must wait."""
+        size = len(data)
+        first, last = offset // CHUNK_SIZE, (offset + size - 1) // CHUNK_SIZE
+        slots, new = self.slots, 0
+        for number in range(first, last + 1):
+            if number not in slots:
+                if number in self.saves or self.table.is_stored(number):
+                    return False
+                new += 1
+        if new and not self._budget.has_capacity(new):
+            return False
+        taken = 0
+        for number in range(first, last + 1):
+            position = max(0, offset - number * CHUNK_SIZE)
+            count = min(CHUNK_SIZE - position, size - taken)
+            slot = slots.get(number) or self._take_in(number, Slot(bytearray(), is_dirty=True, is_large=number > 0))
+            slot.write(position, data[taken : taken + count])
+            taken += count
+            if position + count == CHUNK_SIZE and number not in self.saves:
+                self._save(number)
+        return True
+
+    async def until_acknowledgeable(self, end: int) -> None:
+        """Waits for `Checkpoints.may_acknowledge`. Writes may continue meanwhile. Raises the upload's failure."""
+        while not self.checkpoints.may_acknowledge(min(end, self.prefix.end)):
+            self.saves.check()
+            if self._is_over:
+                raise SessionOver("the session ended")
+            self.checkpoints.catch_up(is_idle=not self.saves.numbers)
+            await self.saves.changed.wait()
 
     def _refuse_resume(self, offset: int) -> None:
         """Fails an attempt to resume a file that a rule has taken, which would be published without its beginning."""

@@ -86,6 +86,9 @@ class GcmPreferringConnection(NegotiatingConnection):
         """Returns whether the TCP peer is nearby. Behind a relay or proxy, only MAX_WAIT_S limits the delay."""
         if self._transport is None:
             return False
-        info = self._transport.get_extra_info("socket").getsockopt(
-            socket.IPPROTO_TCP, socket.TCP_INFO, _ROUND_TRIP_US.size)
+        try:
+            info = self._transport.get_extra_info("socket").getsockopt(
+                socket.IPPROTO_TCP, socket.TCP_INFO, _ROUND_TRIP_US.size)
+        except OSError:
+            return False
         return len(info) < _ROUND_TRIP_US.size or int(_ROUND_TRIP_US.unpack(info)[0]) < MAX_ROUND_TRIP_S * 1e6

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from contextlib import suppress
 from typing import Protocol, cast
 
 READ_BYTES = 512 << 10
@@ -90,4 +91,5 @@ class Receiver(asyncio.BufferedProtocol):
     def _wake_at(self, size: int) -> None:
         if size != self._awaited_bytes and not self._transport.is_closing():
             self._awaited_bytes = size
-            self._transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, size)
+            with suppress(OSError):  # a sandbox may lack the option, which only saves time
+                self._transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, size)

@@ -7,7 +7,8 @@ or MAX_QUEUED_BYTES, reading is paused and the SSH window (4 MiB) stops the clie
 client is not reading.
 
 A reply is written immediately if no other request has arrived. Otherwise replies are collected, up to MAX_UNSENT_BYTES
-and until the next iteration of the event loop at the latest, so that they share an SSH packet and a system call.
+and until the next iteration of the event loop at the latest, so that they share an SSH packet and a system call. The
+reply to a WRITE may also have to wait for a checkpoint (held_replies.py).
 
 Under a bandwidth limit (files/pacing.py), a WRITE completes when the limit allows all its bytes. The reply to a READ is
 sent in pieces, so that the client receives something even if one packet takes minutes.
@@ -34,7 +35,8 @@ from raftmft.protocols.ssh.common.channel import Channel
 from raftmft.protocols.ssh.sftp import packets as p
 from raftmft.protocols.ssh.sftp import status
 from raftmft.protocols.ssh.sftp.extended import OFFERED
-from raftmft.protocols.ssh.sftp.operations import Buffers, DataReply, Operations
+from raftmft.protocols.ssh.sftp.held_replies import HeldReplies
+from raftmft.protocols.ssh.sftp.operations import Buffers, DataReply, Operations, StoredWrite
 
 log = logging.getLogger(__name__)
 
@@ -47,7 +49,7 @@ TURNS = 32
 _NAMES = {getattr(p, name): name for name in (
     "CLOSE LSTAT FSTAT SETSTAT FSETSTAT LSETSTAT OPENDIR READDIR REMOVE MKDIR RMDIR REALPATH STAT READLINK").split()}
 """The names of the request types that share a class."""
-_Reply = TypeVar("_Reply", bound=Buffers | DataReply)
+_Reply = TypeVar("_Reply", bound=Buffers | DataReply | StoredWrite)
 
 
 class Engine:
@@ -61,6 +63,7 @@ class Engine:
         self._queue: deque[tuple[p.Request, int, bool]] = deque()
         """Each request with its size, and whether an attempt to serve it without waiting has already failed."""
         self._queued_bytes = 0
+        self._held = HeldReplies(self._send_soon)
         self._unsent: Buffers = []
         self._unsent_bytes = 0
         self._is_flush_scheduled = False
@@ -135,7 +138,8 @@ class Engine:
         return request
 
     def _accept(self, request: p.Request, size: int) -> None:
-        is_next = self._attempts_left > 0 and not self._is_busy and not self._queue and self._can_send()
+        is_next = (self._attempts_left > 0 and not self._is_busy and not self._queue and self._can_send()
+                   and (self._held.task is None or self._held.allows(request)))
         self._attempts_left -= 1
         if is_next and self._try(request):
             return
@@ -162,7 +166,7 @@ class Engine:
             return False
         if began_ns:
             traces.passed(_span_name(request), began_ns, **self._operations.about)
-        self._collect(reply)
+        self._reply(reply)
         return True
 
     async def _run(self) -> None:
@@ -176,6 +180,8 @@ class Engine:
                 await self._idle
             elif not self._can_send():
                 await self._until_sendable()
+            elif self._held.task is not None and not self._held.allows(self._queue[0][0]):
+                await self._held.wait()
             else:
                 request, size, is_tried = self._queue.popleft()
                 self._queued_bytes -= size
@@ -200,14 +206,12 @@ class Engine:
             return
         reply = await self._outcome(request, self._operations.serve(request))
         if not isinstance(reply, DataReply):
-            self._collect(reply)
+            self._reply(reply)
             return
         async with self._amid_reply:
-            self._collect([reply.header])
-            self._flush_soon()
+            self._send_soon([reply.header])
             async for piece in reply.content:
-                self._collect([piece])
-                self._flush_soon()
+                self._send_soon([piece])
 
     async def _start_in_background(self, request: p.Request, work: Coroutine[object, None, Buffers],
                                    release: Callable[[], None]) -> None:
@@ -257,6 +261,7 @@ class Engine:
         self._queue.clear()
         self._cancel_background()
         try:
+            await self._held.wait()
             await self._operations.end()
         finally:
             if not self._is_lost:
@@ -277,6 +282,17 @@ class Engine:
         while not self._can_send() and not self._is_lost:
             await self._may_send.wait()
             await self._clear.wait()
+
+    def _reply(self, reply: Buffers | StoredWrite) -> None:
+        """Like `_collect`, unless this reply or an earlier one must wait for a checkpoint."""
+        if self._held.task is None and type(reply) is list:
+            self._collect(reply)
+        else:
+            self._held.add(reply)
+
+    def _send_soon(self, buffers: Buffers) -> None:
+        self._collect(buffers)
+        self._flush_soon()
 
     def _collect(self, buffers: Buffers) -> None:
         """Adds a reply to the unsent ones. The caller must call `_flush` or `_flush_soon` before it waits."""

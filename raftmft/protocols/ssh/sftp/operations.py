@@ -6,13 +6,13 @@ Methods raise one of FILE_ERRORS, which the engine turns into a status reply.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from typing import NamedTuple
 
 from raftmft.files.attrs import FileAttrs
 from raftmft.files.digests import DigestRequest
 from raftmft.files.errors import FileError, Reason
-from raftmft.files.handles import MAX_HANDLES, Handle, WriteMode, check_readable
+from raftmft.files.handles import MAX_HANDLES, Handle, WriteMode, acknowledgment_delay, check_readable
 from raftmft.files.paths import path_bytes
 from raftmft.files.session import FileSession, PacedData
 from raftmft.protocols.ssh.sftp import extended as x
@@ -35,6 +35,13 @@ class DataReply(NamedTuple):
     content: PacedData
 
 
+class StoredWrite(NamedTuple):
+    """A WRITE whose bytes were accepted, but whose reply must wait for a checkpoint."""
+
+    id: int
+    until_acknowledgeable: Callable[[], Awaitable[None]]
+
+
 class Operations:
     """The requests of one SFTP channel.
 
@@ -46,12 +53,14 @@ class Operations:
         self._files, self._user, self._sends_link_first = files, files.user, sends_link_first
         self.about = files.user.about
         self._handles = HandleNames()
+        files.delays_acknowledgments = True
 
-    def try_serve(self, request: p.Request) -> Buffers | None:
+    def try_serve(self, request: p.Request) -> Buffers | StoredWrite | None:
         """Returns the reply if it needs no waiting, and otherwise None."""
         if type(request) is p.Write:
-            is_written = self._files.try_write(self._handles.known(request.handle), request.offset, request.data)
-            return [p.ok_reply(request.id)] if is_written else None
+            target = self._handles.known(request.handle)
+            is_written = self._files.try_write(target, request.offset, request.data)
+            return _write_reply(request.id, target) if is_written else None
         if type(request) is p.Read and request.length:
             parts = self._files.try_read(self._handles.known(request.handle), request.offset, request.length)
             if parts:
@@ -78,12 +87,14 @@ class Operations:
         handle = self._handles.get(request.where) if request.is_handle else None
         return self._check_file(request, handle), self._files.pin(handle)
 
-    async def serve(self, request: p.Request) -> Buffers | DataReply:
+    async def serve(self, request: p.Request) -> Buffers | DataReply | StoredWrite:
         """Performs a request for which `try_serve` has returned None, and returns its reply."""
         files = self._files
         match request:
             case p.Write():
-                await files.write(self._handles.known(request.handle), request.offset, request.data)
+                target = self._handles.known(request.handle)
+                await files.write(target, request.offset, request.data)
+                return _write_reply(request.id, target)
             case p.Read():
                 content = await files.read(self._handles.known(request.handle), request.offset, request.length)
                 if request.length and not content.size:
@@ -222,6 +233,11 @@ class Operations:
         if len(ids) > MAX_IDS_PER_REQUEST:
             raise FileError(Reason.FAILED, f"at most {MAX_IDS_PER_REQUEST} ids in a request")
         return [self._user.owner_bytes if number == self._user.uid else b"" for number in ids]
+
+
+def _write_reply(number: int, handle: Handle) -> Buffers | StoredWrite:
+    delay = acknowledgment_delay(handle)
+    return [p.ok_reply(number)] if delay is None else StoredWrite(number, delay)
 
 
 def _name_reply(number: int, path: bytes) -> bytes:
