@@ -15,7 +15,8 @@ import socket
 from contextlib import suppress
 from typing import Protocol, cast
 
-READ_BYTES = 512 << 10
+READ_BYTES = 511 << 10
+"""Enough for two of the largest WRITEs."""
 HEADROOM_BYTES = 64 << 10
 """The space before the new input, into which the beginning of an incomplete packet is copied."""
 LEAST_AWAITED_BYTES = 48 << 10
