@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import secrets
 import subprocess
 import sys
@@ -11,12 +12,14 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
+from urllib.request import ProxyHandler, build_opener
 
 from bench.common.servers import Server
 
 MIB = 1 << 20
 LOGIN_ATTEMPTS, LOGIN_PAUSE_S = 4, 0.4
 """A session that raftmft relays to another member is opened again, after gossip has had time to report the loads."""
+_RELAYED = re.compile(rb"^raftmft_relayed_connections (\d+)", re.MULTILINE)
 _ESTABLISHED = "01"
 
 
@@ -48,8 +51,18 @@ def run_together(opened: Sequence[Sftp], batches: Sequence[Sequence[str]]) -> No
         list(threads.map(Sftp.run, opened, batches))
 
 
+def _metrics(node: dict[str, str]) -> bytes:
+    with build_opener(ProxyHandler({})).open(f"{node['admin']}/metrics", timeout=60) as answer:
+        return answer.read()
+
+
 def relayed(server: Server) -> int:
-    """Returns the number of client connections that a raftmft node relays, instead of passing them to its worker."""
+    """Returns the number of client connections that a raftmft node relays, instead of serving them."""
+    if server.cluster is not None:
+        gauges = [found for node in server.cluster.about["nodes"] for found in _RELAYED.findall(_metrics(node))]
+        if gauges:
+            return sum(map(int, gauges))
+    # Before version 0.4.0, there is no such metric, but the node process keeps the sockets that it relays.
     rows = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
     sockets = {f"socket:[{row[9]}]" for row in rows if row[3] == _ESTABLISHED and int(row[1][-4:], 16) in server.ports}
     count = 0

@@ -95,7 +95,8 @@ class Load:
     `missing_bytes` is the size of the chunks that it lacks. It is 0 if none are queued, and before version 0.4.0.
 
     `https_port` is 0 if that port is off, or if the member's version has none. `https_audience` is 0 unless the member
-    can serve HTTPS. Members with the same value have certificates that the same clients accept.
+    can serve HTTPS. Members with the same value have certificates that the same clients accept. `ftps_audience` is 0
+    unless the member accepts relayed FTPS sessions. Members with the same value have the same certificate.
     """
 
     sessions: int = 0
@@ -117,6 +118,7 @@ class Load:
     https_audience: int = 0
     missing_bytes: int = 0
     copied_bytes_per_s: int = 0
+    ftps_audience: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -206,6 +206,7 @@ USER_IDLE_KEY, SELF_SERVICE_KEY = "https.idle_s", "https.self_service"
 FTP_PLAIN_KEY, FTP_ACTIVE_KEY, FTP_REUSE_KEY = "ftp.plain_networks", "ftp.active_mode", "ftp.require_session_reuse"
 FTP_CAS_KEY, FTP_CERTIFICATES_KEY = "ftp.client_cas", "ftp.require_client_certificate"
 FTP_ADDRESS_KEY, FTP_NUL_KEY = "ftp.public_address", "ftp.ascii_allows_nul"
+FTP_ROUTING_KEY = "ftp.routing"
 
 OPTIONS: dict[str, Option] = {option.key: option for option in (
     Option("replicas", "int", "", f"a whole number, 1 to {MAX_REPLICAS}",
@@ -347,6 +348,9 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
     Option(FTP_NUL_KEY, "word", OFF, "on or off",
            "whether FTP's ASCII mode accepts files with NUL bytes, such as a mainframe's low-values; a binary file "
            "that is sent in ASCII mode is then damaged instead of refused", _one_of(ON, OFF), level=TWELFTH),
+    Option(FTP_ROUTING_KEY, "word", ON, "on or off",
+           "whether FTPS sessions are relayed to the least-loaded member that has the same certificate; with off, the "
+           "node that a client dials serves it", _one_of(ON, OFF), level=THIRTEENTH),
     Option(FTP_CAS_KEY, "certificates", "",
            f"at most {certificate_lists.MAX_CERTIFICATES} PEM certificates, or nothing",
            "the CAs that may issue the client certificates of FTPS users; see 'raftmft ftp client-ca'",

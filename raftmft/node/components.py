@@ -108,6 +108,7 @@ from raftmft.node.keys.hostkeys import HostKeys
 from raftmft.node.keys.retired import RetiredKeys
 from raftmft.node.keys.vault import Vault
 from raftmft.node.listener.ports import ClientPorts
+from raftmft.node.listener.relays import Relays
 from raftmft.node.members.address import Address
 from raftmft.node.members.admitting import Admitting
 from raftmft.node.members.copies import WITNESS
@@ -361,12 +362,13 @@ class Components:
         self.https_services.handlers.append(ResumableUploads(self.state, self.epoch, self.chunks, inline_uploads))
         self.https_services.handlers.append(WholeFiles(self.state, self.epoch, self.chunks, self.reads))
         self.sign_ins = add_web_accounts(self.https_services, self.state, self.epoch, self.logins, self.keys.present)
+        self.relays = Relays(lambda: self.workers, self.prefaces, self.roster.peer_addresses)
         self.ftp_logins = FtpLogins(self.state, self.epoch, self.logins, self.bandwidth)
         self.logouts = Logouts(self.state.machine, self.epoch, self.me, self.files, self.failures,
                                lambda: self.workers.live.values())
         self.dispatch = Dispatch(self.epoch, self.logins, self.logouts, self.files, self.chunks, self.bandwidth,
                                  self._greet, lambda: self.worker_settings.settled(), self.local_opens, inline_uploads,
-                                 self.failures, [*self.https_services.handlers, self.ftp_logins])
+                                 self.failures, [*self.https_services.handlers, self.relays, self.ftp_logins])
         self.board = self.replica.lease.host = Board(self.state, self._wants_lease)
         self.workers = Workers(self.settings.worker_count, self.dispatch.handle, self._worker_gone,
                                lambda start: f"worker{self.run_name}x{start}",
@@ -434,6 +436,7 @@ class Components:
             missing_chunks=self.repairer.lacking + self.replicator.owed,
             mode="draining" if self.stop.is_set() else self.measured.mode,
             https_port=self.settings.https_port, https_audience=self.ports.audience,
+            ftps_audience=self.ports.ftp_routing.audience,
             has_quorum=self.serving.is_set() and bool(self.workers.live) and self.view.has_quorum()
             and self.epoch.is_valid and self._is_joined())
 

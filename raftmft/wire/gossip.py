@@ -251,7 +251,7 @@ def _rumour_out(rumour: Rumour) -> list[Any]:
             min(_clamp(number), _SMALL) for number in (load.disk_mib, load.room_mib, load.live_mib,
                                                        load.reclaimable_mib, load.copied_per_min, load.https_port,
                                                        load.https_audience)),
-        _clamp(load.missing_bytes), _clamp(load.copied_bytes_per_s)]]
+        _clamp(load.missing_bytes), _clamp(load.copied_bytes_per_s), min(_clamp(load.ftps_audience), _SMALL)]]
 
 
 def _rumour_in(value: Any) -> Rumour:
@@ -274,7 +274,8 @@ def _load_in(value: Any) -> Load:
             and isinstance(cpu, int | float) and math.isfinite(cpu)
         ):
             return Load(sessions, rate, float(cpu), disk_free, mode, applied, missing, version, has_quorum, *_space_in(
-                more[:_SPACE_FIELDS]), *_pair_in(more[_SPACE_FIELDS:]), *_pair_in(more[_SPACE_FIELDS + 2 :]))
+                more[:_SPACE_FIELDS]), *_pair_in(more[_SPACE_FIELDS:]), *_pair_in(more[_SPACE_FIELDS + 2 :]),
+                _number_in(more[_SPACE_FIELDS + 4 :]))
     raise FrameError("a malformed load report")
 
 
@@ -292,6 +293,11 @@ def _pair_in(more: list[Any]) -> tuple[int, int]:
         case [first, second, *_] if _count(first) and _count(second):
             return first, second
     return 0, 0
+
+
+def _number_in(more: list[Any]) -> int:
+    """Decodes the next number of a load report. Returns 0 if it is missing or invalid."""
+    return more[0] if more and _count(more[0]) else 0
 
 
 def _clamp(number: float) -> int:

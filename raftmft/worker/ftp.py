@@ -6,11 +6,13 @@ import asyncio
 import logging
 import socket
 from collections import Counter
+from dataclasses import replace
 
 from raftmft.files.node_link import NodeLink
 from raftmft.logs.lines import fields
 from raftmft.logs.rate_limit import LimitedLog
 from raftmft.protocols.ftp.contexts import server_context
+from raftmft.protocols.ftp.relayed_ports import RelayedPorts
 from raftmft.protocols.ftp.server import FtpServer
 from raftmft.protocols.ftp.settings import FtpSettings
 from raftmft.protocols.host import Client
@@ -31,13 +33,19 @@ class FtpService:
         self._server = FtpServer(connections, NodeAuthenticator(link, connections))
         self._config, self._settings = FtpConfig(), FtpSettings(count=self._count)
         self._unreported: Counter[str] = Counter()
+        self._relayed: dict[bytes, RelayedPorts] = {}
         self._no_context = LimitedLog(log, logging.ERROR)
 
-    async def serve(self, connection: socket.socket, client: Client, config: FtpConfig, certificate: bytes, *,
-                    is_implicit: bool) -> None:
-        """Serves a control connection until it ends."""
+    def settings(self, config: FtpConfig) -> FtpSettings:
+        """Returns the parsed form of the node's current settings."""
         if config != self._config:
             self._config, self._settings = config, FtpSettings.of(config, self._count)
+        return self._settings
+
+    def begin(self, connection: socket.socket, client: Client, config: FtpConfig, certificate: bytes, *,
+              is_implicit: bool, session: bytes) -> None:
+        """Begins to serve a control connection. `session` identifies a relayed one, and is otherwise empty."""
+        settings, entry = self.settings(config), None
         try:
             context = server_context(certificate, config.client_cas)
         except OSError as error:
@@ -46,7 +54,20 @@ class FtpService:
             connection.close()
             self._connections.ended_without_login(client)
             return
-        await self._server.serve(connection, client, self._settings, context, is_implicit=is_implicit)
+        if session:
+            settings = replace(settings, plain_networks=())  # the other member may not know of a new network yet
+            entry = self._relayed[session] = RelayedPorts()
+        task = self._connections.spawn(
+            self._server.serve(connection, client, settings, context, is_implicit=is_implicit, entry=entry))
+        if session:
+            task.add_done_callback(lambda _: self._relayed.pop(session).close())
+
+    def take_link(self, link: socket.socket, session: bytes) -> None:
+        """Takes ownership of a data link for a relayed session."""
+        if session in self._relayed:
+            self._relayed[session].offer(link)
+        else:
+            link.close()
 
     def _count(self, problem: str) -> None:
         if not self._unreported:

@@ -1,6 +1,6 @@
 """The worker process: `python -m raftmft.worker.main --link-fd N --handover-fd M`. Only a node starts it.
 
-The node passes accepted connections through the hand-over socket (SEQPACKET, one file descriptor per message). After
+The node passes accepted connections through the hand-over socket (SEQPACKET, with the descriptors attached). After
 reopening its log file, it passes that the same way, and the file becomes the worker's standard error. So do the
 files that the worker needs to answer opens itself (local_reads.py). All other messages use the link.
 
@@ -22,6 +22,7 @@ import socket
 import struct
 import sys
 import time
+from contextlib import suppress
 from functools import cached_property
 from typing import TYPE_CHECKING
 
@@ -49,9 +50,10 @@ from raftmft.wire.worker import handover
 from raftmft.wire.worker.chunks import TidySegment
 from raftmft.wire.worker.control import Drain, Hello, Settings
 from raftmft.wire.worker.ftp import FtpConfig
-from raftmft.wire.worker.logins import KillConnections, KillSession
+from raftmft.wire.worker.logins import ConnectionEnded, KillConnections, KillSession
 from raftmft.wire.worker.members import Credentials, Members
 from raftmft.wire.worker.message import Message
+from raftmft.wire.worker.relays import CutRelay
 from raftmft.wire.worker.reports import ConfirmReports
 from raftmft.wire.worker.routing import Routes, handles
 from raftmft.wire.worker.uploads import RevokeUpload
@@ -63,12 +65,14 @@ from raftmft.worker.login import NodeAuthenticator
 if TYPE_CHECKING:
     from raftmft.protocols.https.server import HttpsServer
     from raftmft.worker.ftp import FtpService
+    from raftmft.worker.relays import Relays
 
 log = logging.getLogger("raftmft.worker.main")
 
 PR_SET_PDEATHSIG = 1
 MAX_HANDOVER_BYTES = 4096
 MAX_ARRIVALS_A_TURN = 16
+MAX_EARLY_ARRIVALS = 128
 LAST_ARRIVALS_S = 0.02
 """A drain waits this long for connections that the node handed over just before it."""
 FULL_LOG_EVERY_S = 10.0
@@ -95,11 +99,16 @@ class Worker:
         self._routes = Routes(self)
         self._full_logged_s = float("-inf")
         self._turning = 0
+        self._is_draining = False
+        self._early_arrivals: list[tuple[bytes, list[int]]] = []
+        """What was handed over before the reply to Hello."""
 
     async def run(self) -> None:
         """Serves clients until the process exits."""
         loop = asyncio.get_running_loop()
         await loop.create_connection(lambda: self._link, sock=self._link_socket)
+        self._handover.setblocking(False)
+        loop.add_reader(self._handover.fileno(), self._arrivals)  # a node without a quorum relays, but answers no Hello
         try:
             hello = await self._link.request(Hello(os.getpid()))
         except RaftmftError as error:
@@ -117,13 +126,15 @@ class Worker:
         self._connections = Connections(link, writer, reader, hello.window_chunks)
         self._banner = hello.banner_version
         self._use_settings(hello.settings)
-        self._handover.setblocking(False)
-        loop.add_reader(self._handover.fileno(), self._arrivals)
+        while self._early_arrivals:
+            self._arrived(*self._early_arrivals.pop(0))
         await self._connections.tick()
 
     def _notified(self, message: Message) -> None:
         if isinstance(message, Members | Credentials):
             self._peers.update(message)
+        elif isinstance(message, CutRelay):
+            self._relays.cut(message.relay)
         elif self._connections is not None:
             self._connections.pacer.receive(message)
 
@@ -158,6 +169,13 @@ class Worker:
         assert self._connections is not None
         return FtpService(self._link, self._connections)
 
+    @cached_property
+    def _relays(self) -> Relays:
+        """Created for the first relay, so that a worker without any does not import it."""
+        from raftmft.worker.relays import Relays
+
+        return Relays(self._link, lambda: self._ftp.settings(self._ftp_config or FtpConfig()))
+
     def _arrivals(self) -> None:
         for _ in range(MAX_ARRIVALS_A_TURN):
             try:
@@ -174,13 +192,26 @@ class Worker:
             self._arrived(body, fds)
 
     def _arrived(self, body: bytes, fds: list[int]) -> None:
-        assert self._connections is not None
-        for extra in fds[1:]:
-            os.close(extra)
         try:
             message = handover.decode(body)
         except FrameError:
             message = None  # logged below
+        if isinstance(message, handover.NewRelay) and (message.protocol != FTPS or self._connections is not None):
+            self._relays.begin(message, [socket.socket(fileno=fd) for fd in fds])
+        elif self._connections is not None:
+            self._take(message, fds)
+        elif len(self._early_arrivals) >= MAX_EARLY_ARRIVALS and isinstance(message, handover.NewConnection):
+            for fd in fds:
+                os.close(fd)
+            self._link.notify(ConnectionEnded(message.connection))
+        else:
+            self._early_arrivals.append((body, fds))
+
+    def _take(self, message: handover.Handover | None, fds: list[int]) -> None:
+        assert self._connections is not None and not isinstance(message, handover.NewRelay)
+        is_new_session = isinstance(message, handover.NewConnection | handover.NewFtpConnection | handover.NewPull)
+        while len(fds) > (0 if self._is_draining and is_new_session else 1):
+            os.close(fds.pop())
         if not fds:  # the kernel drops the descriptor if the limit on open files is reached
             if isinstance(message, handover.NewConnection | handover.NewFtpConnection):
                 self._connections.ended_without_login(Client("", message.connection, 0))
@@ -199,6 +230,9 @@ class Worker:
         connection = socket.socket(fileno=fds[0])
         if isinstance(message, handover.NewDataConnection):
             self._peers.accept(connection, message.address, message.ticket)
+            return
+        if isinstance(message, handover.NewFtpLink):
+            self._ftp.take_link(connection, message.session)
             return
         self._connections.handed_over += 1
         if message is None:
@@ -232,8 +266,10 @@ class Worker:
             self._connections.ended_without_login(client)
             return
         connection.setblocking(False)
-        self._connections.spawn(self._ftp.serve(connection, client, self._ftp_config, self._https_certificate,
-                                                is_implicit=message.is_implicit))
+        with suppress(OSError):  # the server will notice that the connection is lost
+            connection.send(message.acknowledgment)
+        self._ftp.begin(connection, client, self._ftp_config, self._https_certificate, is_implicit=message.is_implicit,
+                        session=message.session)
 
     def _arrived_from_job(self, stream: socket.socket, message: handover.NewPull) -> None:
         from raftmft.protocols.pull.server import PullConnection
@@ -325,10 +361,9 @@ class Worker:
 
     @handles
     async def _drain(self, connections: Connections, request: Drain) -> None:
-        if self._handover.fileno() >= 0:
+        if not self._is_draining:
             await asyncio.sleep(LAST_ARRIVALS_S)
-            asyncio.get_running_loop().remove_reader(self._handover.fileno())
-            self._handover.close()
+            self._is_draining = True  # relays, and data links of open sessions, are still accepted
         if "_https" in vars(self):
             self._https.drain()
         await connections.drain(request.timeout_s)

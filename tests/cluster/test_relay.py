@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import gc
-import os
 import socket
 
 import pytest
@@ -11,7 +9,8 @@ import trio
 from peer_nodes import until
 
 from raftmft.cluster import relay as relay_module
-from raftmft.cluster.relay import PrefaceGuard, RelayServer, relay
+from raftmft.cluster.relay import PrefaceGuard, RelayServer, reach
+from raftmft.core.protocols import SFTP
 from raftmft.wire.frames import FrameError
 from raftmft.wire.preface import HEAD_SIZE, LIMIT_MOST_MS, MAGIC
 from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
@@ -129,51 +128,11 @@ class Target:
                     nursery.start_soon(self.door.take, sock)
 
 
-def client_pair() -> tuple[trio.SocketStream, socket.socket]:
-    with socket.create_server(("127.0.0.1", 0)) as listening:
-        one = socket.create_connection(listening.getsockname())
-        other, _ = listening.accept()
-    return trio.SocketStream(trio.socket.from_stdlib_socket(one)), other
-
-
 async def echo(stream) -> None:
     async with stream:
         async for data in stream:
             await stream.send_all(data)
         await stream.send_all(b"-end")
-
-
-def no_pipes(flags):
-    raise OSError(24, "Too many open files")
-
-
-def no_splice(*args, **kwargs):
-    raise OSError(22, "Invalid argument")
-
-
-@pytest.mark.parametrize("broken", [None, ("pipe2", no_pipes), ("splice", no_splice)])
-async def test_every_byte_goes_both_ways_and_half_closing_is_passed_on(nursery, monkeypatch, broken):
-    if broken:
-        monkeypatch.setattr(os, *broken)
-    target = Target(echo)
-    address = await nursery.start(target.run)
-    near, far = client_pair()
-    nursery.start_soon(relay, far, *address, lambda: target.source.make("n2", "198.51.100.9", 4711, 30))
-    data, got = os.urandom(5 << 20), bytearray()
-
-    async def send():
-        for start in range(0, len(data), 100_000):
-            await near.send_all(data[start : start + 100_000])
-        await near.send_eof()
-
-    with trio.fail_after(GUARD_S):
-        async with trio.open_nursery() as inner:
-            inner.start_soon(send)
-            async for piece in near:
-                got += piece
-    assert got == b"SSH" + data + b"-end"
-    assert target.clients == [("198.51.100.9", 4711)]
-    await until(lambda: far.fileno() < 0)
 
 
 async def test_no_byte_of_the_clients_stream_is_swallowed(nursery):
@@ -212,73 +171,13 @@ async def test_forged_stale_and_broken_prefaces_are_closed(nursery):
     assert target.clients == [] and target.door.counts["refused"] == 6
 
 
-async def test_when_either_side_breaks_both_are_closed(nursery):
-    opened: list = []
-
-    async def hold(stream):
-        opened.append(stream)
-        await trio.sleep_forever()
-
-    target = Target(hold)
-    address = await nursery.start(target.run)
-    for who in ("client", "target"):
-        near, far = client_pair()
-        nursery.start_soon(relay, far, *address, lambda: target.source.make("n2", "198.51.100.9", 4711, 30))
-        await until(lambda: opened)
-        assert await near.receive_some(10) == b"SSH"
-        server = opened.pop()
-        breaking = near if who == "client" else server
-        breaking.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, b"\1\0\0\0\0\0\0\0")
-        trio.lowlevel.notify_closing(breaking.socket)
-        breaking.socket.close()  # a reset, as of a killed process
-        with pytest.raises(trio.BrokenResourceError):
-            await (server if who == "client" else near).receive_some(10)
-            raise trio.BrokenResourceError
-        await until(lambda far=far: far.fileno() < 0)
-
-
-async def test_a_half_closed_relay_does_not_live_for_ever(nursery, monkeypatch):
-    monkeypatch.setattr(relay_module, "HALF_CLOSED_S", 0.1)
-
-    async def never_end(stream):
-        await trio.sleep_forever()
-
-    target = Target(never_end)
-    address = await nursery.start(target.run)
-    near, far = client_pair()
-    async with trio.open_nursery() as inner:
-        inner.start_soon(relay, far, *address, lambda: target.source.make("n2", "198.51.100.9", 4711, 30))
-        await near.send_eof()
-    assert far.fileno() < 0
-
-
-async def test_a_client_does_not_hold_a_relay_whose_server_has_closed(nursery, monkeypatch):
-    monkeypatch.setattr(relay_module, "SERVER_CLOSED_S", 0.1)
-
-    async def close(stream):
-        await stream.aclose()
-
-    target = Target(close)
-    address = await nursery.start(target.run)
-    near, far = client_pair()
-    with trio.fail_after(GUARD_S):
-        await relay(far, *address, lambda: target.source.make("n2", "198.51.100.9", 4711, 30))
-    assert far.fileno() < 0
-    await near.aclose()
-
-
 @pytest.mark.parametrize("serve", [lambda stream: trio.sleep_forever(), lambda stream: stream.aclose()])
-async def test_a_target_that_says_nothing_leaves_the_client_unread_for_another(nursery, monkeypatch, serve):
+async def test_a_target_that_says_nothing_is_given_up(nursery, monkeypatch, serve):
     monkeypatch.setattr(relay_module, "FIRST_WORD_S", 0.1)
     target = Target(serve, b"")
     address = await nursery.start(target.run)
-    near, far = client_pair()
-    await near.send_all(b"SSH-2.0-client\r\n")
     with trio.fail_after(GUARD_S), pytest.raises(OSError, match=r"sent nothing|without sending data"):
-        await relay(far, *address, lambda: target.source.make("n2", "198.51.100.9", 4711, 30))
-    with far:
-        assert far.recv(100) == b"SSH-2.0-client\r\n"
-    await near.aclose()
+        await reach(*address, lambda: target.source.make("n2", "198.51.100.9", 4711, 30), SFTP)
 
 
 async def test_refused_prefaces_cost_one_log_line_in_ten_seconds(nursery, caplog):
@@ -293,36 +192,14 @@ async def test_refused_prefaces_cost_one_log_line_in_ten_seconds(nursery, caplog
     assert line.fields["address"].startswith("127.0.0.1:")
 
 
-async def test_cancelling_closes_both_and_leaks_no_descriptor(nursery):
-    opened: list = []
-
-    async def hold(stream):
-        opened.append(stream)
-        assert await stream.receive_some(10) == b""
-        await stream.aclose()
-
-    target = Target(hold)
+async def test_the_banner_of_a_target_stays_unread_for_the_client(nursery):
+    target = Target(echo)
     address = await nursery.start(target.run)
-    gc.collect()  # else sockets that earlier tests left open may be closed meanwhile
-    before = len(os.listdir("/proc/self/fd"))
-    near, far = client_pair()
-    async with trio.open_nursery() as inner:
-        inner.start_soon(relay, far, *address, lambda: target.source.make("n2", "198.51.100.9", 4711, 30))
-        assert await near.receive_some(10) == b"SSH"
-        inner.cancel_scope.cancel()
-    with trio.fail_after(GUARD_S):
-        assert await near.receive_some(10) == b""
-    await near.aclose()
-    await until(lambda: len(os.listdir("/proc/self/fd")) == before)
+    with (await reach(*address, lambda: target.source.make("n2", "198.51.100.9", 4711, 30), SFTP))[0] as sock:
+        assert (sock.recv(10), target.clients) == (b"SSH", [("198.51.100.9", 4711)])
 
 
-async def test_an_unreachable_target_is_said_and_the_client_is_the_callers_again():
-    with socket.create_server(("127.0.0.1", 0)) as listening:
-        address = listening.getsockname()
-    near, far = client_pair()
-    await near.send_all(b"SSH-")
-    with pytest.raises(OSError):
-        await relay(far, *address, lambda: pytest.fail("the client's time counts on here"))
-    assert far.recv(10) == b"SSH-"
-    far.close()
-    await near.aclose()
+async def test_no_preface_is_made_for_an_unreachable_target():
+    with socket.socket() as closed, pytest.raises(OSError):
+        closed.bind(("127.0.0.1", 0))
+        await reach(*closed.getsockname(), lambda: pytest.fail("the client's time counts on here"), SFTP)

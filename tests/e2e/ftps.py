@@ -6,13 +6,28 @@ import os
 import subprocess
 from pathlib import Path
 
-from tests.e2e.harness import Cluster
+from raftmft.cli.client import Client as AdminClient
+from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.https import TIMEOUT_S, demo_login
 from tests.ftp.client import HOST, Client, connect
 
 
 def ftplib_client(cluster: Cluster, node: str) -> Client:
     return connect(cluster.ftp_port(node), cluster.ca, *demo_login(cluster))
+
+
+def serving_member(cluster: Cluster, node: str) -> str | None:
+    """Returns the member that serves a new session through this node."""
+    with ftplib_client(cluster, node) as client:
+        address = f"{HOST}:{client.sock.getsockname()[1]}"
+        rows = AdminClient(cluster.node(node)["data_dir"], None).get("/api/v1/sessions")["sessions"]
+        return next((row["member"] for row in rows if row["address"] == address), None)
+
+
+def relay(cluster: Cluster, node: str, to: str) -> None:
+    """Pins the sessions of a node, and waits until gossip has told it that the other member accepts them."""
+    cluster.pin(node, to)
+    wait_for(f"a session on {to}", lambda: node == to or serving_member(cluster, node) == to)
 
 
 def curl_command(cluster: Cluster, node: str, path: str, *options: str | Path) -> list[str]:

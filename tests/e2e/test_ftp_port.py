@@ -8,6 +8,7 @@ import json
 import os
 import re
 import shutil
+import signal
 import socket
 import ssl
 import subprocess
@@ -28,6 +29,7 @@ from raftmft.cli.dev import free_ports
 from raftmft.text.certificate_lists import fingerprints_of
 from tests.docs.fences import blocks
 from tests.e2e.fixtures import Clusters
+from tests.e2e.ftps import ftplib_client, relay, serving_member
 from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.https import demo_login
 from tests.e2e.test_https_port import metric
@@ -205,7 +207,7 @@ def test_behind_haproxy_every_node_gets_its_own_data_connections(clusters: Clust
     authority.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(tmp_path / "admin.pem")
     for number in range(3):
         add_settings(cluster, f"n{number + 1}", ftp_passive_ports=f"61{number}00-61{number}99",
-                     admin_certificate=str(tmp_path / "admin.pem"))
+                     admin_certificate=str(tmp_path / "admin.pem"), https_certificate="site.pem")
     cluster.start()
     api(cluster, "PUT", "/config/proxy.trusted", value=public)
     api(cluster, "PUT", "/config/ftp.public_address", value=f"{public}:2121")
@@ -220,28 +222,42 @@ def test_behind_haproxy_every_node_gets_its_own_data_connections(clusters: Clust
             "curl", "-q", "-sS", "--noproxy", "*", "--ssl-reqd", "--cacert", cluster.ca, "--interface", "127.0.0.8",
             "--user", ":".join(demo_login(cluster)), *words, f"ftp://{public}:2121/file"])
 
+    relay(cluster, "n2", "n3")
+    relay(cluster, "n3", "n2")
+    earlier = len(cluster.audit("--kind", "login", node="n3"))
     with haproxy(cluster, public):
         wait_for("HAProxy", lambda: greeting(public, 2121).startswith(b"220"))
         curl("--upload-file", str(tmp_path / "file"))
-        with closing(ftplib.FTP_TLS(context=ssl.create_default_context(cafile=cluster.ca),
-                                    source_address=("127.0.0.8", 0))) as client:
-            client.connect(public, 2121)
-            client.login(*demo_login(cluster))
-            assert ftplib.parse227(client.sendcmd("PASV"))[0] == public
 
-            def outcomes() -> list[str]:
-                return [one["outcome"] for one in cluster.audit("--kind", "read_end")]
+        def outcomes() -> list[str]:
+            return [one["outcome"] for one in cluster.audit("--kind", "read_end")]
 
-            client.prot_p()
-            with client.transfercmd("RETR file", 270_000) as data:  # HAProxy acknowledges what the client never reads
-                assert data.recv(1) and client.voidresp() and not outcomes()
-            assert wait_for("the cut download", outcomes) == ["connection lost"]
-            client.retrbinary("RETR file", len)
-            assert wait_for("the whole download", lambda: outcomes()[1:]) == ["ok"]
+        def download_twice() -> bool:
+            """Returns whether that has now been done both in a relayed session and in another."""
+            with closing(ftplib.FTP_TLS(context=ssl.create_default_context(cafile=cluster.ca),
+                                        source_address=("127.0.0.8", 0))) as client:
+                client.connect(public, 2121)
+                client.login(*demo_login(cluster))
+                host, port = ftplib.parse227(client.sendcmd("PASV"))
+                assert host == public
+                if (is_relayed := port >= 61100) in tested:
+                    return False
+                known = 2 * len(tested)
+                client.prot_p()
+                with client.transfercmd("RETR file", 270_000) as data:  # HAProxy acknowledges what is never read
+                    assert data.recv(1) and client.voidresp() and not outcomes()[known:]
+                assert wait_for("the cut download", lambda: outcomes()[known:]) == ["connection lost"]
+                client.retrbinary("RETR file", len)
+                assert wait_for("the whole download", lambda: outcomes()[known + 1:]) == ["ok"]
+            tested.add(is_relayed)
+            return len(tested) == 2
+
+        tested: set[bool] = set()
+        wait_for("both kinds of session", download_twice)
 
         def all_have_served() -> bool:
             assert curl("--disable-epsv", "--no-ftp-skip-pasv-ip") == content
-            records = [one for one in cluster.audit("--kind", "login") if one["protocol"] == "ftps"]
+            records = [one for one in cluster.audit("--kind", "login")[earlier:] if one["protocol"] == "ftps"]
             assert {one["address"].partition(":")[0] for one in records} == {"127.0.0.8"}
             return len({one["member"] for one in records}) == 3
 
@@ -252,5 +268,25 @@ def test_behind_haproxy_every_node_gets_its_own_data_connections(clusters: Clust
 
     cluster.run("member", "drain", "n3")
     cluster.settle()
-    assert greeting("127.0.0.1", cluster.ftp_port("n3")).startswith(b"421 Service not available: this node is draining")
+    assert serving_member(cluster, "n3") == "n2" and b"refuses" not in cluster.run("ftp", "show").stdout
+    with ftplib_client(cluster, "n3") as client:
+        assert 61200 <= client.makepasv()[1] <= 61299 and client.get("RETR file") == content
+    for options in ({"ftp.plain_networks": "127.0.0.1"}, {"ftp.plain_networks": "", "ftp.routing": "off"}):
+        for key, value in options.items():
+            api(cluster, "PUT", f"/config/{key}", "n3", value=value)
+        assert greeting("127.0.0.1", cluster.ftp_port("n3")).startswith(
+            b"421 Service not available: this node is draining")
     assert b"n3 refuses clients: this node is draining" in cluster.run("ftp", "show").stdout
+
+    # A member with another certificate is not chosen, and a session continues while both of its nodes stop.
+    api(cluster, "PUT", "/config/ftp.routing", "n3", value="on")
+    shutil.copy(tmp_path / "admin.pem", cluster.folder / "n2/site.pem")
+    wait_for("the certificate", lambda: api(cluster, "GET", "/ftp", "n2")["certificate"]["source"] == "site")
+    assert serving_member(cluster, "n3") == "n1"
+    with ftplib_client(cluster, "n3") as client:
+        with client.transfercmd("STOR while-stopping") as data:
+            for name in ("n1", "n3"):
+                os.kill(cluster.pid(name), signal.SIGTERM)
+            wait_for("closed ports", lambda: not any(greeting("127.0.0.1", cluster.ftp_port(n)) for n in ("n1", "n3")))
+            data.unwrap()
+        assert client.reply().startswith("226") and [client.get("RETR file") for _ in range(3)] == [content] * 3

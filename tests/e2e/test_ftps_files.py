@@ -1,17 +1,25 @@
-"""FTPS on a real cluster, with curl, lftp, rclone and ftplib. The last test kills a node."""
+"""FTPS on a real cluster, with curl, lftp, rclone and ftplib.
+
+n1 serves its own sessions, and n2 and n3 relay theirs to each other. The last test kills a node.
+"""
 
 import os
 import shutil
+import signal
+import socket
 import subprocess
 import threading
 from contextlib import ExitStack
+from pathlib import Path
 from socketserver import ThreadingTCPServer
 
 import pytest
 
-from tests.e2e.ftps import curl, curl_command, ftplib_client, lftp, rclone
+from tests.e2e.ftps import curl, curl_command, ftplib_client, lftp, rclone, relay
 from tests.e2e.harness import wait_for
+from tests.e2e.test_https_port import metric
 from tests.e2e.test_upload_inspection import Scanner
+from tests.ftp.test_transfers import wait_for_bytes
 
 pytestmark = [
     pytest.mark.timings({"node.rules.scheduler.LOOK_EVERY_S": 0.2, "node.rules.inspection.LOOK_EVERY_S": 0.2}),
@@ -31,6 +39,8 @@ def cluster(module_clusters):
     cluster.run("rule", "add", "take", "--on", "upload", "--folder", "box", "--do", "move to=/:work/")
     cluster.run("rule", "add", "collect", "--on", "download", "--folder", "out", "--do", "delete")
     cluster.settle()
+    relay(cluster, "n2", "n3")
+    relay(cluster, "n3", "n2")
     return cluster
 
 
@@ -149,6 +159,22 @@ def test_real_clients_reuse_their_tls_session(cluster, tree, tmp_path, version):
         cluster.settle()
 
 
+def test_a_killed_worker_resets_what_it_relays(cluster):
+    with ftplib_client(cluster, "n3") as client, client.transfercmd("STOR worker-killed") as data:
+        data.sendall(b"abc")
+        wait_for_bytes(client, 3)
+        assert metric(cluster, "n3", "relayed_connections") >= 1
+        pid = cluster.pid("n3")
+        for worker in Path(f"/proc/{pid}/task/{pid}/children").read_text().split():
+            os.kill(int(worker), signal.SIGKILL)
+        with socket.socket(fileno=os.dup(data.fileno())) as raw, pytest.raises(ConnectionResetError):
+            raw.setblocking(True)
+            raw.recv(1)
+    wait_for("the failure", lambda: failures(cluster).get("/worker-killed") == "connection lost")
+    wait_for("the count", lambda: metric(cluster, "n3", "relayed_connections") == 0)
+    relay(cluster, "n2", "n3")
+
+
 def test_uploads_continue_through_other_nodes_after_theirs_was_killed(cluster, ftp, tree):
     """An overwrite leaves the old file, whose size the clients must not take for their progress."""
     names, old = ("curl", "lftp", "ftplib", "over-curl", "over-lftp"), {"over-curl": b"old", "over-lftp": BIG[::-1]}
@@ -156,13 +182,16 @@ def test_uploads_continue_through_other_nodes_after_theirs_was_killed(cluster, f
         ftp.put(f"STOR {name}", content)
     with ExitStack() as stack:
         for name in names:
-            sender = stack.enter_context(subprocess.Popen(curl_command(cluster, "n1", f"/{name}", "-T", "-"),
+            entry, server = {"curl": ("n1", "n3"), "lftp": ("n3", "n1")}.get(name, ("n1", "n1"))
+            relay(cluster, entry, server)
+            sender = stack.enter_context(subprocess.Popen(curl_command(cluster, entry, f"/{name}", "-T", "-"),
                                                           stdin=subprocess.PIPE, stderr=subprocess.DEVNULL))
             stack.callback(sender.kill)
             sender.stdin.write(BIG[:1_500_000])
             sender.stdin.flush()
         wait_for("the checkpoints", lambda: [213, 213, 213, 554, 554] == ftp.codes(*(f"SIZE {name}" for name in names)))
         cluster.kill("n1")
+        cluster.pin("n3")
     wait_for("a leader", lambda: ftp.codes("MKD after") == [257] or "after" in ftp.ask("STAT ."))
     assert {name: "size" in facts for name, facts in ftp.mlsd() if name in names} == dict.fromkeys(old, False)
     assert curl(cluster, "n3", "/over-curl") == b"old"

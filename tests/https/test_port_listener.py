@@ -2,26 +2,33 @@
 
 from __future__ import annotations
 
+import asyncio
+import os
 import socket
 import struct
 from collections.abc import AsyncIterator, Callable, Collection
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from dataclasses import replace
+from functools import partial
 from types import SimpleNamespace
 
 import msgpack
 import pytest
 import trio
 
-from raftmft.cluster.relay import PrefaceGuard, RelayServer, relay
+from raftmft.cluster.relay import PrefaceGuard, RelayServer
 from raftmft.core.identity.credentials.bans import parse_network
 from raftmft.core.options import Startups
-from raftmft.core.protocols import HTTPS
-from raftmft.node.listener import early_drop, https_listener
+from raftmft.core.protocols import FTPS, HTTPS
+from raftmft.node.listener import early_drop, tls_listener
 from raftmft.node.listener.client_listener import ClientListener
-from raftmft.node.listener.https_listener import TLS_ALERT, HttpsListener
+from raftmft.node.listener.https_listener import HttpsListener
+from raftmft.node.listener.relays import Relays
+from raftmft.node.listener.tls_listener import TLS_ALERT
 from raftmft.node.workers.workers import Worker
-from raftmft.wire.preface import HEAD_SIZE, MAC_SIZE, MAGIC, Preface, decode_preface, encode_preface
+from raftmft.wire.preface import HEAD_SIZE, MAC_SIZE, MAGIC, FtpPreface, Preface, decode_preface, encode_preface
+from raftmft.wire.worker.handover import NewRelay
+from raftmft.worker import relays as worker_relays
 from tests.node.test_client_listener import FakeRules
 from tests.readiness import readable, writable
 from tests.sim.steady import GUARD_S
@@ -38,9 +45,12 @@ class Member:
         self.peers: dict[str, tuple[str, int]] = {}
         self.has_quorum, self.is_last_resort = True, False
         self._give, self.taken = trio.open_memory_channel(1000)
-        self.worker = Worker(0, "w", None, SimpleNamespace(request=self._request), None)
+        self.worker = Worker(0, "w", None, SimpleNamespace(
+            request=self._request, notify=lambda cut: self._pumping.cut(cut.relay)), None)
         self.worker.pass_file = self._pass_file
         workers = SimpleNamespace(live={0: self.worker}, least_loaded=lambda: self.worker)
+        self._relays = Relays(lambda: workers, self.guard, lambda: self.peers)
+        self._relay = partial(self._relays.relay, protocol=HTTPS)
         self.sftp = ClientListener(name, workers, self.rules, lambda _: name, self._relay)
         self.https = HttpsListener(
             name, workers, self.rules,
@@ -50,13 +60,29 @@ class Member:
 
     async def _request(self, _: object) -> None: ...
 
-    async def _pass_file(self, message, fd: int) -> None:
-        self._give.send_nowait((message, trio.socket.fromfd(fd, socket.AF_INET, socket.SOCK_STREAM)))
+    async def _pass_file(self, message, *fds: int) -> None:
+        if isinstance(message, NewRelay):
+            self._pumping.begin(message, [socket.socket(fileno=os.dup(fd)) for fd in fds])
+        else:
+            self._give.send_nowait((message, trio.socket.fromfd(fds[0], socket.AF_INET, socket.SOCK_STREAM)))
 
-    async def _relay(self, connection: socket.socket, client: str, target: str, left_s: Callable[[], float]) -> None:
-        host, port = client.split(":")
-        await relay(connection, *self.peers[target], lambda: self.guard.make(target, host, int(port), left_s(), HTTPS),
-                    protocol=HTTPS)
+    async def pump(self, task_status) -> None:
+        """Runs the worker's side of relays, by turning its event loop in this thread."""
+        async def start() -> worker_relays.Relays:
+            return worker_relays.Relays(SimpleNamespace(notify=partial(self._relays._ended, self.worker)), None)
+
+        with closing(asyncio.new_event_loop()) as loop:
+            self._pumping = loop.run_until_complete(start())
+            task_status.started()
+            try:
+                while True:
+                    with trio.move_on_after(0.005):  # for its timers
+                        await trio.lowlevel.wait_readable(self._pumping._pumps._epoll.fileno())
+                    loop.stop()
+                    loop.run_forever()
+            finally:
+                for number in list(self.worker.relays):
+                    self._pumping.cut(number)
 
     async def serve_peers(self, listener: trio.socket.SocketType) -> None:
         server = RelayServer(self.guard, lambda sock, preface: self.https.arrived(
@@ -87,6 +113,7 @@ async def running(first: Member, *others: Member, dead: Collection[str] = ()) ->
 
     with trio.fail_after(GUARD_S):
         async with trio.open_nursery() as nursery:
+            await nursery.start(first.pump)
             nursery.start_soon(first.https.run, ports["https"])
             nursery.start_soon(first.sftp.run, ports["sftp"])
             nursery.start_soon(first.https.watch_targets, lambda member: member in dead)
@@ -112,13 +139,17 @@ async def read_to_end(sock: trio.socket.SocketType) -> bytes:
     return data
 
 
-def test_only_https_uses_the_new_preface() -> None:
+def test_each_protocol_uses_the_oldest_preface_that_can_describe_it() -> None:
     sftp = Preface("192.0.2.7", 50022, "a", "b", 1, b"n" * 16, 30_000)
     data = encode_preface(KEY, sftp)
     assert data.startswith(MAGIC + b"\x01") and len(msgpack.unpackb(data[HEAD_SIZE:-MAC_SIZE])) == 7
     https = replace(sftp, protocol=HTTPS, audience=7)
     assert encode_preface(KEY, https).startswith(MAGIC + b"\x02")
     assert decode_preface(KEY, encode_preface(KEY, https)) == https
+    for worker in (None, 0):
+        ftps = replace(https, protocol=FTPS, ftp=FtpPreface(b"s" * 16, True, False, worker))
+        assert encode_preface(KEY, ftps).startswith(MAGIC + b"\x03")
+        assert decode_preface(KEY, encode_preface(KEY, ftps)) == ftps
 
 
 async def test_a_flood_is_dropped_with_a_tls_alert_and_leaves_sftp_alone(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -192,7 +223,7 @@ async def test_too_many_relays_make_a_member_serve_locally(monkeypatch: pytest.M
 @pytest.mark.parametrize("who", ["client", "server", "dead member"])
 async def test_a_reset_is_passed_on(who: str, monkeypatch: pytest.MonkeyPatch) -> None:
     for name, value in {"CHECK_TARGETS_S": 0.01, "CONNECT_TIMEOUT_S": 0, "FIRST_WORD_S": 0}.items():
-        monkeypatch.setattr(https_listener, name, value)
+        monkeypatch.setattr(tls_listener, name, value)
     first, serving, dead = Member("a", ["b"]), Member("b"), []
     async with running(first, serving, dead=dead) as connect:
         client = await connect()

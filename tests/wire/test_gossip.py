@@ -17,7 +17,8 @@ from raftmft.wire.gossip import MAX_DATAGRAM, GossipCodec
 
 KEY = b"the cluster's secret"
 MEMBERS = {"a", "b", "c"}
-LOAD = Load(3, 1 << 40, 0.25, 1 << 44, "active", 99, 7, "0.1.0", True, missing_bytes=1 << 50, copied_bytes_per_s=9)
+LOAD = Load(3, 1 << 40, 0.25, 1 << 44, "active", 99, 7, "0.1.0", True, missing_bytes=1 << 50, copied_bytes_per_s=9,
+            ftps_audience=7)
 PING = Message(Kind.PING, 7, "b", (Rumour("a", State.ALIVE, 5, 2, LOAD), Rumour("c", State.DEAD, 9)))
 
 

@@ -69,6 +69,6 @@ def test_an_endless_preface_is_refused_by_its_head():
     with pytest.raises(FrameError):
         rest_length(preface._HEAD.pack(MAGIC, 1, preface.MAX_BODY + 1))
     with pytest.raises(FrameError):
-        rest_length(preface._HEAD.pack(MAGIC, 3, 100))
+        rest_length(preface._HEAD.pack(MAGIC, 4, 100))
     with pytest.raises(ValueError):
         encode_preface(KEY, Preface("a" * 120, 1, "b" * 128, "c" * 300, 1, b"n" * 16, 1))

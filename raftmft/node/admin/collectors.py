@@ -121,6 +121,8 @@ def _of_clients(node: NodeContext) -> dict[str, float]:
         "https_refused_connections": https.unserved + https.counts.total(),
         "https_waiting_connections": sum(worker.https_waiting for worker in workers),
         "ftp_connections": sum(port.accepted for port in ftp),
+        "ftp_relayed_connections": sum(port.begun_relays for port in ftp),
+        "relayed_connections": sum(len(worker.relays) for worker in workers),
         "ftp_refused_connections": sum(port.unserved + port.counts.total() for port in ftp),
         "ftp_waiting_connections": sum(worker.ftp_waiting for worker in workers),
         "ftp_passive_exhausted": problems[EXHAUSTED], "ftp_data_timeouts": problems[TIMED_OUT],

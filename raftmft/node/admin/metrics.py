@@ -83,6 +83,7 @@ GAUGES = {
     "copies_to_make": "Copies of chunks that live members are still missing; automatic repair reduces this to 0",
     "waiting_commits": "Changes proposed by this node that are waiting to be committed by a quorum",
     "waiting_reads": "Metadata reads on this node that are waiting for the leader's confirmation",
+    "relayed_connections": "Client connections that this node relays to other members, without FTP data connections",
     "waiting_logins": "Client connections to this node that have not logged in yet",
     "certificate_end_timestamp_seconds":
         "Expiry of this member's certificate, in Unix time; it is renewed automatically 30 days earlier",
@@ -137,6 +138,7 @@ COUNTERS = {
     "https_refused_connections":
         "HTTPS connections that this node has closed since it started because of a ban, a limit or a lack of members",
     "ftp_connections": "Control connections that this node's FTP ports have accepted since it started",
+    "ftp_relayed_connections": "Attempts of this node to relay an FTPS session to another member since it started",
     "ftp_refused_connections":
         "FTP connections that this node has closed since it started because of a ban or a limit, or while unavailable",
     "ftp_passive_exhausted": "PASV and EPSV commands for which this node has had no free port since it started",

@@ -220,7 +220,7 @@ class ClientListener:
         tried: set[str] = set()
         while True:
             with self._decide():
-                target = await self._target(tried)
+                target = await self._target(tried, client)
             if target is None or target == self._me:
                 break
             tried.add(target)
@@ -326,10 +326,10 @@ class ClientListener:
         finally:
             self._deciding -= 1
 
-    async def _target(self, tried: Collection[str]) -> str | None:
+    async def _target(self, tried: Collection[str], client: str) -> str | None:
         """Returns the member for the next session. Returns None only after PATIENCE_S, to ride out an election."""
         with trio.move_on_after(PATIENCE_S):
-            while (target := self._choose(tried)) is None:
+            while (target := self._choose_for(client, tried)) is None:
                 await trio.sleep(LOOK_AGAIN_S)
             return target
         return None
@@ -377,6 +377,9 @@ class ClientListener:
         connection.close()
 
     # --- what depends on the protocol -------------------------------------------------------------
+    def _choose_for(self, client: str, tried: Collection[str]) -> str | None:
+        return self._choose(tried)
+
     def _max_connections(self) -> int:
         return MAX_CONNECTIONS
 

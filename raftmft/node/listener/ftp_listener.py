@@ -1,58 +1,83 @@
-"""Accepts FTP control connections. It takes the steps of client_listener.py, with these differences:
+"""Accepts FTP control connections. It takes the steps of tls_listener.py, with these differences:
 
-- A connection is never relayed, because its data connections must reach the same worker. A node that cannot serve it
-  answers 421, so that the client or its load balancer tries another node.
+- The worker that relays a connection also makes its data connections (protocols/ftp/entry.py).
+- If no member can serve it, the reply is 421, so that the client or its load balancer tries another node.
 - Its counters and limits are separate from those of the other ports.
 - With implicit TLS, a refused client gets a TLS alert, because only a worker could send it a reply.
 """
 
 from __future__ import annotations
 
+import secrets
 import socket
 from collections.abc import Callable, Collection
-from typing import NamedTuple
+from contextlib import suppress
 
 from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.protocols import FTPS
-from raftmft.node.listener import client_listener
-from raftmft.node.listener.client_listener import ClientListener
-from raftmft.node.listener.https_listener import TLS_ALERT
+from raftmft.node.listener.ftp_routing import FtpRouting
+from raftmft.node.listener.origins import Origins
 from raftmft.node.listener.policy import ListenerPolicy
+from raftmft.node.listener.relays import Relays
+from raftmft.node.listener.tls_listener import TLS_ALERT, TlsListener
 from raftmft.node.workers.workers import Worker, Workers
-from raftmft.store import descriptors
+from raftmft.wire.preface import NONCE_SIZE, FtpPreface, Preface
 from raftmft.wire.refusal import NO_QUORUM
+from raftmft.wire.worker.handover import NewFtpLink
 
 
-class Unavailable(NamedTuple):
-    """Why this node serves no FTP. If `is_brief`, as during an election, a connection waits a little for its end."""
-
-    reason: str
-    is_brief: bool = False
-
-
-class FtpListener(ClientListener):
-    """Serves one FTP port. `unavailable` returns None while this node can serve sessions."""
+class FtpListener(TlsListener):
+    """Serves one FTP port, and relayed sessions of either kind."""
 
     PROTOCOL = FTPS
 
-    def __init__(self, me: str, workers: Workers, rules: ListenerPolicy,
-                 unavailable: Callable[[], Unavailable | None], *, is_implicit: bool) -> None:
-        super().__init__(me, workers, rules, lambda _: None if unavailable() else me, _never_relay)
-        self._unavailable, self._is_implicit = unavailable, is_implicit
-        self.unserved = 0
-        """The number of connections that were refused because this node could not serve them."""
+    def __init__(self, me: str, workers: Workers, rules: ListenerPolicy, routing: FtpRouting, relays: Relays,
+                 origins: Origins, *, is_implicit: bool) -> None:
+        super().__init__(me, workers, rules, routing.choose, self._relay_session, lambda: not routing.unavailable())
+        self._routing, self._relays, self._is_implicit = routing, relays, is_implicit
+        self.origins = origins
+        self._prefaces: dict[socket.socket, FtpPreface] = {}
 
     @property
     def half_open(self) -> int:
         """The number of FTP connections that have not logged in, in this listener and in this node's workers."""
         return self._deciding + sum(worker.ftp_waiting for worker in self._workers.live.values())
 
-    async def _target(self, tried: Collection[str]) -> str | None:
-        why = self._unavailable()
-        return None if why is not None and not why.is_brief else await super()._target(tried)
+    async def take_relayed(self, connection: socket.socket, preface: Preface) -> None:
+        """Takes ownership of a control connection or a data link from another member."""
+        ftp = preface.ftp
+        assert ftp is not None
+        with connection:
+            if ftp.worker is not None:  # also while this node drains or stops, because the session continues
+                if (worker := self._workers.live.get(ftp.worker)) is not None:
+                    with suppress(OSError):  # the other member dials again
+                        await worker.pass_file(NewFtpLink(ftp.session), connection.fileno())
+            elif preface.audience == self._routing.audience:
+                self._prefaces[connection] = ftp
+                try:
+                    await self.arrived(connection, (preface.address, preface.port), preface.limit_ms / 1000,
+                                       preface.source)
+                finally:
+                    del self._prefaces[connection]
 
-    def _max_connections(self) -> int:
-        return descriptors.share(client_listener.MAX_CONNECTIONS)
+    async def _relay_session(self, connection: socket.socket, client: str, target: str,
+                             left_s: Callable[[], float]) -> None:
+        ftp = FtpPreface(secrets.token_bytes(NONCE_SIZE), self._is_implicit, connection in self._headers)
+        await self._relays.relay(connection, client, target, left_s, FTPS, self._routing.audience, ftp,
+                                 self._dialed_host(connection))
+
+    def _dialed_host(self, connection: socket.socket) -> str:
+        header = self._headers.get(connection)
+        return (header and header.server_host) or str(parse_host(connection.getsockname()[0]))
+
+    async def _target(self, tried: Collection[str], client: str) -> str | None:
+        why = self._routing.unavailable()
+        if why is None or why.is_brief or (self._routing.has_peers() and not self._routing.stays_here(client)):
+            return await super()._target(tried, client)
+        return None
+
+    def _choose_for(self, client: str, tried: Collection[str]) -> str | None:
+        return self._routing.choose(tried, False) if self._routing.stays_here(client) else self._choose(tried)
 
     def _refusal(self, text: str) -> bytes:
         return TLS_ALERT if self._is_implicit else f"421 Service not available: {text}.\r\n".encode()
@@ -62,16 +87,12 @@ class FtpListener(ClientListener):
 
     async def _hand_over(self, worker: Worker, connection: socket.socket, client: str, deadline: float,
                          by: str) -> None:
-        header = self._headers.get(connection)
-        server_host = (header and header.server_host) or str(parse_host(connection.getsockname()[0]))
-        await worker.hand_over_ftp(connection, client, deadline, is_implicit=self._is_implicit,
-                                   server_host=server_host, is_proxied=header is not None)
+        ftp = self._prefaces.get(connection) or FtpPreface(b"", self._is_implicit, connection in self._headers)
+        self.origins.note(client, by)
+        await worker.hand_over_ftp(connection, client, deadline, is_implicit=ftp.is_implicit, is_proxied=ftp.is_proxied,
+                                   server_host=self._dialed_host(connection), session=ftp.session)
 
     async def _serve_without_member(self, connection: socket.socket, client: str, deadline: float) -> None:
         self.unserved += 1
-        why = self._unavailable()
+        why = self._routing.unavailable()
         await self.refuse(connection, NO_QUORUM if why is None else why.reason)
-
-
-async def _never_relay(*_: object) -> None:
-    raise AssertionError("only this member is ever chosen")

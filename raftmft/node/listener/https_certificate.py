@@ -18,6 +18,7 @@ from datetime import UTC, datetime
 
 from blake3 import blake3
 from cryptography import x509
+from cryptography.hazmat.primitives.hashes import SHA256
 
 from raftmft.cluster.certificates import Issued
 from raftmft.cluster.https_certificates import https_authority, issue_https, period_start
@@ -42,6 +43,7 @@ class Certificate:
     begin_s: float
     end_s: float
     is_from_site: bool
+    short_fingerprint: int
 
     def __repr__(self) -> str:
         return f"Certificate(names={self.names})"
@@ -115,8 +117,9 @@ def _describe(chain_and_key: bytes, *, is_from_site: bool) -> Certificate:
     names = tuple(sorted({str(name.value).lower() for name in alternatives
                           if isinstance(name, x509.DNSName | x509.IPAddress)}))
     audience = int.from_bytes(blake3(",".join(names).encode() + b"\0" + _root_of(chain)).digest(AUDIENCE_BYTES))
+    fingerprint = int.from_bytes(chain[0].fingerprint(SHA256())[:AUDIENCE_BYTES])
     return Certificate(chain_and_key, names, audience or 1, chain[0].not_valid_before_utc.timestamp(),
-                       chain[0].not_valid_after_utc.timestamp(), is_from_site)
+                       chain[0].not_valid_after_utc.timestamp(), is_from_site, fingerprint or 1)
 
 
 def _root_of(chain: Sequence[x509.Certificate]) -> bytes:

@@ -17,8 +17,9 @@ class Origins:
     def note(self, client: str, member: str) -> None:
         """Records a new connection. `member` is the relaying member, or "" for a direct connection."""
         if len(self._members) > self._most:
-            here = {address for worker in self._workers.live.values()
-                    for address in (*worker.addresses.values(), *(one for one, _ in worker.half_open.values()))}
+            workers = self._workers.live.values()
+            here = {address for worker in workers for address in worker.addresses.values()}
+            here |= {address for worker in workers for address, _ in (worker.half_open | worker.ftp_half_open).values()}
             self._members = {address: by for address, by in self._members.items() if address in here}
             self._most = len(self._members) + MAX_STALE
         self._members[client] = member

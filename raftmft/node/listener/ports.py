@@ -13,38 +13,29 @@ import trio
 from raftmft.cluster.certificates import Issued
 from raftmft.cluster.https_certificates import https_authority
 from raftmft.cluster.links import PeerLinks
-from raftmft.cluster.relay import PrefaceGuard, relay
-from raftmft.coordination.routing import SERVING
 from raftmft.core.commands import ConfigSet
-from raftmft.core.features import TWELFTH
 from raftmft.core.identity.commands import Arrange, PlanStep
 from raftmft.core.identity.credentials.bans import Network
 from raftmft.core.options import FTP_ADDRESS_KEY, PUBLIC_URL_KEY
 from raftmft.core.protocols import HTTPS, SFTP
 from raftmft.errors import RaftmftError
-from raftmft.logs.lines import fields
-from raftmft.node.epoch import Epoch
 from raftmft.node.ftp.config import ftp_config
 from raftmft.node.ftp.members import FtpMembers
 from raftmft.node.host.datadir import DataDir
-from raftmft.node.host.settings import Settings
 from raftmft.node.host.sockets import Listeners
 from raftmft.node.keys.authority import Authority
 from raftmft.node.listener.client_listener import ClientListener
-from raftmft.node.listener.ftp_listener import FtpListener, Unavailable
+from raftmft.node.listener.ftp_listener import FtpListener
+from raftmft.node.listener.ftp_routing import FtpRouting, RoutingParts
 from raftmft.node.listener.https_certificate import Certificate, CertificateSource
 from raftmft.node.listener.https_listener import HttpsListener
 from raftmft.node.listener.policy import ReplicatedPolicy
+from raftmft.node.listener.relays import Relays
 from raftmft.node.members.copies import WITNESS
-from raftmft.node.members.roster import Roster
-from raftmft.node.members.view import ClusterView
-from raftmft.node.state import ReplicatedState
 from raftmft.node.workers.settings import WorkerSettings
-from raftmft.node.workers.workers import Workers
 from raftmft.text.addresses import https_url, with_port
 from raftmft.wakeups import next_beat
 from raftmft.wire.preface import Preface
-from raftmft.wire.refusal import NO_QUORUM
 
 CHECK_FILES_S = 5.0
 CHECK_PERIOD_S = 3600.0
@@ -52,21 +43,14 @@ CHECK_PERIOD_S = 3600.0
 AWAIT_KEY_S = 0.25
 
 
-class Parts(Protocol):
+class Parts(RoutingParts, Protocol):
     """The parts of a node (node/components.py) that its client ports use."""
 
-    me: str
-    settings: Settings
     data_dir: DataDir
     listeners: Listeners
-    state: ReplicatedState
-    epoch: Epoch
-    view: ClusterView
-    roster: Roster
     links: PeerLinks
     authority: Authority
-    prefaces: PrefaceGuard
-    workers: Workers
+    relays: Relays
     worker_settings: WorkerSettings
 
 
@@ -76,15 +60,15 @@ class ClientPorts:
     def __init__(self, node: Parts) -> None:
         self._node = node
         policy = ReplicatedPolicy(node.state)
-        self.sftp = ClientListener(node.me, node.workers, policy, node.view.choose, partial(self._relay, SFTP),
+        self.sftp = ClientListener(node.me, node.workers, policy, node.view.choose, node.relays.relay,
                                    can_serve=lambda: node.epoch.is_valid)
-        self.https = HttpsListener(node.me, node.workers, policy, self._choose_for_https, partial(self._relay, HTTPS),
+        self.https = HttpsListener(node.me, node.workers, policy, self._choose_for_https, self._relay_https,
                                    lambda: node.epoch.is_valid, self._is_last_resort)
-        self.ftp = {port: FtpListener(node.me, node.workers, policy, self.ftp_unavailable,
+        self.ftp_routing = FtpRouting(node, lambda: self.certificate)
+        self.ftp = {port: FtpListener(node.me, node.workers, policy, self.ftp_routing, node.relays, self.sftp.origins,
                                       is_implicit=port is node.listeners.ftp_implicit)
                     for port in (node.listeners.ftp, node.listeners.ftp_implicit) if port is not None}
-        self.ftp_members = FtpMembers(node.me, node.settings, node.links, node.view,
-                                      lambda: why.reason if (why := self.ftp_unavailable()) else "")
+        self.ftp_members = FtpMembers(node.me, node.settings, node.links, node.view, self.ftp_routing.refusal)
         self._listeners = [self.sftp, self.https, *self.ftp.values()]
         if self.ftp:
             node.worker_settings.ftp_config = partial(ftp_config, node.settings, node.state.machine.options,
@@ -132,19 +116,6 @@ class ClientPorts:
         """Returns the PEM bundle with which clients verify the cluster's HTTPS certificate. Raises RaftmftError."""
         return b"".join(https_authority(one).certificate for one in self._node.authority.for_clients())
 
-    def ftp_unavailable(self) -> Unavailable | None:
-        """Returns why this node does not begin FTP sessions now, or None. During a stop notice, it still does."""
-        node, mine = self._node, self._node.roster.mine()
-        if mine is not None and mine.mode not in SERVING:
-            return Unavailable(f"this node is {'a ' * (mine.mode == WITNESS)}{mine.mode}; connect to another one")
-        if not node.view.has_quorum() or not node.epoch.is_valid:
-            return Unavailable(NO_QUORUM, is_brief=True)
-        if mine is None or not mine.joined or not node.workers.live or self.certificate is None:
-            return Unavailable("this node is starting; try again in a moment", is_brief=True)
-        if node.state.machine.settings.level < TWELFTH:
-            return Unavailable("FTPS begins to work when all members of the cluster are upgraded", is_brief=True)
-        return None
-
     def check_names(self) -> None:
         """Reissues the cluster's certificate if the members' hosts, the public URL or the CA have changed."""
         self._names_changed.set()
@@ -159,6 +130,7 @@ class ClientPorts:
                 nursery.start_soon(self.https.watch_targets, self._is_dead)
             for port, listener in self.ftp.items():
                 nursery.start_soon(listener.run, trio.socket.from_stdlib_socket(port))
+                nursery.start_soon(listener.watch_targets, self._is_dead)
             if listeners.https is not None or self.ftp:
                 nursery.start_soon(self._renew)
 
@@ -175,7 +147,7 @@ class ClientPorts:
 
     def lasting_relays(self) -> int:
         """Returns the number of connections that have been relayed to other members for some time."""
-        return self.sftp.lasting_relays() + self.https.lasting_relays()
+        return sum(listener.lasting_relays() for listener in self._listeners)
 
     def cut(self, network: Network) -> None:
         """Closes the connections from a newly banned network that the listeners are handling or relaying."""
@@ -184,19 +156,19 @@ class ClientPorts:
 
     async def arrived(self, connection: socket.socket, preface: Preface) -> None:
         """Takes ownership of a connection that another member has relayed to this node."""
-        if preface.protocol == HTTPS and (not self.audience or preface.audience != self.audience):
+        if preface.ftp is not None and self.ftp:
+            await next(iter(self.ftp.values())).take_relayed(connection, preface)
+            return
+        is_for_https = preface.protocol == HTTPS and self.audience and preface.audience == self.audience
+        if preface.protocol != SFTP and not is_for_https:
             connection.close()  # The other member acted on an outdated load report, and will try the next member.
             return
         listener = self.https if preface.protocol == HTTPS else self.sftp
         await listener.arrived(connection, (preface.address, preface.port), preface.limit_ms / 1000, preface.source)
 
-    async def _relay(self, protocol: str, connection: socket.socket, address: str, target: str,
-                     left_s: Callable[[], float]) -> None:
-        host, port = self._node.roster.peer_addresses()[target]
-        client_host, client_port = address.rsplit(":", 1)
-        await relay(connection, host, port, lambda: self._node.prefaces.make(
-            target, client_host.strip("[]"), int(client_port), left_s(), protocol, self.audience),
-            fields(member=target, address=address), protocol)
+    async def _relay_https(self, connection: socket.socket, address: str, target: str,
+                           left_s: Callable[[], float]) -> None:
+        await self._node.relays.relay(connection, address, target, left_s, HTTPS, self.audience)
 
     def _choose_for_https(self, excluded: Collection[str], may_relay: bool) -> str | None:
         node = self._node

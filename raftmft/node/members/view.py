@@ -181,10 +181,10 @@ class ClusterView:
         status = self._driver.status()
         return status.has_quorum and status.leader is not None
 
-    def choose(self, tried: Collection[str] = (), https_audience: int = 0) -> str | None:
+    def choose(self, tried: Collection[str] = (), https_audience: int = 0, ftps_audience: int = 0) -> str | None:
         """Chooses the member for the next session. Returns None if no member can serve it.
 
-        If `https_audience` is given, only members that report the same one are considered.
+        If an audience is given, only members that report the same one are considered.
         """
         loads = {member: view.load for member, view in self._seen().items()
                  if view.state == "alive" and view.load is not None}
@@ -193,6 +193,8 @@ class ClusterView:
         joined = [member for member in self.members() if member.joined and member.id not in tried]
         if https_audience:
             joined = [m for m in joined if m.id in loads and loads[m.id].https_audience == https_audience]
+        if ftps_audience:
+            joined = [m for m in joined if m.id in loads and loads[m.id].ftps_audience == ftps_audience]
         chosen = routing.choose(joined, loads, self._routed.counts(loads, now), self._seed.me)
         if chosen is not None:
             self._routed.note(chosen, loads[chosen].sessions, now)

@@ -25,6 +25,7 @@ from raftmft.logs.lines import fields
 from raftmft.node.workers.link import Link
 from raftmft.node.workers.responder import Responder
 from raftmft.polling import Poller
+from raftmft.wire.preface import ACCEPTED, WORKER_SIZE
 from raftmft.wire.worker import handover
 from raftmft.wire.worker.control import Drain, Hello
 from raftmft.wire.worker.logins import KillConnections, KillSession
@@ -67,6 +68,7 @@ class Worker:
         self.half_open: dict[int, tuple[str, float]] = {}
         self.https_half_open: dict[int, tuple[str, float]] = {}
         self.ftp_half_open: dict[int, tuple[str, float]] = {}
+        self.relays: dict[int, trio.Event] = {}  # each is set when its relay has ended (listener/relays.py)
         self._handed_over = 0
         self._has_served_https, self._extra_connections = False, 0
         self._handover_lock = trio.Lock()  # trio allows only one task at a time to wait on a socket
@@ -124,10 +126,11 @@ class Worker:
                                     partial(handover.NewConnection, protocol=protocol))
 
     async def hand_over_ftp(self, connection: socket.socket, address: str, deadline: float, *, is_implicit: bool,
-                            server_host: str, is_proxied: bool) -> None:
-        """Like `hand_over`, for an FTP control connection."""
+                            server_host: str, is_proxied: bool, session: bytes = b"") -> None:
+        """Like `hand_over`, for an FTP control connection. A relayed one has the `session` of its preface."""
         await self._pass_connection(connection, address, deadline, self.ftp_half_open, partial(
-            handover.NewFtpConnection, is_implicit=is_implicit, server_host=server_host, is_proxied=is_proxied))
+            handover.NewFtpConnection, is_implicit=is_implicit, server_host=server_host, is_proxied=is_proxied,
+            session=session, acknowledgment=ACCEPTED + self.number.to_bytes(WORKER_SIZE) if session else b""))
 
     async def _pass_connection(self, connection: socket.socket, address: str, deadline: float,
                                half_open: dict[int, tuple[str, float]],
@@ -149,15 +152,17 @@ class Worker:
         """Redirects the worker's log to this open file. Raises OSError if the worker is gone or unresponsive."""
         await self.pass_file(handover.NewLogFile(), log_fd)
 
-    async def pass_file(self, message: handover.Handover, fd: int) -> None:
-        """Sends a message with one file descriptor. If the call is cancelled, nothing was sent."""
-        rights = [(socket.SOL_SOCKET, socket.SCM_RIGHTS, fd.to_bytes(4, sys.byteorder))]
+    async def pass_file(self, message: handover.Handover, *fds: int) -> None:
+        """Sends a message with its file descriptors. If the call is cancelled, nothing was sent."""
+        rights = [(socket.SOL_SOCKET, socket.SCM_RIGHTS, b"".join(fd.to_bytes(4, sys.byteorder) for fd in fds))]
         try:
             with trio.fail_after(HANDOVER_LIMIT_S):
                 async with self._handover_lock:
                     await self.handover_socket.sendmsg([handover.encode(message)], rights)
         except trio.TooSlowError:
             raise OSError("the worker is not reading from its hand-over socket") from None
+        except trio.ClosedResourceError:
+            raise OSError("the worker is gone") from None
 
     async def kill_half_open(self, numbers: list[int], reason: str) -> None:
         """Ends these connections if they have not logged in."""
@@ -318,6 +323,8 @@ class Workers:
             self.live.pop(number, None)
             worker.handover_socket.close()
             _end(process)
+            for ended in worker.relays.values():
+                ended.set()
             with trio.CancelScope(shield=True):
                 await trio.to_thread.run_sync(process.wait)
                 if not self._stopping:

@@ -21,6 +21,18 @@ _SCRATCH = memoryview(bytearray(RECORD_BYTES))
 """Shared by all connections, because each copies from it before it waits again."""
 
 
+def keep_alive(connection: socket.socket, period_s: float) -> None:
+    """Enables TCP keepalive unless the period is 0. An FTP server sends no requests, and firewalls forget a silent
+    connection.
+    """
+    if period_s:
+        seconds = min(math.ceil(period_s), 32767)
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, seconds)
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, seconds)
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, KEEPALIVE_PROBES)
+
+
 class Control:
     """One control connection. Only one task at a time may wait in its methods, and those raise ConnectionLost."""
 
@@ -42,12 +54,7 @@ class Control:
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if context is None:  # some clients send ABOR as urgent data
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_OOBINLINE, 1)
-        if keepalive_s:  # FTP has no request that a server could send, and firewalls forget a silent connection
-            seconds = min(math.ceil(keepalive_s), 32767)
-            connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, seconds)
-            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, seconds)
-            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, KEEPALIVE_PROBES)
+        keep_alive(connection, keepalive_s)
         stream = TlsStream(context, max_unsent_bytes=0)
         control = cls(connection, stream, login_limit_s)
         await asyncio.get_running_loop().connect_accepted_socket(lambda: stream, connection)

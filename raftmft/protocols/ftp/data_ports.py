@@ -71,13 +71,18 @@ class PassivePort:
 
     async def accept(self) -> socket.socket:
         """Returns the client's connection, which the caller then owns. Raises DataPortError."""
-        try:
-            async with asyncio.timeout(CONNECT_LIMIT_S):
-                await self._is_released.wait()
-        except TimeoutError:
-            self._release()
-            _record(self._settings, self._client, TIMED_OUT,
-                    f"it did not connect to the passive port {self.port}; check firewalls and ftp_advertise")
+        self.expect()
+        return await self.connection()
+
+    def expect(self) -> None:
+        """Gives the client CONNECT_LIMIT_S to connect, because its transfer has begun."""
+        if not self._is_released.is_set():
+            self._expiry.cancel()
+            self._expiry = self._loop.call_later(CONNECT_LIMIT_S, self._time_out)
+
+    async def connection(self) -> socket.socket:
+        """Like `accept`, but waits for as long as the port is open."""
+        await self._is_released.wait()
         connection, self._connection = self._connection, None
         if connection is None:
             raise DataPortError(f"No data connection has arrived on port {self.port}.")
@@ -89,6 +94,11 @@ class PassivePort:
         if self._connection is not None:
             self._connection.close()
             self._connection = None
+
+    def _time_out(self) -> None:
+        self._release()
+        _record(self._settings, self._client, TIMED_OUT,
+                f"it did not connect to the passive port {self.port}; check firewalls and ftp_advertise")
 
     def _accept_waiting(self) -> None:
         for _ in range(MAX_ACCEPTS_A_TURN):

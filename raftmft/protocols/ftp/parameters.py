@@ -5,6 +5,7 @@ from __future__ import annotations
 from raftmft.protocols.ftp import arguments, data_ports
 from raftmft.protocols.ftp.data_ports import ActiveRefused, DataPortError, PassivePort
 from raftmft.protocols.ftp.listing_formats import FACTS
+from raftmft.protocols.ftp.relayed_ports import RelayedPort
 from raftmft.protocols.ftp.replies import CommandFailed, Reply
 from raftmft.protocols.ftp.session import Handler, Session
 
@@ -114,10 +115,14 @@ async def extended_active(session: Session, argument: bytes) -> Reply:
     return _use_active(session, *arguments.extended_host_and_port(argument))
 
 
-async def _listen(session: Session, *, needs_address: bool) -> PassivePort:
+async def _listen(session: Session, *, needs_address: bool) -> PassivePort | RelayedPort:
     session.set_data_port(None)
+    port: PassivePort | RelayedPort
     try:
-        port = await data_ports.listen(session.settings, session.client, needs_address=needs_address)
+        if session.entry is not None:
+            port = await session.entry.listen(needs_address=needs_address)
+        else:
+            port = await data_ports.listen(session.settings, session.client, needs_address=needs_address)
     except DataPortError as error:
         raise CommandFailed(425, str(error)) from None
     session.set_data_port(port)

@@ -12,6 +12,7 @@ from raftmft.files.user_session import UserSession
 from raftmft.logs.lines import fields
 from raftmft.protocols.ftp import commands, limits
 from raftmft.protocols.ftp.control import Control
+from raftmft.protocols.ftp.relayed_ports import RelayedPorts
 from raftmft.protocols.ftp.replies import CommandFailed, Reply
 from raftmft.protocols.ftp.session import Session
 from raftmft.protocols.ftp.settings import FtpSettings
@@ -31,7 +32,7 @@ class FtpServer:
         self._host, self._authenticator = host, authenticator
 
     async def serve(self, accepted: socket.socket, client: Client, settings: FtpSettings, context: ssl.SSLContext, *,
-                    is_implicit: bool) -> None:
+                    is_implicit: bool, entry: RelayedPorts | None = None) -> None:
         """Serves a connection until it ends. `context` must be its own, since it ties data connections to the login."""
         try:
             control = await Control.open(accepted, client.limit_s, settings.keepalive_s,
@@ -42,7 +43,7 @@ class FtpServer:
             accepted.close()
             self._host.ended_without_login(client)
             return
-        await Connection(Session(self._host, self._authenticator, settings, context, control, client,
+        await Connection(Session(self._host, self._authenticator, settings, context, control, client, entry,
                                  protects_data=is_implicit)).serve()
 
 

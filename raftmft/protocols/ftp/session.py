@@ -13,6 +13,7 @@ from raftmft.files.user_session import UserSession
 from raftmft.protocols.ftp.control import Control
 from raftmft.protocols.ftp.data_ports import PassivePort
 from raftmft.protocols.ftp.listing_formats import FACTS
+from raftmft.protocols.ftp.relayed_ports import RelayedPort, RelayedPorts
 from raftmft.protocols.ftp.replies import CommandFailed, Reply
 from raftmft.protocols.ftp.settings import FtpSettings
 from raftmft.protocols.host import Authenticator, Client, Host
@@ -29,6 +30,8 @@ class Session:
     context: ssl.SSLContext
     control: Control
     client: Client
+    entry: RelayedPorts | None = None
+    """Makes the data connections if the session is relayed."""
 
     user_name: bytes | None = None
     passwords: int = 0
@@ -44,8 +47,8 @@ class Session:
     facts: tuple[str, ...] = FACTS
     hash_name: str = "SHA-256"
 
-    data_port: PassivePort | tuple[str, int] | None = None
-    """The port for the next transfer: our own, or in active mode the client's address."""
+    data_port: PassivePort | RelayedPort | tuple[str, int] | None = None
+    """The port for the next transfer: a passive one, or in active mode the client's address."""
     is_epsv_only: bool = False
     restart_offset: int = 0
     rename_source: bytes | None = None
@@ -64,9 +67,9 @@ class Session:
         self.control.note_work()
         return argument if argument.startswith(b"/") else self.directory.rstrip(b"/") + b"/" + argument
 
-    def set_data_port(self, port: PassivePort | tuple[str, int] | None) -> None:
+    def set_data_port(self, port: PassivePort | RelayedPort | tuple[str, int] | None) -> None:
         """Replaces the port for the next transfer."""
-        if isinstance(self.data_port, PassivePort):
+        if isinstance(self.data_port, PassivePort | RelayedPort):
             self.data_port.close()
         self.data_port = port
 

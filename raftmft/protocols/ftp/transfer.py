@@ -125,12 +125,21 @@ class Transfer:
                 await self.files.close()
             del self._session.closing[stream]
 
-    async def _connect(self) -> None:
+    async def _data_socket(self) -> socket.socket:
         session, port = self._session, self._session.data_port
         assert port is not None
+        if isinstance(port, PassivePort):
+            return await port.accept()
+        if isinstance(port, tuple):
+            if session.entry is None:
+                return await data_ports.connect(session.settings, session.client, *port)
+            port = await session.entry.connect(*port)
+        return await port.accept(is_upload=self._is_upload)
+
+    async def _connect(self) -> None:
+        session = self._session
         try:
-            connection = await (port.accept() if isinstance(port, PassivePort)
-                                else data_ports.connect(session.settings, session.client, *port))
+            connection = await self._data_socket()
         except DataPortError as error:
             raise CommandFailed(425, str(error)) from None
         stream = self._new_stream()

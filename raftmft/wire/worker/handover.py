@@ -27,7 +27,10 @@ class NewConnection(Notification):
 
 @message("handover.ftp")
 class NewFtpConnection(Notification):
-    """Like NewConnection, for an FTP control connection. `server_host` is the address that the client has dialed."""
+    """Like NewConnection, for an FTP control connection. `server_host` is the address that the client has dialed.
+
+    A relayed one has the `session` of its preface. If the worker accepts it, it first sends the `acknowledgment`.
+    """
 
     address: str
     connection: int
@@ -35,6 +38,29 @@ class NewFtpConnection(Notification):
     is_implicit: bool
     server_host: str
     is_proxied: bool
+    session: bytes = b""
+    acknowledgment: bytes = b""
+
+
+@message("handover.ftp_link")
+class NewFtpLink(Notification):
+    """The descriptor is a data link of a relayed FTP session (protocols/ftp/data_links.py)."""
+
+    session: bytes
+
+
+@message("handover.relay")
+class NewRelay(Notification):
+    """The two descriptors are a client's connection, and one to the member that has accepted it (relays.py).
+
+    `relay` increases with each message. The last three fields are as in NewFtpConnection.
+    """
+
+    relay: int
+    protocol: str
+    address: str
+    server_host: str = ""
+    is_proxied: bool = False
 
 
 @message("handover.pull")
@@ -77,8 +103,8 @@ class JournalFile(Notification):
     name: str
 
 
-Handover = (NewConnection | NewFtpConnection | NewPull | NewDataConnection | NewLogFile | PlacesFile | ReportPipe
-            | JournalFile)
+Handover = (NewConnection | NewFtpConnection | NewFtpLink | NewRelay | NewPull | NewDataConnection | NewLogFile
+            | PlacesFile | ReportPipe | JournalFile)
 _KINDS = {kind.NAME: kind for kind in get_args(Handover)}
 
 

@@ -1,0 +1,145 @@
+"""The entry's side of a relayed session: makes the data connections that the server asks for (data_links.py).
+
+The entry ends no TLS, reads no command and knows no user. It applies its own passive range, advertised address and
+rules for active mode, exactly as for a session that it serves itself.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import socket
+from collections.abc import Awaitable, Callable
+from contextlib import ExitStack, closing, suppress
+
+from raftmft.errors import RaftmftError
+from raftmft.logs.lines import fields
+from raftmft.logs.rate_limit import LimitedLog
+from raftmft.protocols.ftp import data_links, data_ports, limits
+from raftmft.protocols.ftp.control import keep_alive
+from raftmft.protocols.ftp.data_links import CONNECT, DOWNLOAD, EPSV, FAILED, OK, PASV, UPLOAD, Message
+from raftmft.protocols.ftp.data_ports import DataPortError
+from raftmft.protocols.ftp.settings import FtpSettings
+from raftmft.protocols.host import Client
+from raftmft.protocols.pump import Policy, Pump, Pumps
+
+DIAL_LIMIT_S = 5.0
+FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.1, 3.0
+LINK_KEEPALIVE_S = 60.0
+MAX_DATA_CONNECTIONS = limits.MAX_CLOSING + 2
+"""For each session. Beyond that, the server has given up the oldest one."""
+ORPHAN_STALL_S = 30.0
+"""How long data connections may make no progress after the control connection has ended."""
+PATIENT_S = 2 * limits.STALL_LIMIT_S
+"""The server's own limit comes first."""
+
+_UPLOAD = Policy(PATIENT_S, PATIENT_S, PATIENT_S, holds_fin_s=0.25)
+"""If the entry closed its link first, each file would occupy one of its outgoing ports for a minute (TIME_WAIT)."""
+_DOWNLOAD = _UPLOAD._replace(proves_delivery=True, holds_fin_s=math.inf)
+"""The client's FIN reaches the server only when the whole stream is delivered."""
+_PROXIED_DOWNLOAD = _DOWNLOAD._replace(holds_fin_s=0)
+"""Behind a load balancer, it is the server that holds back its FIN (downloads.py)."""
+_undialed = LimitedLog(logging.getLogger(__name__))
+
+
+class Entry:
+    """One session, whose control connection `control` relays.
+
+    `dial` returns a new, non-blocking data link, or raises OSError or RaftmftError.
+    """
+
+    def __init__(self, pumps: Pumps, control: Pump, settings: FtpSettings, client: Client,
+                 dial: Callable[[], Awaitable[socket.socket]]) -> None:
+        self._pumps, self._control, self._settings, self._client, self._dial = pumps, control, settings, client, dial
+        self._policies = {UPLOAD: _UPLOAD, DOWNLOAD: _PROXIED_DOWNLOAD if client.is_proxied else _DOWNLOAD}
+        self._data: list[Pump] = []
+
+    async def run(self) -> None:
+        """Returns when all connections of the session have ended. Cancellation resets the data connections."""
+        try:
+            async with asyncio.TaskGroup() as group:
+                serving = group.create_task(self._serve_requests())
+                await asyncio.wait([self._control.ended])
+                serving.cancel()
+            delivered = None  # A transfer may outlast QUIT.
+            while self._data and delivered != (delivered := sum(pump.delivered for pump in self._data)):
+                await asyncio.wait([pump.ended for pump in self._data], timeout=ORPHAN_STALL_S)
+        finally:
+            for pump in self._data:
+                pump.close()
+
+    async def _serve_requests(self) -> None:
+        """Each request replaces the previous one, so a session has at most one port."""
+        async with asyncio.TaskGroup() as group:
+            opening = None
+            while True:
+                link, request = await self._next_request()
+                if opening is not None:
+                    opening.cancel()
+                opening = group.create_task(self._open(link, request))
+                opening.add_done_callback(lambda _, link=link: link.close())  # type: ignore[misc]
+
+    async def _next_request(self) -> tuple[socket.socket, Message]:
+        pause_s = FIRST_PAUSE_S
+        while True:
+            with ExitStack() as on_failure:
+                try:
+                    async with asyncio.timeout(DIAL_LIMIT_S):
+                        link = on_failure.enter_context(await self._dial())
+                except (OSError, RaftmftError) as error:
+                    _undialed.say("FTP client %s: cannot reach the member that serves it: %s", self._client.address,
+                                  str(error) or "timed out", extra=fields(address=self._client.address))
+                else:
+                    with suppress(OSError):  # usually, the session is ending
+                        keep_alive(link, LINK_KEEPALIVE_S)
+                        request = await data_links.receive(link)
+                        on_failure.pop_all()
+                        return link, request
+            await asyncio.sleep(pause_s)
+            pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
+
+    async def _open(self, link: socket.socket, request: Message) -> None:
+        with suppress(OSError):  # the server has closed the link
+            try:
+                if request.kind in (PASV, EPSV):
+                    self._join(link, *await self._accept(link, needs_address=request.kind == PASV))
+                elif request.kind == CONNECT:
+                    self._join(link, await data_ports.connect(self._settings, self._client, request.text, request.port))
+            except DataPortError as error:
+                data_links.send(link, Message(FAILED, text=str(error)))
+
+    async def _accept(self, link: socket.socket, *, needs_address: bool) -> tuple[socket.socket, Policy | None]:
+        """Returns the client's connection, and its policy if the transfer has already begun."""
+        loop, policy = asyncio.get_running_loop(), None
+
+        def read_link() -> None:
+            nonlocal policy
+            try:
+                policy = self._policies[link.recv(1)]
+                port.expect()
+            except BlockingIOError:
+                pass
+            except (OSError, KeyError):
+                port.close()
+
+        with closing(await data_ports.listen(self._settings, self._client, needs_address=needs_address)) as port:
+            data_links.send(link, Message(OK, port.port, port.advertised))
+            loop.add_reader(link.fileno(), read_link)
+            try:
+                return await port.connection(), policy
+            finally:
+                loop.remove_reader(link.fileno())
+
+    def _join(self, link: socket.socket, connection: socket.socket, policy: Policy | None = None) -> None:
+        try:
+            data_links.send(link, Message(OK))
+        except OSError:
+            connection.close()
+            raise
+        self._data = [pump for pump in self._data if not pump.ended.done()]
+        if len(self._data) >= MAX_DATA_CONNECTIONS:
+            self._data.pop(0).close()
+        # An ABOR must not be overtaken by the close_notify that would publish the upload.
+        self._data.append(Pump(self._pumps, connection, socket.socket(fileno=link.detach()), policy or _UPLOAD,
+                               choices=None if policy else self._policies, after=self._control))
