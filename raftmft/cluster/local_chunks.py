@@ -94,6 +94,7 @@ class LocalChunks:
         self.from_log: Callable[[bytes], bytes | None] = lambda chunk_id: None
         """Returns a chunk that is in this member's Raft log but not in its store (node/chunks/logged.py)."""
         self._sync_began = float("inf")
+        self._delays: dict[str, tuple[float, int]] = {}
         self.syncs = 0
         self.damaged = 0
         self.dropped = 0
@@ -101,8 +102,28 @@ class LocalChunks:
 
     @property
     def syncing_s(self) -> float:
-        """The duration of the sync in progress, or 0.0 if there is none."""
-        return max(0.0, trio.current_time() - self._sync_began)
+        """The duration of the longest sync in progress, including workers' syncs of copies, or 0.0 if there is none."""
+        return max(0.0, trio.current_time() - self._sync_began, *(waited_s for waited_s, _ in self._delays.values()))
+
+    @property
+    def delayed_bytes(self) -> int:
+        """The size of the received copies for which workers have reported a delay."""
+        return sum(size for _, size in self._delays.values())
+
+    def note_delay(self, writer: str, waited_s: float, unsynced_bytes: int) -> None:
+        """Records for how long a worker has been waiting for the disk to store copies, or with 0 that it is not."""
+        if waited_s > 0:
+            self._delays[writer] = waited_s, unsynced_bytes
+        else:
+            self._delays.pop(writer, None)
+
+    def note_sync(self, places: Iterable[Place]) -> None:
+        """Records that a sync by any process has made these places durable."""
+        self.syncs += 1
+        if len(self._synced) > MAX_SYNCED:
+            self._synced.clear()
+        for place in places:
+            self._synced[place.segment] = max(self._synced.get(place.segment, 0), place.offset + place.length)
 
     def find(self, chunk_id: bytes) -> Place | None:
         """Returns the location of the local copy, which may not be durable yet, or None if there is none."""
@@ -241,20 +262,15 @@ class LocalChunks:
                 await self._wake.wait()
                 self._wake = trio.Event()
                 batch, self._waiting = self._waiting, []
-                reached: dict[str, int] = {}
-                for place, _ in batch:
-                    reached[place.segment] = max(reached.get(place.segment, 0), place.offset + place.length)
+                segments = tuple(dict.fromkeys(place.segment for place, _ in batch))
                 self._sync_began = trio.current_time()
                 try:
-                    await trio.to_thread.run_sync(self._storage.sync, tuple(reached))
+                    await trio.to_thread.run_sync(self._storage.sync, segments)
                 except BaseException:
                     self._waiting = batch + self._waiting
                     raise
-                self.syncs, self._sync_began = self.syncs + 1, float("inf")
-                if len(self._synced) > MAX_SYNCED:
-                    self._synced.clear()
-                for segment, end in reached.items():
-                    self._synced[segment] = max(self._synced.get(segment, 0), end)
+                self._sync_began = float("inf")
+                self.note_sync(place for place, _ in batch)
                 for _, callback in batch:
                     callback("")
         finally:

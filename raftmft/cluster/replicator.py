@@ -14,6 +14,8 @@ depends only on its control link. A put reports no quorum only if too few member
 An owner that reports a full disk is sent nothing. That can last for days, so a stand-in is used from the start and the
 number of copies stays the same. The put fails if too few members have space.
 
+The replicator only decides. A chunk's `Source` moves its bytes, which for an upload stay in the worker.
+
 The chunk need not have been verified, because each receiver verifies it. It is hashed here only after a refusal, so
 that a damaged chunk fails the put immediately and is not blamed on the other members.
 
@@ -29,6 +31,7 @@ from __future__ import annotations
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Sequence
 from itertools import islice
+from typing import Protocol
 
 import trio
 
@@ -82,6 +85,39 @@ class NoSpaceLeft(RaftmftError):
     retry_is_safe = True
 
 
+class Source(Protocol):
+    """A chunk of `size` bytes that can be sent to other members."""
+
+    id: bytes
+    size: int
+
+    def send(self, members: Sequence[str], on_result: OnResult) -> Awaitable[None]:
+        """Like BulkPool.chain."""
+
+    async def read(self) -> Buffer:
+        """Returns the unverified data. Raises RaftmftError."""
+
+    def release(self) -> None:
+        """Frees the data, which will not be sent again. Idempotent."""
+
+
+class _InMemory:
+    """The Source for data in this process."""
+
+    def __init__(self, chain: Chain, chunk_id: bytes, data: Buffer) -> None:
+        self._chain, self._data = chain, data
+        self.id, self.size = chunk_id, len(data)
+
+    def send(self, members: Sequence[str], on_result: OnResult) -> Awaitable[None]:
+        return self._chain(members, self.id, self._data, on_result)
+
+    async def read(self) -> Buffer:
+        return self._data
+
+    def release(self) -> None:
+        self._data = b""
+
+
 class Replicator:
     """Creates copies of chunks on other members. `run` must be running.
 
@@ -127,11 +163,16 @@ class Replicator:
 
     async def put(self, chunk_id: bytes, load: Callable[[], Buffer], owners: Sequence[str],
                   need: int | Callable[[], int]) -> tuple[str, ...]:
+        """Like `replicate`, for the data that `load` returns. It is called once, unless no copy is needed."""
+        if self._nursery is not None and set(owners) <= {self._me} and (need() if callable(need) else need) <= 0:
+            return ()
+        return await self.replicate(_InMemory(self._chain, chunk_id, load()), owners, need)
+
+    async def replicate(self, source: Source, owners: Sequence[str], need: int | Callable[[], int]) -> tuple[str, ...]:
         """Waits until at least `need` other members store the chunk durably, and returns those that do so far.
 
-        All `owners` other than this member are sent a copy. `load` is called once to read the chunk, which was just
-        appended and is in the page cache. If `need` is a function, it is called repeatedly, because fewer copies may
-        suffice once other members are known to be down.
+        All `owners` other than this member are sent a copy. If `need` is a function, it is called repeatedly, because
+        fewer copies may suffice once other members are known to be down.
 
         Raises NotEnoughHolders, NoSpaceLeft, or ChunkDamaged if the data does not match the id. After cancellation,
         copies that are in progress may still arrive.
@@ -141,8 +182,9 @@ class Replicator:
         remote = [owner for owner in owners if owner != self._me]
         wanted = need if callable(need) else lambda: need
         if not remote and wanted() <= 0:
+            source.release()
             return ()
-        job = _Job(chunk_id, load(), wanted())
+        job = _Job(source, wanted())
         try:
             await self._gather(job, remote, wanted)
             await self._find_space(job)
@@ -161,7 +203,7 @@ class Replicator:
             job.need = wanted()
         while len(job.stored_by) < job.need:
             if job.is_refused and not job.is_verified:
-                if not await is_intact(job.chunk_id, job.data):
+                if not await is_intact(job.chunk_id, await job.source.read()):
                     raise ChunkDamaged("the copy on this member does not match its hash; check its disk and memory")
                 job.is_verified = True
                 continue  # members may have answered in the meantime
@@ -240,8 +282,8 @@ class Replicator:
     async def _deliver(self, job: _Job, route: _Route) -> None:
         try:
             with route.scope:
-                await self._chain(route.members, job.chunk_id, job.data,
-                                  lambda member, refusal: self._on_result(job, route, member, refusal))
+                await job.source.send(route.members,
+                                      lambda member, refusal: self._on_result(job, route, member, refusal))
         except (PeerUnreachable, PeerRefused) as error:
             first = route.members[0]
             for member in sorted(route.left):
@@ -365,8 +407,8 @@ class _Copy:
 class _Job:
     """The state of one put, which lasts as long as any of its copies is in progress."""
 
-    def __init__(self, chunk_id: bytes, data: Buffer, need: int) -> None:
-        self.chunk_id, self.data, self.size, self.need = chunk_id, data, len(data), need
+    def __init__(self, source: Source, need: int) -> None:
+        self.source, self.chunk_id, self.size, self.need = source, source.id, source.size, need
         self.copies: dict[str, _Copy] = {}
         self.stored_by: dict[str, None] = {}
         self.unreachable: dict[str, str] = {}
@@ -397,7 +439,7 @@ class _Job:
     def let_go(self) -> None:
         """Frees the data if no copy is in progress. Called after the put has ended. Late results may still arrive."""
         if not any(copy.running for copy in self.copies.values()):
-            self.data = b""
+            self.source.release()
 
     def complaints(self) -> str:
         """Returns the members' errors, formatted as a suffix for a one-line error message."""

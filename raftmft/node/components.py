@@ -70,9 +70,11 @@ from raftmft.node.chunks.coverage import Coverage
 from raftmft.node.chunks.dedup import Deduplicator
 from raftmft.node.chunks.gc_control import GcControl
 from raftmft.node.chunks.health import Placing
+from raftmft.node.chunks.incoming import IncomingCopies
 from raftmft.node.chunks.inuse import InUse
 from raftmft.node.chunks.locator import ChunkLocator
 from raftmft.node.chunks.logged import LoggedChunks
+from raftmft.node.chunks.outgoing import OutgoingCopies
 from raftmft.node.chunks.presence import Presence
 from raftmft.node.chunks.reclaimer import Reclaimer
 from raftmft.node.chunks.reference_counts import ReferenceCounts
@@ -162,7 +164,8 @@ from raftmft.raft.snapshotter import Snapshotter
 from raftmft.store.errors import StoreBroken
 from raftmft.wire.joining import JOIN, RENEW, RETURN, Admitted
 from raftmft.wire.preface import Preface
-from raftmft.wire.worker.control import Greeting
+from raftmft.wire.worker.control import EXIT_DISK_FAILED, Greeting
+from raftmft.wire.worker.copies import COPIES
 
 log = logging.getLogger(__name__)
 
@@ -311,8 +314,11 @@ class Components:
         self.logins = Logins(self.state, self.epoch, self.me, self.keys.present,
                              lambda user, login: self.limit_waiter.wait(user, login))
         in_use = InUse(self.state.machine.uploads.is_live, self.state.machine.namespace.is_current, self.fetcher.read)
+        self.outgoing = OutgoingCopies(self.pool.chain, self.links.hears, self.storage.read_unverified)
+        incoming = IncomingCopies(self.storage.index, self.local_chunks, self.deduplicator)
         self.chunks = Chunks(self.me, self.storage, self.replicator, self.fetcher, self.repairer, self.view.storing,
                              self.view.replicas, self.coverage, self.view.write_quorum, self.deduplicator, in_use,
+                             self.outgoing,
                              lambda: self.space.volume([m.id for m in self.view.storing()], self.view.replicas()),
                              self.presence)
         surplus = Surplus(self.me, self.links, self.local_chunks, self.storage, self.state.machine.path,
@@ -368,7 +374,8 @@ class Components:
                                lambda: self.workers.live.values())
         self.dispatch = Dispatch(self.epoch, self.logins, self.logouts, self.files, self.chunks, self.bandwidth,
                                  self._greet, lambda: self.worker_settings.settled(), self.local_opens, inline_uploads,
-                                 self.failures, [*self.https_services.handlers, self.relays, self.ftp_logins])
+                                 self.failures,
+                                 [*self.https_services.handlers, self.relays, self.ftp_logins, self.outgoing, incoming])
         self.board = self.replica.lease.host = Board(self.state, self._wants_lease)
         self.workers = Workers(self.settings.worker_count, self.dispatch.handle, self._worker_gone,
                                lambda start: f"worker{self.run_name}x{start}",
@@ -524,10 +531,18 @@ class Components:
                         self.settings.traces_endpoint, self.board.descriptor, self.state.machine.path)
 
     async def _worker_gone(self, worker: Worker) -> None:
+        if worker.process.returncode == EXIT_DISK_FAILED:  # the kernel may not report the error a second time
+            raise StoreBroken(f"{self.storage.directory}: worker {worker.number} could not write or sync its data; "
+                              "check the disk, then restart the node")
+        self.local_chunks.note_delay(worker.name, 0.0, 0)
         await self.dispatch.worker_gone(worker)
+        for writer in (worker.name, worker.name + COPIES):
+            await self._adopt_segments(worker, writer)
+
+    async def _adopt_segments(self, worker: Worker, writer: str) -> None:
         try:
             losses = self.repair_mark.losses
-            await trio.to_thread.run_sync(self.storage.index.adopt_all, worker.name)
+            await trio.to_thread.run_sync(self.storage.index.adopt_all, writer)
             if self.repair_mark.losses != losses:
                 self.repairer.kick()
         except (RaftmftError, OSError) as error:

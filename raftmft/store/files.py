@@ -44,7 +44,7 @@ def list_segments(directory: str, writer: str = "") -> list[str]:
                       and (parsed := format.parse_segment_name(one.name)) and writer in ("", parsed[0]))
 
 
-def pwrite_all(fd: int, data: bytes | bytearray, offset: int) -> None:
+def pwrite_all(fd: int, data: bytes | bytearray | memoryview, offset: int) -> None:
     """Writes all of `data`, continuing after short writes. Raises OSError."""
     done = 0
     while done < len(data):

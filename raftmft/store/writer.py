@@ -19,6 +19,7 @@ from collections.abc import Sequence
 
 from raftmft.core.manifest import ID_SIZE
 from raftmft.store import files, format
+from raftmft.store.direct import DirectAppender
 from raftmft.store.errors import StoreBroken, StoreFull
 from raftmft.store.format import Hint, Location, RecordCodec
 from raftmft.store.reserve import DISK_SHARE
@@ -31,6 +32,8 @@ PREALLOCATE_STEP = 16 << 20
 """Space is preallocated in steps of this size, so that fdatasync rarely has to write a new file size."""
 SMALL = 128 << 10
 """For records up to this size, it is faster to fill the page cache before writing (files.fill_cache)."""
+MAX_WRITE_BUFFERS = 192
+"""A write with more parts than this joins them first."""
 NAME_TRIES = 1000
 NO_ROOM = {errno.ENOSPC, errno.EDQUOT}
 _NO_FALLOCATE = {errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS}
@@ -41,13 +44,14 @@ Buffer = bytes | bytearray | memoryview
 class _Segment:
     """A segment that this writer has open and locked. Up to the offset `ready`, space and cache pages are prepared."""
 
-    __slots__ = ("name", "fd", "salt", "codec", "end", "allocated", "ready", "synced", "entries", "count")
+    __slots__ = ("name", "fd", "salt", "codec", "end", "allocated", "ready", "synced", "entries", "count", "direct")
 
     def __init__(self, name: str, fd: int, salt: bytes) -> None:
         self.name, self.fd, self.salt, self.codec = name, fd, salt, RecordCodec(salt)
         self.end = self.allocated = self.ready = format.SEGMENT_HEADER
         self.synced = self.count = 0
         self.entries = bytearray()
+        self.direct: DirectAppender | None = None
 
 
 class SegmentWriter:
@@ -74,7 +78,7 @@ class SegmentWriter:
         self.segment_size = max(1, min(segment_size, disk_bytes // DISK_SHARE, format.MAX_SEGMENT))
         self.reserve_bytes = usual_reserve(disk_bytes, self.segment_size) if reserve_bytes is None else reserve_bytes
         self._number = last_number
-        self._preallocates = True
+        self._preallocates = self._has_direct = True
         self._current: _Segment | None = None
         self._full: list[_Segment] = []
         self._appended = self._durable = 0
@@ -88,6 +92,11 @@ class SegmentWriter:
     def unsynced_bytes(self) -> int:
         """The number of appended bytes that have not been synced yet."""
         return self._appended - self._durable
+
+    @property
+    def has_full_segments(self) -> bool:
+        """Whether a segment is waiting for `sync` to finish it."""
+        return bool(self._full)
 
     def append(self, chunk_id: bytes, data: Buffer) -> Location:
         """Writes the chunk to the page cache and returns its location. Any process can read it, but it is not durable.
@@ -115,13 +124,15 @@ class SegmentWriter:
             self._appended += need
         return format.make_location((segment.name, offset, length))
 
-    def append_some(self, chunks: Sequence[tuple[bytes, Buffer]]) -> list[Location]:
+    def append_some(self, chunks: Sequence[tuple[bytes, Buffer]], *, is_direct: bool = False) -> list[Location]:
         """Like `append` for each (id, data), but with one write. Appends at least the first chunk, and as many of the
         following ones as fit into the space that is allocated.
+
+        With `is_direct`, it bypasses the page cache if the file system allows that. All methods then wait for the disk.
         """
         with self._state:
             self._check()
-            segment = self._current
+            segment = self._make_space(format.record_size(len(chunks[0][1]))) if is_direct else self._current
             if segment is not None:
                 end, limit = segment.end, segment.allocated if self._preallocates else self.segment_size
                 parts, entries, locations = list[Buffer](), bytearray(), list[Location]()
@@ -136,7 +147,9 @@ class SegmentWriter:
                     locations.append(format.make_location((segment.name, offset, length)))
                     end = following
                 if locations:
-                    self._write(segment.fd, (b"".join(parts),), segment.end, end - segment.end)
+                    if not (is_direct and self._write_direct(segment, parts)):
+                        buffers = tuple(parts) if len(parts) <= MAX_WRITE_BUFFERS else (b"".join(parts),)
+                        self._write(segment.fd, buffers, segment.end, end - segment.end)
                     self._appended += end - segment.end
                     segment.entries += entries
                     segment.count += len(locations)
@@ -144,8 +157,8 @@ class SegmentWriter:
                     return locations
         return [self.append(*chunks[0])]
 
-    def sync(self) -> None:
-        """Makes all earlier appends durable. It blocks, so call it in a thread.
+    def sync(self, *, finishes: bool = True) -> None:
+        """Makes all earlier appends durable, and `finishes` the full segments. It blocks, so call it in a thread.
 
         Raises StoreBroken if the disk has failed, now or earlier. Appends that were not synced before must then not be
         acknowledged.
@@ -178,6 +191,9 @@ class SegmentWriter:
                 self._durable = appended
                 if current is not None:
                     current.synced = end
+                if not finishes:
+                    self._full = full + self._full
+                    return
             for segment in full:
                 self._finish(segment)
 
@@ -189,9 +205,11 @@ class SegmentWriter:
                 self._current = None
 
     def trim(self) -> None:
-        """Frees the preallocated space. The next append allocates it again."""
+        """Frees the preallocated space and the buffer for direct writes. The next append allocates them again."""
         with self._state:
             segment = self._current
+            if segment is not None:
+                segment.direct = None
             if segment is not None and segment.allocated > segment.end and not self._broken:
                 os.ftruncate(segment.fd, segment.end)
                 segment.allocated = segment.ready = segment.end
@@ -303,10 +321,23 @@ class SegmentWriter:
                 rest = b"".join(buffers)[done:]
                 done += os.pwritev(fd, [rest], offset + done)
         except OSError as error:
-            if error.errno in NO_ROOM:
-                raise self._no_space() from None
-            self._broken = f"{self._directory}: a write failed ({error}); check the disk, then restart the node"
-            raise StoreBroken(self._broken) from error
+            raise self._write_failed(error) from error
+
+    def _write_direct(self, segment: _Segment, parts: Sequence[Buffer]) -> bool:
+        """Like `_write` at the segment's end, with O_DIRECT. Returns False if the file system does not support that."""
+        if self._has_direct:
+            segment.direct = segment.direct or DirectAppender(segment.fd)
+            try:
+                self._has_direct = segment.direct.append(parts, segment.end)
+            except OSError as error:
+                raise self._write_failed(error) from error
+        return self._has_direct
+
+    def _write_failed(self, error: OSError) -> StoreFull | StoreBroken:
+        if error.errno in NO_ROOM:
+            return self._no_space()
+        self._broken = f"{self._directory}: a write failed ({error}); check the disk, then restart the node"
+        return StoreBroken(self._broken)
 
     def _finish(self, segment: _Segment) -> None:
         """Finishes and closes a durable segment. If the hint file cannot be written, opening it is merely slower."""

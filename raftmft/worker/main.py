@@ -43,12 +43,14 @@ from raftmft.protocols.ssh.passwords import take_passwords_as_sent
 from raftmft.protocols.ssh.server import Connection, Server, assert_patched_names
 from raftmft.store import descriptors
 from raftmft.store.contentkeys import ContentKeys
+from raftmft.store.writer import SegmentWriter
 from raftmft.transport.peers import Peers
 from raftmft.wire.frames import FrameError
 from raftmft.wire.refusal import refusal
 from raftmft.wire.worker import handover
 from raftmft.wire.worker.chunks import TidySegment
-from raftmft.wire.worker.control import Drain, Hello, Settings
+from raftmft.wire.worker.control import EXIT_DISK_FAILED, Drain, Hello, Settings
+from raftmft.wire.worker.copies import COPIES, ReadHeldChunk, ReleaseChunk, SendChunk
 from raftmft.wire.worker.ftp import FtpConfig
 from raftmft.wire.worker.logins import ConnectionEnded, KillConnections, KillSession
 from raftmft.wire.worker.members import Credentials, Members
@@ -58,6 +60,8 @@ from raftmft.wire.worker.reports import ConfirmReports
 from raftmft.wire.worker.routing import Routes, handles
 from raftmft.wire.worker.uploads import RevokeUpload
 from raftmft.worker.connections import Connections
+from raftmft.worker.copy_receiver import CopyReceiver
+from raftmft.worker.copy_sender import CopySender
 from raftmft.worker.link import Link
 from raftmft.worker.local_reads import LocalReads
 from raftmft.worker.login import NodeAuthenticator
@@ -78,7 +82,7 @@ LAST_ARRIVALS_S = 0.02
 FULL_LOG_EVERY_S = 10.0
 TURNED_AWAY_S, MAX_TURNING = 2.0, 16
 """How long a refused client may take to read the reason, and how many may do so at a time. Others are not awaited."""
-EXIT_NODE_GONE, EXIT_DISK_FAILED, EXIT_REFUSED = 0, 3, 4
+EXIT_NODE_GONE, EXIT_REFUSED = 0, 4
 
 
 class Worker:
@@ -91,6 +95,8 @@ class Worker:
         self._peers = Peers()
         self._connections: Connections | None = None
         self._writer: ChunkWriter | None = None
+        self._sender: CopySender | None = None
+        self._receiver: CopyReceiver | None = None
         self._local_reads: LocalReads | None = None
         self._keys = ContentKeys()
         self._banner, self._https_certificate = "", b""
@@ -118,6 +124,9 @@ class Worker:
             traces.start(hello.traces_endpoint, "raftmft-worker", hello.node_name)
         writer = self._writer = ChunkWriter(
             self._link, hello.store_dir, hello.writer, hello.segment_bytes, self._disk_failed, self._keys)
+        self._sender = CopySender(self._link, self._peers, writer.outbox, hello.store_dir)
+        copies = SegmentWriter(hello.store_dir, hello.writer + COPIES, hello.segment_bytes, last_number=0)
+        self._receiver = CopyReceiver(self._link, self._peers, copies, self._disk_failed)
         link: NodeLink = self._link
         if hello.board_fd >= 0 and hello.state_path:
             link = self._local_reads = LocalReads(self._link, BoardReader(hello.board_fd), hello.state_path)
@@ -135,6 +144,10 @@ class Worker:
             self._peers.update(message)
         elif isinstance(message, CutRelay):
             self._relays.cut(message.relay)
+        elif isinstance(message, SendChunk) and self._sender is not None:
+            self._sender.send(message)
+        elif isinstance(message, ReleaseChunk) and self._writer is not None:
+            self._writer.outbox.discard(message.number)
         elif self._connections is not None:
             self._connections.pacer.receive(message)
 
@@ -142,7 +155,8 @@ class Worker:
         """Applies settings. Host keys and algorithms affect only new connections, and content keys apply immediately.
         """
         connections = self._connections
-        assert connections is not None
+        assert connections is not None and self._receiver is not None
+        self._receiver.deduplicates = settings.deduplicates_copies
         self._keys.go_by(settings.content_keys, encrypts=settings.encrypts)
         connections.inline.is_on = settings.has_inline_uploads
         self._https_certificate = settings.https_certificate
@@ -356,8 +370,15 @@ class Worker:
 
     @handles
     async def _tidy_segment(self, _: Connections, request: TidySegment) -> None:
+        assert self._writer is not None and self._receiver is not None
+        await (self._receiver if request.of_copies else self._writer).tidy(finish=request.finish)
+
+    @handles
+    async def _read_held_chunk(self, _: Connections, request: ReadHeldChunk) -> bytes:
         assert self._writer is not None
-        await self._writer.tidy(finish=request.finish)
+        if (chunk := self._writer.outbox.get(request.number)) is None:
+            raise RaftmftError("the upload has ended")
+        return bytes(chunk.stored)
 
     @handles
     async def _drain(self, connections: Connections, request: Drain) -> None:

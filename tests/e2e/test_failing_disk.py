@@ -84,17 +84,20 @@ def test_what_cannot_be_read_any_more_comes_from_others_and_is_repaired(
     assert cluster.nodes[one].poll() is None and "Traceback" not in cluster.log(one)
 
 
-@pytest.mark.parametrize("whose", ["node", "worker"])
+@pytest.mark.parametrize("whose", ["copies", "uploads", pytest.param("node", marks=pytest.mark.soak)])
 def test_a_failed_sync_ends_the_node_and_others_go_on(cluster: PoweredCluster, tmp_path: Path, whose: str) -> None:
     one, two, three = cluster.names
     files = put(cluster, three, tmp_path, "a", "b") | put(cluster, one, tmp_path, "e", "f")
+    (tmp_path / "small").write_bytes(b"small")
+    cluster.sftp(one, f"put {tmp_path / 'small'} small\n")
     cluster.settle()
     flag = cluster.folder / f"{three}.unsyncable"
-    flag.write_text("\n".join(name for name in segments(cluster, three).split() if name.startswith(whose)))
-    content = os.urandom(1_300_000)
+    # A worker has segments for its own uploads and for other members' copies. The node stores small files.
+    flag.write_text("\n".join(name for name in segments(cluster, three).split() if whose == (
+        "node" if name.startswith("node") else "copies" if ".copies-" in name else "uploads")))
+    content = os.urandom(1000 if whose == "node" else 1_300_000)
     (tmp_path / "new").write_bytes(content)
-    # A worker stores what its own sessions upload, the node what other members send.
-    done = cluster.sftp(three if whose == "worker" else one, f"put {tmp_path / 'new'} new\n", check=False)
+    done = cluster.sftp(three if whose == "uploads" else one, f"put {tmp_path / 'new'} new\n", check=False)
     if not done.returncode:
         files["new"] = sha256(content).hexdigest()
     assert cluster.nodes[three].wait(60) == 1

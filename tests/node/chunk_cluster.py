@@ -260,7 +260,7 @@ class Member(CallbackEpoch):
         self.presence = Presence(self._is_here, self._others, lambda _: True, holders.who_holds, self.fetcher.read)
         self.chunks = Chunks(
             self.name, self.disk, self, self.fetcher, self.repairer, self._storing, lambda: replicas,
-            coverage, lambda: quorum, hits, in_use)
+            coverage, lambda: quorum, hits, in_use, None)
         self.reads = Reads(self.state, self, self.name)  # type: ignore[arg-type]
         self.files = Files(self.state, self, self.chunks, self.reads)  # type: ignore[arg-type]
         self.surplus = Surplus(self.name, self, self.local_chunks, self.disk, self.machine.path, self._placed,
@@ -344,6 +344,9 @@ class Member(CallbackEpoch):
             raise PeerUnreachable(f"{member} is down")
         data = await peer.local_chunks.read(chunk_id)
         return None if data is None else bytearray(data)
+
+    async def replicate(self, chunk: Any, owners: Iterable[str], need: Callable[[], int]) -> tuple[str, ...]:
+        return await self.put(chunk.id, lambda: self.disk.read(chunk.source, chunk.id), owners, need)
 
     async def put(self, chunk_id: bytes, load: Callable[[], bytes], owners: Iterable[str],
                   need: int | Callable[[], int]) -> tuple[str, ...]:

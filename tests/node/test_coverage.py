@@ -147,7 +147,7 @@ async def test_a_malformed_question_is_refused(ids: Any) -> None:
 async def test_an_upload_is_covered_again_when_members_changed_and_only_then() -> None:
     cluster = Cluster()
     chunks = Chunks("a", None, None, None, None, lambda: STORING, lambda: 3, cluster.coverage, lambda: 2, None,  # type: ignore[arg-type]
-                    InUse(lambda upload: True, lambda file, version: True, None))  # type: ignore[arg-type]
+                    InUse(lambda upload: True, lambda file, version: True, None), None)  # type: ignore[arg-type]
     asked: list[Manifest] = []
     real = cluster.coverage.ensure
 
@@ -185,7 +185,7 @@ async def test_a_put_whose_copies_were_under_way_when_members_changed_is_acknowl
     place = writer.append(chunk_id, data)
     going, arrived, asked = trio.Event(), trio.Event(), []
 
-    async def put(chunk: bytes, load: Any, owners: tuple[str, ...], need: Any) -> None:
+    async def put(chunk: Any, owners: tuple[str, ...], need: Any) -> None:
         going.set()
         await arrived.wait()
 
@@ -195,9 +195,9 @@ async def test_a_put_whose_copies_were_under_way_when_members_changed_is_acknowl
 
     cluster.request = request  # type: ignore[method-assign]
     cluster.coverage._links.request = request  # type: ignore[method-assign]
-    chunks = Chunks("a", store, SimpleNamespace(put=put), None, None, lambda: STORING, lambda: 3,  # type: ignore[arg-type]
+    chunks = Chunks("a", store, SimpleNamespace(replicate=put), None, None, lambda: STORING, lambda: 3,  # type: ignore[arg-type]
                     cluster.coverage, lambda: 2, None,  # type: ignore[arg-type]
-                    InUse(lambda upload: True, lambda file, version: True, None))  # type: ignore[arg-type]
+                    InUse(lambda upload: True, lambda file, version: True, None), None)  # type: ignore[arg-type]
     chunks.begin(1, worker, 7)  # type: ignore[arg-type]
     content = Manifest(len(data), 0, chunk_id)
     async with trio.open_nursery() as nursery:

@@ -208,7 +208,7 @@ async def test_an_offer_counts_under_its_placement_and_less_than_the_full_quorum
     coverage = SimpleNamespace(epoch=lambda: epoch)
     chunks = Chunks("a", None, None, None, None, lambda: [StorageMember(o, 1) for o in OWNERS], lambda: 3, coverage,  # type: ignore[arg-type]
                     lambda: quorum, cluster.hits,
-                    InUse(lambda upload: True, lambda file, version: True, None))  # type: ignore[arg-type]
+                    InUse(lambda upload: True, lambda file, version: True, None), None)  # type: ignore[arg-type]
     cluster.world.put(cluster.world.login("ann"), "file", MIB)
     (chunk_id,) = ids_of(MIB, 1)
     cluster.held["a"].add(chunk_id)

@@ -8,7 +8,6 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-import trio
 from blake3 import blake3
 
 from raftmft.core.manifest import CHUNK_SIZE, MAX_STORED
@@ -16,10 +15,12 @@ from raftmft.core.members.placement import StorageMember
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks.chunks import Chunks
 from raftmft.node.chunks.inuse import InUse
+from raftmft.node.chunks.outgoing import OutgoingCopies
 from raftmft.store.disk import SegmentStore
 from raftmft.store.errors import ChunkCorrupt
 from raftmft.store.writer import SegmentWriter
 from raftmft.wire.worker.chunks import PutChunk
+from raftmft.wire.worker.copies import PutHeldChunk
 
 WORKER: Any = SimpleNamespace(name="w")
 
@@ -34,15 +35,16 @@ class Member:
         self.store, self.request = SegmentStore(folder), PutChunk(1, self.id, *self.place)
         other: Any = self
         self.chunks = Chunks("a", self.store, other, other, other, lambda: [StorageMember(m, 1) for m in members],
-                             lambda: 3, other, lambda: 2, other, InUse(lambda _: True, lambda *_: True, other))
+                             lambda: 3, other, lambda: 2, other, InUse(lambda _: True, lambda *_: True, other),
+                             OutgoingCopies(other, other, self.store.read_unverified))
         self.chunks.begin(1, WORKER, 7)
 
     def epoch(self) -> int:
         return 7
 
-    async def put(self, chunk_id: bytes, load: Any, *_: object) -> None:
-        self.sent.append(bytes(load()))
-        if blake3(self.sent[-1]).digest() != chunk_id:
+    async def replicate(self, chunk: Any, *_: object) -> None:
+        self.sent.append(bytes(await chunk.read()))
+        if blake3(self.sent[-1]).digest() != chunk.id:
             raise ChunkCorrupt("the copy does not match its hash")
 
 
@@ -65,11 +67,15 @@ async def test_a_damaged_chunk_fails_the_upload_and_leaves_the_index(tmp_path: P
         member.chunks.check_all_held(1)
 
 
-async def test_a_chunk_whose_upload_ends_while_it_is_read_is_not_indexed(
-        tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_owner_with_space_does_not_accept_a_chunk_that_is_only_in_memory(tmp_path: Path) -> None:
     member = Member(tmp_path, "abc")
-    monkeypatch.setattr(member.store, "read_unverified",
-                        lambda *_: trio.from_thread.run_sync(member.chunks.end, 1) or member.data)
+    assert not await member.chunks.put_held(WORKER, PutHeldChunk(1, member.id, 1, len(member.data)))
+    assert not member.sent
+
+
+async def test_a_chunk_whose_upload_has_ended_is_not_indexed(tmp_path: Path) -> None:
+    member = Member(tmp_path, "abc")
+    member.chunks.end(1)
     with pytest.raises(RaftmftError, match="has ended"):
         await member.chunks.put(WORKER, member.request)
     assert member.store.find(member.id) is None

@@ -6,6 +6,8 @@ in a single thread, so that chunks are hashed in order. `offer` asks the node wh
 owners. `sync` makes everything that was appended before the call durable. Calls that arrive during a sync share the
 next one.
 
+A chunk that this member does not own is held in the outbox (outbox.py) instead of being appended, if there is space.
+
 A worker must not publish or checkpoint content before its own `sync` and every `put` of that content have returned.
 """
 
@@ -15,7 +17,6 @@ import asyncio
 import logging
 from collections.abc import Callable, Container
 from concurrent.futures import ThreadPoolExecutor
-from typing import NamedTuple
 
 from blake3 import blake3
 
@@ -23,15 +24,17 @@ from raftmft.core.manifest import ENCRYPTION_BYTES
 from raftmft.errors import RaftmftError
 from raftmft.files.node_link import NodeLink
 from raftmft.files.write.buffers import SMALL_SLOT_BYTES
+from raftmft.files.write.outbox import Encoded, Outbox
 from raftmft.store.chunk_memory import CHUNK_MEMORY
 from raftmft.store.contentkeys import ContentKeys
 from raftmft.store.errors import StoreBroken, StoreFull
 from raftmft.store.segments import Location, SegmentWriter
 from raftmft.wire.worker.chunks import OfferChunk, PassChunk, PutChunk
+from raftmft.wire.worker.copies import PutHeldChunk
 
 log = logging.getLogger(__name__)
 
-MAX_IN_FLIGHT = 64
+MAX_IN_FLIGHT = 32
 """Limits the chunks of a worker that are appended but not yet acknowledged by enough other owners."""
 EARLY_SYNC_BYTES = 32 << 20
 """A sync starts by itself after this much data, so that the disk works during an upload that has no checkpoints."""
@@ -39,13 +42,8 @@ MAX_KEPT_OFFERS = 4
 """How many offered chunks of a worker keep their stored form, so that a miss need not encrypt and hash them again."""
 
 Buffer = bytes | bytearray | memoryview
-
-
-class Encoded(NamedTuple):
-    """A chunk that is ready to be appended: its id and its stored form."""
-
-    id: bytes
-    stored: Buffer
+Appended = tuple[bytes, Location | int | None]
+"""A chunk's id, and its location, its number in the outbox, or None if it need not be put."""
 
 
 class ChunkWriter:
@@ -66,14 +64,15 @@ class ChunkWriter:
         self._sync_lock = asyncio.Lock()
         self._next_sync: asyncio.Task[None] | None = None
         self.in_flight = asyncio.Semaphore(MAX_IN_FLIGHT)
+        self.outbox = Outbox()
 
     def stored_form(self, data: Buffer) -> bytes:
         """Returns a small chunk as it would be stored. It runs on the event loop."""
         return bytes(self._keys.encrypt(data, memoryview(bytearray(len(data) + ENCRYPTION_BYTES))))
 
     async def append(self, data: Buffer | Encoded, digest: blake3 | None = None, known: Container[bytes] = (), *,
-                     is_index: bool = False) -> tuple[bytes, Location | None]:
-        """Appends a chunk and returns its id and location. The chunk is readable but not yet durable.
+                     is_index: bool = False, may_hold: bool = True) -> Appended:
+        """Appends a chunk, which is then readable but not yet durable, or holds it. The caller must `put` it next.
 
         If the id is in `known`, nothing is appended and the location is None. The data is also fed to `digest`, if
         given, and must not change until this returns. Raises RaftmftError, such as StoreFull or StoreBroken. If the
@@ -83,27 +82,53 @@ class ChunkWriter:
             # A failure is reported to `on_broken`, and again by every later sync.
             self._start_sync().add_done_callback(lambda done: done.cancelled() or done.exception())
         try:
-            return await asyncio.get_running_loop().run_in_executor(
-                self._appending, self._append, data, digest, known, is_index)
+            chunk, is_known, place = await asyncio.get_running_loop().run_in_executor(
+                self._appending, self._append, data, digest, known, is_index, may_hold and self.outbox.is_open())
         except StoreBroken as error:
             self._on_broken(str(error))
             raise
         except OSError as error:
             raise RaftmftError(f"this node cannot write to its disk: {error.strerror}") from error
+        if is_known:
+            return chunk.id, None
+        if place is not None:
+            self.outbox.add(place, chunk)
+            return chunk.id, place
+        number = self.outbox.hold(chunk)
+        return await self.append(chunk, may_hold=False) if number is None else (chunk.id, number)
 
-    async def put(self, upload: int, chunk_id: bytes, place: Location, *, is_index: bool = False) -> None:
+    async def put(self, upload: int, chunk_id: bytes, place: Location | int, *, is_index: bool = False) -> None:
         """Waits until enough other owners store the chunk durably. Raises any error that the node returns."""
-        await self._link.request(PutChunk(upload, chunk_id, place.segment, place.offset, place.length, is_index))
+        if isinstance(place, int):
+            return await self._put_held(upload, place)
+        try:
+            await self._link.request(PutChunk(upload, chunk_id, place.segment, place.offset, place.length, is_index))
+        finally:
+            self.outbox.discard(place)
 
-    async def pass_on(self, upload: int, data: Buffer, *, is_index: bool = False) -> bytes:
+    async def _put_held(self, upload: int, number: int, *, is_index: bool = False, is_disk_full: bool = False) -> None:
+        chunk, is_put = self.outbox.get(number), False
+        assert chunk is not None
+        try:
+            is_put = await self._link.request(
+                PutHeldChunk(upload, chunk.id, number, len(chunk.stored), is_index, is_disk_full))
+        finally:
+            if not is_put:
+                self.outbox.discard(number)
+        if not is_put:  # this member has just become an owner
+            await self._store(upload, chunk, is_index=is_index, may_hold=False)
+            await self.sync()  # the caller's own sync may have begun before this append
+
+    async def pass_on(self, upload: int, data: Buffer | Encoded, *, is_index: bool = False) -> bytes:
         """Stores a chunk durably on enough other members, and returns its id. Used when the local disk is full."""
-        chunk_id, stored = await asyncio.get_running_loop().run_in_executor(
-            self._appending, self._copy, data, is_index)
-        await self._link.request(PassChunk(upload, chunk_id, stored, is_index))
-        return chunk_id
+        chunk = await asyncio.get_running_loop().run_in_executor(self._appending, self._encode, data, None, is_index)
+        if (number := self.outbox.hold(chunk)) is not None:
+            await self._put_held(upload, number, is_index=is_index, is_disk_full=True)
+        else:
+            await self._link.request(PassChunk(upload, chunk.id, bytes(chunk.stored), is_index))
+        return chunk.id
 
-    async def offer(self, upload: int, data: Buffer, digest: blake3 | None,
-                    known: Container[bytes]) -> tuple[bytes, Location | None]:
+    async def offer(self, upload: int, data: Buffer, digest: blake3 | None, known: Container[bytes]) -> Appended:
         """Like `append`, but first asks the node whether the chunk is needed. If it is not, the location is None.
 
         A chunk is not needed if a write quorum has it durably, and the user may learn that.
@@ -126,14 +151,19 @@ class ChunkWriter:
     async def store(self, upload: int, data: Buffer, *, is_index: bool = False) -> bytes:
         """Appends and puts a chunk, within the limit on chunks in flight, and returns its id."""
         async with self.in_flight:
-            try:
-                chunk_id, place = await self.append(data, is_index=is_index)
-            except StoreFull:
-                return await self.pass_on(upload, data, is_index=is_index)
-            assert place is not None
-            del data  # it need not stay in memory during replication
-            await self.put(upload, chunk_id, place, is_index=is_index)
-            return chunk_id
+            storing = self._store(upload, data, is_index=is_index, may_hold=True)
+            del data
+            return await storing
+
+    async def _store(self, upload: int, data: Buffer | Encoded, *, is_index: bool, may_hold: bool) -> bytes:
+        try:
+            chunk_id, place = await self.append(data, is_index=is_index, may_hold=may_hold)
+        except StoreFull:
+            return await self.pass_on(upload, data, is_index=is_index)
+        assert place is not None
+        del data  # it need not stay in memory during replication
+        await self.put(upload, chunk_id, place, is_index=is_index)
+        return chunk_id
 
     async def sync(self) -> None:
         """Makes all completed appends durable. Raises StoreBroken if the disk has failed.
@@ -168,19 +198,21 @@ class ChunkWriter:
                 raise
 
     def _append(self, data: Buffer | Encoded, digest: blake3 | None, known: Container[bytes],
-                is_index: bool) -> tuple[bytes, Location | None]:
-        chunk_id, stored = data if isinstance(data, Encoded) else self._encode(data, digest, is_index)
-        return chunk_id, None if chunk_id in known else self._segments.append(chunk_id, stored)
+                is_index: bool, may_hold: bool) -> tuple[Encoded, bool, Location | None]:
+        """Returns the chunk, whether it is in `known`, and its location if it was appended."""
+        chunk = self._encode(data, digest, is_index)
+        is_known = chunk.id in known
+        if is_known or (may_hold and not is_index and not self.outbox.is_stored_here(chunk.id)):
+            return chunk, is_known, None
+        return chunk, False, self._segments.append(chunk.id, chunk.stored)
 
-    def _copy(self, data: Buffer, is_index: bool) -> tuple[bytes, bytes]:
-        chunk_id, stored = self._encode(data, None, is_index)
-        return chunk_id, bytes(stored)
-
-    def _encode(self, data: Buffer, digest: blake3 | None, is_index: bool = False) -> Encoded:
+    def _encode(self, data: Buffer | Encoded, digest: blake3 | None, is_index: bool = False) -> Encoded:
+        if isinstance(data, Encoded):
+            return data
         if digest is not None:
             digest.update(data)
         stored = data if is_index else self._keys.encrypt(data, _room_for(data))
-        return Encoded(blake3(stored).digest(), stored)
+        return Encoded(blake3(stored).digest(), stored, stored is not data)
 
 
 def _room_for(data: Buffer) -> memoryview:

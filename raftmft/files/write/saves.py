@@ -17,7 +17,7 @@ from blake3 import blake3
 from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.errors import RaftmftError
 from raftmft.files.write.buffers import Budget, ChangeSignal
-from raftmft.files.write.chunk_writer import Buffer, ChunkWriter
+from raftmft.files.write.chunk_writer import Appended, Buffer, ChunkWriter
 from raftmft.files.write.dedup import DuplicateChunks
 from raftmft.files.write.slots import SlotTable
 from raftmft.logs.lines import fields
@@ -70,7 +70,7 @@ class Saves:
         self._writer, self._table, self._budget = writer, table, budget
         self._upload, self._window, self._on_done = upload, max(1, window), on_done
         self._bytes: dict[int, Buffer | None] = {}
-        self._places: dict[int, Location] = {}
+        self._places: dict[int, Location | int] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._repeats = DuplicateChunks()
         self.changed = ChangeSignal()
@@ -95,9 +95,18 @@ class Saves:
         """Returns the bytes that a save has yet to append, or None if they are appended or there is no such save."""
         return self._bytes.get(number)
 
-    def place_of(self, number: int) -> Location | None:
-        """Returns where a save in progress has appended its chunk. The node may not have indexed that chunk yet."""
-        return self._places.get(number)
+    async def place_of(self, number: int) -> Location | None:
+        """Returns where a save in progress has appended its chunk. The node may not have indexed that chunk yet.
+
+        If the chunk is not stored locally, waits until its owners have it, or raises the upload's failure.
+        """
+        place = self._places.get(number)
+        if not isinstance(place, int):
+            return place
+        while self._places.get(number) == place:
+            await self.changed.wait()
+        self.check()
+        return None
 
     def begin(self, number: int, data: Buffer, digest: blake3 | None) -> None:
         """Starts a save. `data` must not change afterwards, and the slot must not have a save in progress."""
@@ -171,11 +180,12 @@ class Saves:
                 self._budget.left()
                 self.is_lossy = True
             del self._bytes[number]
-            self._places.pop(number, None)
+            if isinstance(self._places.pop(number, None), int) and self.failure is not None:
+                self.is_lossy = True
             self._on_done(number)
             self.changed.notify_all()
 
-    async def _stored(self, data: Buffer, digest: blake3 | None) -> tuple[bytes, Location | None]:
+    async def _stored(self, data: Buffer, digest: blake3 | None) -> Appended:
         """Returns the chunk's id and where it was appended. The location is None if no put is needed."""
         writer, repeats = self._writer, self._repeats
         try:

@@ -472,7 +472,7 @@ class Upload:
 
     async def _stored(self, number: int) -> Bytes:
         chunk_id, length = await self.table.stored(number)
-        return await self._reader.content(chunk_id, length, self.saves.place_of(number)) if length else b""
+        return await self._reader.content(chunk_id, length, await self.saves.place_of(number)) if length else b""
 
     async def bytes_of(self, number: int) -> Buffer | memoryview:
         """Returns a slot's current bytes, from memory or from the store."""

@@ -136,8 +136,9 @@ def _of_content(node: NodeContext) -> dict[str, float]:
         **node.space.numbers(), "missing_chunks": node.repairer.missing,
         "repair_queue_length": node.repairer.lacking + node.stand_ins.lacking,
         "repair_queue_age_seconds": max(node.repairer.age_s, node.stand_ins.age_s),
-        "copying_bytes": sum(map(node.pool.in_flight_bytes, node.view.states())),
-        "unsynced_bytes": node.storage.writer.unsynced_bytes, "chunk_syncs": node.local_chunks.syncs,
+        "copying_bytes": sum(map(node.pool.in_flight_bytes, node.view.states())) + node.outgoing.in_flight_bytes,
+        "unsynced_bytes": node.storage.writer.unsynced_bytes + node.local_chunks.delayed_bytes,
+        "chunk_syncs": node.local_chunks.syncs,
         "repaired_chunks": node.repairer.repaired, "scrubbed_bytes": node.scrubber.read_bytes,
         "damaged_chunks": node.storage.damaged, **node.gc.numbers()}
 

@@ -19,6 +19,7 @@ from raftmft.node.chunks.contents import Contents
 from raftmft.node.chunks.gc_control import GcControl
 from raftmft.node.chunks.health import Placing
 from raftmft.node.chunks.locator import ChunkLocator
+from raftmft.node.chunks.outgoing import OutgoingCopies
 from raftmft.node.chunks.presence import Presence
 from raftmft.node.chunks.scrubber import Scrubber
 from raftmft.node.chunks.scrubs import Scrubs
@@ -98,6 +99,7 @@ class NodeContext(Protocol):
     local_chunks: LocalChunks
     fetcher: Fetcher
     pool: BulkPool
+    outgoing: OutgoingCopies
     storage: SegmentStore
     space: DiskSpace
     repairer: Repairer

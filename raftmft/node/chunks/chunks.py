@@ -1,9 +1,10 @@
 """The node's side of chunk I/O: locating and fetching chunks for workers, and replicating the chunks of uploads.
 
-A worker appends a chunk to its own segment and reports it (`chunk.put`) before its fdatasync. Meanwhile, the node
-copies the chunk to the other owners, and answers when enough of them store it durably. The worker's own copy counts
-because the worker requests a publish or checkpoint only after its fdatasync. Before appending a chunk, a worker may
-offer it for deduplication (dedup.py).
+A worker appends a chunk to its own segment and reports it (`chunk.put`) before its fdatasync. Meanwhile, the node has
+the worker send the chunk to the other owners (outgoing.py), and answers when enough of them store it durably. The
+worker's own copy counts because the worker requests a publish or checkpoint only after its fdatasync. A chunk that this
+member does not own normally stays in the worker's memory instead (`chunk.put_held`). Before appending a chunk, a worker
+may offer it for deduplication (dedup.py).
 
 While the local disk is full, chunk data travels over the worker's link instead, and other members store it (`pass_on`,
 `fetch`).
@@ -13,14 +14,14 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 import trio
 
 from raftmft.cluster.fetcher import Fetcher
-from raftmft.cluster.local_chunks import INLINE_BYTES, Buffer, look_up
+from raftmft.cluster.local_chunks import look_up
 from raftmft.cluster.repairer import Repairer
 from raftmft.cluster.replicator import NoSpaceLeft, Replicator
 from raftmft.core.manifest import EMPTY, ID_SIZE, MAX_STORED, Manifest
@@ -30,6 +31,7 @@ from raftmft.logs.lines import fields
 from raftmft.node.chunks.coverage import Coverage
 from raftmft.node.chunks.dedup import Deduplicator
 from raftmft.node.chunks.inuse import InUse
+from raftmft.node.chunks.outgoing import OutgoingCopies, WorkerChunk
 from raftmft.node.chunks.presence import Presence
 from raftmft.node.workers.responder import Responder
 from raftmft.node.workers.workers import Worker
@@ -38,14 +40,13 @@ from raftmft.store.errors import ChunkCorrupt, StoreFull
 from raftmft.store.format import Location
 from raftmft.text.display import counted
 from raftmft.wire.worker.chunks import BadChunk, FetchChunk, LocateChunks, OfferChunk, PassChunk, Place, PutChunk
+from raftmft.wire.worker.copies import PutHeldChunk
 from raftmft.wire.worker.routing import handles
 
 log = logging.getLogger(__name__)
 
 MAX_IDS_A_REQUEST = 4096
 FETCH_LIMIT_S = 30.0
-MAX_READ_BACKS = 2
-"""How many threads may read the chunks of uploads for replication at a time."""
 
 
 @dataclass(slots=True)
@@ -78,14 +79,14 @@ class Chunks:
     def __init__(self, me: str, storage: SegmentStore, replicator: Replicator, fetcher: Fetcher, repairer: Repairer,
                  members: Callable[[], placement.Members], replicas: Callable[[], int],
                  coverage: Coverage, write_quorum: Callable[[], int], deduplicator: Deduplicator, in_use: InUse,
-                 disk_bytes: Callable[[], tuple[int, int]] = lambda: (0, 0), presence: Presence | None = None) -> None:
-        self._presence = presence
+                 outgoing: OutgoingCopies, disk_bytes: Callable[[], tuple[int, int]] = lambda: (0, 0),
+                 presence: Presence | None = None) -> None:
+        self._presence, self._outgoing = presence, outgoing
         self._write_quorum, self._deduplicator, self.in_use = write_quorum, deduplicator, in_use
         self._me, self._storage, self._coverage, self.disk_bytes = me, storage, coverage, disk_bytes
         self._replicator, self._fetcher, self._repairer = replicator, fetcher, repairer
         self._members, self._replicas = members, replicas
         self._uploads: dict[int, Upload] = {}
-        self._reading = trio.CapacityLimiter(MAX_READ_BACKS)
 
     def locate(self, ids: list[bytes]) -> list[Place | None]:
         """Returns the place of each chunk, or None for a chunk that this node does not store."""
@@ -150,6 +151,7 @@ class Chunks:
 
     def forget(self, worker: Worker) -> None:
         """Ends the uploads of a worker that has exited."""
+        self._outgoing.forget(worker)
         for upload in [u for u, known in self._uploads.items() if known.worker is worker]:
             self.end(upload)
 
@@ -184,21 +186,13 @@ class Chunks:
         """
         upload, chunk_id, location = self._reported(worker, request)
         owners = self._owners(chunk_id, self._members(), request.is_index)
-
-        async def content() -> Buffer:
-            # Check the reported location before indexing it. A location that does not exist would later fail a sync
-            # and stop the node.
-            data: Buffer = b""
-            if any(owner != self._me for owner in owners):
-                data = await self._read_back(location, chunk_id)
-                self._live(worker, request.upload)  # only a running upload keeps an unindexed chunk from deletion
-            else:
-                self._storage.check(location, chunk_id)
-            self._storage.index.add(chunk_id, location)
-            return data
-
+        chunk = WorkerChunk(self._outgoing, worker, chunk_id, location, location.length)
         try:
-            await self._copy(upload, chunk_id, content, owners, own=1 if self._me in owners else 0)
+            with self._copying(upload, own=1 if self._me in owners else 0) as need:
+                # A location that does not exist would later fail a sync and stop the node.
+                self._storage.check(location, chunk_id)
+                self._storage.index.add(chunk_id, location)
+                await self._replicator.replicate(chunk, owners, need)
         except ChunkCorrupt as error:
             log.error("chunk %s of an upload is damaged at %s:%d: %s", chunk_id.hex()[:16], location.segment,
                       location.offset, error, extra=fields(chunk=chunk_id, file=location.segment))
@@ -214,45 +208,49 @@ class Chunks:
         self.in_use.stores(request.upload, chunk_id)
         return upload, chunk_id, location
 
-    async def _read_back(self, location: Location, chunk_id: bytes) -> Buffer:
-        """Reads a chunk that a worker has just appended, and which is therefore in the page cache.
-
-        It is not hashed. The members that receive it verify the same bytes, so their acknowledgment covers this copy.
-        """
-        if location.length <= INLINE_BYTES:
-            return self._storage.read_unverified(location, chunk_id)
-        return await trio.to_thread.run_sync(self._storage.read_unverified, location, chunk_id, limiter=self._reading)
+    @handles
+    async def put_held(self, worker: Worker, request: PutHeldChunk) -> bool:
+        """Handles chunk.put_held: like `put`, but other members store all copies."""
+        chunk_id = _id(request.id)
+        if not request.is_disk_full and self._me in self._owners(chunk_id, self._members(), request.is_index):
+            return False  # the placement has just changed
+        upload, owners = self._reported_for_others(worker, request, request.length)
+        with self._copying(upload, own=0) as need:
+            await self._replicator.replicate(
+                WorkerChunk(self._outgoing, worker, chunk_id, request.number, request.length), owners, need)
+        return True
 
     @handles
     async def pass_on(self, worker: Worker, request: PassChunk) -> None:
-        """Handles chunk.pass: like `put`, but the local disk is full, so other members store all copies."""
-        chunk_id, data = _id(request.id), request.data
-        if not 0 < len(data) <= MAX_STORED:
+        """Handles chunk.pass: like `put_held`, but both the local disk and the worker's outbox are full."""
+        upload, owners = self._reported_for_others(worker, request, len(request.data))
+        with self._copying(upload, own=0) as need:
+            await self._replicator.put(request.id, lambda: request.data, owners, need)
+
+    def _reported_for_others(self, worker: Worker, request: PutHeldChunk | PassChunk,
+                             length: int) -> tuple[Upload, Sequence[str]]:
+        """Like `_reported`, for a chunk without a local copy. Returns the upload and the members to store it."""
+        if not 0 < length <= MAX_STORED:
             raise ValueError("the chunk is empty or too large")
-        upload = self._live(worker, request.upload)
+        chunk_id, upload = _id(request.id), self._live(worker, request.upload)
         self.in_use.stores(request.upload, chunk_id)
         others = [member for member in self._members() if member.id != self._me]
-
-        async def content() -> Buffer:
-            return data
-
-        await self._copy(upload, chunk_id, content, self._owners(chunk_id, others, request.is_index), own=0)
+        return upload, self._owners(chunk_id, others, request.is_index)
 
     def _owners(self, chunk_id: bytes, members: placement.Members, is_index: bool) -> Sequence[str]:
         """Returns those of `members` that should store the chunk."""
         return placement.owners(chunk_id, members,
                                 len(members) if is_index else min(self._replicas(), len(members)))
 
-    async def _copy(self, upload: Upload, chunk_id: bytes, content: Callable[[], Awaitable[Buffer]],
-                    owners: Sequence[str], *, own: int) -> None:
-        """Replicates the chunk until a write quorum, including `own` local copies, stores it, or fails the upload."""
+    @contextmanager
+    def _copying(self, upload: Upload, *, own: int) -> Iterator[Callable[[], int]]:
+        """Yields a function that returns how many copies are needed besides `own`. An error fails the upload."""
         def need() -> int:
             return self._quorum(upload) - own
 
         with self._under_way(upload):
             try:
-                data = await content()
-                await self._replicator.put(chunk_id, lambda: data, owners, need)
+                yield need
             except NoSpaceLeft as error:
                 upload.failed = str(error)
                 raise

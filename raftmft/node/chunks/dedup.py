@@ -85,13 +85,13 @@ class Deduplicator:
 
     async def _is_stored(self, member: str, chunk_id: bytes) -> bool:
         try:
-            answer = (await self._touch([chunk_id]) if member == self._me else await self._links.request(
+            answer = (await self.touch([chunk_id]) if member == self._me else await self._links.request(
                 member, OPERATION, {"ids": [chunk_id]}, timeout_s=ASK_LIMIT_S))
         except RaftmftError:
             return False
         return answer == [True]
 
-    async def _touch(self, ids: list[bytes]) -> list[bool]:
+    async def touch(self, ids: list[bytes]) -> list[bool]:
         """Returns which of the chunks are durable on this node, after a sync that begins after this call."""
         left, failure, done = 1, "", trio.Event()
 
@@ -117,4 +117,4 @@ class Deduplicator:
         if not isinstance(ids, list) or len(ids) > MAX_IDS or not all(
                 isinstance(chunk_id, bytes) and len(chunk_id) == ID_SIZE for chunk_id in ids):
             raise ValueError(f"ids must be at most {MAX_IDS} chunk ids")
-        return await self._touch(ids)
+        return await self.touch(ids)

@@ -21,6 +21,7 @@ from raftmft.store.disk import SegmentStore
 from raftmft.store.errors import StoreBroken
 from raftmft.store.format import parse_segment_name
 from raftmft.wire.worker.chunks import TidySegment
+from raftmft.wire.worker.copies import COPIES
 
 log = logging.getLogger(__name__)
 
@@ -100,8 +101,9 @@ class Reclaimer:
     async def _tidy(self, *, is_idle: bool) -> None:
         """Asks writers to finish open segments or release preallocated space, if that frees enough."""
         wishes: dict[str, bool] = {}
-        for worker in self._workers():
-            await trio.to_thread.run_sync(self._storage.space.look, worker.name)
+        writers = {worker.name + suffix: worker for worker in self._workers() for suffix in ("", COPIES)}
+        for writer in writers:
+            await trio.to_thread.run_sync(self._storage.space.look, writer)
         segments = await trio.to_thread.run_sync(self._storage.space.open_segments)
         for segment, (garbage, waste) in segments.items():
             writer = (parse_segment_name(segment) or ("",))[0]
@@ -111,11 +113,11 @@ class Reclaimer:
                 wishes.setdefault(writer, False)
         if self._storage.writer.name in wishes:
             await trio.to_thread.run_sync(self._storage.tidy, wishes[self._storage.writer.name])
-        for worker in self._workers():
-            if worker.name in wishes:
+        for writer, worker in writers.items():
+            if writer in wishes:
                 try:
                     with trio.fail_after(ANSWER_LIMIT_S):
-                        await worker.link.request(TidySegment(wishes[worker.name]))
+                        await worker.link.request(TidySegment(wishes[writer], of_copies=writer != worker.name))
                 except (RaftmftError, trio.TooSlowError, trio.BrokenResourceError, trio.ClosedResourceError) as error:
                     log.info("worker %d did not close its open segment: %s", worker.number, error,
                              extra=fields(worker=worker.number))
@@ -123,6 +125,8 @@ class Reclaimer:
     def _is_settled(self, segment: str) -> bool:
         """Returns whether all uploads that may have appended to a finished segment have ended. Thread-safe."""
         writer = (parse_segment_name(segment) or ("",))[0]
+        if any(worker.name + COPIES == writer for worker in self._workers()):
+            return True  # a worker reports all copies before it finishes their segment
         if not any(worker.name == writer for worker in self._workers()):
             return False  # the node's own segment, or one that it will soon adopt and index completely
         running = self._uploads_of(writer)

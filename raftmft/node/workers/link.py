@@ -68,6 +68,11 @@ class Link:
         self._arrived: dict[int, trio.Event] = {}
         self._gone = False
 
+    @property
+    def is_gone(self) -> bool:
+        """Whether the link has ended."""
+        return self._gone
+
     async def run(self, handler: Handler) -> None:
         """Serves requests until the link ends or the call is cancelled, and then abandons those in progress."""
         self._handler = handler

@@ -115,7 +115,8 @@ class WorkerSettings:
             next_host_keys=[key for line, key in private.items() if line in following],
             keepalive_s=machine.options.get(KEEPALIVE_KEY), content_keys=list(content_keys),
             encrypts=machine.options.get(ENCRYPTION_KEY) == ON, has_inline_uploads=machine.options.uploads_are_inline,
-            https_certificate=self._https_certificate, ftp=self.ftp_config())
+            https_certificate=self._https_certificate, ftp=self.ftp_config(),
+            deduplicates_copies=machine.options.get("dedup.scope") == "cluster")
         self._read = self._version
 
     async def _send(self, worker: Worker, version: int, settings: Settings) -> None:

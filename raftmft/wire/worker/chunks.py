@@ -66,3 +66,5 @@ class TidySegment(Request[None]):
     """Asks a worker to release the space that it allocated ahead, and with `finish` to finish its segment."""
 
     finish: bool
+    of_copies: bool = False
+    """Whether this concerns the segment of received copies instead of that of uploads."""

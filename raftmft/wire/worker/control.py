@@ -7,6 +7,9 @@ from dataclasses import dataclass, field
 from raftmft.wire.worker.ftp import FtpConfig
 from raftmft.wire.worker.message import Notification, Request, message
 
+EXIT_DISK_FAILED = 3
+"""The exit code of a worker after a failed write or sync."""
+
 
 @message("settings")
 class Settings(Request[None]):
@@ -28,6 +31,8 @@ class Settings(Request[None]):
     """The certificate chain and private key for HTTPS and FTPS in PEM format, or b"" if this node has none."""
     ftp: FtpConfig | None = None
     """None if this node has no FTP port."""
+    deduplicates_copies: bool = False
+    """Whether `dedup.scope` is cluster."""
 
 
 @dataclass(slots=True)
