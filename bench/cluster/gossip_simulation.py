@@ -10,14 +10,15 @@ import heapq
 import itertools
 import random
 import statistics
-from dataclasses import replace
+from collections.abc import Callable
 from typing import Any
 
 from raftmft.cluster.gossip import TICK_S
-from raftmft.coordination.swim import Load, Membership, Message, Outgoing
+from raftmft.coordination.swim import Activity, Load, Membership, Message, Outgoing
 from raftmft.wire.gossip import BOOT_SIZE, TOKEN_SIZE, GossipCodec
 
-LOAD = Load(70, 40 << 20, 0.3, 1 << 40, "active", 10**7, 0, "0.1.0", True, disk_mib=2 << 20, room_mib=1 << 20)
+LOAD = Load(70, 40 << 20, 0.3, 1 << 40, "active", 10**7, 0, "0.1.0", True, disk_mib=2 << 20, room_mib=1 << 20,
+            activity=Activity(20, 20, 30, 30, 30, 1, 1 << 31))
 LOAD_EVERY_S, SETTLE_S, GIVE_UP_S = 0.25, 10.0, 30.0
 WEIGHED_EVERY = 97
 AROUND_BYTES = 28 + BOOT_SIZE + 2 * TOKEN_SIZE
@@ -25,13 +26,13 @@ AROUND_BYTES = 28 + BOOT_SIZE + 2 * TOKEN_SIZE
 
 
 class Network:
-    """A simulated network of members. `sessions` contains the session count that each member reports."""
+    """A simulated network of members. `load_of` returns the load that a member reports."""
 
     def __init__(self, count: int, loss: float, seed: int) -> None:
         self.chance, self._loss, self.now = random.Random(seed), loss, 0.0
         self.names = [f"{number:016x}" for number in range(count)]
         self.members: dict[str, Membership] = {}
-        self.sessions = dict.fromkeys(self.names, 0)
+        self.load_of: Callable[[str], Load] = lambda name: LOAD
         self.sent = self.bytes = self.false_deaths = 0
         self._reported = dict.fromkeys(self.names, 0.0)
         self._due: list[tuple[float, int, str, str, Message | None]] = []
@@ -56,10 +57,15 @@ class Network:
                 continue
             if self.now >= self._reported[name] + LOAD_EVERY_S:
                 self._reported[name] = self.now
-                member.set_load(replace(LOAD, sessions=self.sessions[name]))
+                member.set_load(self.load_of(name))
             self._post(name, member.tick(self.now) if message is None else member.receive(sender, message, self.now))
             self.false_deaths += sum(e.what == "dead" and e.member in self.members for e in member.take_events())
         self.now = end
+
+    def announce(self, name: str) -> None:
+        member = self.members[name]
+        member.set_load(self.load_of(name))
+        self._post(name, [(other, member.ping(other)) for other in self.names if other != name])
 
     def _post(self, sender: str, outgoing: Outgoing) -> None:
         for to, message in outgoing:

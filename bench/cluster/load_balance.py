@@ -22,10 +22,10 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> None:
     choices, detections = {}, []
-    print(f"{'':24}", *(f"{way:>13}" for way in routing_simulation.WAYS), file=sys.stderr)
+    print(f"{'':32}", *(f"{way:>13}" for way in (*routing_simulation.WAYS, "relayed", "to last")), file=sys.stderr)
     for name, case in routing_simulation.CASES.items():
         choices[name] = routing_simulation.measure(case, options.minutes)
-        print(f"{name:24}", *(f"{value:13.3f}" for value in choices[name].values()), file=sys.stderr)
+        print(f"{name:32}", *(f"{value:13.3f}" for value in choices[name].values()), file=sys.stderr)
     columns = "members", "median_s", "longest_s", "false_deaths", "bytes_per_s"
     print(*(f"{column:>13}" for column in columns), file=sys.stderr)
     for count in options.members:

@@ -1,9 +1,11 @@
 """Simulates session routing in virtual time, and compares it with other methods on the same arrivals.
 
-Each connection arrives at a random member, which learns the others' loads with a delay, through simulated gossip. The
-result is the busiest member's sessions per unit of weight, averaged over time, as a multiple of the same figure for an
-omniscient router. That router sees every member's current sessions, but not the future. The other methods also respect
-weights, and "power of two" uses the same delayed loads as raftmft.
+Each connection arrives at a member, which learns the others' loads with a delay, through simulated gossip. A member's
+CPU use follows its sessions and relays, and is measured with noise and as late as on a real node.
+
+The main result is the busiest member's sessions per unit of weight, averaged over time, as a multiple of the same
+figure for an omniscient router. That router sees every member's current sessions, but not the future. The other methods
+also respect weights, and "power of two" uses the same delayed loads as raftmft.
 """
 
 from __future__ import annotations
@@ -11,14 +13,18 @@ from __future__ import annotations
 import heapq
 import itertools
 import random
+from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from bench.cluster.gossip_simulation import LOAD, Network
 from raftmft.coordination import routing
+from raftmft.coordination.swim import Activity, Load
+from raftmft.node.pressure import SAMPLE_EVERY_S, SMOOTHING
 
 STEP_S, WARM_S = 0.02, 90.0
 SESSIONS_EACH = 50
+CPU_NOISE, RELAY_COST = 0.05, 0.1
 WAYS = ("raftmft", "round robin", "random", "power of two")
 
 
@@ -34,78 +40,142 @@ class Case:
     """A workload.
 
     `lives_s` are mean session lengths, all equally likely. Every 30 s, `burst` extra sessions per member arrive within
-    one second.
+    one second. Clients connect to the "first" member, to a "random" one, or to each "in turn". `cpu` is the CPU use of
+    a member with the average number of sessions. The `last` member may be "saturated" by another program, the "leader",
+    or "older" than version 0.4.0. `loss` is the part of the gossip that is lost.
     """
 
     weights: tuple[int, ...]
     lives_s: tuple[float, ...] = (30,)
     burst: int = 0
+    entry: str = "random"
+    cpu: float = 0.2
+    last: str = ""
+    loss: float = 0.0
+
+
+@dataclass(frozen=True)
+class Result:
+    """The busiest member's sessions as a multiple of the average, and the parts of all sessions that were relayed and
+    that the last member served.
+    """
+
+    busiest: float
+    relayed: float
+    to_last: float
 
 
 MIXED = (2, 2, 2, 2, 60)
 CASES = {
-    "steady, 5 equal": Case((100,) * 5),
-    "long and short, 5 equal": Case((100,) * 5, MIXED),
-    "bursts, 5 equal": Case((100,) * 5, burst=50),
-    "steady, 5 unequal": Case((100, 100, 200, 200, 400)),
-    "all at once, 3": Case((100, 100, 200), MIXED, 50),
-    "all at once, 9": Case((100, 100, 200) * 3, MIXED, 50),
-    "all at once, 15": Case((100, 100, 200) * 5, MIXED, 50),
+    "one address, long and short, 5": Case((100,) * 5, MIXED, entry="first"),
+    "one address, bursts, 9 unequal": Case((100, 100, 200) * 3, MIXED, 50, "first", cpu=0.1),
+    "in turn, busy, 5": Case((100,) * 5, entry="in turn", cpu=1.2),
+    "in turn, bursts, 5": Case((100,) * 5, burst=50, entry="in turn"),
+    "random, steady, 5": Case((100,) * 5),
+    "random, steady, 5 unequal": Case((100, 100, 200, 200, 400)),
+    "random, bursts, 15 unequal": Case((100, 100, 200) * 5, MIXED, 50),
+    "short, 30% gossip lost, 5": Case((100,) * 5, (2,), cpu=0.7, loss=0.3),
+    "one saturated, 3": Case((100,) * 3, cpu=0.4, last="saturated"),
+    "busy leader, 9": Case((100,) * 9, entry="in turn", cpu=0.9, last="leader"),
+    "one older, 3": Case((100,) * 3, cpu=0.9, last="older"),
 }
 
 
 def _arrivals(case: Case, seconds: float, seed: int) -> list[tuple[float, int, float]]:
     """Returns (time, member that accepts it, duration) for each connection, latest first."""
-    chance, units = random.Random(seed), sum(case.weights) // 100
+    chance, units, count = random.Random(seed), sum(case.weights) // 100, len(case.weights)
     per_s = SESSIONS_EACH * units * len(case.lives_s) / sum(case.lives_s)
     times = [chance.uniform(0, seconds) for _ in range(round(per_s * seconds))]
     times += [at + chance.random() for at in range(0, int(seconds), 30) for _ in range(case.burst * units)]
-    return [(at, chance.randrange(len(case.weights)), chance.expovariate(1 / chance.choice(case.lives_s)))
-            for at in sorted(times, reverse=True)]
+    return [(at, {"first": 0, "in turn": number % count, "random": chance.randrange(count)}[case.entry],
+             chance.expovariate(1 / chance.choice(case.lives_s)))
+            for number, at in enumerate(sorted(times, reverse=True))]
 
 
-def _door(way: str, me: str, members: list[Member], network: Network) -> Callable[[], str]:
-    weights, chance, routed = {m.id: m.weight for m in members}, random.Random(me), routing.Routed()
-    lots = [m.id for m in members for _ in range(m.weight // 100)]
-    turns = itertools.cycle(chance.sample(lots, len(lots)))
+class _Cluster:
+    def __init__(self, case: Case, seed: int) -> None:
+        self.case, self.network = case, Network(len(case.weights), case.loss, seed)
+        names = self.network.names
+        self.members, self.last = list(map(Member, names, case.weights)), names[-1]
+        self.sessions, self.relays = Counter[str](), Counter[str]()
+        self._sampled, self._cpu = dict.fromkeys(names, 0.0), dict.fromkeys(names, 0.0)
+        self._routers = {name: routing.Router(name, lambda name=name: self.network.announce(name)) for name in names}
+        self.network.load_of = self._load_of
 
-    def choose() -> str:
-        if way in ("round robin", "random"):
-            return next(turns) if way == "round robin" else chance.choice(lots)
-        if way == "omniscient":
-            return min(weights, key=lambda m: (network.sessions[m] + 1) / weights[m])
-        loads = {m: network.members[me].load_of(m) or LOAD for m in weights}
-        loads[me] = replace(LOAD, sessions=network.sessions[me])
-        if way == "power of two":
-            return min(chance.sample(lots, 2), key=lambda m: loads[m].sessions / weights[m])
-        chosen = routing.choose(members, loads, routed.counts(loads, network.now), me)
-        assert chosen is not None
-        routed.note(chosen, loads[chosen].sessions, network.now)
-        return chosen
+    def _is(self, name: str, what: str) -> bool:
+        return name == self.last and self.case.last == what
 
-    return choose
+    def _load_of(self, name: str) -> Load:
+        activity = Activity(arrivals=self._routers[name].arrivals(self.network.now),
+                            host_percent=round(100 * self._cpu[name]), cpu_pool=int(name, 16))
+        return replace(LOAD, sessions=self.sessions[name], activity=None if self._is(name, "older") else activity)
+
+    def measure_cpu(self, step: int) -> None:
+        for member in self.members:
+            name = member.id
+            if step % round(1 / STEP_S) == 0:
+                work = (self.sessions[name] + RELAY_COST * self.relays[name]) * 100 / member.weight / SESSIONS_EACH
+                used = self.network.chance.gauss(work * self.case.cpu + self._is(name, "saturated"), CPU_NOISE)
+                self._sampled[name] = max(0.0, min(1.0, used))
+            self._cpu[name] += SMOOTHING * STEP_S / SAMPLE_EVERY_S * (self._sampled[name] - self._cpu[name])
+
+    def listener(self, way: str, me: str) -> Callable[[], str]:
+        weights, chance = {m.id: m.weight for m in self.members}, random.Random(me)
+        lots = [m.id for m in self.members for _ in range(m.weight // 100)]
+        turns = itertools.cycle(chance.sample(lots, len(lots)))
+
+        def choose() -> str:
+            if way in ("round robin", "random"):
+                return next(turns) if way == "round robin" else chance.choice(lots)
+            if way == "omniscient":
+                return min(weights, key=lambda m: (self.sessions[m] + 1) / weights[m])
+            loads = {m: load for m in weights if (load := self.network.members[me].load_of(m))}
+            loads[me] = self._load_of(me)
+            if way == "power of two":
+                return min(chance.sample(lots, 2), key=lambda m: loads.get(m, LOAD).sessions / weights[m])
+            if self._is(me, "older"):
+                loads = {m: replace(load, activity=None) for m, load in loads.items()}
+            leader = self.last if self.case.last == "leader" else None
+            chosen = self._routers[me].route(self.members, loads, leader, self.network.now)
+            assert chosen is not None
+            return chosen
+
+        return choose
 
 
-def _busiest(case: Case, way: str, seconds: float, seed: int) -> float:
-    network = Network(len(case.weights), 0.0, seed)
-    members = list(map(Member, network.names, case.weights))
-    doors = [_door(way, name, members, network) for name in network.names]
-    arrivals, ends, total = _arrivals(case, WARM_S + seconds, seed), list[tuple[float, str]](), 0.0
-    for step in range(round((WARM_S + seconds) / STEP_S)):
+def simulate(case: Case, seconds: float, way: str = "raftmft", seed: int = 1, warm_s: float = WARM_S) -> Result:
+    """Returns the result of one routing method over `seconds`, which begin after `warm_s`."""
+    cluster = _Cluster(case, seed)
+    names = cluster.network.names
+    listeners = [cluster.listener(way, name) for name in names]
+    arrivals, ends = _arrivals(case, warm_s + seconds, seed), list[tuple[float, str, str]]()
+    busiest = average = 0.0
+    counts = Counter[str]()
+    cluster.network.run(2)
+    for step in range(round((warm_s + seconds) / STEP_S)):
         now = step * STEP_S
-        network.run(STEP_S)
+        cluster.network.run(STEP_S)
+        cluster.measure_cpu(step)
         while ends and ends[0][0] <= now:
-            network.sessions[heapq.heappop(ends)[1]] -= 1
+            _, entry, chosen = heapq.heappop(ends)
+            cluster.sessions[chosen] -= 1
+            cluster.relays[entry] -= chosen != entry
         while arrivals and arrivals[-1][0] <= now:
-            _, door, life_s = arrivals.pop()
-            network.sessions[chosen := doors[door]()] += 1
-            heapq.heappush(ends, (now + life_s, chosen))
-        if now >= WARM_S:
-            total += max(network.sessions[m.id] / m.weight for m in members)
-    return total
+            _, number, life_s = arrivals.pop()
+            entry, chosen = names[number], listeners[number]()
+            cluster.sessions[chosen] += 1
+            cluster.relays[entry] += chosen != entry
+            heapq.heappush(ends, (now + life_s, entry, chosen))
+            if now >= warm_s:
+                counts.update(all=1, relayed=chosen != entry, to_last=chosen == cluster.last)
+        if now >= warm_s:
+            busiest += max(cluster.sessions[m.id] / m.weight for m in cluster.members)
+            average += len(ends) / sum(case.weights)
+    return Result(busiest / average, counts["relayed"] / counts["all"], counts["to_last"] / counts["all"])
 
 
 def measure(case: Case, minutes: float, ways: tuple[str, ...] = WAYS, seed: int = 1) -> dict[str, float]:
-    """Returns the result of each routing method for one workload."""
-    best = _busiest(case, "omniscient", 60 * minutes, seed)
-    return {way: round(_busiest(case, way, 60 * minutes, seed) / best, 3) for way in ways}
+    """Returns the main result of each routing method for one workload, and the other results of raftmft."""
+    results = {way: simulate(case, 60 * minutes, way, seed) for way in ("omniscient", *ways)}
+    return {**{way: round(results[way].busiest / results["omniscient"].busiest, 3) for way in ways},
+            "relayed": round(results["raftmft"].relayed, 3), "to last": round(results["raftmft"].to_last, 3)}

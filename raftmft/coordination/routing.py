@@ -1,31 +1,38 @@
 """Chooses the member that serves a new session. Pure: all inputs are arguments.
 
-A member's score is its load per unit of weight. The load counts its sessions and the sessions routed to it since its
-last report, so that a burst of connections does not all go to a member whose report is outdated. Sessions dominate the
-score, so an idle cluster of equal members shares them evenly. A member that is short of CPU or transfers a lot of data
-is charged up to BUSY_SESSIONS additional sessions, plus BUSY_SHARE of its session count.
+A session stays on the member that accepted it, unless another member's score (scores.py) is lower by more than the
+*margin* for relaying to it. The scores include the sessions routed since the last reports, so that a burst of
+connections does not all go to a member whose report is outdated.
+
+The margin is small toward a member that has spare CPU and no clients of its own, so sessions through one address are
+spread evenly. It is large toward a member at which clients arrive as often as here. A difference between the two is
+then mostly chance or the delay of gossip, and passes by itself, while a relay costs CPU until its session ends.
 """
 
 from __future__ import annotations
 
+import math
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol
 
+from raftmft.coordination.scores import BUSY_SESSIONS, STANDARD_WEIGHT, RecentCount, scores
 from raftmft.coordination.swim import Disk, Load
 
 SERVING = ("active", "standby")
 LOCAL_SLACK_SESSIONS = 0.5
-"""The local member is preferred unless another's score is lower by more than this. A relay costs CPU on two hosts."""
+"""The smallest margin."""
+RELAY_SHARE = 0.25
+"""The assumed cost of relaying a session, as a part of the cost of serving it. It counts when CPU is scarce."""
+CHANCE_DEVIATIONS = 3.0
+"""How many standard deviations of its session count a member may be ahead of another by chance."""
 LIKE_MINDED_SHARE = 1 / 3
-"""The other listeners see the same reports. This fraction of them is assumed to have routed as this one did."""
-BUSY_SESSIONS, BUSY_SHARE = 2.0, 0.25
-CPU_IDLE = 0.5
-"""CPU use up to this fraction does not affect the score."""
-FULL_RATE_BYTES_PER_S = 500e6
+"""The other listeners see the same reports. This fraction of those with clients is assumed to route as this one."""
+ARRIVALS_OVER_S = 10.0
+ARRIVALS_FACTOR = 2
+"""A member announces its load when its arrivals have grown by this factor, so the others know them to within it."""
 LOW_DISK_BYTES = 64 << 20
 """A member with less free space, or with a full or stalled disk, is chosen only if there is no better one."""
-STANDARD_WEIGHT = 100
 SETTLE_S = 1.5
 """How long a routed session may take to appear in the reports: relaying, the report interval and gossip."""
 
@@ -42,30 +49,44 @@ class Candidate(Protocol):
 
 
 def choose(members: Sequence[Candidate], loads: Mapping[str, Load], routed_since_report: Mapping[str, int],
-           self_id: str) -> str | None:
+           self_id: str, leader: str | None = None, kept: float = 0.0) -> str | None:
     """Returns the id of the member for a new session, or None if no member can serve one.
 
     `loads` has the last load of each live member, including this one. Members that are not in it or have no quorum are
     not considered. An active member whose disk responds is preferred to any standby. Witnesses and draining members are
-    never chosen.
+    never chosen. `kept` is the number of its own clients that this member began to serve within about SETTLE_S.
     """
-    order = sorted(member.id for member in members)
-    after_self = {member: (at - order.index(self_id)) % len(order) if self_id in order else at
-                  for at, member in enumerate(order)}
-    listeners = max(1.0, len(members) * LIKE_MINDED_SHARE)
-    best: tuple[tuple[bool, bool, Disk], float, int, str] | None = None
-    for member in members:
-        load = loads.get(member.id)
-        if load is None or hindrance(member, load):
-            continue
-        value = score(load, listeners * routed_since_report.get(member.id, 0), member.weight)
-        if member.id == self_id:
-            value -= LOCAL_SLACK_SESSIONS * STANDARD_WEIGHT / max(1, member.weight)
-        # Each listener breaks ties starting from its own position, so that they do not all pick the same member.
-        key = (rank(member, load), value, after_self[member.id], member.id)
-        if best is None or key < best:
-            best = key
-    return best[-1] if best else None
+    able = [member for member in members if member.id in loads and not hindrance(member, loads[member.id])]
+    if not able:
+        return None
+    best_rank = min(rank(member, loads[member.id]) for member in able)
+    weights = {member.id: max(1, member.weight) for member in able if rank(member, loads[member.id]) == best_rank}
+    evenness = {member: _evenness(loads.get(self_id), loads[member]) for member in weights}
+    listeners = max(1.0, LIKE_MINDED_SHARE * sum(evenness[m] if loads[m].activity else 1 for m in weights))
+    scored = scores(weights, loads, {member: count if member == self_id else listeners * count
+                                     for member, count in routed_since_report.items()}, leader)
+
+    def is_worth_relaying(member: str) -> bool:
+        here, there = scored[self_id], scored[member]
+        session = STANDARD_WEIGHT / weights[self_id]
+        cost = RELAY_SHARE * min(1.0, there.charge) * (BUSY_SESSIONS + here.sessions)
+        # The other member has probably kept as many sessions as this one since its report.
+        chance = kept * session + CHANCE_DEVIATIONS * math.sqrt((here.sessions + session) * session)
+        # A difference in pressure or in weight does not pass by itself.
+        gap = max(0.0, min(1.0, here.charge - there.charge))
+        likeness = evenness[member] * (1 - gap ** 2) * min(1.0, weights[self_id] / weights[member]) ** 2
+        return here.value - there.value > LOCAL_SLACK_SESSIONS * session + cost + likeness * chance
+
+    # Each listener breaks ties starting from its own position, so that they do not all pick the same member.
+    return min(filter(is_worth_relaying, weights) if self_id in weights else weights,
+               key=lambda member: (scored[member].value, member < self_id, member), default=self_id)
+
+
+def _evenness(here: Load | None, there: Load) -> float:
+    """Returns 1 if clients arrive at another member about as often as here, falling to 0 if none are known to."""
+    if here is None or here.activity is None or there.activity is None:
+        return 0.0
+    return min(1.0, ARRIVALS_FACTOR * there.activity.arrivals / max(1, here.activity.arrivals))
 
 
 def hindrance(member: Candidate, load: Load) -> str:
@@ -89,12 +110,41 @@ def _disk_state(load: Load) -> Disk:
     return load.disk
 
 
-def score(load: Load, routed: float, weight: int) -> float:
-    """Returns a member's load, in sessions of a member of standard weight. Lower is better."""
-    sessions = load.sessions + routed
-    short_of_cpu = max(0.0, min(1.0, load.cpu) - CPU_IDLE) / (1 - CPU_IDLE)
-    busy = max(short_of_cpu, min(1.0, load.bytes_per_s / FULL_RATE_BYTES_PER_S))
-    return (sessions + busy * (BUSY_SESSIONS + BUSY_SHARE * sessions)) * STANDARD_WEIGHT / max(1, weight)
+class Router:
+    """Makes the choices of the member `me`, and remembers the recent ones. Times are from any monotonic clock.
+
+    `announce` sends this member's load to all others immediately. Without it, each member would take a burst that
+    arrives at all of them for one that arrives only at itself.
+    """
+
+    def __init__(self, me: str, announce: Callable[[], None]) -> None:
+        self._me, self._announce = me, announce
+        self._routed = Routed()
+        self._arrivals, self._kept = RecentCount(ARRIVALS_OVER_S), RecentCount(SETTLE_S)
+        self._announced = 0
+
+    def arrivals(self, now: float) -> int:
+        """Returns `Activity.arrivals` for this member."""
+        return round(self._arrivals.at(now))
+
+    def route(self, members: Sequence[Candidate], loads: Mapping[str, Load], leader: str | None,
+              now: float) -> str | None:
+        """Like `choose`, and counts the session as routed. `loads` has this member's current load."""
+        routed, mine = self._routed.counts(loads, now), loads[self._me]
+        if mine.activity is not None and mine.sessions <= mine.activity.idle_sessions:
+            routed.pop(self._me, None)  # They have ended, and relaying one session after the other would gain nothing.
+        chosen = choose(members, loads, routed, self._me, leader, self._kept.at(now))
+        if chosen is None:
+            return None
+        self._routed.note(chosen, loads[chosen].sessions, now)
+        if chosen == self._me:
+            self._kept.add(now)
+        self._announced = min(self._announced, self.arrivals(now))
+        self._arrivals.add(now)
+        if self.arrivals(now) >= ARRIVALS_FACTOR * self._announced:
+            self._announced = self.arrivals(now)
+            self._announce()
+        return chosen
 
 
 class Routed:

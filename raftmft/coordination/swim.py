@@ -31,7 +31,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
 from itertools import islice
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 MAX_STEP_S = 0.25
 MAX_RUMOURS = 5
@@ -81,11 +81,28 @@ class Disk(IntEnum):
         return self not in (Disk.FULL, Disk.STUCK)
 
 
+class Activity(NamedTuple):
+    """The part of a load report that shows how busy a member is (scores.py)."""
+
+    idle_sessions: int = 0
+    arrivals: int = 0
+    """The number of clients that recently connected to the member's own ports, whichever member serves them."""
+    workers_percent: int = 0
+    """The average time for which its workers use or await a core."""
+    node_percent: int = 0
+    """The part of one core that the event loop of its node process uses."""
+    host_percent: int = 0
+    """The part of its cores or of its CPU quota, whichever is greater, that all programs together use."""
+    lag_ms: int = 0
+    cpu_pool: int = 0
+    """Identifies the cores or the quota to which `host_percent` refers."""
+
+
 @dataclass(frozen=True, slots=True)
 class Load:
     """A member's report about itself.
 
-    `cpu` is the used fraction (0 to 1) of the available CPU. `disk_free` is in bytes. `mode` is the mode in MemberSpec,
+    `cpu` is the node process's use (0 to 1) of one core. `disk_free` is in bytes. `mode` is the mode in MemberSpec,
     or the one that the member is about to enter ("draining"). `missing_chunks` counts the copies that it knows to be
     missing, locally or on other members. `has_quorum` means that it can serve sessions.
 
@@ -119,6 +136,8 @@ class Load:
     missing_bytes: int = 0
     copied_bytes_per_s: int = 0
     ftps_audience: int = 0
+    activity: Activity | None = None
+    """None before version 0.4.0."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -24,8 +24,8 @@ class Traffic:
         if len(self._untold) < MAX_UNREPORTED:
             self._untold.append((is_upload, result, time.monotonic() - began_s))
 
-    def report(self, sessions: int) -> Load:
+    def report(self, sessions: int, idle_sessions: int = 0, cpu_percent: int = 0, lag_ms: int = 0) -> Load:
         """Returns the total bytes, and the operations and transfers since the last report."""
         transfers, self._untold = self._untold, []
         operations, self._reported_operations = self.operations - self._reported_operations, self.operations
-        return Load(sessions, self.bytes_in, self.bytes_out, operations, transfers)
+        return Load(sessions, self.bytes_in, self.bytes_out, operations, transfers, idle_sessions, cpu_percent, lag_ms)

@@ -22,7 +22,6 @@ from raftmft.node.directory.revocations import end_revoked_sessions
 from raftmft.node.expectations.scheduler import ExpectationScheduler
 from raftmft.node.host.systemd import report_start, report_stop
 from raftmft.node.keys.export_recorder import record_key_exports
-from raftmft.node.loop_lag import measure_loop_lag
 from raftmft.node.panel.port import AdminPort
 from raftmft.node.retention import RetentionDuty
 from raftmft.node.state import close_state
@@ -66,7 +65,7 @@ class Node(Components):
             # Until this node serves clients, the listener relays them or reports that there is no quorum.
             nursery.start_soon(self.ports.run)
             nursery.start_soon(self._watch_removal)
-            nursery.start_soon(measure_loop_lag)
+            nursery.start_soon(self.pressure.run)
             nursery.start_soon(keep_index, self.storage.index)
             nursery.start_soon(report_start, self.serving)
             nursery.start_soon(self._abandon_disk_wait)

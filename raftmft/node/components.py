@@ -128,6 +128,7 @@ from raftmft.node.members.view import ClusterView
 from raftmft.node.members.worker_peers import WorkerPeers
 from raftmft.node.offline.bootstrap import bootstrap_command
 from raftmft.node.opening import NodeFiles
+from raftmft.node.pressure import PressureMeter
 from raftmft.node.pulls.service import PullService
 from raftmft.node.restore.source import RESTORE_COMMANDS, BackupSource
 from raftmft.node.restore.wiring import Restoring
@@ -184,6 +185,7 @@ class Components:
         self.drain_s = float(settings.drain_timeout_s)
         self.seed, self.me = opened.seed, opened.seed.me
         self.measured, self._was_ready = Load(), False
+        self.pressure = PressureMeter(lambda: self.workers.live.values())
         self.state, self.ring, self.had_crashed = state, opened.ring, opened.had_crashed
         self.poller = Poller()
         self._make_store(opened)
@@ -441,6 +443,7 @@ class Components:
         return replace(
             self.measured, sessions=sum(w.load for w in self.workers.live.values()), applied_index=self.state.applied,
             missing_chunks=self.repairer.lacking + self.replicator.owed,
+            activity=self.pressure.activity(self.view.arrivals()),
             mode="draining" if self.stop.is_set() else self.measured.mode,
             https_port=self.settings.https_port, https_audience=self.ports.audience,
             ftps_audience=self.ports.ftp_routing.audience,

@@ -32,7 +32,7 @@ from typing import Any, TypeGuard
 import msgpack
 from blake3 import blake3
 
-from raftmft.coordination.swim import MAX_INCARNATION, MAX_RUMOURS, Disk, Kind, Load, Message, Rumour, State
+from raftmft.coordination.swim import MAX_INCARNATION, MAX_RUMOURS, Activity, Disk, Kind, Load, Message, Rumour, State
 from raftmft.wire.frames import FrameError, unpack
 
 VERSION = 1
@@ -251,7 +251,8 @@ def _rumour_out(rumour: Rumour) -> list[Any]:
             min(_clamp(number), _SMALL) for number in (load.disk_mib, load.room_mib, load.live_mib,
                                                        load.reclaimable_mib, load.copied_per_min, load.https_port,
                                                        load.https_audience)),
-        _clamp(load.missing_bytes), _clamp(load.copied_bytes_per_s), min(_clamp(load.ftps_audience), _SMALL)]]
+        _clamp(load.missing_bytes), _clamp(load.copied_bytes_per_s), min(_clamp(load.ftps_audience), _SMALL),
+        None if load.activity is None else [min(_clamp(number), _SMALL) for number in load.activity]]]
 
 
 def _rumour_in(value: Any) -> Rumour:
@@ -275,7 +276,7 @@ def _load_in(value: Any) -> Load:
         ):
             return Load(sessions, rate, float(cpu), disk_free, mode, applied, missing, version, has_quorum, *_space_in(
                 more[:_SPACE_FIELDS]), *_pair_in(more[_SPACE_FIELDS:]), *_pair_in(more[_SPACE_FIELDS + 2 :]),
-                _number_in(more[_SPACE_FIELDS + 4 :]))
+                _number_in(more[_SPACE_FIELDS + 4 :]), _activity_in(more[_SPACE_FIELDS + 5 :]))
     raise FrameError("a malformed load report")
 
 
@@ -298,6 +299,15 @@ def _pair_in(more: list[Any]) -> tuple[int, int]:
 def _number_in(more: list[Any]) -> int:
     """Decodes the next number of a load report. Returns 0 if it is missing or invalid."""
     return more[0] if more and _count(more[0]) else 0
+
+
+def _activity_in(more: list[Any]) -> Activity | None:
+    """Decodes the next field of a load report. Returns None if it is missing or invalid."""
+    size = len(Activity._fields)
+    match more:
+        case [list(numbers), *_] if len(numbers) >= size and all(map(_count, numbers[:size])):
+            return Activity(*numbers[:size])
+    return None
 
 
 def _clamp(number: float) -> int:

@@ -30,6 +30,7 @@ from raftmft.logs.lines import fields
 from raftmft.protocols.host import Client, ClientConnection
 from raftmft.wire.worker.logins import ConnectionEnded, EndSession
 from raftmft.wire.worker.message import Request
+from raftmft.worker.pressure import WorkerPressure
 
 log = logging.getLogger(__name__)
 
@@ -159,18 +160,27 @@ class Connections:
         """Starts registrations and checkpoints that are due and reports the load, until cancelled."""
         loop = asyncio.get_running_loop()
         reported, last_load, traffic = loop.time(), [-1], self.traffic
+        pressure, measured = WorkerPressure(reported), reported
+        idle = cpu_percent = lag_ms = 0
         while True:
+            due = loop.time() + TICK_S
             await asyncio.sleep(TICK_S)
+            now = loop.time()
+            pressure.note_lag(now - due)
+            if now - measured >= LOAD_EVERY_S:
+                measured = now
+                cpu_percent, lag_ms = pressure.take(now)
+                idle = sum(map(_is_idle, self._connections))
             self.inline.tick()
             for connection in list(self._sessions.values()):
                 if connection.session is not None:
                     for upload in connection.session.uploads():
                         upload.checkpoints.tick()
             load = [len(self._connections) + self.busy_requests(), self.handed_over, traffic.bytes_in,
-                    traffic.bytes_out, traffic.operations, traffic.transfers]
-            if load != last_load and loop.time() - reported >= LOAD_EVERY_S:
-                reported, last_load = loop.time(), load
-                self.link.notify(traffic.report(load[0]))
+                    traffic.bytes_out, traffic.operations, traffic.transfers, idle, cpu_percent, lag_ms]
+            if load != last_load and now - reported >= LOAD_EVERY_S:
+                reported, last_load = now, load
+                self.link.notify(traffic.report(load[0], idle, cpu_percent, lag_ms))
 
     async def _end(self, session: UserSession, channels: list[asyncio.Task[None]]) -> None:
         for result in await asyncio.gather(*channels, return_exceptions=True):
@@ -187,3 +197,7 @@ class Connections:
         except RaftmftError as error:
             log.info("could not report the end of session %d to the node: %s", number, error,
                      extra=fields(reason=reason, **about))
+
+
+def _is_idle(connection: ClientConnection) -> bool:
+    return connection.session is not None and not connection.session.handle_count and not connection.is_busy()

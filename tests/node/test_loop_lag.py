@@ -3,8 +3,8 @@
 import pytest
 import trio
 
-from raftmft.node.loop_lag import measure_loop_lag
 from raftmft.node.meters import REGISTRY
+from raftmft.node.pressure import PressureMeter
 
 
 def total(part):
@@ -13,9 +13,11 @@ def total(part):
 
 async def test_only_a_stall_counts_as_lag(autojump_clock, nursery):
     lag_s, samples = total("sum"), total("count")
-    nursery.start_soon(measure_loop_lag)
+    meter = PressureMeter(list)
+    nursery.start_soon(meter.run)
     await trio.sleep(10.1)
     assert (total("sum"), total("count")) == (pytest.approx(lag_s), samples + 40)
     autojump_clock.jump(2.15)
     await trio.sleep(1)
     assert total("sum") == pytest.approx(lag_s + 2)
+    assert 0 < meter.activity(0).lag_ms < 100, "one stall is not overload"

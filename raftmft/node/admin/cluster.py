@@ -42,7 +42,8 @@ STATUS = {
     "members": [{"name": str, "zone": str, "mode": str, "role": str, "state": str, "applied_index": int,
                  "sessions": int, "load": float, "disk_free_bytes": int, "version": str, "feature_level": int,
                  "disk": str, "disk_size_bytes": int, "room_bytes": int, "live_bytes": int, "reclaimable_bytes": int,
-                 "missing_chunks": int, "serves": bool, "why": str, "is_reporting": bool}]}
+                 "missing_chunks": int, "serves": bool, "why": str, "is_reporting": bool,
+                 "score": (float, None), "score_cause": str}]}
 
 
 class NodeApi:

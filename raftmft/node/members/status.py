@@ -17,7 +17,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from raftmft.coordination import routing
+from raftmft.coordination import routing, scores
 from raftmft.coordination.swim import Disk, Load
 from raftmft.core.features import FIRST
 from raftmft.core.members.registry import MemberRow
@@ -109,6 +109,7 @@ def describe(facts: Facts) -> dict[str, Any]:
     reasons += [f"member {m.name} answers by TCP but not by UDP: firewall? (raftmft doctor)"
                 for m in facts.members if m.id in facts.without_udp and m not in dead]
     serving = _serving(facts)
+    scored = _scores(facts, [m for m in facts.members if serving[m.id]["serves"]])
     copies = count_copies(facts.members, facts.replicas, facts.is_replicas_set)
     warnings = [f"{copies.text} ({copies.advice})"] if copies.are_too_few else []
     warnings += _rule_warnings(facts.broken_rules)
@@ -143,7 +144,8 @@ def describe(facts: Facts) -> dict[str, Any]:
         "reclaimable_bytes": sum(_load(facts, m, "reclaimable_mib") for m in here) << 20,
         "room_bytes": files_bytes([_room(facts, m) for m in here], min(replicas, len(here))),
         "to_copy": to_copy,
-        "members": [_member(facts, m) | serving[m.id] for m in sorted(facts.members, key=lambda m: m.name)],
+        "members": [_member(facts, m) | serving[m.id] | scored[m.id]
+                    for m in sorted(facts.members, key=lambda m: m.name)],
     }
 
 
@@ -196,9 +198,17 @@ def _serving(facts: Facts) -> dict[str, dict[str, Any]]:
             return "standby" if member.mode == "standby" else "its disk is full or does not respond"
         if member.mode == "standby":
             return "standby, but no active member can serve"
-        return "active" if member.weight == routing.STANDARD_WEIGHT else f"active, weight {member.weight}"
+        return "active" if member.weight == scores.STANDARD_WEIGHT else f"active, weight {member.weight}"
 
     return {m.id: {"serves": m.id in ranks and ranks[m.id] == best, "why": why(m)} for m in facts.members}
+
+
+def _scores(facts: Facts, serving: Sequence[MemberRow]) -> dict[str, dict[str, Any]]:
+    """Returns each member's routing score by id. Only the members that receive new sessions have one."""
+    found = scores.scores({m.id: m.weight for m in serving}, {m.id: facts.load_of(m) for m in serving}, {},
+                          facts.leader)
+    return {m.id: {"score": round(found[m.id].value, 1), "score_cause": found[m.id].cause} if m.id in found else
+            {"score": None, "score_cause": ""} for m in facts.members}
 
 
 def _load(facts: Facts, member: MemberRow, what: str) -> int:

@@ -32,7 +32,7 @@ class ClusterView:
     def __init__(self, seed: Seed, state: ReplicatedState, driver: RaftDriver, roster: Roster) -> None:
         self._seed, self._state, self._driver, self._roster = seed, state, driver, roster
         self._gossip: Gossip | None = None
-        self._routed = routing.Routed()
+        self._router = routing.Router(seed.me, self._announce)
         self._stored_in: tuple[MemberRow, ...] | None = None
         self._storing: list[placement.StorageMember] = []
         self._is_storing = False
@@ -162,6 +162,10 @@ class ClusterView:
         assert self._gossip is not None, "the view is asked before it listens to the gossip"
         return member_id == self._seed.me or self._gossip.state_of(member_id) == "alive"
 
+    def reaches(self, member_id: str) -> bool:
+        """Returns whether the member is worth contacting. Gossip alone may know of it only through other members."""
+        return member_id == self._seed.me or (self.alive(member_id) and self._hears(member_id))
+
     def states(self) -> dict[str, str]:
         """Returns each member's liveness by id: alive, suspect or dead."""
         seen = {member: view.state for member, view in self._seen().items()}
@@ -195,10 +199,18 @@ class ClusterView:
             joined = [m for m in joined if m.id in loads and loads[m.id].https_audience == https_audience]
         if ftps_audience:
             joined = [m for m in joined if m.id in loads and loads[m.id].ftps_audience == ftps_audience]
-        chosen = routing.choose(joined, loads, self._routed.counts(loads, now), self._seed.me)
-        if chosen is not None:
-            self._routed.note(chosen, loads[chosen].sessions, now)
-        return chosen
+        leader = self._driver.status().leader
+        # A member that this one does not hear is the last resort: a relay to it will probably wait for its timeout.
+        return (self._router.route([member for member in joined if self.reaches(member.id)], loads, leader, now)
+                or self._router.route(joined, loads, leader, now))
+
+    def arrivals(self) -> int:
+        """Returns the number of clients that recently connected to this member's ports."""
+        return self._router.arrivals(trio.current_time())
+
+    def _announce(self) -> None:
+        assert self._gossip is not None, "the view is asked before it listens to the gossip"
+        self._gossip.announce(self._my_load())
 
     def _seen(self) -> Mapping[str, MemberView]:
         assert self._gossip is not None, "the view is asked before it listens to the gossip"

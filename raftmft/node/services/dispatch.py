@@ -116,6 +116,8 @@ class Dispatch:
         worker.bytes_out = max(worker.bytes_out, load.bytes_out)
         self.operations += max(0, load.operations)
         worker.note_busy(load.sessions)
+        worker.idle_sessions, worker.lag_ms = max(0, load.idle_sessions), max(0, load.lag_ms)
+        worker.cpu = max(0, min(100, load.cpu_percent)) / 100
         meters.transferred(load.transfers)
 
     @handles

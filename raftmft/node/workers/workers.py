@@ -18,6 +18,7 @@ from typing import Any
 
 import trio
 
+from raftmft.coordination import scores
 from raftmft.core.protocols import SFTP
 from raftmft.errors import RaftmftError
 from raftmft.interpreter import python_command
@@ -39,6 +40,8 @@ LEAST_LIMIT_S = 1.0
 """The minimum time to log in that a connection has left when it reaches a worker."""
 FORGOTTEN_AFTER_S = 10.0
 HANDOVER_LIMIT_S = 5.0
+UNMEASURED_S = 3.0
+"""About how long a connection other than a client's counts as a session. After that, its cost shows in the CPU use."""
 _WARNINGS = ("-W", "ignore:DSA is deprecated")
 """asyncssh imports DSA, which makes cryptography print a warning on standard error, and thus in the log."""
 _ALLOCATOR = {"MALLOC_ARENA_MAX": "1", "MALLOC_MMAP_THRESHOLD_": str(1 << 20), "MALLOC_TRIM_THRESHOLD_": str(8 << 20)}
@@ -73,6 +76,8 @@ class Worker:
         self._has_served_https, self._extra_connections = False, 0
         self._handover_lock = trio.Lock()  # trio allows only one task at a time to wait on a socket
         self.bytes_in = self.bytes_out = 0
+        self.idle_sessions, self.cpu, self.lag_ms = 0, 0.0, 0  # from its last report
+        self._unmeasured = scores.RecentCount(UNMEASURED_S)
         self.worker_settings = -1  # the version of the settings that it uses (settings.py)
         self.limited: list[tuple[int, str, int]] = []  # the limited sessions last sent to it (services/bandwidth.py)
 
@@ -106,6 +111,16 @@ class Worker:
     def load(self) -> int:
         """The number of sessions and of connections that have not logged in yet, plus busy HTTPS connections."""
         return self._known_connections + self._extra_connections
+
+    @property
+    def counted_sessions(self) -> float:
+        """What its sessions and its new connections of other kinds count for."""
+        return scores.counted_sessions(self.load, self.idle_sessions) + self._unmeasured.at(trio.current_time())
+
+    @property
+    def busyness(self) -> float:
+        """How short of CPU it is, from 0 to 1."""
+        return scores.busyness(max(self.cpu, self.lag_ms / scores.FULL_LAG_MS))
 
     def note_busy(self, connections: int) -> None:
         """Records the number of busy connections in the worker's report.
@@ -154,6 +169,8 @@ class Worker:
 
     async def pass_file(self, message: handover.Handover, *fds: int) -> None:
         """Sends a message with its file descriptors. If the call is cancelled, nothing was sent."""
+        if not isinstance(message, handover.NewConnection | handover.NewFtpConnection):
+            self._unmeasured.add(trio.current_time())
         rights = [(socket.SOL_SOCKET, socket.SCM_RIGHTS, b"".join(fd.to_bytes(4, sys.byteorder) for fd in fds))]
         try:
             with trio.fail_after(HANDOVER_LIMIT_S):
@@ -197,8 +214,10 @@ class Workers:
                 nursery.start_soon(self._keep, number)
 
     def least_loaded(self) -> Worker | None:
-        """Returns the live worker with the lowest load, or None if there is none."""
-        return min(self.live.values(), key=lambda w: w.load, default=None)
+        """Returns the live worker with the lowest score (coordination/scores.py), or None if there is none."""
+        sessions = {worker: worker.counted_sessions for worker in self.live.values()}
+        full_charge = scores.BUSY_SESSIONS + max(sessions.values(), default=0)
+        return min(sessions, key=lambda worker: sessions[worker] + worker.busyness * full_charge, default=None)
 
     @property
     def sessions(self) -> int:

@@ -79,6 +79,10 @@ class Load(Notification):
     """Client requests other than reads and writes since the last report."""
     transfers: list[tuple[bool, str, float]]
     """For each transfer that ended since the last report: whether it was an upload, its result, and its seconds."""
+    idle_sessions: int = 0
+    cpu_percent: int = 0
+    """The part of the last second for which the worker used or awaited a core."""
+    lag_ms: int = 0
 
 
 @message("drain")

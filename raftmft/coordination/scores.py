@@ -1,0 +1,110 @@
+"""Turns load reports into scores, for the members of a cluster and for the workers of a node. Pure.
+
+A score is in active sessions of a member of standard weight, and lower is better. It has two parts:
+
+- The *sessions*, of which the idle ones count for little. This part reacts immediately, and so it spreads a burst.
+- A charge for *pressure*, which is the utilization of the member's scarcest resource. It arrives seconds late, but it
+  shows what the sessions really cost, and what other programs use. Full pressure is charged as much as the fullest
+  member has sessions, so it has the same effect with ten sessions as with ten thousand. The charge is finite, so the
+  least busy member never attracts the whole of a large burst.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from raftmft.coordination.swim import Load
+
+STANDARD_WEIGHT = 100
+IDLE_SHARE = 0.1
+"""What an idle session counts for. It uses memory, and may become active."""
+RELAXED = 0.5
+"""Pressure up to this does not delay a session, and does not affect the score."""
+BUSY_SESSIONS = 4.0
+"""The charge for full pressure in a cluster without sessions."""
+SATURATED, TYPICAL_AT_MOST, SATURATED_FACTOR = 0.8, 0.5, 3.0
+"""The charge is multiplied for a member whose busyness is SATURATED while half of the members have CPU to spare."""
+FULL_LAG_MS = 200
+"""The average lag of an event loop that counts as full pressure."""
+LEADER_SHARE_PER_MEMBER, MAX_LEADER_SHARE = 0.25, 2.0
+"""The leader's additional charge grows with each member beyond two, because more clients wait for it, and more members
+can take its sessions.
+"""
+
+
+class Score(NamedTuple):
+    """A member's score.
+
+    `cause` names the largest part of `value`: idle, sessions, transfers, workers, node, host, lag or leader. `sessions`
+    is the part for its sessions. `charge` is the rest, as a multiple of the charge for full pressure.
+    """
+
+    value: float
+    cause: str
+    sessions: float
+    charge: float
+
+
+def busyness(pressure: float) -> float:
+    """Returns 0 for a relaxed resource, rising to 1 for one that is fully used."""
+    return 0.0 if pressure <= RELAXED else (min(1.0, pressure) - RELAXED) / (1 - RELAXED)
+
+
+def counted_sessions(sessions: float, idle: float) -> float:
+    """Returns what `sessions` count for if `idle` of them are idle."""
+    return sessions - (1 - IDLE_SHARE) * min(idle, sessions)
+
+
+def scores(weights: Mapping[str, int], loads: Mapping[str, Load], unreported: Mapping[str, float],
+           leader: str | None = None) -> dict[str, Score]:
+    """Returns the scores of the members in `weights`. `unreported` has the new sessions that their loads lack.
+
+    A member before version 0.4.0 does not report its activity. To compare like with like, all sessions then count as
+    active, and that member is assumed to be at least as busy as a typical one.
+    """
+    activities = {member: activity for member in weights if (activity := loads[member].activity) is not None}
+    # If all members compete for the same CPUs, their shortage is no reason to prefer any, and would hide other reasons.
+    is_host_shared = len(activities) > 1 and len({activity.cpu_pool for activity in activities.values()}) == 1
+    shared_percent = min(activity.host_percent for activity in activities.values()) if is_host_shared else 0
+    pressures = {member: max((activity.workers_percent / 100, "workers"), (activity.node_percent / 100, "node"),
+                             ((activity.host_percent - shared_percent) / 100, "host"),
+                             (activity.lag_ms / FULL_LAG_MS, "lag")) for member, activity in activities.items()}
+    typical = sorted(pressures.values())[(len(pressures) - 1) // 2][0] if pressures else 0.0
+    idle = {member: activities[member].idle_sessions if len(activities) == len(weights) else 0 for member in weights}
+    sessions = {member: (counted_sessions(loads[member].sessions, idle[member]) + unreported.get(member, 0))
+                * STANDARD_WEIGHT / max(1, weight) for member, weight in weights.items()}
+    full_charge = BUSY_SESSIONS + max(sessions.values(), default=0)
+    leader_share = min(MAX_LEADER_SHARE, LEADER_SHARE_PER_MEMBER * max(0, len(weights) - 2))
+
+    def score(member: str) -> Score:
+        load = loads[member]
+        pressure, resource = pressures.get(member) or (max(typical, load.cpu), "node")
+        busy = busyness(pressure)
+        # The typical pressure counts too, or a leader that was spared would attract sessions until it is busy again.
+        leading = leader_share * max(busy, busyness(typical)) if member == leader else 0.0
+        if busy >= SATURATED and busyness(typical) <= TYPICAL_AT_MOST:
+            busy *= SATURATED_FACTOR
+        are_active = len(activities) == len(weights) and load.sessions - idle[member] > IDLE_SHARE * idle[member]
+        largest, cause = max((sessions[member], "transfers" if are_active else "sessions"),
+                             (busy * full_charge, resource), (leading * full_charge, "leader"))
+        charge = busy + leading
+        return Score(sessions[member] + charge * full_charge, cause if largest else "idle", sessions[member], charge)
+
+    return {member: score(member) for member in weights}
+
+
+class RecentCount:
+    """Counts events, each of which fades with the time constant `over_s`. Times are from any monotonic clock."""
+
+    def __init__(self, over_s: float) -> None:
+        self._over_s, self._count, self._at = over_s, 0.0, -math.inf
+
+    def add(self, now: float) -> None:
+        """Records an event."""
+        self._count, self._at = self.at(now) + 1, now
+
+    def at(self, now: float) -> float:
+        """Returns the count."""
+        return self._count * math.exp((self._at - now) / self._over_s)

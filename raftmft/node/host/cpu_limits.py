@@ -1,0 +1,104 @@
+"""Measures how much of the CPU time that is available to this node is in use, by any program.
+
+The node is limited by the cores in its affinity mask, and by the quota of its cgroup and of each ancestor (cgroup v1
+and v2). All of them can change while it runs, so each sample reads them again. A limit that cannot be read is ignored.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import zlib
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from pathlib import PurePosixPath
+
+from raftmft.node.host.usage import host_busy_s
+
+_UNREADABLE = (OSError, ValueError, LookupError, ZeroDivisionError)
+
+
+class CpuLimits:
+    """Samples the limits. `proc` is the mount point of procfs."""
+
+    def __init__(self, proc: str = "/proc", busy_s: Callable[[], float | None] = host_busy_s) -> None:
+        self._proc, self._busy_s = proc, busy_s
+        self._boot_id = _read(f"{proc}/sys/kernel/random/boot_id") or os.urandom(16).hex()
+        self._membership = ""
+        self._groups: list[tuple[str, str | None]] = []
+        self._counters: dict[str, tuple[float, ...]] = {}
+        self._sampled_at = 0.0
+
+    def sample(self, now: float) -> tuple[float, int]:
+        """Returns the used fraction (0 to 1) of the tightest limit since the last call, and a number for that limit.
+
+        Nodes that share the limit get the same number.
+        """
+        before, self._counters = self._counters, dict(self._read_counters())
+        elapsed_s, self._sampled_at = now - self._sampled_at, now
+        used, limit = max((((new - old) / elapsed_s, limit) for limit, counters in self._counters.items()
+                           for new, old in zip(counters, before.get(limit, ()), strict=False)), default=(0.0, ""))
+        return max(0.0, min(1.0, used)), zlib.crc32(f"{self._boot_id} {limit}".encode())
+
+    def _read_counters(self) -> Iterator[tuple[str, tuple[float, ...]]]:
+        """Yields each limit's identity, with counters that advance by one per second while it is exhausted."""
+        with suppress(*_UNREADABLE):
+            if (busy_s := self._busy_s()) is not None:
+                yield f"cores {sorted(os.sched_getaffinity(0))}", (busy_s,)
+        if (membership := _read(f"{self._proc}/self/cgroup")) != self._membership:
+            self._membership, self._groups = membership, []
+            with suppress(*_UNREADABLE):
+                self._groups = _groups(membership, _read(f"{self._proc}/self/mountinfo"))
+        for directory, accounting in self._groups:
+            with suppress(*_UNREADABLE):
+                yield from _quota_counters(directory, accounting)
+
+
+def _quota_counters(directory: str, accounting: str | None) -> Iterator[tuple[str, tuple[float, float]]]:
+    """Yields a cgroup's usage and throttling if it has a quota. The arguments are an item of `_groups`."""
+    quota_us, _, period_us = _read(f"{directory}/cpu.{'max' if accounting is None else 'cfs_quota_us'}").partition(" ")
+    if not quota_us.isdigit():
+        return
+    period_us = period_us or _read(f"{directory}/cpu.cfs_period_us")
+    stat = dict(line.split() for line in _read(f"{directory}/cpu.stat").splitlines())
+    used_ns = int(_read(f"{accounting}/cpuacct.usage") or 0) if accounting else 1000 * int(stat.get("usage_usec", 0))
+    cores = int(quota_us) / int(period_us)
+    # The inode identifies the cgroup, because each container sees its own at the same path.
+    yield (f"cgroup {os.stat(directory).st_ino} {quota_us} {period_us}",
+           (used_ns / 1e9 / cores, int(stat["nr_throttled"]) * int(period_us) / 1e6))
+
+
+def _groups(membership: str, mounts: str) -> list[tuple[str, str | None]]:
+    """Returns the directories of the process's cgroup and its visible ancestors, each with its `cpuacct` directory.
+
+    That is None for cgroup v2, and "" if `cpuacct` groups the processes differently, so that only throttling counts.
+    """
+    paths = {controller: path for _, controllers, path in (line.split(":", 2) for line in membership.splitlines())
+             for controller in controllers.split(",")}
+    if "cpu" not in paths:
+        return [(directory, None) for directory in _directories("", paths[""], mounts).values()]
+    accounting = _directories("cpuacct", paths["cpu"], mounts) if paths.get("cpuacct") == paths["cpu"] else {}
+    return [(directory, accounting.get(group, ""))
+            for group, directory in _directories("cpu", paths["cpu"], mounts).items()]
+
+
+def _directories(controller: str, path: str, mounts: str) -> dict[PurePosixPath, str]:
+    """Returns where a cgroup and its ancestors are mounted. The controller of cgroup v2 is ""."""
+    own, found = PurePosixPath(path), {}
+    for line in mounts.splitlines():
+        mount, _, source = line.partition(" - ")
+        kind, *_, options = source.split()
+        if (kind == "cgroup" and controller in options.split(",")) if controller else kind == "cgroup2":
+            root, point = (re.sub(r"\\([0-7]{3})", lambda escape: chr(int(escape[1], 8)), field)
+                           for field in mount.split()[3:5])
+            found |= {group: f"{point}/{group.relative_to(root)}" for group in (own, *own.parents)
+                      if group.is_relative_to(root)}
+    return found
+
+
+def _read(path: str) -> str:
+    try:
+        with open(path, "rb", buffering=0) as file:
+            return os.fsdecode(file.read()).strip()
+    except OSError:
+        return ""
