@@ -1,7 +1,9 @@
 """Simulates how evenly sessions are distributed over members, and how gossip scales with the cluster size.
 
 The first table shows the busiest member's sessions as a multiple of what an ideal router would give it, for raftmft and
-three other routing methods. The second shows the time until all members have detected a failure, the number of false
+three other routing methods, and the parts of the sessions that raftmft relayed and gave to the last member.
+
+The second shows the time until all members have detected a failure, the number of false
 positives, and the traffic per member, with 10% of datagrams lost. Both simulations run in virtual time.
 """
 

@@ -106,7 +106,7 @@ class _Cluster:
         return name == self.last and self.case.last == what
 
     def _load_of(self, name: str) -> Load:
-        activity = Activity(arrivals=self._routers[name].arrivals(self.network.now),
+        activity = Activity(0, *self._routers[name].arrivals(self.network.now),
                             host_percent=round(100 * self._cpu[name]), cpu_pool=int(name, 16))
         return replace(LOAD, sessions=self.sessions[name], activity=None if self._is(name, "older") else activity)
 

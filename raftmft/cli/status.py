@@ -151,7 +151,8 @@ def _lines(document: dict[str, Any]) -> list[str]:
         f"leader {document['leader'] or '(none)'}, term {document['term']}, commit index {document['commit_index']}; "
         f"can lose {counted(lose['members'], 'member')}, {counted(lose['disks'], 'disk')}; "
         f"{_missing(document)}; {_level(document)}", *filter(None, [document.get("under_replicated_note")]),
-        *_voting(document), *_serving(members), *zone_tolerance.describe_zones(document.get("zones", [])),
+        *_voting(document), *_serving(members), *_scores(members),
+        *zone_tolerance.describe_zones(document.get("zones", [])),
         *([_space(document)] if "live_bytes" in document else []),
         *restore_lines(document), *backup_lines(document)]
     roles = table_lines(("name", "mode", "role", "state", "applied", "sessions", "load", "disk free", "version"), [
@@ -174,6 +175,11 @@ def _voting(document: dict[str, Any]) -> list[str]:
         return []
     return [f"a quorum needs {voting['quorum']} of the voters {', '.join(voting['voters'])}; not voting: "
             f"{', '.join(voting['non_voters'])} (raft.max_voters)"]
+
+
+def _scores(members: list[dict[str, Any]]) -> list[str]:
+    scores = [f"{m['name']} {m['score']:.1f} ({m['score_cause']})" for m in members if m.get("score") is not None]
+    return [f"routing scores (lower is better): {', '.join(scores)}"] if scores else []
 
 
 def _is_current(member: dict[str, Any]) -> bool:

@@ -65,11 +65,13 @@ class PutRefused(RaftmftError):
 class BulkPool:
     """Sends chunks to peers and requests chunks from them. `run` must be running.
 
-    `dial(member)` opens a bulk stream, or raises PeerUnreachable or PeerRefused.
+    `dial(member)` opens a bulk stream, or raises PeerUnreachable or PeerRefused. A member is not dialed while
+    `is_link_broken(member)`, because the sender of a chain would wait for each dial to time out.
     """
 
-    def __init__(self, dial: Callable[[str], Awaitable[TlsStream]]) -> None:
-        self._dial = dial
+    def __init__(self, dial: Callable[[str], Awaitable[TlsStream]],
+                 is_link_broken: Callable[[str], bool] = lambda member: False) -> None:
+        self._dial, self._is_link_broken = dial, is_link_broken
         self._peers: dict[str, _Peer] = {}
         self._nursery: trio.Nursery | None = None
 
@@ -159,7 +161,7 @@ class BulkPool:
             least, will_do = known.least_busy()  # another task may have dialed in the meantime
             if least is not None and will_do:
                 return least
-            if trio.current_time() >= known.dial_again_at:
+            if trio.current_time() >= known.dial_again_at and not self._is_link_broken(member):
                 try:
                     stream = await self._dial(member)
                 except (PeerUnreachable, PeerRefused) as error:

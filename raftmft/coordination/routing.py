@@ -30,7 +30,7 @@ LIKE_MINDED_SHARE = 1 / 3
 """The other listeners see the same reports. This fraction of those with clients is assumed to route as this one."""
 ARRIVALS_OVER_S = 10.0
 ARRIVALS_FACTOR = 2
-"""A member announces its load when its arrivals have grown by this factor, so the others know them to within it."""
+"""A member announces its load when a burst has grown by this factor, which limits the error of the others' view."""
 LOW_DISK_BYTES = 64 << 20
 """A member with less free space, or with a full or stalled disk, is chosen only if there is no better one."""
 SETTLE_S = 1.5
@@ -86,7 +86,8 @@ def _evenness(here: Load | None, there: Load) -> float:
     """Returns 1 if clients arrive at another member about as often as here, falling to 0 if none are known to."""
     if here is None or here.activity is None or there.activity is None:
         return 0.0
-    return min(1.0, ARRIVALS_FACTOR * there.activity.arrivals / max(1, here.activity.arrivals))
+    return min(1.0, ARRIVALS_FACTOR * there.activity.arrivals / max(1, here.activity.arrivals),
+               ARRIVALS_FACTOR * (there.activity.burst + 1) / max(1, here.activity.burst))
 
 
 def hindrance(member: Candidate, load: Load) -> str:
@@ -120,12 +121,13 @@ class Router:
     def __init__(self, me: str, announce: Callable[[], None]) -> None:
         self._me, self._announce = me, announce
         self._routed = Routed()
-        self._arrivals, self._kept = RecentCount(ARRIVALS_OVER_S), RecentCount(SETTLE_S)
-        self._announced = 0
+        self._arrivals = RecentCount(ARRIVALS_OVER_S)
+        self._burst, self._kept = RecentCount(SETTLE_S), RecentCount(SETTLE_S)
+        self._announced = 0.0
 
-    def arrivals(self, now: float) -> int:
-        """Returns `Activity.arrivals` for this member."""
-        return round(self._arrivals.at(now))
+    def arrivals(self, now: float) -> tuple[int, int]:
+        """Returns `Activity.arrivals` and `Activity.burst` for this member."""
+        return round(self._arrivals.at(now)), round(self._burst.at(now))
 
     def route(self, members: Sequence[Candidate], loads: Mapping[str, Load], leader: str | None,
               now: float) -> str | None:
@@ -139,10 +141,12 @@ class Router:
         self._routed.note(chosen, loads[chosen].sessions, now)
         if chosen == self._me:
             self._kept.add(now)
-        self._announced = min(self._announced, self.arrivals(now))
+        before = self._burst.at(now)
         self._arrivals.add(now)
-        if self.arrivals(now) >= ARRIVALS_FACTOR * self._announced:
-            self._announced = self.arrivals(now)
+        self._burst.add(now)
+        self._announced = min(self._announced, before)
+        if before + 1 >= ARRIVALS_FACTOR * self._announced:
+            self._announced = before + 1
             self._announce()
         return chosen
 

@@ -4,15 +4,15 @@ A score is in active sessions of a member of standard weight, and lower is bette
 
 - The *sessions*, of which the idle ones count for little. This part reacts immediately, and so it spreads a burst.
 - A charge for *pressure*, which is the utilization of the member's scarcest resource. It arrives seconds late, but it
-  shows what the sessions really cost, and what other programs use. Full pressure is charged as much as the fullest
+  shows what the sessions really cost, and what other programs use. Full pressure is charged as much as the average
   member has sessions, so it has the same effect with ten sessions as with ten thousand. The charge is finite, so the
-  least busy member never attracts the whole of a large burst.
+  only member with spare CPU does not attract the whole of a large burst.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from raftmft.coordination.swim import Load
@@ -57,6 +57,11 @@ def counted_sessions(sessions: float, idle: float) -> float:
     return sessions - (1 - IDLE_SHARE) * min(idle, sessions)
 
 
+def charge_for_full_pressure(sessions: Collection[float]) -> float:
+    """Returns that charge, given the counted sessions of each candidate."""
+    return BUSY_SESSIONS + sum(sessions) / max(1, len(sessions))
+
+
 def scores(weights: Mapping[str, int], loads: Mapping[str, Load], unreported: Mapping[str, float],
            leader: str | None = None) -> dict[str, Score]:
     """Returns the scores of the members in `weights`. `unreported` has the new sessions that their loads lack.
@@ -75,7 +80,7 @@ def scores(weights: Mapping[str, int], loads: Mapping[str, Load], unreported: Ma
     idle = {member: activities[member].idle_sessions if len(activities) == len(weights) else 0 for member in weights}
     sessions = {member: (counted_sessions(loads[member].sessions, idle[member]) + unreported.get(member, 0))
                 * STANDARD_WEIGHT / max(1, weight) for member, weight in weights.items()}
-    full_charge = BUSY_SESSIONS + max(sessions.values(), default=0)
+    full_charge = charge_for_full_pressure(sessions.values())
     leader_share = min(MAX_LEADER_SHARE, LEADER_SHARE_PER_MEMBER * max(0, len(weights) - 2))
 
     def score(member: str) -> Score:

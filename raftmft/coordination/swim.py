@@ -87,6 +87,8 @@ class Activity(NamedTuple):
     idle_sessions: int = 0
     arrivals: int = 0
     """The number of clients that recently connected to the member's own ports, whichever member serves them."""
+    burst: int = 0
+    """Like `arrivals`, for the last second or two."""
     workers_percent: int = 0
     """The average time for which its workers use or await a core."""
     node_percent: int = 0

@@ -66,6 +66,7 @@ class Node(Components):
             nursery.start_soon(self.ports.run)
             nursery.start_soon(self._watch_removal)
             nursery.start_soon(self.pressure.run)
+            nursery.start_soon(self.broken_links.run)
             nursery.start_soon(keep_index, self.storage.index)
             nursery.start_soon(report_start, self.serving)
             nursery.start_soon(self._abandon_disk_wait)

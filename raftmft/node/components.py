@@ -113,6 +113,7 @@ from raftmft.node.listener.ports import ClientPorts
 from raftmft.node.listener.relays import Relays
 from raftmft.node.members.address import Address
 from raftmft.node.members.admitting import Admitting
+from raftmft.node.members.broken_links import BrokenLinks
 from raftmft.node.members.copies import WITNESS
 from raftmft.node.members.divergence import Divergence
 from raftmft.node.members.faults import Faults
@@ -226,6 +227,7 @@ class Components:
                              self.roster.gossip_addresses,
                              by_link=lambda member, datagram: self.links.send(member, GOSSIP, datagram))
         self.view.listen_to(self.gossip, self._load, lambda member: self.links.hears(member))
+        self.gossip.subscribe(self.view.note_gossip)
         self.links = PeerLinks(me, self.roster.peer_addresses, self.roster.directory,
                                on_up=self._link_up, on_down=self._link_down,
                                dial_all=lambda: self.address.is_stale(), on_removed=self.removed.set,
@@ -239,8 +241,8 @@ class Components:
         self.locator = ChunkLocator(self.me, self.links, self.local_chunks.find_many)
         self._dial = lambda member: hello.dial(
             me, member, self.roster.peer_addresses()[member], "bulk", self.roster.directory)
-        self.pool = BulkPool(self._dial)
-        self.replicator = Replicator(self.me, self.pool.chain, self.view.alive, self.links.hears,
+        self.pool = BulkPool(self._dial, self.view.is_link_broken)
+        self.replicator = Replicator(self.me, self.pool.chain, self.view.reaches, self.links.hears,
                                      lambda chunk_id: self.view.takers(chunk_id, self.space.takes), self.space.takes)
         self.restore_source = source = BackupSource(self.state, self.storage)
         self.fetcher = Fetcher(self.me, self.pool.get, self.local_chunks, self.view.alive, self.view.places,
@@ -397,6 +399,7 @@ class Components:
         self.state.on_installed(self._installed)
         bootstrap = bootstrap_command(self.seed) if self.seed.founder else None
         self.duties = LeaderDuties(self.driver, self.state, bootstrap, self.view.dead, self.me)
+        self.broken_links = BrokenLinks(self.me, self.links, self.driver, self.view, lambda: self.stop.is_set())
         self.handover = Handover(self.me, self.links, self.driver, self.roster, self.repairer,
                                  self.view.states, self.restoring.lacks_share, self.duties.nominate)
         self.confirmation = Confirmation(
@@ -443,7 +446,7 @@ class Components:
         return replace(
             self.measured, sessions=sum(w.load for w in self.workers.live.values()), applied_index=self.state.applied,
             missing_chunks=self.repairer.lacking + self.replicator.owed,
-            activity=self.pressure.activity(self.view.arrivals()),
+            activity=self.pressure.activity(*self.view.arrivals()),
             mode="draining" if self.stop.is_set() else self.measured.mode,
             https_port=self.settings.https_port, https_audience=self.ports.audience,
             ftps_audience=self.ports.ftp_routing.audience,

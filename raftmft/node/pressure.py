@@ -35,10 +35,11 @@ class PressureMeter:
         self._workers_cpu = self._node_cpu = self._host_cpu = self._lag_ms = 0.0
         self._cpu_pool = 0
 
-    def activity(self, arrivals: int) -> Activity:
+    def activity(self, arrivals: int, burst: int) -> Activity:
         """Returns the averages and the current number of idle sessions."""
         return Activity(
-            idle_sessions=sum(min(worker.idle_sessions, worker.load) for worker in self._workers()), arrivals=arrivals,
+            idle_sessions=sum(min(worker.idle_sessions, worker.load) for worker in self._workers()),
+            arrivals=arrivals, burst=burst,
             workers_percent=round(100 * self._workers_cpu), node_percent=round(100 * self._node_cpu),
             host_percent=round(100 * self._host_cpu), lag_ms=round(self._lag_ms), cpu_pool=self._cpu_pool)
 

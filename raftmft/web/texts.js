@@ -247,7 +247,7 @@ const COMMON = {
     feature_level: "Feature level", here: "Reported by", host: "Host", lag: "Lag", live_bytes: "Used (all copies)",
     load: "Load", member: "Member", mode: "Mode", reclaimable_bytes: "Reclaimable", role: "Role",
     room_bytes: "Available for files", sftp_port: "SFTP port", to_copy: "Copies pending", version: "Version",
-    weight: "Weight", zone: "Zone",
+    score: "Routing score", weight: "Weight", zone: "Zone",
     // users, sessions and bans
     client_ca: "CA certificate", ca_subject: "Subject",
     api_key: "API key", api_keys: "API keys", key_name: "Name of the key", last_used: "Last used",

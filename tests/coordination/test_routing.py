@@ -10,8 +10,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftmft.coordination.routing import LOW_DISK_BYTES, SETTLE_S, Routed, choose
-from raftmft.coordination.swim import Disk, Load
+from raftmft.coordination.routing import LOW_DISK_BYTES, SETTLE_S, Routed, Router, choose
+from raftmft.coordination.scores import scores
+from raftmft.coordination.swim import Activity, Disk, Load
 
 
 @dataclass
@@ -77,7 +78,7 @@ def test_of_equals_each_door_begins_at_home(members, picks):
 def test_home_is_preferred_unless_another_is_clearly_less_loaded():
     loads = all_idle()
     assert choose(THREE, loads, {}, "b") == "b"
-    loads["b"] = replace(IDLE, cpu=0.6)
+    loads["b"] = replace(IDLE, cpu=0.55)
     assert choose(THREE, loads, {}, "b") == "b"
     loads["b"] = replace(IDLE, sessions=1)
     assert choose(THREE, loads, {}, "b") == "c"
@@ -86,8 +87,8 @@ def test_home_is_preferred_unless_another_is_clearly_less_loaded():
 def test_a_busy_member_counts_for_more():
     loads = {"a": replace(IDLE, sessions=4, cpu=1.0), "b": replace(IDLE, sessions=5), "c": replace(IDLE, sessions=9)}
     assert choose(THREE, loads, {}, "c") == "b"
-    loads["b"] = replace(IDLE, sessions=5, bytes_per_s=1 << 40)
-    assert choose(THREE, loads, {}, "c") == "a"
+    loads["b"] = replace(IDLE, sessions=5, cpu=1.0)
+    assert choose(THREE, loads, {}, "c") == "c"
 
 
 def test_idle_noise_of_the_cpu_does_not_count():
@@ -182,3 +183,73 @@ def test_sessions_from_other_doors_raise_the_floor():
     routed.note("b", 0, 1.0)
     routed.note("b", 10, 1.1)
     assert routed.counts({"b": replace(IDLE, sessions=8)}, 1.2) == {"b": 3}
+
+
+def measured(sessions=0, **figures):
+    return replace(IDLE, sessions=sessions, activity=Activity(**figures))
+
+
+def burst(loads, entries, leader=None):
+    """Routes a session from each of `entries` within one moment, in which only announcements reach the others."""
+    members, served, reported = [Member(name) for name in loads], [], dict(loads)
+
+    def current(name):
+        load, (arrivals, recent) = loads[name], routers[name].arrivals(0)
+        return replace(load, sessions=load.sessions + served.count(name), activity=load.activity._replace(
+            arrivals=load.activity.arrivals + arrivals, burst=load.activity.burst + recent))
+
+    routers = {name: Router(name, lambda name=name: reported.update({name: current(name)})) for name in loads}
+    for entry in entries:
+        served.append(routers[entry].route(members, {**reported, entry: current(entry)}, leader, 0))
+    return "".join(served)
+
+
+@pytest.mark.parametrize("percent", [0, 70, 100])
+def test_a_burst_that_arrives_evenly_is_not_relayed(percent):
+    assert burst(dict.fromkeys("abc", measured(workers_percent=percent)), "abc" * 20, "a") == "abc" * 20
+
+
+@pytest.mark.parametrize(("load", "most"), [
+    (measured(), 10), (measured(workers_percent=100), 15), (measured(10, arrivals=20, burst=3), 18)])
+def test_a_burst_through_one_address_is_spread(load, most):
+    assert max(Counter(burst(dict.fromkeys("abcdefghi", load), "a" * 90)).values()) <= most
+
+
+@pytest.mark.parametrize("entries", ["aaa", "bbb", "abc"])
+@pytest.mark.parametrize(("figure", "cause"), [
+    ({"workers_percent": 95}, "workers"), ({"node_percent": 95}, "node"), ({"lag_ms": 300}, "lag"),
+    ({"host_percent": 95, "cpu_pool": 1}, "host")])
+def test_a_saturated_member_is_avoided_although_it_has_no_sessions(figure, cause, entries):
+    loads = dict.fromkeys("ac", measured(40, host_percent=70)) | {"b": measured(**figure)}
+    assert "b" not in burst(loads, entries * 30)
+    assert scores(dict.fromkeys(loads, 100), loads, {})["b"].cause == cause
+
+
+def test_the_only_member_with_spare_cpu_does_not_get_a_whole_burst():
+    loads = dict.fromkeys("abcd", measured(5, workers_percent=100)) | {"e": measured()}
+    assert 120 < burst(loads, "a" * 500).count("e") < 300
+
+
+def test_idle_sessions_count_for_little():
+    assert burst({"a": measured(3), "b": measured(10, idle_sessions=10)}, "aa") == "bb"
+
+
+def test_a_busy_host_that_all_members_share_does_not_hide_a_busy_worker():
+    loads = dict.fromkeys("ac", measured(host_percent=100)) | {"b": measured(host_percent=100, workers_percent=100)}
+    assert burst(loads, "a" * 6) == "acacac"
+
+
+def test_the_leader_of_a_large_cluster_is_spared_only_under_load():
+    names = "abcdefghi"
+    assert burst(dict.fromkeys(names, measured()), names * 3, "a") == names * 3
+    assert "a" not in burst(dict.fromkeys(names, measured(2, workers_percent=95)), names * 3, "a")
+
+
+@pytest.mark.parametrize("newer", [measured(30, idle_sessions=30), measured(30, workers_percent=100)])
+def test_a_member_of_an_earlier_version_gets_its_share(newer):
+    assert 8 <= burst({"a": newer, "b": newer, "c": replace(IDLE, sessions=30)}, "a" * 45).count("c") <= 15
+
+
+def test_one_session_after_the_other_is_not_relayed():
+    router, loads = Router("a", lambda: None), dict.fromkeys("abc", measured())
+    assert {router.route(THREE, loads, None, tenth / 10) for tenth in range(9)} == {"a"}

@@ -5,12 +5,27 @@ import pytest
 from bench.cluster import gossip_simulation, routing_simulation
 
 
-@pytest.mark.parametrize("case", [
-    "long and short, 5 equal", pytest.param("all at once, 9", marks=pytest.mark.slow)])
 @pytest.mark.slow
-def test_the_busiest_member_is_within_five_percent_of_what_is_possible(case):
-    found = routing_simulation.measure(routing_simulation.CASES[case], 2, ("raftmft", "round robin"))
+def test_through_one_address_the_busiest_member_is_within_five_percent_of_what_is_possible():
+    case = routing_simulation.CASES["one address, long and short, 5"]
+    found = routing_simulation.measure(case, 2, ("raftmft", "round robin"))
     assert found["raftmft"] <= 1.05 < found["round robin"]
+
+
+@pytest.mark.parametrize(("case", "busiest", "relayed", "to_last"), [
+    ("in turn, busy, 5", 1.2, 0.02, (0.18, 0.22)),
+    ("in turn, bursts, 5", 1.1, 0.02, (0.18, 0.22)),
+    ("random, steady, 5 unequal", 1.1, 0.35, (0.35, 0.45)),
+    ("short, 30% gossip lost, 5", 1.2, 0.1, (0.18, 0.22)),
+    ("one saturated, 3", 1.6, 0.45, (0, 0.1)),
+    ("busy leader, 9", 1.25, 0.15, (0, 0.04)),
+    ("one older, 3", 1.15, 0.4, (0.25, 0.4))])
+@pytest.mark.slow
+def test_routing_is_stable_and_relays_only_for_a_gain(case, busiest, relayed, to_last):
+    workload = routing_simulation.CASES[case]
+    seconds = max(10, 2 * max(workload.lives_s))
+    found = routing_simulation.simulate(workload, seconds, warm_s=seconds)
+    assert found.busiest <= busiest and found.relayed <= relayed and to_last[0] <= found.to_last <= to_last[1]
 
 
 @pytest.mark.slow

@@ -12,6 +12,7 @@ import importlib
 import inspect
 import sys
 from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -52,6 +53,7 @@ def apply(data_dir: str, timings: Timings) -> None:
     for path, value in timings.items():
         set_timing(path, value)
     routing.choose = functools.partial(_choose_pinned, routing.choose, Path(data_dir))
+    routing.Router.route = functools.partialmethod(_route_by_sessions, routing.Router.route)
 
 
 def set_timing(path: str, value: float) -> None:
@@ -103,10 +105,17 @@ def _check(path: str) -> None:
     assert not at_import, f"{path} is read at import (line {at_import[0]}); read it where it is used"
 
 
-def _choose_pinned(choose: Any, data_dir: Path, members: Any, loads: Any, routed: Any, me: str) -> str | None:
+def _route_by_sessions(router: Any, route: Any, members: Any, loads: Any, *more: Any) -> str | None:
+    """Only the number of sessions counts, because CPU use and idleness depend on what else the machine runs."""
+    loads = {member: replace(load, cpu=0.0, activity=None) for member, load in loads.items()}
+    return route(router, members, loads, *more)
+
+
+def _choose_pinned(choose: Any, data_dir: Path, members: Any, loads: Any, routed: Any, me: str,
+                   *more: Any) -> str | None:
     """A pin overrides only the comparison of loads: a member that drains, stands by or has no quorum is still avoided.
     """
-    chosen = choose(members, loads, routed, me)
+    chosen = choose(members, loads, routed, me, *more)
     file = Path(f"{data_dir}.pin")
     wanted = file.read_text() if file.exists() else ""
     pinned = [member for member in members if (member.name == wanted if wanted else member.id == me)]

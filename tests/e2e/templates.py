@@ -63,7 +63,7 @@ class ForkedCluster(Cluster):
         injection.pin(self.folder / name, to or name)
 
     def unpin(self) -> None:
-        """New sessions go to the least-loaded member, as in production."""
+        """New sessions go to the member that has the fewest, whatever its CPU use."""
         for name in self.names:
             injection.pin(self.folder / name, injection.UNPINNED)
 

@@ -266,7 +266,6 @@ def test_audit_tells_who_did_what_once(shared_cluster: Cluster, tmp_path: Path) 
 
 
 @pytest.mark.promise(8)
-@pytest.mark.timings({"coordination.routing.BUSY_SESSIONS": 0.0, "coordination.routing.BUSY_SHARE": 0.0})
 def test_new_sessions_are_spread(cluster: ForkedCluster) -> None:
     """Only sessions count as load here, since the CPU figures of the members depend on what else the machine runs."""
     cluster.unpin()
@@ -292,6 +291,7 @@ def test_new_sessions_are_spread(cluster: ForkedCluster) -> None:
         assert all(2 <= count <= 4 for count in counts.values()), counts
         assert {r["address"].rsplit(":", 1)[0] for r in logins} == {"127.0.0.1"}
         assert len({r["address"] for r in logins}) == 9, "the client's real address and port is recorded"
+        wait_for("a score for each member", lambda: all(m["score"] for m in cluster.status(one)["members"]))
     finally:
         for client in clients:
             client.kill()

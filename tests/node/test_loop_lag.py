@@ -20,4 +20,4 @@ async def test_only_a_stall_counts_as_lag(autojump_clock, nursery):
     autojump_clock.jump(2.15)
     await trio.sleep(1)
     assert total("sum") == pytest.approx(lag_s + 2)
-    assert 0 < meter.activity(0).lag_ms < 100, "one stall is not overload"
+    assert 0 < meter.activity(0, 0).lag_ms < 100, "one stall is not overload"

@@ -10,6 +10,7 @@ from click.testing import CliRunner
 
 from raftmft.cli.client import Client
 from raftmft.cli.status import status as status_command
+from raftmft.coordination.swim import Activity
 from raftmft.core.members.registry import MemberRow
 from raftmft.node.members.status import Facts, describe
 
@@ -40,6 +41,13 @@ def test_only_voters_count_toward_the_tolerated_failures(dead: str, tolerated: i
     assert document["can_lose"]["members"] == tolerated
     assert document["voting"] == {"voters": ["n1", "n2", "n3"], "non_voters": ["n4", "n5"], "quorum": 2, "limit": 3}
     assert [m["role"] for m in document["members"][3:]] == ["non-voter", "non-voter", "learner"]
+
+
+def test_the_members_that_serve_have_a_score() -> None:
+    loads = {member: {"sessions": 2, "has_quorum": True, "activity": Activity(workers_percent=100 * (member == "id1"))}
+             for member in ALIVE}
+    members = status(loads=loads, states={**ALIVE, "id3": "dead"})["members"]
+    assert [(m["score"], m["score_cause"]) for m in members] == [(20, "workers"), (2, "transfers"), (None, "")]
 
 
 def test_a_dead_member() -> None:

@@ -16,13 +16,14 @@ import pytest
 import trio
 from blake3 import blake3
 
-from raftmft.cluster import gossip
+from raftmft.cluster import gossip, links
 from raftmft.cluster.replicator import NotEnoughHolders, Replicator
-from raftmft.coordination.swim import Membership, Message, Outgoing
+from raftmft.coordination.swim import Load, Membership, Message, Outgoing
 from raftmft.core import commands as c
 from raftmft.errors import NoQuorum, OutcomeUnknown
 from raftmft.node.chunks import reclaimer
 from raftmft.node.epoch import Epoch
+from raftmft.node.members.broken_links import BrokenLinks
 from raftmft.node.members.leader import LeaderDuties
 from raftmft.node.members.quorum import QuorumWatch
 from raftmft.node.members.view import ClusterView
@@ -45,6 +46,32 @@ LATENCY_S = 0.002
 MIB = 1 << 20
 
 
+class Links:
+    """The part of PeerLinks that BrokenLinks uses."""
+
+    def __init__(self, cluster: Cluster, me: str) -> None:
+        self._cluster, self._me = cluster, me
+        self.handlers: dict[str, links.Handler] = {}
+        self.handle = self.handlers.__setitem__
+
+    def _silent_s(self, member: str) -> float:
+        now = trio.current_time()
+        return now - min((at for ends, at in self._cluster.broken_at.items() if {*ends} == {self._me, member}),
+                         default=now)
+
+    def connected(self) -> frozenset[str]:
+        return frozenset(m for m in IDS if m != self._me and self._silent_s(m) <= links.SILENCE_LIMIT_S)
+
+    def hears(self, member: str) -> bool:
+        return member != self._me and self._silent_s(member) <= links.HEARD_WITHIN_S
+
+    async def request(self, member: str, op: str, args: dict[str, Any], *, timeout_s: float) -> Any:
+        with trio.move_on_after(timeout_s):
+            await trio.sleep(2 * (timeout_s if self._silent_s(member) else LATENCY_S))
+            return await self._cluster.nodes[member].links.handlers[op](self._me, args)
+        raise links.RequestLost(op)
+
+
 class Node:
     """The parts of a node that decide about leadership, quorum and sessions, wired as in components.py."""
 
@@ -58,11 +85,13 @@ class Node:
         self.membership = Membership(me, incarnation=1, chance=Random(cluster.rng.random()))
         self.membership.set_members(IDS)
         self.view = ClusterView(SimpleNamespace(me=me), state, self.driver, None)  # type: ignore[arg-type]
-        self.view.listen_to(self.membership, None, None)  # type: ignore[arg-type]
+        self.links: Any = Links(cluster, me)
+        broken_links = BrokenLinks(me, self.links, self.driver, self.view, lambda: False)
+        self.view.listen_to(self.membership, None, self.links.hears)  # type: ignore[arg-type]
         self.epoch = Epoch(self.driver, me)
         duties = LeaderDuties(self.driver, state, BOOTSTRAP, self.view.dead, me)
         watch = QuorumWatch(self.epoch, self.view.has_quorum, self._end_sessions)
-        self.parts = (self.driver.run, duties.run, watch.run, self._gossip, self.epoch.begin)
+        self.parts = (self.driver.run, duties.run, watch.run, self._gossip, self.epoch.begin, broken_links.run)
         self.sessions_ended: list[str] = []
         """The reason, for each time that the node ended its sessions."""
 
@@ -76,6 +105,8 @@ class Node:
     async def _gossip(self) -> None:
         while True:
             self._send_gossip(self.membership.tick(trio.current_time()))
+            for event in self.membership.take_events():
+                self.view.note_gossip(event.member, event.what)
             await beat(gossip.TICK_S)
 
     def _send_gossip(self, outgoing: Outgoing) -> None:
@@ -97,6 +128,8 @@ class Cluster:
     def __init__(self, nursery: trio.Nursery, seed: int) -> None:
         self._nursery, self.rng = nursery, Random(seed)
         self._silent: dict[str, set[str]] = {"raft": set(), "gossip": set()}
+        self.broken_at: dict[tuple[str, str], float] = {}
+        """When packets from one member to another began to be lost. That stops TCP in both directions."""
         self.nodes = {member: Node(self, member) for member in IDS}
 
     def post(self, protocol: str, source: str, target: str, arrive: Callable[[Node], None]) -> None:
@@ -104,7 +137,8 @@ class Cluster:
             await trio.sleep(LATENCY_S)
             arrive(self.nodes[target])
 
-        if not self._silent[protocol] & {source, target}:
+        is_broken = (source, target) in self.broken_at or (protocol == "raft" and (target, source) in self.broken_at)
+        if not is_broken and not self._silent[protocol] & {source, target}:
             self._nursery.start_soon(travel)
 
     def cut_off(self, node: Node, protocols: tuple[str, ...] = ("raft", "gossip")) -> None:
@@ -214,6 +248,44 @@ async def test_sessions_do_not_expire_while_either_raft_or_gossip_reaches_their_
         await trio.sleep(10)
         assert (node.me in leader.view.dead()) == (protocol == "gossip")
         assert leader.machine.sessions.count(node.me) == 1
+
+
+@pytest.mark.parametrize("seed", range(scaled(1, 20)))
+@pytest.mark.parametrize(("source", "target", "successor"), [(0, 1, 2), (1, 0, 2), (1, 2, 0)])
+async def test_no_request_fails_when_one_link_fails_in_one_direction(
+        source: int, target: int, successor: int, seed: int) -> None:
+    """Any member may serve the clients of the uninvolved one, so all three must continue. Node 0 leads at first."""
+    async with running(seed) as cluster:
+        nodes = [leader := cluster.one("leader"), *cluster.others(leader)]
+        for node in nodes:
+            node.membership.set_load(Load(sessions=1))
+        await trio.sleep(2)
+        term = leader.driver.status().term
+        cluster.broken_at[nodes[source].me, nodes[target].me] = trio.current_time()
+        with trio.fail_after(3):
+            async with trio.open_nursery() as clients:
+                for node in nodes:
+                    clients.start_soon(node.epoch.value, c.NoOp())
+                    clients.start_soon(node.epoch.barrier)
+        await trio.sleep(6)
+        assert cluster.one("leader") is nodes[successor] and not any(node.sessions_ended for node in nodes)
+        assert leader.driver.status().term == term + bool(successor)
+        view, lost = nodes[source].view, nodes[target].me
+        await seconds_until(lambda: view.alive(lost))
+        assert not view.reaches(lost) and view.reaches(nodes[3 - source - target].me)
+
+
+async def test_leadership_stays_if_no_voter_reaches_more_members() -> None:
+    async with running(0) as cluster:
+        leader, lost = cluster.one("leader"), cluster.one("follower")
+        lost.membership.set_load(Load(sessions=1))
+        await trio.sleep(2)
+        cluster.broken_at[leader.me, lost.me] = trio.current_time()
+        await trio.sleep(1.2)  # When the leader asks, the third member has still heard from it recently.
+        for node in cluster.others(lost):
+            cluster.broken_at[lost.me, node.me] = trio.current_time()
+        await trio.sleep(4)
+        assert cluster.one("leader") is leader
 
 
 def mirror(member: chunk_cluster.Member, store: SegmentStore) -> None:

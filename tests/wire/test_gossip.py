@@ -11,7 +11,7 @@ from blake3 import blake3
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftmft.coordination.swim import MAX_INCARNATION, Disk, Kind, Load, Message, Rumour, State
+from raftmft.coordination.swim import MAX_INCARNATION, Activity, Disk, Kind, Load, Message, Rumour, State
 from raftmft.wire import gossip
 from raftmft.wire.gossip import MAX_DATAGRAM, GossipCodec
 
@@ -365,6 +365,14 @@ def test_rumours_that_do_not_fit_are_left_out_from_the_end():
     narrow = Message(Kind.ACK, 1, "a", tuple(Rumour("c", State.ALIVE, n) for n in range(1, 9)))
     ((_, _, got),) = net.send("a", "b", narrow)
     assert got.rumours == narrow.rumours[:5]
+
+
+def test_a_members_activity_arrives_and_an_invalid_one_is_ignored():
+    rumour = Rumour("a", State.ALIVE, 1, 1, Load(activity=Activity(*range(8))))
+    ((_, _, got),) = acquainted().send("a", "b", Message(Kind.PING, 1, "b", (rumour,)))
+    assert got.rumours == (rumour,)
+    assert gossip._activity_in([[*range(8), "later"]]) == Activity(*range(8))
+    assert {gossip._activity_in(more) for more in ([], [None], [[1]], [[-1] * 8], ["12345678"])} == {None}
 
 
 def test_an_odd_load_is_sent_as_a_valid_one():

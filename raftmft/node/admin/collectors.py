@@ -10,6 +10,7 @@ import shutil
 from collections.abc import Iterator
 from typing import Any
 
+from raftmft.coordination.swim import Activity, Load
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.members.certificates import LISTED
 from raftmft.core.members.key_exports import OUTDATED
@@ -59,7 +60,13 @@ def _of_cluster(node: NodeContext) -> dict[str, float]:
     facts, machine = node.view.facts(), node.state.machine
     status, (files, size) = status_of(node), machine.namespace.all_chunk_totals()
     counts = {entry["kind"]: entry["count"] for entry in status["attention"]}
+    load = Load(**facts.loads[node.me])
+    activity, name = load.activity or Activity(), next((m.name for m in facts.members if m.id == node.me), "")
     return {
+        "routing_score": sum(member["score"] or 0 for member in status["members"] if member["name"] == name),
+        "routing_active_sessions": load.sessions - activity.idle_sessions,
+        "routing_workers_ratio": activity.workers_percent / 100, "routing_node_ratio": activity.node_percent / 100,
+        "routing_host_ratio": activity.host_percent / 100, "routing_lag_seconds": activity.lag_ms / 1000,
         **{metric: counts.get(kind, 0) for metric, kind in ATTENTION.items()},
         "inspector_failures": node.outages.inspector_failures,
         "members": len(facts.members), "members_alive": list(facts.states.values()).count("alive"),

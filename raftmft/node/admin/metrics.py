@@ -39,6 +39,12 @@ GAUGES = {
     "has_read_lease": "1 if this node holds a read lease, so that it answers reads without asking the leader",
     "members": "Number of members in the cluster",
     "members_alive": "Members that this node considers alive, including itself",
+    "routing_score": "This member's routing score, where lower is better, or 0 while it receives no new sessions",
+    "routing_active_sessions": "Sessions on this node that are logging in, have a file open or were recently active",
+    "routing_workers_ratio": "Average part of the time for which this node's workers use or await a core",
+    "routing_node_ratio": "Part of one core that the event loop of the node process uses",
+    "routing_host_ratio": "Used part of this node's cores or of its CPU quota, whichever is greater",
+    "routing_lag_seconds": "Average lag of the event loop of this node or of its workers, whichever is greater",
     "missing_chunks":
         "Chunks that this node should store but cannot fetch from any member; see raftmft file list --damaged",
     "repair_queue_length": "Chunks that this node still has to fetch for repair or rebalancing",

@@ -24,6 +24,8 @@ from raftmft.raft.driver import RaftDriver
 
 BUSY_BYTES_S = 1 << 20
 """A member is busy if its clients transfer more than this. It is low because delayed clients transfer little."""
+LINK_GRACE_S = 2.0
+"""How long after gossip has found a new or dead member alive its link may take to come up."""
 
 
 class ClusterView:
@@ -36,6 +38,7 @@ class ClusterView:
         self._stored_in: tuple[MemberRow, ...] | None = None
         self._storing: list[placement.StorageMember] = []
         self._is_storing = False
+        self._alive_since: dict[str, float] = {}
 
     def listen_to(self, gossip: Gossip, my_load: Callable[[], Load], hears: Callable[[str], bool]) -> None:
         """Connects the sources of liveness and load, which are created after this view.
@@ -164,7 +167,24 @@ class ClusterView:
 
     def reaches(self, member_id: str) -> bool:
         """Returns whether the member is worth contacting. Gossip alone may know of it only through other members."""
-        return member_id == self._seed.me or (self.alive(member_id) and self._hears(member_id))
+        return self.alive(member_id) and not self.is_link_broken(member_id)
+
+    def is_link_broken(self, member_id: str) -> bool:
+        """Returns whether the member's link delivers nothing, although gossip does not report the member as dead."""
+        since = self._alive_since.get(member_id)
+        return since is not None and not self._hears(member_id) and trio.current_time() - since > LINK_GRACE_S
+
+    def note_gossip(self, member_id: str, what: str) -> None:
+        """Records a change of a member's liveness. Pass this method to `Gossip.subscribe`."""
+        if what == "alive":
+            self._alive_since.setdefault(member_id, trio.current_time())
+        elif what == "dead":
+            self._alive_since.pop(member_id, None)
+
+    def has_sessions(self, member_id: str) -> bool:
+        """Returns whether the member last reported sessions, or clients that are logging in."""
+        seen = self._seen().get(member_id)
+        return seen is not None and seen.load is not None and seen.load.sessions > 0
 
     def states(self) -> dict[str, str]:
         """Returns each member's liveness by id: alive, suspect or dead."""
@@ -204,8 +224,8 @@ class ClusterView:
         return (self._router.route([member for member in joined if self.reaches(member.id)], loads, leader, now)
                 or self._router.route(joined, loads, leader, now))
 
-    def arrivals(self) -> int:
-        """Returns the number of clients that recently connected to this member's ports."""
+    def arrivals(self) -> tuple[int, int]:
+        """Returns `Activity.arrivals` and `Activity.burst` for this member."""
         return self._router.arrivals(trio.current_time())
 
     def _announce(self) -> None:

@@ -216,7 +216,7 @@ class Workers:
     def least_loaded(self) -> Worker | None:
         """Returns the live worker with the lowest score (coordination/scores.py), or None if there is none."""
         sessions = {worker: worker.counted_sessions for worker in self.live.values()}
-        full_charge = scores.BUSY_SESSIONS + max(sessions.values(), default=0)
+        full_charge = scores.charge_for_full_pressure(sessions.values())
         return min(sessions, key=lambda worker: sessions[worker] + worker.busyness * full_charge, default=None)
 
     @property

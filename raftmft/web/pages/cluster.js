@@ -52,6 +52,7 @@ export function Cluster() {
       role: known(word),
       sessions: known(number),
       load: known((load) => T.percent(load)),
+      score: known((_, member) => scoreOf(member)),
       lag: known((_, member) => newest - member.applied_index),
       disk: known((disk, member) => html`${badge(disk)} ${T.room(size(member.room_bytes))}`),
       version: null,
@@ -62,6 +63,10 @@ export function Cluster() {
     ${pageActions(buttons(["join", "doctor", "drill"]))}
     <h2>${T.lastHour}</h2>
     <${Charts} live=${live} />`;
+}
+
+function scoreOf({ score, score_cause }) {
+  return score_cause ? `${score.toFixed(1)} (${score_cause})` : T.none;
 }
 
 function advice(live) {
@@ -92,7 +97,7 @@ export function Member({ query: { name = "" } }) {
     const { id, mode, weight, zone, host, version, feature_level } = member;
     const now = live.status?.members.find((one) => one.name === name) ?? { ...member, is_reporting: false };
     const figures = isKnown(live, now) && { role: word(now.role), sessions: now.sessions, load: T.percent(now.load),
-      disk: html`${badge(now.disk)} ${T.room(size(now.room_bytes))}` };
+      score: scoreOf(now), disk: html`${badge(now.disk)} ${T.room(size(now.room_bytes))}` };
     return html`
       ${live.status && !figures && html`<p class="notice warn">${T.notReporting}</p>`}
       ${facts({ state: stateOf(live, now), ...figures, mode: word(mode), weight, zone: zone || T.none, host,

@@ -1,0 +1,67 @@
+"""What a node measures for routing, and how it chooses a worker."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from raftmft.node.host.cpu_limits import CpuLimits
+from raftmft.node.workers.workers import Worker, Workers
+from raftmft.wire.worker.handover import NewLogFile
+from raftmft.worker import pressure
+
+
+def write_cgroup(root, version, cores, used_s, throttled):
+    """The quota is on the parent of the process's cgroup, which is the root of the mount, as in a container."""
+    quota = int(cores * 100_000)
+    files = {"self/cgroup": "0::/pod/node", "self/mountinfo": f"1 1 0:1 /pod {root}/cpu rw - cgroup2 cgroup2 rw",
+             "cpu/node/cpu.max": "max 100000", "cpu/cpu.max": f"{quota or 'max'} 100000",
+             "cpu/cpu.stat": f"usage_usec {int(used_s * 1e6)}\nnr_throttled {throttled}"} if version == 2 else {
+        "self/cgroup": "2:cpuacct:/pod/node\n1:cpu:/pod/node\n0::/",
+        "self/mountinfo": "\n".join(f"1 1 0:1 /pod {root}/{name} rw shared:1 - cgroup cgroup rw,{name}"
+                                    for name in ("cpu", "cpuacct", "cpuset")),
+        "cpu/node/cpu.cfs_quota_us": -1, "cpu/cpu.cfs_quota_us": quota or -1, "cpu/cpu.cfs_period_us": 100_000,
+        "cpu/cpu.stat": f"nr_throttled {throttled}", "cpuacct/cpuacct.usage": int(used_s * 1e9)}
+    for name, text in files.items():
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).write_text(f"{text}\n")
+
+
+@pytest.mark.parametrize("version", [1, 2])
+def test_the_tightest_cpu_limit_counts_and_may_change(tmp_path, version):
+    now = 0
+    limits = CpuLimits(str(tmp_path), lambda: 0.2 * now)
+    assert limits.sample(now)[0] == 0
+    found = []
+    for now, figures in enumerate([(0.5, 50, 70), (0.5, 50.3, 70), (0.5, 50.4, 79), (0.1, 50.5, 79), (0.1, 50.6, 79),
+                                   (0, 52, 79), (0.1, 53, "nonsense")], 1):
+        write_cgroup(tmp_path, version, *figures)
+        found.append(limits.sample(now))
+    used, pools = zip(*found, strict=True)
+    assert used == pytest.approx([0.2, 0.6, 0.9, 0.2, 1, 0.2, 0.2], abs=0.01)
+    assert pools[0] == pools[-1] != pools[1] == pools[2]
+
+
+def test_waiting_for_a_core_counts_unless_the_worker_is_idle(monkeypatch):
+    monkeypatch.setattr(pressure, "time", SimpleNamespace(process_time=iter([0, 0.2, 0.201]).__next__))
+    monkeypatch.setattr(pressure, "_waited_s", iter([0, 0.7, 1.0]).__next__)
+    meter = pressure.WorkerPressure(0)
+    meter.note_lag(0.05)
+    assert [meter.take(1), meter.take(2)] == [(90, 40), (0, 0)]
+
+
+async def test_a_worker_is_chosen_by_its_load(autojump_clock):
+    async def sendmsg(*_):
+        pass
+
+    workers = Workers(2, None, None, str)
+    one, two = (Worker(number, "", None, None, SimpleNamespace(sendmsg=sendmsg)) for number in range(2))
+    workers.live = {0: one, 1: two}
+    for expected in (one, two, one, two):
+        assert workers.least_loaded() is expected, "hand-overs count before their cost is measured"
+        await expected.pass_file(NewLogFile(), 0)
+    one.sessions, two.sessions = {0: "ann"}, dict.fromkeys(range(8), "bob")
+    assert workers.least_loaded() is one
+    two.idle_sessions = 8
+    assert workers.least_loaded() is two
+    two.idle_sessions, one.cpu = 0, 1.0
+    assert workers.least_loaded() is two
