@@ -45,6 +45,8 @@ class WriteMode(NamedTuple):
 
 REPLACE = WriteMode(create=True, truncate=True)
 """Uploads a whole file, whether or not one exists."""
+MAX_FETCHED_AT_OPEN = 128 << 10
+"""A file of up to this size is fetched from another member while the reply to its open travels to the client."""
 
 
 class ReadFile:
@@ -67,6 +69,8 @@ class ReadFile:
         self.is_ok, self.began_s = True, time.monotonic()
         self._next = self._users = 0
         self._read_s, self._ending = self.began_s, ""
+        if self.size <= MAX_FETCHED_AT_OPEN and opened.places == [None] and not self.is_checksum_only:
+            self.content.fetch_early(0)
 
     def try_read(self, offset: int, length: int) -> list[memoryview] | None:
         """Returns the bytes as views, or None if a chunk is not in memory. It returns fewer only at the end of the

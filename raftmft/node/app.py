@@ -106,6 +106,7 @@ class Node(Components):
                          self.delivery.run, self.audit_service.run, self.rule_scheduler.run):
                 nursery.start_soon(part)
             nursery.start_soon(self.count_audit.run)
+            nursery.start_soon(self.place_cache.run)
             nursery.start_soon(self.file_restores.run)
             nursery.start_soon(self.backups.run)
             nursery.start_soon(self.pulls.run)

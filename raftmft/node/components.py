@@ -156,6 +156,7 @@ from raftmft.node.transfers.service import Transfers
 from raftmft.node.web_accounts.services import add_web_accounts
 from raftmft.node.workers.board import Board
 from raftmft.node.workers.evictions import Evictions
+from raftmft.node.workers.places import PlaceCache
 from raftmft.node.workers.settings import WorkerSettings
 from raftmft.node.workers.workers import Worker, Workers
 from raftmft.polling import Poller
@@ -362,7 +363,8 @@ class Components:
                                    lambda: self.workers.live.values())
         self.state.subscribe(self.bandwidth.changed, Bandwidth.COMMANDS)
         self.open_journals = JournalService(self.state, self.epoch, self.me, self.reads, self.data_dir, self.poller)
-        self.local_opens = LocalOpens(self.state, self.reads, in_use, self.storage.index, self.open_journals)
+        self.place_cache = PlaceCache(self.storage.index)
+        self.local_opens = LocalOpens(self.state, self.reads, in_use, self.place_cache, self.open_journals)
         inline_uploads = InlineUploads(self.state, self.epoch, self.chunks,
                                        lambda: self.view.can_store(self.space.takes), self.view.has_witness)
         self.failures = Failures(self.state.machine, self.epoch, self.me)
@@ -379,7 +381,8 @@ class Components:
         self.dispatch = Dispatch(self.epoch, self.logins, self.logouts, self.files, self.chunks, self.bandwidth,
                                  self._greet, lambda: self.worker_settings.settled(), self.local_opens, inline_uploads,
                                  self.failures,
-                                 [*self.https_services.handlers, self.relays, self.ftp_logins, self.outgoing, incoming])
+                                 [*self.https_services.handlers, self.relays, self.ftp_logins, self.outgoing, incoming,
+                                  self.place_cache])
         self.board = self.replica.lease.host = Board(self.state, self._wants_lease)
         self.workers = Workers(self.settings.worker_count, self.dispatch.handle, self._worker_gone,
                                lambda start: f"worker{self.run_name}x{start}",

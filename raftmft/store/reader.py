@@ -72,28 +72,31 @@ class SegmentReader:
             raise ChunkCorrupt(f"{_at(location)} does not match the hash of chunk {chunk_id.hex()[:16]}")
         return data
 
-    def read_cached(self, location: Place, chunk_id: bytes) -> memoryview | None:
-        """Like `read` for a chunk of up to MAX_ONE_READ bytes, but never waits, so an event loop may call it.
+    def read_cached(self, location: Place, chunk_id: bytes, *, verifies: bool = True) -> memoryview | None:
+        """Like `read` or `read_unverified`, but never waits, so an event loop may call it.
 
         Returns None unless the segment is open and the page cache has an intact copy. `read` then finds the reason.
         """
         length = location.length
-        if not (0 < length <= MAX_ONE_READ and location.offset >= FIRST_OFFSET and self._lock.acquire(blocking=False)):
+        is_valid = 0 < length <= format.MAX_CHUNK and location.offset >= FIRST_OFFSET
+        if not (is_valid and self._lock.acquire(blocking=False)):
             return None
         try:  # the lock keeps the descriptor open
             file = self._files.get(location.segment)
             if file is None:
                 return None
             self._files.move_to_end(location.segment)
-            record = bytearray(format.RECORD_HEADER + length)
+            wanted = format.RECORD_HEADER + length
+            record = memoryview(bytearray(wanted)) if length < CHUNK_SIZE else CHUNK_MEMORY.take()[:wanted]
             size = os.preadv(file.fd, [record], location.offset - format.RECORD_HEADER, _RWF_NOWAIT)
         except (OSError, NotImplementedError):  # some file systems, such as tmpfs, do not support the flag
             return None
         finally:
             self._lock.release()
-        data = memoryview(record)[format.RECORD_HEADER:size]
-        is_intact = format.header_matches(record, chunk_id, length) and blake3(data).digest() == chunk_id
-        return data if is_intact else None
+        if size != wanted or not format.header_matches(bytes(record[:format.RECORD_HEADER]), chunk_id, length):
+            return None
+        data = record[format.RECORD_HEADER:]
+        return data if not verifies or blake3(data).digest() == chunk_id else None
 
     def read_into(self, location: Place, chunk_id: bytes, room: memoryview) -> memoryview:
         """Like `read`, but reads into `room`, a buffer of CHUNK_MEMORY. Reusing it invalidates the result."""

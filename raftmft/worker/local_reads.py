@@ -31,7 +31,7 @@ from raftmft.store.shared_places import SharedPlaces
 from raftmft.wire import link as wire
 from raftmft.wire.worker.board import Record
 from raftmft.wire.worker.chunks import BadChunk
-from raftmft.wire.worker.handover import JournalFile, PlacesFile, ReportPipe
+from raftmft.wire.worker.handover import JournalFile, ReportPipe
 from raftmft.wire.worker.logins import EndSession
 from raftmft.wire.worker.message import Notification, Request
 from raftmft.wire.worker.names import ListDirectory, SetAttrs, Stat
@@ -92,19 +92,18 @@ class LocalReads:
         if self._journal is not None:
             self._journal.recorded = request.recorded
 
-    def take_file(self, kind: PlacesFile | ReportPipe | JournalFile, fd: int) -> None:
+    def take_file(self, kind: ReportPipe | JournalFile, fd: int) -> None:
         """Takes a descriptor that the node has passed. Only journaled opens need the journal."""
         if isinstance(kind, JournalFile):
             with suppress(OSError):  # without a free descriptor, the node answers these opens
                 journal = self._journal = JournalWriter(kind.name, fd)
                 asyncio.get_running_loop().add_reader(journal.ready_fd, journal.deliver)
-            return
-        if isinstance(kind, ReportPipe):
+        else:
             self._report_pipe = fd
-            return
-        with suppress(OSError):  # without memory or a descriptor for the mapping, the node answers all opens
-            self._places = SharedPlaces(fd)
-        os.close(fd)
+
+    def use_places(self, places: SharedPlaces) -> None:
+        """Takes the shared cache of chunk locations, which local opens need."""
+        self._places = places
 
     async def request(self, message: Request[Reply], operation_id: str = "") -> Reply:
         """Returns the reply, normally without suspending the caller if it is computed here. Raises like the link."""

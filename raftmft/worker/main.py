@@ -34,6 +34,8 @@ from raftmft.errors import RaftmftError
 from raftmft.files.board import BoardReader
 from raftmft.files.node_link import NodeLink
 from raftmft.files.read.content import ChunkReader
+from raftmft.files.read.remote import RemoteChunks
+from raftmft.files.read.serving import ChunkServer
 from raftmft.files.user_session import UserSession
 from raftmft.files.write.chunk_writer import ChunkWriter
 from raftmft.logs.lines import LineFormatter, fields, log_what_nobody_catches
@@ -43,6 +45,7 @@ from raftmft.protocols.ssh.passwords import take_passwords_as_sent
 from raftmft.protocols.ssh.server import Connection, Server, assert_patched_names
 from raftmft.store import descriptors
 from raftmft.store.contentkeys import ContentKeys
+from raftmft.store.shared_places import SharedPlaces
 from raftmft.store.writer import SegmentWriter
 from raftmft.transport.peers import Peers
 from raftmft.wire.frames import FrameError
@@ -131,7 +134,8 @@ class Worker:
         if hello.board_fd >= 0 and hello.state_path:
             link = self._local_reads = LocalReads(self._link, BoardReader(hello.board_fd), hello.state_path)
             os.close(hello.board_fd)
-        reader = ChunkReader(link, hello.store_dir, self._keys)
+        reader = ChunkReader(link, hello.store_dir, self._keys, RemoteChunks(self._peers))
+        self._chunk_server = ChunkServer(self._peers, self._link, reader.segments, reader.threads)
         self._connections = Connections(link, writer, reader, hello.window_chunks)
         self._banner = hello.banner_version
         self._use_settings(hello.settings)
@@ -237,7 +241,10 @@ class Worker:
             os.close(fds[0])
             log.info("switched to the reopened log file")
             return
-        if isinstance(message, handover.PlacesFile | handover.ReportPipe | handover.JournalFile):
+        if isinstance(message, handover.PlacesFile):
+            self._use_places(fds[0])
+            return
+        if isinstance(message, handover.ReportPipe | handover.JournalFile):
             assert self._local_reads is not None
             self._local_reads.take_file(message, fds[0])
             return
@@ -270,6 +277,13 @@ class Worker:
         else:
             connection.close()
             self._connections.ended_without_login(client)
+
+    def _use_places(self, fd: int) -> None:
+        with suppress(OSError):  # without memory or a descriptor for the mapping, the node locates all chunks
+            places = self._chunk_server.places = SharedPlaces(fd)
+            if self._local_reads is not None:
+                self._local_reads.use_places(places)
+        os.close(fd)
 
     def _arrived_by_ftp(self, connection: socket.socket, message: handover.NewFtpConnection) -> None:
         assert self._connections is not None

@@ -32,7 +32,7 @@ from raftmft.store import open_journal, shared_places
 from raftmft.wire import frames
 from raftmft.wire import link as wire
 from raftmft.wire.worker.chunks import BadChunk
-from raftmft.wire.worker.handover import JournalFile, PlacesFile, ReportPipe
+from raftmft.wire.worker.handover import JournalFile, ReportPipe
 from raftmft.wire.worker.logins import EndSession
 from raftmft.wire.worker.names import ListDirectory, Stat
 from raftmft.wire.worker.reads import OpenFile, ReadEnded
@@ -62,7 +62,8 @@ class Setup:
         self.places = shared_places.SharedPlaces(fd)
         self.places.put(content(10).ids, *PLACE)
         self.pipe, self.write_end = os.pipe2(os.O_NONBLOCK)
-        self.reads.take_file(PlacesFile(), fd)
+        os.close(fd)
+        self.reads.use_places(self.places)
         self.reads.take_file(ReportPipe(), self.write_end)
         self.reads.may_open = True
 

@@ -21,6 +21,7 @@ from raftmft.node.services import reads as reads_module
 from raftmft.node.services.local_opens import CONFIRM_EVERY_S, LocalOpens
 from raftmft.node.services.open_journals import JournalService
 from raftmft.node.services.reads import Reads
+from raftmft.node.workers.places import PlaceCache
 from raftmft.polling import Poller
 from raftmft.store.table import ChunkTable
 from raftmft.wire import link as wire
@@ -47,7 +48,7 @@ class Node:
         self.in_use = InUse(lambda _: False, world.machine.namespace.is_current, self.log.value)
         me: Any = self
         journals = JournalService(self.log, self.log, ME, self.reads, DataDir(folder), Poller())
-        self.service = LocalOpens(self.log, self.reads, self.in_use, ChunkTable(), journals)
+        self.service = LocalOpens(self.log, self.reads, self.in_use, PlaceCache(ChunkTable()), journals)
         self.service.worker_greeted(me)
         self.number, self.sessions, self.addresses = 0, {self.session: "ann"}, {self.session: "192.0.2.1:5000"}
         self.link, self.process = self, SimpleNamespace(kill=lambda: setattr(self, "is_killed", True))

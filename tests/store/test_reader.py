@@ -156,7 +156,8 @@ def test_a_cached_read_returns_only_an_intact_chunk_and_never_waits(tmp_path, mo
     assert reader.read_cached(place, chunk_id) is None, "opening the segment may wait"
     reader.read(place, chunk_id)
     assert reader.read_cached(place, chunk_id) == data
-    assert reader.read_cached(large_place, large_id) is None
+    assert reader.read_cached(large_place, large_id) == reader.read(large_place)
+    assert reader.read_cached(place, large_id, verifies=False) is None
     assert reader.read_cached(place, large_id) is None
     in_cache[0] = False
     assert reader.read_cached(place, chunk_id) is None

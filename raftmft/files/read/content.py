@@ -1,7 +1,8 @@
 """Reads the content of a manifest in whole, verified chunks, with a small cache and read-ahead.
 
-`ChunkReader` reads one chunk from its known location, or asks the node for the location, or has the node fetch the
-chunk from a peer. A chunk with a wrong hash is never returned: it is reported to the node, and another copy is tried.
+`ChunkReader` reads one chunk from its known location, or fetches it from an owner (remote.py). Otherwise, it asks the
+node for the location, or has the node fetch the chunk. A chunk with a wrong hash is never returned: it is reported, and
+another copy is tried. A chunk in the page cache is read on the event loop, which costs less than waking a thread.
 `Content` reads one manifest. The shared `ChunkCache` limits the chunks that all of a worker's `Content` objects keep.
 """
 
@@ -10,14 +11,17 @@ from __future__ import annotations
 import asyncio
 from collections import OrderedDict
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE, IDS_PER_INDEX, Manifest, chunk_count, index_count
 from raftmft.errors import RaftmftError
 from raftmft.files.node_link import NodeLink
+from raftmft.files.read.remote import RemoteChunks
 from raftmft.store.chunk_memory import CHUNK_MEMORY
 from raftmft.store.contentkeys import Bytes, ContentKeys, KeyUnknown
 from raftmft.store.errors import ChunkCorrupt
 from raftmft.store.format import Location, make_location
+from raftmft.store.reader import MAX_ONE_READ
 from raftmft.store.segments import SegmentReader
 from raftmft.wire.worker.chunks import BadChunk, FetchChunk, LocateChunks, Place
 from raftmft.wire.worker.control import AwaitSettings
@@ -26,6 +30,10 @@ CACHE_BYTES = 192 << 20
 """Limits the verified chunks, including index chunks, that all open files of a worker keep."""
 KEPT_CHUNKS = 3
 """An open file keeps the current chunk, the previous one and the one that was read ahead."""
+MAX_AHEAD = 8
+"""How far a file is read ahead from other members. The distance doubles whenever its reader has to wait for them."""
+AHEAD_BELOW_BYTES = 48 << 20
+"""More than the next chunk is fetched only while all kept and arriving chunks of the worker take less than this."""
 LOCATE_AHEAD = 64
 MAX_PLACES = 64
 _INDEX = -1
@@ -40,32 +48,40 @@ class ChunkCache:
     def __init__(self, most_bytes: int = CACHE_BYTES) -> None:
         self._most_bytes = most_bytes
         self._entries: OrderedDict[tuple[int, int], tuple[Content, int]] = OrderedDict()
-        self._bytes = 0
+        self.used_bytes = 0
+        self.arriving_bytes = 0
+        """The size of the chunks that are being read or fetched."""
 
     def add(self, content: Content, slot: int, size: int) -> None:
         """Records that a content keeps a chunk, and evicts older chunks if the limit is exceeded."""
         self._entries[id(content), slot] = (content, size)
-        self._bytes += size
-        while self._bytes > self._most_bytes and len(self._entries) > 1:
+        self.used_bytes += size
+        while self.used_bytes > self._most_bytes and len(self._entries) > 1:
             (_, old), (owner, old_size) = self._entries.popitem(last=False)
-            self._bytes -= old_size
+            self.used_bytes -= old_size
             owner.forget(old)
 
     def drop(self, content: Content, slot: int) -> None:
         """Records that a content has discarded a chunk."""
         entry = self._entries.pop((id(content), slot), None)
         if entry is not None:
-            self._bytes -= entry[1]
+            self.used_bytes -= entry[1]
 
 
 class ChunkReader:
     """Reads verified chunks for all sessions of one worker."""
 
-    def __init__(self, link: NodeLink, directory: str, keys: ContentKeys | None = None) -> None:
-        self._link, self._keys = link, keys or ContentKeys()
-        self._segments = SegmentReader(directory)
-        self._threads = ThreadPoolExecutor(READ_THREADS, "read")
+    def __init__(self, link: NodeLink, directory: str, keys: ContentKeys | None = None,
+                 remote: RemoteChunks | None = None) -> None:
+        self._link, self._keys, self._remote = link, keys or ContentKeys(), remote
+        self.segments = SegmentReader(directory)
+        self.threads = ThreadPoolExecutor(READ_THREADS, "read")
         self.cache = ChunkCache()
+
+    def may_fetch_early(self) -> bool:
+        """Returns whether some chunks come from other members, and there is memory for fetching one in advance."""
+        return (self._remote is not None and self._remote.is_needed
+                and self.cache.used_bytes + self.cache.arriving_bytes < AHEAD_BELOW_BYTES)
 
     async def load(self, chunk_id: bytes, place: Location | None = None) -> bytes:
         """Returns a verified chunk in its stored form, trying `place` first. Raises RaftmftError if no copy is intact.
@@ -84,7 +100,7 @@ class ChunkReader:
 
     def try_content(self, chunk_id: bytes, length: int, place: Location) -> Bytes | None:
         """Like `content` for a small chunk in the page cache. Returns None if that would need waiting, or fails."""
-        stored = self._segments.read_cached(place, chunk_id)
+        stored = self.segments.read_cached(place, chunk_id) if length <= MAX_ONE_READ else None
         try:
             return None if stored is None else self._keys.decrypt(stored, length)
         except RaftmftError:
@@ -93,6 +109,9 @@ class ChunkReader:
     async def _load(self, chunk_id: bytes, place: Location | None, length: int | None) -> Bytes:
         loop = asyncio.get_running_loop()
         for _ in range(ATTEMPTS):
+            if place is None and length is not None and self._remote is not None and (
+                    stored := await self._remote.fetch(chunk_id, length)):
+                return self._decrypt(stored, length)
             if place is None:
                 place = (await self.locate([chunk_id]))[0]
             if place is None:
@@ -100,8 +119,10 @@ class ChunkReader:
                 if isinstance(found, bytes):
                     return found if length is None else self._keys.decrypt(found, length)
                 place = found
+            if length is not None and (stored := self.segments.read_cached(place, chunk_id)):
+                return self._decrypt(stored, length)
             try:
-                return await loop.run_in_executor(self._threads, self._read, place, chunk_id, length)
+                return await loop.run_in_executor(self.threads, self._read, place, chunk_id, length)
             except ChunkCorrupt:
                 self._link.notify(BadChunk(chunk_id, place.segment, place.offset))
                 place = None
@@ -112,11 +133,13 @@ class ChunkReader:
     def _read(self, place: Location, chunk_id: bytes, length: int | None) -> Bytes:
         """Reads and decrypts a chunk. Runs in a thread."""
         if length is None:
-            return self._segments.read(place, chunk_id)
+            return self.segments.read(place, chunk_id)
         if length < CHUNK_SIZE:
-            return self._keys.decrypt(self._segments.read(place, chunk_id), length)
-        stored = self._segments.read_into(place, chunk_id, CHUNK_MEMORY.take())
-        return stored if len(stored) == length else self._keys.decrypt(stored, length, CHUNK_MEMORY.take())
+            return self._keys.decrypt(self.segments.read(place, chunk_id), length)
+        return self._decrypt(self.segments.read_into(place, chunk_id, CHUNK_MEMORY.take()), length)
+
+    def _decrypt(self, stored: Bytes, length: int) -> Bytes:
+        return self._keys.decrypt(stored, length, CHUNK_MEMORY.take() if len(stored) > length == CHUNK_SIZE else None)
 
     async def locate(self, ids: list[bytes]) -> list[Location | None]:
         """Returns the location of each chunk on this node, or None where the node knows of none."""
@@ -142,6 +165,10 @@ class Content:
         self._index: tuple[int, bytes] = (-1, b"")  # up to 1 MiB; one is enough for sequential reading
         self._chunks: OrderedDict[int, Bytes] = OrderedDict()
         self._coming: dict[int, asyncio.Task[Bytes]] = {}
+        self._next = self._awaited = -1
+        self._distance = 1
+        self._early = range(0)
+        """The slots after the next one that may be fetched already. They do not count toward KEPT_CHUNKS."""
         self._is_closed = False
 
     def length_of(self, slot: int) -> int:
@@ -163,11 +190,34 @@ class Content:
         If the call is cancelled, the read continues and its result is cached.
         """
         data = self._chunks.get(slot)
-        return data if data is not None else await asyncio.shield(self._start(slot))
+        if data is not None:
+            return data
+        if slot != self._awaited and self._next - 1 <= slot <= self._next and self._is_elsewhere(slot):
+            self._awaited, self._distance = slot, min(2 * self._distance, MAX_AHEAD)
+        return await asyncio.shield(self._start(slot))
 
     def ahead(self, slot: int) -> None:
-        """Starts reading a chunk that will probably be needed. Errors are ignored until the chunk is requested."""
-        if 0 <= slot < chunk_count(self.manifest.size) and slot not in self._chunks:
+        """Starts reading the chunk that will probably be needed next, and fetching later ones from other members.
+
+        Errors are ignored until the chunk is requested.
+        """
+        if slot == self._next or self._is_closed or not 0 <= slot < chunk_count(self.manifest.size):
+            return
+        if abs(slot - self._next) > 2:  # the reader has jumped
+            self._distance = 1
+        self._next, self._early = slot, range(slot + 1, slot + self._distance)
+        for needed in (slot - 1, slot):  # chunks from different members arrive in any order
+            if needed in self._chunks:
+                self._chunks.move_to_end(needed)
+        self._trim()
+        if slot not in self._chunks:
+            self._start(slot)
+        for later in self._early:
+            self.fetch_early(later)
+
+    def fetch_early(self, slot: int) -> None:
+        """Starts fetching a chunk that is known not to be on this node, if there is memory to spare."""
+        if self._is_elsewhere(slot) and slot not in self._chunks and self._reader.may_fetch_early():
             self._start(slot)
 
     async def id_of(self, slot: int) -> bytes:
@@ -222,9 +272,17 @@ class Content:
         task = self._coming.get(slot)
         if task is None:
             task = self._coming[slot] = asyncio.get_running_loop().create_task(self._load(slot))
-            # a failed read-ahead is not logged
-            task.add_done_callback(lambda done: done.cancelled() or done.exception())
+            self._reader.cache.arriving_bytes += self.length_of(slot)
+            task.add_done_callback(partial(self._ended, slot))
         return task
+
+    def _ended(self, slot: int, task: asyncio.Task[Bytes]) -> None:
+        self._reader.cache.arriving_bytes -= self.length_of(slot)
+        if not task.cancelled():
+            task.exception()  # a failed read-ahead is not logged
+
+    def _is_elsewhere(self, slot: int) -> bool:
+        return slot in self._places and self._places[slot] is None
 
     async def _load(self, slot: int) -> Bytes:
         try:
@@ -242,8 +300,12 @@ class Content:
     def _keep(self, slot: int, data: Bytes) -> None:
         self._chunks[slot] = data
         self._reader.cache.add(self, slot, len(data))
-        while len(self._chunks) > KEPT_CHUNKS:
-            old, _ = self._chunks.popitem(last=False)
+        if len(self._chunks) > KEPT_CHUNKS:
+            self._trim()
+
+    def _trim(self) -> None:
+        for old in [slot for slot in self._chunks if slot not in self._early][:-KEPT_CHUNKS]:
+            del self._chunks[old]
             self._reader.cache.drop(self, old)
 
     async def _locate_from(self, slot: int) -> None:

@@ -23,7 +23,6 @@ import time
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import islice
 from select import PIPE_BUF
 
 import trio
@@ -31,16 +30,15 @@ import trio
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
-from raftmft.memory_file import create_memory_file
 from raftmft.node import oplog
 from raftmft.node.chunks.inuse import InUse
 from raftmft.node.errors import Rejected
 from raftmft.node.services.open_journals import JournalService
 from raftmft.node.services.reads import OPTION_CHANGES, End, Reads
 from raftmft.node.state import ReplicatedState
+from raftmft.node.workers.places import PlaceCache
 from raftmft.node.workers.workers import Worker
-from raftmft.store import open_journal, shared_places
-from raftmft.store.table import ChunkTable
+from raftmft.store import open_journal
 from raftmft.wire import frames
 from raftmft.wire import link as wire
 from raftmft.wire.worker import handover
@@ -59,8 +57,6 @@ CONFIRM_EVERY_S = 20.0
 CONFIRM_LIMIT_S = 4.0
 RESUME_AFTER_S = 0.25
 """How often the node checks whether a worker that may not answer opens can resume."""
-MAX_PRELOADED, PRELOADED_AT_ONCE = shared_places.CAPACITY // 2, 256
-"""How many of the chunks that are already stored are added to a new cache of locations."""
 
 
 @dataclass(slots=True, eq=False)
@@ -101,13 +97,12 @@ class _LoggedOpen:
 class LocalOpens:
     """Serves the report.* messages. `run` must be running."""
 
-    def __init__(self, state: ReplicatedState, reads: Reads, in_use: InUse, index: ChunkTable,
+    def __init__(self, state: ReplicatedState, reads: Reads, in_use: InUse, places: PlaceCache,
                  journals: JournalService) -> None:
-        self._state, self._reads, self._in_use, self._index = state, reads, in_use, index
+        self._state, self._reads, self._in_use, self._places = state, reads, in_use, places
         self._journals = journals
         self._without_pipe: set[Worker] = set()
         self._pipes: dict[Worker, _Pipe] = {}
-        self._places_fd = -1
         self._changed = trio.Event()
         state.subscribe(lambda *_: self._changed.set(), OPTION_CHANGES)
         state.on_installed(lambda: self._changed.set())
@@ -117,21 +112,16 @@ class LocalOpens:
 
     async def run(self) -> None:
         """Gives workers their pipes while both options are set, and collects their reports, until cancelled."""
-        try:
-            async with trio.open_nursery() as nursery:
-                while True:
-                    self._changed = trio.Event()
-                    options = self._state.machine.options
-                    if options.reads_are_leased and options.opens_are_deferred:
-                        try:
-                            self._equip(nursery)
-                        except OSError as error:
-                            log.warning("workers cannot answer opens themselves, so the node answers them: %s", error)
-                    await self._changed.wait()
-        finally:
-            self._index.on_added = None
-            if self._places_fd >= 0:
-                os.close(self._places_fd)
+        async with trio.open_nursery() as nursery:
+            while True:
+                self._changed = trio.Event()
+                options = self._state.machine.options
+                if options.reads_are_leased and options.opens_are_deferred:
+                    try:
+                        self._equip(nursery)
+                    except OSError as error:
+                        log.warning("workers cannot answer opens themselves, so the node answers them: %s", error)
+                await self._changed.wait()
 
     async def confirm_all(self) -> None:
         """Takes over every open that has read the state before this call. Raises RaftmftError if a worker is silent."""
@@ -179,8 +169,6 @@ class LocalOpens:
 
     # --- pipes ---------------------------------------------------------------------------------------------------
     def _equip(self, nursery: trio.Nursery) -> None:
-        if self._places_fd < 0:
-            nursery.start_soon(self._preload, self._share_places())
         while self._without_pipe:
             read_end, write_end = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
             with suppress(OSError):  # if the user's pipes have reached their limit, the default size will do
@@ -189,29 +177,11 @@ class LocalOpens:
             pipe = self._pipes[worker] = _Pipe(worker, read_end, self._state.applied, self._journals.new_name())
             nursery.start_soon(self._serve, pipe, write_end)
 
-    def _share_places(self) -> shared_places.SharedPlaces:
-        fd = create_memory_file("places")
-        try:
-            os.ftruncate(fd, shared_places.SIZE_BYTES)
-            places = shared_places.SharedPlaces(fd)
-        except OSError:
-            os.close(fd)
-            raise
-        self._places_fd, self._index.on_added = fd, places.put
-        return places
-
-    async def _preload(self, places: shared_places.SharedPlaces) -> None:
-        for count, chunk_id in enumerate(islice(self._index.ids(), MAX_PRELOADED), 1):
-            if (place := self._index.get(chunk_id)) is not None:
-                places.put(chunk_id, *place)
-            if not count % PRELOADED_AT_ONCE:
-                await trio.lowlevel.checkpoint()
-
     async def _serve(self, pipe: _Pipe, write_end: int) -> None:
         """Passes the pipe to its worker, collects it until the worker has closed it, and then retires its journal."""
         try:
             try:
-                await pipe.worker.pass_file(handover.PlacesFile(), self._places_fd)
+                await self._places.share(pipe.worker)
                 await pipe.worker.pass_file(handover.ReportPipe(), write_end)
             except (OSError, trio.ClosedResourceError) as error:
                 log.info("worker %d did not take its report pipe, so the node answers its opens: %s",

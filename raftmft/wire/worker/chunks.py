@@ -45,6 +45,11 @@ class LocateChunks(Request[list[Place | None]]):
     ids: list[bytes]
 
 
+@message("chunk.places")
+class SharePlaces(Request[None]):
+    """Asks the node to hand over the shared cache of chunk locations."""
+
+
 @message("chunk.fetch")
 class FetchChunk(Request[Place | bytes]):
     """Fetches a chunk from another member. Returns its new place, or its verified content if this disk is full."""
