@@ -11,6 +11,7 @@ import pytest
 from tests.e2e.fixtures import Clusters
 from tests.e2e.harness import wait_for
 from tests.e2e.injection import FAST_REPAIR, FAST_SWEEP
+from tests.e2e.stored_copies import stored
 
 MIB = 1 << 20
 
@@ -31,7 +32,18 @@ def test_the_share_of_a_dead_member_is_copied_until_it_is_back(clusters: Cluster
 
     wait_for("all copies, and no more", lambda: all(owners == held for owners, held in holders()), 120)
     assert any(dead in owners for owners, _ in holders())
+
+    def download() -> None:
+        four.sftp(others[1], f"get file {tmp_path}/back\n")
+        assert (tmp_path / "back").read_bytes() == file.read_bytes()
+
+    before = stored(four)
+    download()
+    assert all(now.keys() <= then.keys() for now, then in zip(stored(four), before, strict=True)), "it stores nothing"
+    four.run("config", "set", "replication.transport", "direct")
+    download()
     four.kill(dead)
+    download()
     wait_for("copies in its place", lambda: all(len(held - {dead}) >= 2 for _, held in holders()), 120)
     four.restart(dead)
     wait_for("the owners' copies alone", lambda: all(owners == held for owners, held in holders()), 120)
