@@ -6,7 +6,7 @@ the file, its snapshots or its digest. A rollback fires no triggers, so `State.r
 
 Nothing is cached until `activate` has created the triggers. That happens only on the writing connection, because no
 trigger would report the changes of one connection to another. An inactive cache misses every time, so the cache never
-affects a result.
+affects a result. A reader may use `activate_for` instead, and must then call `forget` whenever the state has changed.
 """
 
 from __future__ import annotations
@@ -94,6 +94,10 @@ class RowCache:
             if table in tables:
                 db.execute(f"CREATE TEMP TRIGGER cache_{number} AFTER {event} ON main.{table} WHEN {condition} "
                            f"BEGIN SELECT {call}; END")
+        self.activate_for(tables)
+
+    def activate_for(self, tables: frozenset[str]) -> None:
+        """Starts caching, without creating triggers. `tables` are those that the connection can read."""
         self.is_active, self.may_have_rows.watched = True, tables.intersection(USUALLY_EMPTY)
 
     def deactivate(self) -> None:

@@ -2,6 +2,9 @@
 
 Each answer is one short read transaction. It is discarded if an entry that the node has not applied yet could change
 it. A session that has ended, or whose user is disabled, gets no answer here.
+
+Clients often look a file up twice before they open it, as OpenSSH does with LSTAT and STAT. While the board is
+unchanged, the second lookup gets the same answer without a transaction.
 """
 
 from __future__ import annotations
@@ -32,6 +35,7 @@ log = logging.getLogger(__name__)
 
 PAUSE_AFTER_ERROR_S = 1.0
 LOG_ERRORS_EVERY_S = 60.0
+MAX_LAST_FILES = 256
 
 
 class LocalOpen(NamedTuple):
@@ -49,12 +53,17 @@ class StateReader:
         self._questions: _Questions | None = None
         self._file_generation = self._configuration_generation = -1
         self._failed_s = self._logged_s = float("-inf")
+        self._last_files: dict[int, tuple[Record, Found]] = {}
+        """The regular file that each session has last looked up."""
 
     def answer(self, request: Request[Any], record: Record) -> Any:
         """Returns the reply or its Rejection, or None if the node must answer. For OpenFile, it returns a LocalOpen.
 
         `record` must have been read from the board after the request arrived.
         """
+        if type(request) is Stat and (last := self._last_files.pop(request.session, None)) is not None:
+            if last[0] == record and last[1].path == request.path and not request.own:
+                return last[1]
         try:
             questions = self._questions
             if questions is None or record.file_generation != self._file_generation:
@@ -66,9 +75,13 @@ class StateReader:
                 questions.view.forget()
             self._file_generation = record.file_generation
             self._configuration_generation = record.configuration_generation
-            questions.view.begin()
             try:
+                questions.view.begin()
                 reply = questions.by_kind[type(request)](request, record)
+                if type(request) is Stat and type(reply) is Found and questions.is_repeatable(request, reply):
+                    if len(self._last_files) >= MAX_LAST_FILES:
+                        self._last_files.clear()
+                    self._last_files[request.session] = record, reply
             finally:
                 questions.view.end()
         except Refuse:
@@ -103,6 +116,12 @@ class _Questions:
         self._answers = answers.Answers(view.fs.namespace, view.fs.uploads, view.pending, view.tombstones)
         self.by_kind: dict[type, Callable[[Any, Record], object]] = {
             Stat: self._stat, ListDirectory: self._list, OpenFile: self._open, PrepareUpload: self._prepare}
+
+    def is_repeatable(self, request: Stat, found: Found) -> bool:
+        """Whether an answer depends neither on the time, nor on the session's uploads, nor on following links."""
+        may_have_rows = self.view.state.cache.may_have_rows
+        return (found.entry is not None and found.entry.kind == "file" and found.path == request.path
+                and not (request.own or may_have_rows["held"] or may_have_rows["tombstones"]))
 
     def _stat(self, request: Stat, record: Record) -> Found | Rejection | None:
         user, path = reader(self.view.state, request.session).user, request.path

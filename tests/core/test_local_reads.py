@@ -147,6 +147,23 @@ def test_a_journaled_open_is_returned_only_when_it_is_durable(it: Setup, tmp_pat
     it.reads._journal.close()
 
 
+def test_a_repeated_lookup_needs_no_statement_until_the_state_changes(it: Setup) -> None:
+    assert it.stat("a").entry.size == 10
+    statements: list[str] = []
+    it.reads._reader._questions.view.state.db.set_trace_callback(statements.append)
+    assert it.stat("a").entry.size == 10 and not statements
+    for size in (20, 30):
+        it.world.put(it.ann, "a", size)
+        assert it.stat("a").entry.size == size
+    it.world.ok(c.Symlink(it.ann, path("link"), b"a"))
+    assert [it.ask(Stat(it.ann, path("link"), follow, [])).entry.kind for follow in (False, True, False)] == [
+        "link", "file", "link"]
+    it.world.ok(c.Mkdir(it.ann, path("old")))
+    assert it.stat("old/a").entry is None
+    it.world.ok(c.Rmdir(it.ann, path("old")))
+    assert it.stat("old/a") == Code.NOT_FOUND
+
+
 def test_a_download_sends_no_message_and_is_reported_before_its_reply(it: Setup) -> None:
     assert it.stat("a").entry.size == 10 and it.stat("b").entry is None and it.stat("b/c") == Code.NOT_FOUND
     assert [row[0] for row in it.list().rows][:3] == [b".", b"..", b"a"]

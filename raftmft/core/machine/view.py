@@ -50,6 +50,8 @@ class StateView:
         except BaseException:
             db.close()
             raise
+        state.cache.activate_for(_TABLES)
+        self._applied = -1
         self._settings, audit = Settings(state), AuditWriter(state)
         self.options = Options(state, self._settings, audit)
         self._profiles = Profiles(state, Catalog(state, self._settings), self.options)
@@ -63,8 +65,12 @@ class StateView:
         self.tombstones = Tombstones(state, self.fs.namespace)
 
     def begin(self) -> None:
-        """Begins a transaction. All reads until `end` see the state as of the first of them."""
+        """Begins a transaction. All reads until `end` see one state. Rows stay cached while no entry is applied."""
         self._db.execute("BEGIN")
+        (applied,) = self._db.execute("SELECT applied FROM clock").fetchone()
+        if applied != self._applied:
+            self._applied = applied
+            self.state.cache.forget()
 
     def end(self) -> None:
         """Ends the transaction."""
@@ -72,8 +78,7 @@ class StateView:
 
     def applied(self) -> int:
         """Returns the Raft index of the state that the transaction sees."""
-        index: int = self._db.execute("SELECT applied FROM clock").fetchone()[0]
-        return index
+        return self._applied
 
     def forget(self) -> None:
         """Drops the cached options, users and rights. The caller must know when they have changed."""

@@ -71,7 +71,7 @@ class Board:
             uploads |= bits
         self._page[:] = board.encode(Record(
             expires_s if applied >= self._blocking else 0.0, self._file_generation, self._configuration_generation,
-            applied >= self._noted, uploads))
+            applied, applied >= self._noted, uploads))
 
     def clear(self) -> None:
         """See LeaseHost."""

@@ -28,7 +28,7 @@ from typing import NamedTuple
 
 FILTER_BITS = 2048
 """With 32 unapplied uploads, about one in 15 reads of other files is sent to the node unnecessarily."""
-_BODY = struct.Struct(f"<dQQ?{FILTER_BITS // 8}s")
+_BODY = struct.Struct(f"<dQQQ?{FILTER_BITS // 8}s")
 _CRC_BYTES = 4
 RECORD_BYTES = _BODY.size + _CRC_BYTES
 
@@ -44,6 +44,8 @@ class Record(NamedTuple):
     """Changes when the state's file is replaced by a snapshot, so that it must be opened again."""
     configuration_generation: int
     """Changes when anything that is cached from the state, such as options and profiles, must be dropped."""
+    applied: int
+    """The last applied Raft index. An answer that was valid under a record is valid under an equal one."""
     is_all_applied: bool
     """Whether the whole log is applied. Any entry advances the state's time, and so may expire a partial upload."""
     uploads: int
@@ -80,6 +82,6 @@ def decode(data: bytes) -> Record | None:
     body = data[:_BODY.size]
     if zlib.crc32(body) != int.from_bytes(data[_BODY.size:], "little"):
         return None
-    expires_s, file_generation, configuration_generation, is_all_applied, uploads = _BODY.unpack(body)
-    return Record(expires_s, file_generation, configuration_generation, is_all_applied,
+    expires_s, file_generation, configuration_generation, applied, is_all_applied, uploads = _BODY.unpack(body)
+    return Record(expires_s, file_generation, configuration_generation, applied, is_all_applied,
                   int.from_bytes(uploads, "little"))
