@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import json
 import os
+import signal
 from pathlib import Path
 
 import pytest
 
 from tests.e2e.harness import Cluster, wait_for
+from tests.e2e.hosts import Hosts
+from tests.e2e.test_recover import get, put, recover, three
 
 
 def non_voters(cluster: Cluster, node: str) -> list[str]:
@@ -45,3 +48,29 @@ def test_non_voters_serve_clients_can_lead_and_replace_dead_voters(five: Cluster
     five.kill(min(set(five.names) - {leader, first, second}))
     five.run("member", "remove", first, "--force", "--yes", node=leader)
     wait_for("the new cluster key", lambda: "cluster key " in str(five.audit(node=leader)))
+
+
+@pytest.mark.soak
+def test_a_host_joins_without_a_vote_and_a_non_voter_can_recover_the_cluster(hosts: Hosts) -> None:
+    a, b, c = three(hosts)
+    assert hosts.json(a, "status")["voting"]["limit"] == 5
+    hosts.json(a, "config", "set", "raft.max_voters", "3")
+    hosts.json(a, "config", "set", "reads.mode", "leased")
+    d = hosts.join("d", hosts.token(a))
+    hosts.start(d)
+    hosts.settle(a, b, c, d)
+    assert hosts.json(d, "status")["voting"]["non_voters"] == ["d"]
+    put(a, "kept", b"content")
+    assert get(d, "kept") == b"content"
+
+    hosts.json(a, "member", "transfer-leader", "a")
+    hosts.json(a, "member", "drain", "b")
+    wait_for("d to take over the vote", lambda: hosts.json(b, "status")["voting"]["non_voters"] == ["b"])
+    hosts.json(b, "member", "undrain", "b")
+    for host in (b, a, c, d):
+        hosts.end(host, signal.SIGKILL)
+    assert recover(hosts, b)["is_voter"] is False
+    hosts.start(b)
+    hosts.wait_ready(b)
+    put(b, "new", b"more")
+    assert (get(b, "kept"), get(b, "new")) == (b"content", b"more")
