@@ -80,7 +80,9 @@ class Drill:
         leader = status["leader"]
         if leader is None:
             raise NotBegun("the cluster has no leader; see raftmft status")
-        followers = [member["name"] for member in status["members"] if member["name"] != leader]
+        # Voters come first, because the failure of a non-voter does not test the quorum.
+        members = sorted(status["members"], key=lambda member: member.get("role") == "non-voter")
+        followers = [member["name"] for member in members if member["name"] != leader]
         if self._kind == "restore-backup":
             try_restore(self._target, dict(self._traffic.record.stored), self._settings.restore_options, self._note)
         elif self._kind == "rolling-restart":

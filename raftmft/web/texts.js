@@ -108,10 +108,11 @@ const COMMON = {
     "no-quorum": "No quorum: this node cannot serve clients",
     blind: "The cluster status is unknown",
   },
-  canLose: ({ members, disks }) => {
+  canLose: ({ members, disks }, hasNonVoters) => {
+    const next = hasNonVoters ? "voter" : "node";
     const [failures, losses] = [counted(members, "node failure"), `the loss of ${counted(disks, "disk")}`];
     if (members && disks) return `Tolerates ${failures} and ${losses}.`;
-    return (members ? `Tolerates ${failures}. ` : "The next node failure will stop the service. ")
+    return (members ? `Tolerates ${failures}. ` : `The next ${next} failure will stop the service. `)
       + (disks ? `Files survive ${losses}.` : "The next disk failure may cause data loss.");
   },
   voting: ({ voters, non_voters, quorum }) =>

@@ -63,6 +63,7 @@ ftp:
 
 # The number of machines that the pods must be spread over; null means 3. If there are fewer machines, each runs at
 # most one pod and the other pods stay Pending. Set this to 1 for a single-machine test cluster.
+# With more than six pods, allow at most two per machine: three could be a majority of the voters (raft.max_voters).
 minHosts: null
 # ScheduleAnyway makes spreading a preference and ignores minHosts. One machine failure may then break the quorum.
 spreadOverHosts: DoNotSchedule

@@ -24,6 +24,7 @@ export function Cluster() {
   if (!live.status) return html`<p class="empty" aria-busy="true">${T.loading}</p>`;
   const { status } = live;
   const { verdict, title, tone } = healthOf(live);
+  const hasNonVoters = status.voting?.non_voters.length > 0;
   const lines = live.blindSince ? [] : advice(live);
   const newest = Math.max(...status.members.map((member) => member.applied_index));
   const known = (show) => (value, member) => (isKnown(live, member) ? show(value, member) : T.unknown);
@@ -32,10 +33,10 @@ export function Cluster() {
       <h2>${title}</h2>
       ${lines.length > 0 && html`<ul>${lines.map((line) => html`<li>${text(line)}</li>`)}</ul>`}
       ${(verdict === "ok" || verdict === "degraded") && html`
-        <p>${T.canLose(status.can_lose)}</p>
+        <p>${T.canLose(status.can_lose, hasNonVoters)}</p>
         <p>${text(T.serving(status.members))}</p>
         ${status.zones.map((zone) => html`<p>${text(T.zone(zone))}</p>`)}`}
-      ${!live.blindSince && status.voting?.non_voters.length > 0 && html`<p>${text(T.voting(status.voting))}</p>`}
+      ${!live.blindSince && hasNonVoters && html`<p>${text(T.voting(status.voting))}</p>`}
     </section>
     <${Problems} />
     ${facts({
