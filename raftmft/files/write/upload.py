@@ -339,7 +339,7 @@ class Upload:
     async def publish(self, *, goes_on: bool = False) -> None:
         """Publishes the file. If this raises an error, the caller must still end the upload.
 
-        On return, every chunk is durable locally and on its write quorum, and the node has committed the manifest. With
+        On return, every chunk is durable on its write quorum, and the node has committed the manifest. With
         `goes_on`, the upload stays open and continues from the new version.
         """
         await self.checkpoints.stop()

@@ -6,8 +6,8 @@ worker's own copy counts because the worker requests a publish or checkpoint onl
 member does not own normally stays in the worker's memory instead (`chunk.put_held`). Before appending a chunk, a worker
 may offer it for deduplication (dedup.py).
 
-While the local disk is full, chunk data travels over the worker's link instead, and other members store it (`pass_on`,
-`fetch`).
+While the local disk is full, other members store all copies, and chunk data may travel over the worker's link
+(`pass_on`, `fetch`).
 """
 
 from __future__ import annotations
