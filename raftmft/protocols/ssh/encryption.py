@@ -181,8 +181,8 @@ class EncryptedConnection(asyncssh.SSHServerConnection):
             return
         buffers: list[bytes] = []
         framed_size = 0
-        for view in map(memoryview, blocks):
-            end = len(view)
+        for block in blocks:
+            view, end = memoryview(block), len(block)
             for start in range(0, end, most_bytes):
                 size = most_bytes if start + most_bytes <= end else end - start
                 if size != framed_size:  # packets of equal size share their framing
