@@ -16,6 +16,7 @@ After a failed write, fsync or apply, the driver raises and acknowledges nothing
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Callable, Collection
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
@@ -33,6 +34,7 @@ from raftmft.raft.callbacks import Callbacks, Reply
 from raftmft.raft.compaction import Compaction
 from raftmft.raft.engine import LEADER
 from raftmft.raft.messages import MAX_PAYLOAD_BYTES
+from raftmft.raft.pacing import Governor
 from raftmft.raft.proposals import Proposal
 from raftmft.raft.replica import RaftStatus, Replica, Work
 from raftmft.raft.syncing import SyncThread
@@ -72,6 +74,8 @@ class RaftDriver:
         self._is_tick_due = True
         self._is_flush_due = False
         self._is_flushing = False
+        self._governor = Governor(replica.pacer)
+        self._alarm, self._alarm_at = trio.CancelScope(), math.inf
         self._callbacks = Callbacks()
         self._barriers, self._timed_barriers = Barriers(), Barriers()
         self._deadlines: dict[Waiter, tuple[float, Callable[[int | RaftmftError], None]]] = {}
@@ -92,6 +96,7 @@ class RaftDriver:
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._follow_clock, thread)
+                nursery.start_soon(self._follow_pace)
                 nursery.start_soon(watch.wait)
                 nursery.start_soon(self._run_timed_barriers)
                 task_status.started()
@@ -122,10 +127,12 @@ class RaftDriver:
         """Handles one Raft message from a peer. Never raises. Messages after a fatal error are ignored."""
         if self._fatal is not None or self._stopped:
             return
+        began = patches.monotonic()
         try:
             self._is_round_due |= self._replica.receive(member_id, body)
         except Exception as error:
             self._stop(error)
+        self._governor.overhead_s += patches.monotonic() - began
         self._is_flush_due = True
         if not self._poller.in_batch and not self._wake.is_set():
             self.flush()
@@ -305,11 +312,17 @@ class RaftDriver:
         """Does all work that is possible now. The rest waits for the end of the sync or the next loop iteration."""
         if self._thread is None or self._fatal is not None:
             return
-        replica = self._replica
+        replica, began = self._replica, patches.monotonic()
         try:
+            if replica.pacer.is_on and self._syncing is None and began >= replica.pacer.opens_at:
+                self._ask()
+                self._is_round_due |= replica.has_requests()
             if self._is_round_due and self._syncing is None:
                 self._round(self._thread)
             self._serve_reads()  # first, so that other members do not wait for this one to apply a commit
+            if replica.pacer.is_on:
+                self._set_alarm()
+            self._governor.overhead_s += patches.monotonic() - began
             if replica.is_apply_due() and replica.apply():
                 self._wake.set()
         except Exception as error:
@@ -365,10 +378,28 @@ class RaftDriver:
             await beat(tick_s)
             self._expire()
             self._guard(replica.tick_leases)
+            self._guard(self._governor.tick)
             if replica.persisting_s >= tick_s:  # during a slow sync, continue the work that needs no disk
                 self._guard(thread.check)
                 self._guard(lambda: self._release(replica.beat()))
             self._is_tick_due = self._is_round_due = self._is_flush_due = True
+            self.flush()
+
+    def _set_alarm(self) -> None:
+        opens_at = self._replica.pacer.opens_at
+        if opens_at != self._alarm_at:
+            self._alarm_at = opens_at
+            self._alarm.deadline = trio.current_time() + max(0.0, opens_at - patches.monotonic())
+
+    async def _follow_pace(self) -> None:
+        """Passes on the waiting requests when the pacer allows it, which is usually between two ticks."""
+        while True:
+            with self._alarm:
+                await trio.sleep_forever()
+            self._alarm = trio.CancelScope()
+            if not self._replica.pacer.is_open():  # the time has changed since the alarm went off
+                self._alarm_at = math.inf
+            self._is_flush_due = True
             self.flush()
 
     def _release(self, box: list[Outgoing]) -> None:
@@ -404,14 +435,19 @@ class RaftDriver:
 
     # --- read barriers -----------------------------------------------------------------------------------------------
     def _serve_reads(self) -> None:
-        """Starts a round for the waiting reads, unless one is in progress, and sends the messages that need no sync."""
+        """Advances the reads, and sends the messages that need no sync."""
+        if self._barriers.waiting and not self._replica.pacer.is_on:
+            self._ask()
+        if box := self._replica.hurry():
+            self._release(box)
+
+    def _ask(self) -> None:
+        """Starts a round for the waiting reads, unless one is in progress."""
         if not self._asked_for and self._barriers.waiting and (now := patches.monotonic()) >= self._ask_again_at:
             self._asked_for = self._barriers.begin()
             if self._asked_for:
                 self._ask_again_at = now + ROUND_S
                 self._replica.reads.ask(self._told)
-        if box := self._replica.hurry():
-            self._release(box)
 
     def _end_read(self, waiter: Waiter) -> None:
         """Makes the read's callback due, with its index or, if it has none, with NoQuorum."""

@@ -197,7 +197,7 @@ class Engine(Replication):
             elif stalled and self._majority_within(self.timing.election_min_s, own=0):
                 self.hand_over()
                 self._step_down()
-            elif now >= self._SyncObj__newAppendEntriesTime:
+            else:
                 self.replicate(heartbeat=True)
         elif not stalled and now >= self._alive_at + self.timing.heartbeat_s:
             self._alive_at = now

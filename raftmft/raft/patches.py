@@ -45,7 +45,6 @@ ATTRIBUTES = (
     "_SyncObj__connectedNodes",
     "_SyncObj__lastResponseTime",
     "_SyncObj__leaderCommitIndex",
-    "_SyncObj__newAppendEntriesTime",
     "_SyncObj__otherNodes",
     "_SyncObj__raftCommitIndex",
     "_SyncObj__raftCurrentTerm",

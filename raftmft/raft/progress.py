@@ -24,7 +24,8 @@ class Progress:
     """One follower's progress. `match` is the last index known to be on its disk, and `next` is the next to send."""
 
     __slots__ = ("match", "next", "probing", "paused", "commit_told", "due", "awaits_from", "active_until",
-                 "latency_s", "best_latency_s", "late_at", "_awaits_to", "_flight", "_flight_bytes")
+                 "latency_s", "best_latency_s", "late_at", "is_held", "updated_at", "_awaits_to", "_flight",
+                 "_flight_bytes")
 
     def __init__(self, next_index: int) -> None:
         self.match = 0
@@ -45,6 +46,10 @@ class Progress:
         """The lowest recent latency. It reflects the follower's disk and network, rather than how busy it is."""
         self.late_at = math.inf
         """The time from which the follower is not relied on, unless it acknowledges its oldest message."""
+        self.is_held = False
+        """Whether the entries that are due wait for the end of a paced round."""
+        self.updated_at = -math.inf
+        """When the follower was last sent a heartbeat, or a message that reached the end of the log."""
         self._awaits_to = 0
         self._flight: deque[tuple[int, int, float]] = deque()
         self._flight_bytes = 0

@@ -46,9 +46,11 @@ from raftmft.raft.messages import (
     LeaseMessage,
     LeaseRequest,
     LogEntry,
+    Pace,
     decode,
     within_bytes,
 )
+from raftmft.raft.pacing import Pacer
 from raftmft.raft.proposals import Proposal, ProposalTable
 from raftmft.raft.readindex import ReadIndex, ReadMessage
 from raftmft.raft.timing import Timing
@@ -117,7 +119,8 @@ class Replica:
         self.table = ProposalTable()
         self.engine = Engine(member, list(founders), journal, timing or Timing(), rng,
                              on_append=self._take_commands, on_uncertain=self._uncertain)
-        self.reads = ReadIndex(self.engine, rng.getrandbits(48))
+        self.pacer = Pacer(self.engine)
+        self.reads = ReadIndex(self.engine, self.pacer, rng.getrandbits(48))
         self.lease = Lease(self.engine, rng)
         self._grants = LeaseGrants(self.engine, self.lease)
         if machine.applied > journal.last_index:
@@ -151,6 +154,8 @@ class Replica:
     def step(self) -> None:
         """Appends or forwards the queued commands. It must not be called while a batch is being persisted."""
         self._more_commands = False
+        if self.pacer.is_on:
+            self.pacer.advance(self.reads.in_round > 0)
         self.engine.step()
 
     def collect(self) -> Work:
@@ -182,9 +187,11 @@ class Replica:
         """Advances reads and announces commits without waiting for a round or a sync, and returns the messages that may
         be sent now.
         """
+        if self.pacer.is_on:
+            self.pacer.advance(self.reads.in_round > 0)
         if self.engine.is_replication_due:
             self.engine.replicate()
-        self.reads.tick()
+        self.reads.tick(may_begin=not self.pacer.is_on)
         return self.engine.outbox.take_early()
 
     def persist(self, batch: Batch) -> None:
@@ -205,6 +212,10 @@ class Replica:
         """Whether a round would find work even if no message or proposal arrives."""
         journal = self.journal
         return self._more_commands or (journal.durable_index < journal.last_index and self.engine.state() == LEADER)
+
+    def has_requests(self) -> bool:
+        """Whether commands, reads or replies wait for a round."""
+        return self.table.has_queued() or self.reads.has_new or bool(self.engine.outbox.held)
 
     def can_apply(self) -> bool:
         """Whether any entries are committed and on the local disk, but not applied yet."""
@@ -267,9 +278,12 @@ class Replica:
         elif type(message) is AppendReply:
             if message.clock_ms:
                 self.clocks.heard(member, message.clock_ms, patches.monotonic())
-            return self.engine.outbox.is_pending or self.table.has_queued()
+            return self.engine.outbox.is_pending or (self.table.has_queued() and self.pacer.is_open())
         elif type(message) is Forward:
             self._on_forward(member, message)
+            return self.pacer.is_open()
+        elif type(message) is Pace:
+            self.pacer.receive(member, message)
         elif type(message) is ForwardReply:
             for request, index in message.placed:
                 self.table.answered(request, index, message.term, self.engine.applied())
@@ -328,10 +342,16 @@ class Replica:
     def _uncertain(self, first: int | None) -> None:
         self.table.uncertain(first)
         if first is None:
+            self.pacer.reset()
             self.reads.lost()
 
     def _take_commands(self) -> None:
         """Ends a round: sends read requests, and appends (as leader) or forwards the queued commands."""
+        if self.pacer.is_on:
+            if not self.pacer.is_open():
+                return
+            if self.has_requests():
+                self.pacer.passed_on()
         self.reads.tick()
         engine = self.engine
         if engine.state() == LEADER:
@@ -381,6 +401,7 @@ class Replica:
             entries.append((command, index, term))
             size += len(command)
         self.engine.append(entries)
+        self.pacer.count(index - commit + self.reads.in_round)
         self._uncommitted.append((index, size))
         self._uncommitted_bytes += size
         for member, pairs in placed.items():
@@ -434,7 +455,7 @@ class Replica:
         term = self.engine.term()
         for member, pairs in placed.items():
             for at in range(0, len(pairs), MAX_BATCH_COUNT):
-                self.engine.outbox.early(member, ForwardReply(term, pairs[at : at + MAX_BATCH_COUNT]))
+                self.engine.reply(member, ForwardReply(term, pairs[at : at + MAX_BATCH_COUNT]))
 
     # --- applying ----------------------------------------------------------------------------------------------------
     def apply(self) -> bool:

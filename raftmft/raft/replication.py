@@ -27,7 +27,7 @@ from operator import attrgetter
 from raftmft.raft import patches
 from raftmft.raft.base import LEADER
 from raftmft.raft.elections import Elections
-from raftmft.raft.messages import MAX_BATCH_BYTES, MAX_BATCH_COUNT, AppendEntries, AppendReply, within_bytes
+from raftmft.raft.messages import MAX_BATCH_BYTES, MAX_BATCH_COUNT, AppendEntries, AppendReply, Message, within_bytes
 from raftmft.raft.progress import Progress
 from raftmft.raft.transport import Peer
 
@@ -40,6 +40,8 @@ FAST_S = 0.002
 MIN_ACTIVE = 2
 """This many active followers are always sent entries immediately, so that none has to catch up in a cluster of three.
 """
+SLOW_BEATS = 2
+"""Heartbeats are this many times further apart for a learner that lacks nothing, and while rounds are paced."""
 
 Shared = dict[int, AppendEntries]
 """The messages of one round by their first index, negative for those without entries, so that each is encoded once."""
@@ -50,6 +52,8 @@ class Replication(Elections):
 
     is_replication_due = False
     """Whether `replicate` may have something to send even if no entry is appended."""
+    is_paced = False
+    """Whether the followers that a commit does not need are sent nothing until `release` (pacing.py)."""
     _planned = 0
     """The followers that need the entries up to this index immediately have been chosen."""
     _ranked: tuple[Progress, ...] = ()
@@ -92,6 +96,20 @@ class Replication(Elections):
         self._sends_to_all_until = patches.monotonic() + self.timing.election_max_s
         self._widen()
         return super().hand_over(to)
+
+    def reply(self, member: str, message: Message) -> None:
+        """Sends the reply to a follower's request, now or at the end of the paced round."""
+        if self.is_paced:
+            self.outbox.hold(member, message)
+        else:
+            self.outbox.early(member, message)
+
+    def release(self) -> list[str]:
+        """Ends a paced round, and returns the followers that had requests in it."""
+        for progress in self.progress.values():
+            progress.is_held = False
+        self.is_replication_due = True
+        return self.outbox.release()
 
     # --- acknowledgments ---------------------------------------------------------------------------------------------
     def _on_append_reply(self, member: str, message: AppendReply) -> bool:
@@ -156,13 +174,13 @@ class Replication(Elections):
         on_time = [progress for progress in self._ranked if progress.late_at > now]
         self._quick_s = on_time[:needed][-1].latency_s + SLACK_S if on_time and needed else 0.0
         last = self.journal.last_index
-        if self.commit_index() < last and len([progress for progress in on_time if progress.due >= last]) < needed:
+        if self.commit_index() < last and sum(one.due >= last and not one.is_held for one in on_time) < needed:
             self._widen()
 
     def _widen(self) -> None:
         """Makes the whole log due for every follower."""
         for progress in self.progress.values():
-            progress.due = self.journal.last_index
+            progress.due, progress.is_held = self.journal.last_index, False
         self.is_replication_due = True
 
     def _plan(self) -> None:
@@ -175,6 +193,9 @@ class Replication(Elections):
                 progress.awaits(first, self.urgent_index)
         if is_urgent or now < self._sends_to_all_until:
             self._widen()
+            return
+        if self.is_paced:
+            self._plan_paced(now)
             return
         places = max(self.followers_needed, MIN_ACTIVE)
         for member, progress in self.progress.items():
@@ -196,6 +217,15 @@ class Replication(Elections):
         if missing > 0:
             self._widen()
 
+    def _plan_paced(self, now: float) -> None:
+        """Sends the new entries only to the followers that the commit needs. Others get them with the commit index."""
+        majority = [progress for progress in self._ranked if progress.late_at > now][: self.followers_needed]
+        for member, progress in self.progress.items():
+            progress.is_held = progress not in majority and member not in self.holders
+            progress.due = self.journal.last_index
+        if len(majority) < self.followers_needed:
+            self._widen()
+
     def _win(self) -> None:
         self._planned, self._ranked = self.journal.last_index, ()
         self.urgent_index = self._planned + 1  # the no-op that pysyncobj appends
@@ -206,23 +236,33 @@ class Replication(Elections):
         self.replicate(heartbeat=True)
 
     def replicate(self, *, heartbeat: bool = False) -> None:
-        """Sends the connected followers what is due. With `heartbeat`, sends each a message with all that it lacks."""
+        """Sends the connected followers what is due. With `heartbeat`, which is set at every tick, those that have not
+        been updated for a while are sent a message with all that they lack.
+        """
         if self.progress and self._planned != self.journal.last_index:
             self._plan()
-        if heartbeat:
-            self._SyncObj__newAppendEntriesTime = patches.monotonic() + self.timing.heartbeat_s
-            self._widen()
         self.is_replication_due = False
         commit, connected = self._SyncObj__raftCommitIndex, self._SyncObj__connectedNodes
         shared: Shared = {}
         for member, progress in self.progress.items():
-            if member in connected and (heartbeat or progress.next <= progress.due or progress.awaits_from <= commit):
-                if heartbeat:
-                    progress.heartbeat()
-                self._send_to(member, progress, shared, heartbeat)
+            if member not in connected:
+                continue
+            if heartbeat and self._is_heartbeat_due(member, progress):
+                progress.due, progress.updated_at = self.journal.last_index, patches.monotonic()
+                progress.heartbeat()
+                self._send_to(member, progress, shared, heartbeat=True)
+            elif progress.next <= progress.due or progress.awaits_from <= commit:
+                self._send_to(member, progress, shared, heartbeat=False)
+
+    def _is_heartbeat_due(self, member: str, progress: Progress) -> bool:
+        is_idle_learner = member not in self._SyncObj__otherNodes and progress.commit_told == self.journal.last_index
+        beats = SLOW_BEATS if self.is_paced or is_idle_learner else 1
+        return patches.monotonic() > progress.updated_at + beats * self.timing.heartbeat_s
 
     def _send_to(self, member: str, progress: Progress, shared: Shared, heartbeat: bool) -> None:
         if member in self.demoted and self.withholds_demotion():
+            return
+        if progress.is_held and not heartbeat:
             return
         if progress.next <= self.journal.base_index:
             if heartbeat and self.offer is not None:
@@ -240,6 +280,8 @@ class Replication(Elections):
             if with_entries:
                 end = message.entries[-1][1]
                 progress.sent(end, message.size_bytes, patches.monotonic())
+            if end == self.journal.last_index:
+                progress.updated_at = patches.monotonic()
             progress.told(commit if commit < end else end)
             self.outbox.early(member, message, progress.lost)
             must_send = False
