@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftmft.core.members.placement import StorageMember, owners, ranking, write_quorum
+from raftmft.core.members.placement import StorageMember, owners, ownership, ranking, write_quorum
 
 chunk_ids = st.binary(min_size=32, max_size=32)
 names = st.text("abcdefnm0123456789", min_size=1, max_size=8)
@@ -166,3 +166,13 @@ def test_within_its_zone_each_member_has_its_share_by_weight():
 def test_two_zones_share_three_copies_evenly():
     members = [StorageMember(zone + n, 100, zone) for zone in "ab" for n in "123"]
     assert copies_of(members, 3) == pytest.approx({m.id: 0.5 for m in members}, abs=0.02)
+
+
+@pytest.mark.parametrize(("weights", "zones"), [([100] * 5, [""] * 5), ([0] * 5, "vwxyz"), ([100] * 5, "xxxyy"),
+                                                ([1, 100, 400, 0, 100], [""] * 5)])
+def test_a_member_knows_which_chunks_it_owns(weights, zones):
+    members = list(map(StorageMember, ["a", "a~2", "b", "c", "d"], weights, zones))
+    for replicas in (1, 3, 5):
+        tests = {name: ownership(name, members, replicas) for name in ("a", "a~2", "b", "c", "d", "witness")}
+        for chunk_id in many(50):
+            assert {name for name, owns in tests.items() if owns(chunk_id)} == set(owners(chunk_id, members, replicas))

@@ -191,4 +191,4 @@ def test_a_small_file_takes_few_statements_and_compiles_none_again(ready: Any) -
         apply(c.Rename(session, path(name), path("d/renamed")))
         apply(c.Remove(session, path("d/renamed")))
     assert not compiled
-    assert counts == {"PutFile": 13, "SetStat": 9, "OpenRead": 10, "ReadReport": 10, "Rename": 13, "Remove": 15}
+    assert counts == {"PutFile": 11, "SetStat": 9, "OpenRead": 8, "ReadReport": 8, "Rename": 13, "Remove": 15}

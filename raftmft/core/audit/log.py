@@ -46,7 +46,9 @@ MAX_QUERY_RECORDS = 10_000
 SEARCH_ENTRIES = 200_000
 """The number of Raft entries whose records one step of a search examines."""
 _COLUMNS = "idx, time, kind, user, path, target, member, address, session, size, digest, outcome"
-_canonical = json.JSONEncoder(ensure_ascii=True, separators=(",", ":"), check_circular=False).encode
+# The encoder of `json.dumps(separators=(",", ":"))`. Creating it for each record would take longer than encoding.
+_canonical = json.encoder.c_make_encoder(  # type: ignore[attr-defined]
+    None, json.JSONEncoder().default, json.encoder.encode_basestring_ascii, None, ":", ",", False, False, True)
 
 
 class ChainBroken(RaftmftError):
@@ -365,7 +367,7 @@ def rooted(path: str | None) -> str | None:
 
 def line_of(record: Sequence[Any]) -> bytes:
     """Returns the bytes that are hashed for a record, given its FIELDS in order."""
-    return _canonical(record).encode()
+    return "".join(_canonical(record, 0)).encode()
 
 
 def chain(previous: bytes, record: tuple[Any, ...]) -> bytes:

@@ -119,6 +119,13 @@ class FreshUploads:
         return fresh if fresh is not None and fresh.uid == fresh.maker == uid else None
 
     # --- apply ---------------------------------------------------------------------------------------------------
+    def created(self, principal: Principal, file: int, name: bytes, rights: int) -> None:
+        """Like `published`, for a new file that has no row yet, while neither rules nor retention apply."""
+        if rights != ALL:
+            period_ms = TEMPORARY_MS if self.is_temporary(name) else FRESH_MS
+            self._state.db.execute("INSERT INTO fresh VALUES (?,?,?,?,?,?)", (
+                file, file, principal.uid, principal.session, period_ms, self._state.stamp_ms + period_ms))
+
     def published(self, principal: Principal, file: int, name: bytes, rights: int) -> None:
         """Marks the file's current content as a fresh upload. This is skipped if it cannot matter: when the user has
         all rights, no rules exist, and the tree has no retention policy.

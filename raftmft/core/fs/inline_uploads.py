@@ -42,6 +42,13 @@ class Prepared(NamedTuple):
     max_size: int
 
 
+def check_length(command: PutFile) -> None:
+    """Raises Refuse(INVALID) if the content is too large, or does not match the size in the manifest."""
+    size = command.manifest.size
+    if size > MAX_INLINE_BYTES or len(command.stored) not in (size, size + ENCRYPTION_BYTES):
+        raise Refuse(Code.INVALID, "the content of an inline upload has the wrong length")
+
+
 class InlineUploads:
     """Checks opens, and applies PutFile and RegisterUpload.
 
@@ -98,9 +105,7 @@ class InlineUploads:
         """Publishes the file. A refusal leaves no trace, because the worker then registers the upload and publishes it
         in the ordinary way, which records and reports the refusal.
         """
-        size = command.manifest.size
-        if size > MAX_INLINE_BYTES or len(command.stored) not in (size, size + ENCRYPTION_BYTES):
-            raise Refuse(Code.INVALID, "the content of an inline upload has the wrong length")
+        check_length(command)
         upload = self._opened(command.session, command.target)
         stays_live = command.goes_on and (self._is_watched(upload.file or upload.parent) or self._is_observed())
         publish = Publish(command.session, upload.id, command.manifest, self._settings.placement, command.digest,

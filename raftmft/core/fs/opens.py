@@ -49,6 +49,10 @@ REPORT_LIMIT_MS = 60_000
 SWEEP_AT_ONCE = 256
 UNKNOWN, IN_ARCHIVE = "finish unknown", "sent in a zip archive"
 _COLUMNS = "id, session, member, user, address, inode, path, digest, version, at"
+INSERT_OPEN = f"INSERT INTO opens ({_COLUMNS}, left_ms) VALUES (?,?,?,?,?,?,?,?,?,?,0)"
+_OPEN_AND_FILE = (f"SELECT {_COLUMNS}, (SELECT i.version = o.version AND i.nlink > 0 FROM inodes i "
+                  "WHERE i.id = o.inode) FROM opens o WHERE session = ? AND id = ?")
+"""An open, and whether its file still has that version and a name."""
 _OUTCOMES = {downloads.CLOSED: "incomplete", downloads.LOST: "connection lost", downloads.STALLED: "connection lost",
              downloads.CHECKSUM: "checksum", downloads.UNKNOWN: UNKNOWN, downloads.ARCHIVED: IN_ARCHIVE}
 """The audit outcomes of reads that do not complete a download. Any other ending is recorded as "failed"."""
@@ -102,7 +106,7 @@ class Opens:
         The caller must record the open later, and must not call this while the state machine is applying a batch.
         """
         try:
-            return self._resolve(session, path)
+            return self.resolve(session, path)
         except Refuse as refusal:
             return refusal.rejection
 
@@ -115,23 +119,28 @@ class Opens:
     # --- apply ---------------------------------------------------------------------------------------------------
     def open(self, command: OpenRead) -> dict[str, Any]:
         """Resolves a path to the published version, pins it, and audits the open."""
-        value, principal, path = self._resolve(command.session, command.path)
+        value, principal, path = self.resolve(command.session, command.path)
         return self.pin(principal, path, value)
 
     def pin(self, principal: Principal, path: str, value: dict[str, Any], outcome: str = "ok") -> dict[str, Any]:
         """Records an open of the version in `value`, which has the format of `describe`. Raises Refuse(LIMIT)."""
-        state = self._state
-        (count,) = state.db.execute("SELECT count(*) FROM opens WHERE session = ?", (principal.session,)).fetchone()
+        self.check_count(principal.session)
+        self._state.db.execute(INSERT_OPEN, self.audit_open(principal, path, value, outcome))
+        return {"open": self._state.index, **value}
+
+    def check_count(self, session: int) -> None:
+        """Raises Refuse(LIMIT) unless the session may open another file."""
+        (count,) = self._state.db.execute("SELECT count(*) FROM opens WHERE session = ?", (session,)).fetchone()
         if count >= MAX_OPENS_PER_SESSION:
             raise Refuse(Code.LIMIT, f"a session has at most {MAX_OPENS_PER_SESSION} files open to read")
-        digest = value["digest"]
-        state.db.execute("INSERT INTO opens VALUES (?,?,?,?,?,?,?,?,?,?,0)",
-                         (principal.session, state.index, principal.member, principal.user, principal.address,
-                          value["file"], value["version"], path, digest, state.index))
-        self._audit.record("open", user=principal.user, path=path, member=principal.member, address=principal.address,
-                           session=principal.session, size=value["size"], digest=digest,
-                           target=self._label(principal.user, path), outcome=outcome)
-        return {"open": state.index, **value}
+
+    def audit_open(self, principal: Principal, path: str, value: dict[str, Any], outcome: str = "ok") -> _Row:
+        """Writes the audit record of an open by the current entry, and returns the values for INSERT_OPEN."""
+        session, member, address, _, user = principal[:5]
+        index, digest = self._state.index, value["digest"]
+        self._audit.record("open", user=user, path=path, member=member, address=address, session=session,
+                           size=value["size"], digest=digest, target=self._label(user, path), outcome=outcome)
+        return index, session, member, user, address, value["file"], path, digest, value["version"], index
 
     def record(self, command: RecordOpens) -> dict[str, Any]:
         """Records opens that were already answered, each only once, and advances the member's watermark."""
@@ -268,15 +277,14 @@ class Opens:
             if unstored and (ending != downloads.CLOSED or ranges != ((0, size),)):
                 self._insert([*unstored.values()])  # the outcome of a partial read depends on the other opens
                 unstored.clear()
-            if (row := unstored.pop((session, number), None)) is None:
-                row = self._state.db.execute(
-                    f"SELECT {_COLUMNS} FROM opens WHERE session = ? AND id = ?", (session, number)).fetchone()
-                if row is None:
-                    continue
-                self._forget(number, session, row[5])
-            self._judge(row, max(0, sent), size, ending, ranges)
+            if (row := unstored.pop((session, number), None)) is not None:
+                self._judge(row, max(0, sent), size, ending, ranges)
+            elif found := self._state.db.execute(_OPEN_AND_FILE, (session, number)).fetchone():
+                self._forget(number, session, found[5], is_unchanged=found[-1])
+                self._judge(found[:-1], max(0, sent), size, ending, ranges, is_unchanged=found[-1])
 
-    def _resolve(self, session: int, path: Path) -> tuple[dict[str, Any], Principal, str]:
+    def resolve(self, session: int, path: Path) -> tuple[dict[str, Any], Principal, str]:
+        """Like `look`, but raises Refuse."""
         visitors = self._namespace.visitors
         principal = reader(self._state, session, visitors.check_link)
         if principal.is_visitor:
@@ -318,9 +326,11 @@ class Opens:
         else:
             self._end(row, size=None, outcome=UNKNOWN)
 
-    def _judge(self, row: _Row, sent: int | None, size: int, ending: str, ranges: tuple[Range, ...]) -> None:
+    def _judge(self, row: _Row, sent: int | None, size: int, ending: str, ranges: tuple[Range, ...], *,
+               is_unchanged: bool = False) -> None:
         """Records the outcome of an open that is not in the table. An interrupted read that is reported after its
-        resume gets two records: one for its own end, and one for the completed download.
+        resume gets two records: one for its own end, and one for the completed download. `is_unchanged` means that
+        the file is known to have a name and the version that was read.
         """
         _, session, _, user, _, inode, _, _, version, at = row
         is_complete = self.downloads.completes(downloads.Read(user, session, at, inode, version, size, ending, ranges))
@@ -328,13 +338,14 @@ class Opens:
             self._record_end(row, sent, _OUTCOMES.get(ending, "failed"))
         if is_complete:
             self._record_end(row, sent if ending == downloads.CLOSED else None, "ok",
-                             Subject(inode if self._namespace.is_current(inode, version) else 0))
+                             Subject(inode if is_unchanged or self._namespace.is_current(inode, version) else 0))
 
     def _record_end(self, row: _Row, size: int | None, outcome: str, subject: Subject | None = None) -> None:
         _, session, member, user, address, _, path, digest, _, _ = row
         self._audit.record("read_end", user=user, path=path, member=member, address=address, session=session,
                            size=size, digest=digest, outcome=outcome, subject=subject)
 
-    def _forget(self, number: int, session: int, inode: int) -> None:
+    def _forget(self, number: int, session: int, inode: int, *, is_unchanged: bool = False) -> None:
         self._state.db.execute("DELETE FROM opens WHERE session = ? AND id = ?", (session, number))
-        self._namespace.forget_if_unused(inode)
+        if not is_unchanged:
+            self._namespace.forget_if_unused(inode)

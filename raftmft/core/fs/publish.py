@@ -7,7 +7,7 @@ from typing import Any
 from raftmft.core.audit.log import AuditWriter, Subject
 from raftmft.core.command import Handlers
 from raftmft.core.fs.attributes import check_attrs, columns_of
-from raftmft.core.fs.commands import Publish
+from raftmft.core.fs.commands import Publish, PutFile
 from raftmft.core.fs.namespace import DIRECTORY, FILE, Namespace, Place
 from raftmft.core.fs.partials import Partials
 from raftmft.core.fs.uploads import Upload, Uploads
@@ -18,6 +18,18 @@ from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
 
 MAX_DIGEST_CHARS = 256
+INSERT_FILE = "INSERT INTO inodes VALUES (?,?,?,?,?,?,?,?,?,?,?,?,?,1,x'')"
+
+
+def check_file(command: Publish | PutFile, principal: Principal) -> None:
+    """Raises Refuse unless a published file may have the command's depth, digest and attributes."""
+    if command.manifest.depth > 1:
+        raise Refuse(Code.INVALID, "a manifest of depth 2 is for checkpoints only")
+    if len(command.digest) > MAX_DIGEST_CHARS:
+        raise Refuse(Code.INVALID, f"a digest has at most {MAX_DIGEST_CHARS} characters")
+    check_attrs(command.attrs, uid=principal.uid, gid=principal.uid)
+    if command.attrs.size is not None and command.attrs.size != command.manifest.size:
+        raise Refuse(Code.INVALID, "the size asked for is not the content's")
 
 
 class Publisher:
@@ -79,13 +91,7 @@ class Publisher:
     def check(self, command: Publish, principal: Principal) -> None:
         """Raises Refuse if the command is malformed or its placement epoch is not the current one."""
         self._uploads.check_content(command.manifest, command.placement)
-        if command.manifest.depth > 1:
-            raise Refuse(Code.INVALID, "a manifest of depth 2 is for checkpoints only")
-        if len(command.digest) > MAX_DIGEST_CHARS:
-            raise Refuse(Code.INVALID, f"a digest has at most {MAX_DIGEST_CHARS} characters")
-        check_attrs(command.attrs, uid=principal.uid, gid=principal.uid)
-        if command.attrs.size is not None and command.attrs.size != command.manifest.size:
-            raise Refuse(Code.INVALID, "the size asked for is not the content's")
+        check_file(command, principal)
 
     def _place_of_file(self, upload: Upload) -> tuple[int, bytes]:
         where = self._namespace.where(upload.file, upload.parent, upload.name)
@@ -111,6 +117,7 @@ class Publisher:
         return None
 
     def _write_new(self, command: Publish, principal: Principal, upload: Upload, place: Place) -> tuple[int, int]:
+        """Creates the file. bulk_apply.py must have the same effects."""
         manifest, state = command.manifest, self._state
         partial = self._partials.get(principal.uid, upload.parent, upload.name)
         need(place.rights, WRITE)
@@ -121,7 +128,7 @@ class Publisher:
         columns = columns_of(command.attrs)
         mtime = columns.get("mtime", now)
         state.db.execute(
-            "INSERT INTO inodes VALUES (?,?,?,?,?,?,?,?,?,?,?,?,?,1,x'')",
+            INSERT_FILE,
             (file, FILE, columns.get("mode", upload.mode), place.tree, principal.uid, columns.get("atime", now), mtime,
              now, manifest.size, manifest.depth, manifest.ids, command.digest, state.index))
         self._namespace.add_name(upload.parent, upload.name, file, FILE)

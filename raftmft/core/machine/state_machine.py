@@ -28,7 +28,8 @@ from raftmft.core.connections.registry import Connections
 from raftmft.core.expectations.registry import Expectations
 from raftmft.core.features import Features
 from raftmft.core.fs.archives import Archives
-from raftmft.core.fs.commands import Publish
+from raftmft.core.fs.bulk_apply import NewFiles, NewOpens, Series
+from raftmft.core.fs.commands import OpenRead, Publish, PutFile
 from raftmft.core.fs.descriptions import Descriptions
 from raftmft.core.fs.home_content import HomeContent
 from raftmft.core.fs.inline_uploads import InlineUploads
@@ -175,6 +176,12 @@ class Machine:
         self.user_trash = UserTrash(state, fs.namespace, fs.uploads, audit)
         handlers |= combine(Preconditions(state, fs.namespace, fs.uploads, handlers), self.user_trash,
                             Archives(state, fs.namespace, audit))
+
+        # A series bypasses the layers, so it must not admit a command on which one of them would act.
+        self._series: dict[type[Command], Series] = {
+            PutFile: NewFiles(context, fs, lambda: state.cache.may_have_rows["rules"] or bool(rules.triggers.observer)),
+            OpenRead: NewOpens(state, fs.opens)}
+        self._open_series: Series | None = None
 
         members.upgrade.lookups = [rules.registry.lookup, self.expectations.store.lookup, self.connections.lookup,
                                    self.pulls.lookup, identity.managers.lookup]
@@ -341,6 +348,7 @@ class Machine:
             db.execute("BEGIN IMMEDIATE")
             outcomes = [self._apply(entry) if entry.index > state.index else self._skipped(entry)
                         for entry in entries]
+            self._end_series()
             self._outcomes.save()
             state.save()
             db.execute("COMMIT")
@@ -371,11 +379,13 @@ class Machine:
         if ((entry.index + half) // POINT_EVERY > (state.index + half) // POINT_EVERY
                 and self.settings.level >= features.THIRTEENTH):
             self._outcomes.save()  # the cursors must not depend on how entries are batched
+            self._end_series()
             advance_slices(self._db, self.tables)
         state.index, state.stamp_ms = entry.index, entry.stamp_ms if entry.stamp_ms < MAX_TIME_MS else MAX_TIME_MS
         if state.stamp_ms > state.now_ms:
             state.now_ms = state.stamp_ms
         if state.now_ms >= state.next_sweep_ms:
+            self._end_series()
             self._sweep()
         envelope = entry.envelope
         command, identity = envelope.command, envelope.id
@@ -397,11 +407,15 @@ class Machine:
         return outcome
 
     def _run(self, index: int, command: Command) -> tuple[Outcome, bytes]:
-        """Applies one command in a savepoint, and returns its outcome both as an object and encoded."""
+        """Applies one command in a series or a savepoint, and returns its outcome both as an object and encoded."""
         kind = type(command)
         if kind is NoOp:
             outcome = Outcome(index)
             return outcome, self._encode(outcome)
+        if kind in self._series and (value := self._run_in_series(self._series[kind], command)) is not None:
+            outcome = Outcome(index, value)
+            return outcome, self._encode(outcome)
+        self._end_series()
         db = self._db
         mark = self._state.mark()
         may_end_epoch = kind in _MAY_END_EPOCH
@@ -433,6 +447,24 @@ class Machine:
             if may_end_epoch:
                 self._forget_outcomes(command, epoch)
         return outcome, encoded
+
+    def _run_in_series(self, series: Series, command: Command) -> dict[str, Any] | None:
+        """Applies the command and returns its value, or returns None if it needs its handler."""
+        if series is not self._open_series:
+            self._end_series()
+            self._open_series = series
+        try:
+            admitted = series.admit(command)
+        except Exception as error:
+            if _is_local_failure(error):
+                raise
+            return None  # the handler decides on the rejection
+        return None if admitted is None else series.add(command, admitted)
+
+    def _end_series(self) -> None:
+        if self._open_series is not None:
+            self._open_series.flush()
+            self._open_series = None
 
     def _forget_outcomes(self, command: Command, epoch_before: int) -> None:
         """Drops the stored outcomes of the boot epochs that a command has ended."""

@@ -19,7 +19,7 @@ most one owner.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import lru_cache
 from math import inf, log
 from typing import NamedTuple
@@ -45,6 +45,32 @@ _CACHED_MEMBERS = 1024
 def owners(chunk_id: bytes, members: Members, replicas: int) -> tuple[str, ...]:
     """Returns the ids of the members that should store the chunk, best first, up to `replicas` of them."""
     return ranking(chunk_id, members)[:max(0, replicas)]
+
+
+def ownership(member: str, members: Members, replicas: int) -> Callable[[bytes], bool]:
+    """Returns a fast test for whether `member` is among the `owners` of a chunk."""
+    is_storing = replicas > 0 and any(one.id == member for one in members)
+    if not is_storing or len(members) <= replicas:
+        return lambda chunk_id: is_storing
+    zones = [one.zone for one in members if one.zone]
+    if len({one.weight for one in members}) > 1 or len(set(zones)) < len(zones):
+        return lambda chunk_id: member in owners(chunk_id, members, replicas)
+    own, others = _hasher(member), [(_hasher(one.id), one.id > member) for one in members if one.id != member]
+
+    def owns(chunk_id: bytes) -> bool:
+        # With equal weights, the scores are in the order of the hashes.
+        draw = own.copy()
+        draw.update(chunk_id)
+        mine, places = draw.digest(), replicas
+        for hasher, wins_ties in others:
+            draw = hasher.copy()
+            draw.update(chunk_id)
+            if (draw.digest() >= mine) if wins_ties else (draw.digest() > mine):
+                places -= 1
+                if not places:
+                    return False
+        return True
+    return owns
 
 
 def ranking(chunk_id: bytes, members: Members) -> tuple[str, ...]:

@@ -37,8 +37,8 @@ class ClusterView:
         self._router = routing.Router(seed.me, self._announce)
         self._stored_in: tuple[MemberRow, ...] | None = None
         self._storing: list[placement.StorageMember] = []
-        self._is_storing = False
         self._alive_since: dict[str, float] = {}
+        self._ownership: dict[int, Callable[[bytes], bool]] = {}
 
     def listen_to(self, gossip: Gossip, my_load: Callable[[], Load], hears: Callable[[str], bool]) -> None:
         """Connects the sources of liveness and load, which are created after this view.
@@ -66,7 +66,7 @@ class ClusterView:
         if rows is not self._stored_in:  # cached, because this is called several times per chunk
             self._stored_in = rows
             self._storing = [placement.StorageMember(m.id, m.weight, m.zone) for m in rows if m.stores]
-            self._is_storing = any(member.id == self._seed.me for member in self._storing)
+            self._ownership.clear()
         return self._storing
 
     def placed(self) -> tuple[int, list[placement.StorageMember], int]:
@@ -149,9 +149,9 @@ class ClusterView:
     def owns(self, chunk_id: bytes) -> bool:
         """Returns whether this member should store the chunk."""
         storing, replicas = self.storing(), self._wanted_replicas()
-        if len(storing) <= replicas:  # ranking the members would take most of the time for storing a small chunk
-            return self._is_storing
-        return self._seed.me in placement.owners(chunk_id, storing, replicas)
+        if replicas not in self._ownership:
+            self._ownership[replicas] = placement.ownership(self._seed.me, storing, replicas)
+        return self._ownership[replicas](chunk_id)
 
     def full_replicas(self) -> set[str]:
         """Returns the members that own every chunk and report none as missing. It is a hint, and no proof of a copy."""
