@@ -11,8 +11,8 @@ bounded.
 
 Messages are received in callbacks of the poller (polling.py), so a message costs no task switch.
 
-Both sides send pings, and a link that is silent for SILENCE_LIMIT_S is dropped. If this process was itself paused, the
-peer gets more time, because its pings may be waiting unread in the socket.
+Both sides send pings unless they have just sent something else, and a link that is silent for SILENCE_LIMIT_S is
+dropped. If this process was itself paused, the peer gets more time, because its pings may be waiting unread.
 
 Requests (`request`, `handle`) use the same link. Each link handles at most MAX_REQUESTS of the peer's requests at a
 time.
@@ -64,7 +64,7 @@ MAX_WRITE_BYTES = 1 << 20
 BACKOFF_MIN_S = 0.05
 MEMBERS_PERIOD_S = 0.5
 MAX_REQUESTS = 64
-LOOK_AT_KEYS_S = 1.0
+LOOK_AT_KEYS_S = 5.0
 WORN_OUT_BYTES = 2 * RETIRE_BYTES
 """A link that could not be replaced is dropped after this much data."""
 LINGER_S = 30.0
@@ -443,7 +443,7 @@ class _Link:
         self.fingerprint = stream.peer_fingerprint()
         self.scope = trio.CancelScope()
         self.clock = trio.lowlevel.current_clock()
-        self.opened_at = self.heard_at = self.clock.current_time()
+        self.opened_at = self.heard_at = self._sent_at = self.clock.current_time()
         self.down = self._failing = False
         self.requests = 0
         self.expects_until = float("-inf")  # a connection that arrives before this time is the link's successor
@@ -466,6 +466,7 @@ class _Link:
 
     def flush(self) -> bool:
         """Sends the queued frames immediately if possible, and otherwise wakes the writer."""
+        self._sent_at = self.clock.current_time()
         try:
             if self.stream.idle and self.stream.send_now(self._batch()) and not self._queue:
                 return True
@@ -525,7 +526,8 @@ class _Link:
                 raise trio.BrokenResourceError(f"nothing received for {SILENCE_LIMIT_S:g} s")
             if now > self.retire_at:
                 raise trio.BrokenResourceError("replaced by a link with new TLS keys")
-            self.send(_PING)
+            if now - self._sent_at > PING_PERIOD_S / 2:
+                self.send(_PING)
 
 
 __all__ = ["PeerLinks", "PeerRefused", "PeerUnreachable", "RequestFailed", "RequestLost"]

@@ -61,6 +61,8 @@ class LeaderDuties:
     def level_due(self) -> int:
         """Returns the feature level that the leader is about to activate, or 0 if there is none."""
         machine = self._state.machine
+        if machine.settings.level >= features.CURRENT.newest:
+            return 0
         level = min((row.supports for row in machine.members.list()), default=0)
         return level if machine.settings.level < level <= features.CURRENT.newest else 0
 
