@@ -375,7 +375,7 @@ class RaftDriver:
     async def _follow_clock(self, thread: SyncThread) -> None:
         replica, tick_s = self._replica, self._replica.engine.timing.tick_s
         while True:
-            await beat(tick_s)
+            await beat(2 * tick_s if replica.may_skip_tick() else tick_s)
             self._expire()
             self._guard(replica.tick_leases)
             self._guard(self._governor.tick)

@@ -31,7 +31,7 @@ from raftmft.raft import patches, stamped
 from raftmft.raft.clocks import Clocks
 from raftmft.raft.compaction import Compaction, SnapshotPoint, StateMachine
 from raftmft.raft.configuration import Configuration
-from raftmft.raft.engine import CANDIDATE, LEADER, Engine
+from raftmft.raft.engine import CANDIDATE, FOLLOWER, LEADER, Engine
 from raftmft.raft.journal import Batch, Journal
 from raftmft.raft.lease_grants import LeaseGrants
 from raftmft.raft.leases import Lease
@@ -67,6 +67,8 @@ MAX_UNCOMMITTED_BYTES = 32 << 20
 APPLY_SLICE_S = 0.005
 MIN_APPLY, MAX_APPLY = 16, 1024
 """The bounds for the number of entries in one apply batch, which is adjusted to take about APPLY_SLICE_S."""
+MIN_PACED_APPLY = 48
+"""The lower bound for routine entries while rounds are paced. Waiting for a CPU then makes every batch seem slow."""
 MAX_APPLY_BYTES = 4 << 20
 """The limit for the commands in one apply batch, because entries may contain file content."""
 _ENDS_BATCH = frozenset({PlanStep, ExpireMember, MemberBoot, ClusterResume, EventRetry})
@@ -212,6 +214,12 @@ class Replica:
         """Whether a round would find work even if no message or proposal arrives."""
         journal = self.journal
         return self._more_commands or (journal.durable_index < journal.last_index and self.engine.state() == LEADER)
+
+    def may_skip_tick(self) -> bool:
+        """Whether this is a follower without a lease whose election cannot become due during the next ticks."""
+        engine, timing = self.engine, self.engine.timing
+        return (engine.state() == FOLLOWER and not self.lease.is_held
+                and patches.monotonic() - engine.heard_leader_at < timing.election_min_s - 4 * timing.tick_s)
 
     def has_requests(self) -> bool:
         """Whether commands, reads or replies wait for a round."""
@@ -467,6 +475,8 @@ class Replica:
         started = patches.monotonic()  # the simulation's clock, so that a seed does not depend on the host's speed
         while (first := engine.applied() + 1) <= (limit := min(engine.commit_index(), journal.durable_index)):
             begun = patches.monotonic()
+            if self.pacer.is_on and engine.urgent_index < first:
+                self._apply_count = max(self._apply_count, MIN_PACED_APPLY)
             log, _ = within_bytes(journal.slice(first, min(limit, first + self._apply_count - 1)), MAX_APPLY_BYTES)
             self._apply_entries(log)
             now = patches.monotonic()

@@ -40,7 +40,7 @@ class Cluster(World):
         self.sync_times_s: tuple[float, ...] = (0.0002, 0.0005, 0.004, 0.03)
         self.level_8_share = 0.75
         """How often a process knows that the cluster is at feature level 8. The others have not applied that yet."""
-        self.is_healed = False
+        self.is_healed = self.is_paced = False
         self.is_leased = is_leased
         self.last_writes: dict[int, int] = {}
         """For each register, the last entry that has written it on any member."""

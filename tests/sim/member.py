@@ -24,6 +24,8 @@ if TYPE_CHECKING:
     from tests.sim.cluster import Cluster
 
 HAND_OVER_EVERY_S = 0.25
+PACE_INTERVALS_S, PACE_CHANGE_SHARE = (0.0, 0.001, 0.01, 0.05), 0.1
+"""Instead of the Governor, this share of the ticks chooses one of these intervals."""
 CAUGHT_UP_ENTRIES = 5
 
 
@@ -102,6 +104,7 @@ class Member:
         self.syncing, self._woken, self.stall_s = None, False, 0.0
         is_at_level_8 = cluster.rng.random() < cluster.level_8_share
         self.replica.reads.may_confirm_itself = lambda: is_at_level_8
+        self.replica.pacer.may_announce = lambda: is_at_level_8
         if cluster.is_leased:
             self.replica.lease.host, self.replica.lease.clock = self.board, self.board.clock
         self.frontend = Frontend(self)
@@ -202,6 +205,8 @@ class Member:
             self.hurry()
         if self.syncing is not None and self.replica is not None and self.cluster.now >= self.paused_until:
             self._release(self.replica.beat())
+        if self.cluster.is_paced and self.replica is not None and self.cluster.rng.random() < PACE_CHANGE_SHARE:
+            self.replica.pacer.set_interval(self.cluster.rng.choice(PACE_INTERVALS_S))
         self._is_tick_due = True
         self.round(life)
         self.cluster.after(self.cluster.timing.tick_s, lambda: self._timer(life))

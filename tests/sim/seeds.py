@@ -67,6 +67,7 @@ def run_seed(seed: int, seconds: float = SECONDS, *, verbose: bool = False) -> R
     cluster = Cluster(seed, taste.choice((3, 3, 5)), joiners=taste.choice((1, 2)), timing=timing,
                       machine=SqliteState if real else MemoryState, is_leased=is_leased(seed))
     cluster.verbose, cluster.confirms_late = verbose, seed % 5 == 1
+    cluster.is_paced = seed % 7 in (3, 4)
     if has_non_voters(seed):
         cluster.voting, cluster.listed = Voting(cluster), set(cluster.names)
     clients = Clients(cluster)
