@@ -30,9 +30,11 @@ GATHER_SHARE = 0.6
 """The part of the time until the next round for which followers gather requests. The rest is for their delivery."""
 WINDOW_S = 0.5
 """How often the interval is adjusted."""
+MIN_FOLLOWERS = 4
+"""With fewer followers, a round has so few messages that waiting loses more than it saves."""
 MIN_REQUESTS = 6
 """Rounds are paced only if this many requests were in progress at once during the last window."""
-IDLE, RELIEVED, SATURATED = 0.4, 0.65, 0.8
+IDLE, RELIEVED, SATURATED = 0.5, 0.8, 0.92
 """The busy shares of the leader's event loop at which pacing ends, the interval shrinks, and it grows."""
 STEP = 1.25
 LEAST_COSTS, FIRST_COSTS, MOST_COSTS = 1.5, 4, 10
@@ -89,8 +91,9 @@ class Pacer:
     # --- the leader --------------------------------------------------------------------------------------------------
     def count(self, requests: int) -> None:
         """Records that the leader has begun to commit or confirm, and has this many requests in progress."""
-        self.rounds += not self.is_on
-        self.most_requests = max(self.most_requests, requests)
+        if len(self._engine.progress) >= MIN_FOLLOWERS:
+            self.rounds += not self.is_on
+            self.most_requests = max(self.most_requests, requests)
 
     def set_interval(self, interval_s: float) -> None:
         """Begins or adjusts pacing, or ends it with 0. Does nothing unless this member is the leader."""
@@ -138,7 +141,7 @@ class Governor:
 
     def __init__(self, pacer: Pacer, busy_s: Callable[[], float] = thread_busy_s) -> None:
         self._pacer, self._busy_s = pacer, busy_s
-        self.overhead_s = 0.0
+        self.overhead_s = self._round_cost_s = 0.0
         self._looked_at = -math.inf
         self._was_busy_s: float | None = None
 
@@ -152,7 +155,8 @@ class Governor:
             pacer.set_interval(0.0)
         else:
             busy_share = (busy_s - self._was_busy_s) / (now - self._looked_at)
-            pacer.set_interval(next_interval_s(pacer.interval_s, busy_share, self.overhead_s / pacer.rounds))
+            self._round_cost_s += (self.overhead_s / pacer.rounds - self._round_cost_s) / (2 if pacer.is_on else 1)
+            pacer.set_interval(next_interval_s(pacer.interval_s, busy_share, self._round_cost_s))
         self._looked_at, self._was_busy_s, self.overhead_s = now, busy_s, 0.0
         pacer.rounds = pacer.most_requests = 0
 

@@ -131,7 +131,7 @@ async def test_drivers_serve_commands_and_reads_in_paced_rounds(
                 acknowledged.append((await driver.propose(ROUTINE, timeout_s=30)).index)
 
     async with trio.open_nursery() as nursery:
-        cluster = LiveCluster(nursery, tmp_path)
+        cluster = LiveCluster(nursery, tmp_path, size=5)
         cluster.drop = lambda _, __, body: isinstance(decode(body), Pace) and paces.append(body)
         await cluster.start()
         async with trio.open_nursery() as clients:
