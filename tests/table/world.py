@@ -87,7 +87,7 @@ class TwoNodes:
         for node in self.nodes:
             for server in list(node.servers):
                 await node.lose(server)
-            node.reader._threads.shutdown()
+            node.reader.threads.shutdown()
             node.writer._appending.shutdown()
             node.writer._syncing.shutdown()
             node.writer._segments.close()
