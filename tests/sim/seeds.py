@@ -29,7 +29,7 @@ SMALL = {(outcome_cache, "MAX_KEPT"): 16, (journal, "SEGMENT_BYTES"): 4 << 10, (
 """Bounds that are small here, so that they are met: outcomes kept, bytes of a segment, of the log in memory, entries
 between snapshots, bytes of log that are kept though a snapshot has them. The clients' writes count as file traffic.
 """
-COVERED = ("elections", "truncations", "membership changes", "installs", "leased reads", "demotions")
+COVERED = ("elections", "truncations", "membership changes", "installs", "leased reads")
 LEAST_SHARE = 0.2
 
 
@@ -121,5 +121,6 @@ def _play(cluster: Cluster, clients: Clients, nemesis: Nemesis, seconds: float) 
 
 def uncovered(reports: list[Report]) -> list[str]:
     """What fewer than LEAST_SHARE of the seeds have seen."""
-    return [f"{what}: in {seen} of {len(reports)} seeds only" for what in COVERED
-            if (seen := sum(bool(report.coverage[what]) for report in reports)) < LEAST_SHARE * len(reports)]
+    expected = dict.fromkeys(COVERED, reports) | {"demotions": [one for one in reports if has_non_voters(one.seed)]}
+    return [f"{what}: in {seen} of {len(among)} seeds only" for what, among in expected.items()
+            if (seen := sum(bool(report.coverage[what]) for report in among)) < LEAST_SHARE * len(among)]
