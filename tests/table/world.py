@@ -91,7 +91,7 @@ class TwoNodes:
             node.writer._appending.shutdown()
             node.writer._syncing.shutdown()
             node.writer._segments.close()
-            node.reader._segments.close()
+            node.reader.segments.close()
         self.world.machine.close()
 
 
