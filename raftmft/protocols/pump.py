@@ -342,7 +342,7 @@ class Pump:
         self._pass_end(target)
         if self.ended.done() or self._timer is not timer or max(client.state, target.state) < _HELD:
             return
-        delivered = _delivered(client if client.is_broken else target)
+        delivered = self.delivered
         stalled_s = stalled_s + pause_s if delivered == delivered_before else 0.0
         if stalled_s >= self._stall_limit_s():
             return self.close()

@@ -1,16 +1,18 @@
 """Relayed sessions. One real worker is both the entry and the server, with TCP connections in between."""
 
+import asyncio
 import os
 import socket
 from pathlib import Path
 
 import pytest
 
-from raftmft.core.protocols import FTPS
+from raftmft.core.protocols import FTPS, SFTP
 from raftmft.wire import link as wire
 from raftmft.wire.worker import handover
 from raftmft.wire.worker.relays import CutRelay, RelayEnded
-from tests.ftp.client import HOST, connect, dial
+from tests.cluster.test_pump import tcp_pair
+from tests.ftp.client import HOST, TIMEOUT_S, connect, dial
 from tests.ftp.test_transfers import (  # noqa: F401 (these depend on how connections end, so they run here too)
     test_a_download_is_closed_only_when_the_client_has_read_all_of_it,
     test_a_partial_never_has_the_size_of_the_whole_file,
@@ -134,3 +136,24 @@ def test_a_cut_ends_the_data_connection_too_and_may_precede_the_hand_over(node, 
     node.tell(CutRelay(node.relays + 1))
     with pytest.raises((EOFError, ConnectionError)):
         dial(node.ftp_port, node.ftp_ca)
+
+
+def test_a_worker_relays_before_its_hello_is_answered_and_serves_what_has_waited(tmp_path):
+    class WithoutQuorum(RelayingNode):
+        async def _begin(self):
+            self.gates["hello"] = asyncio.Event()
+            await super()._begin()
+
+        def ask(self, request):
+            return wire.OK, None
+
+    (client, near), (server, far), (waiting, accepted) = tcp_pair(), tcp_pair(), tcp_pair()
+    with WithoutQuorum(tmp_path) as node, client, server, waiting:
+        node._pass(handover.NewConnection("192.0.2.1:5", 1, 120.0), accepted)
+        node._pass(handover.NewRelay(1, SFTP, "192.0.2.1:6"), near, far)
+        for sock in (client, waiting):
+            sock.settimeout(TIMEOUT_S)
+        server.send(b"banner")
+        assert client.recv(100) == b"banner"
+        node._loop.call_soon_threadsafe(node.gates["hello"].set)
+        assert waiting.recv(4) == b"SSH-"
