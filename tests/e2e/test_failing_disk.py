@@ -34,6 +34,7 @@ def failing(call, what):
         return call(file, *rest)
     return run
 os.pread, os.fdatasync = failing(os.pread, "unreadable"), failing(os.fdatasync, "unsyncable")
+os.preadv = failing(os.preadv, "unreadable")
 """
 """For `bent`: reading or syncing the segments that `NAME.unreadable` or `NAME.unsyncable` lists gives EIO."""
 
