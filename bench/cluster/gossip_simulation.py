@@ -18,7 +18,7 @@ from raftmft.coordination.swim import Activity, Load, Membership, Message, Outgo
 from raftmft.wire.gossip import BOOT_SIZE, TOKEN_SIZE, GossipCodec
 
 LOAD = Load(70, 40 << 20, 0.3, 1 << 40, "active", 10**7, 0, "0.1.0", True, disk_mib=2 << 20, room_mib=1 << 20,
-            activity=Activity(20, 20, 3, 30, 30, 30, 1, 1 << 31))
+            activity=Activity(20, 20, 3, 30, 30, 30, 0, 1, 1 << 31))
 LOAD_EVERY_S, SETTLE_S, GIVE_UP_S = 0.25, 10.0, 30.0
 WEIGHED_EVERY = 97
 AROUND_BYTES = 28 + BOOT_SIZE + 2 * TOKEN_SIZE

@@ -107,7 +107,7 @@ class _Cluster:
 
     def _load_of(self, name: str) -> Load:
         activity = Activity(0, *self._routers[name].arrivals(self.network.now),
-                            host_percent=round(100 * self._cpu[name]), cpu_pool=int(name, 16))
+                            host_percent=round(100 * self._cpu[name]), host_id=int(name, 16))
         return replace(LOAD, sessions=self.sessions[name], activity=None if self._is(name, "older") else activity)
 
     def measure_cpu(self, step: int) -> None:

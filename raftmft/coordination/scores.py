@@ -37,8 +37,8 @@ can take its sessions.
 class Score(NamedTuple):
     """A member's score.
 
-    `cause` names the largest part of `value`: idle, sessions, transfers, workers, node, host, lag or leader. `sessions`
-    is the part for its sessions. `charge` is the rest, as a multiple of the charge for full pressure.
+    `cause` names the largest part of `value`: idle, sessions, transfers, workers, node, host, quota, lag or leader.
+    `sessions` is the part for its sessions. `charge` is the rest, as a multiple of the charge for full pressure.
     """
 
     value: float
@@ -70,11 +70,11 @@ def scores(weights: Mapping[str, int], loads: Mapping[str, Load], unreported: Ma
     active, and that member is assumed to be at least as busy as a typical one.
     """
     activities = {member: activity for member in weights if (activity := loads[member].activity) is not None}
-    # If all members compete for the same CPUs, their shortage is no reason to prefer any, and would hide other reasons.
-    is_host_shared = len(activities) > 1 and len({activity.cpu_pool for activity in activities.values()}) == 1
-    shared_percent = min(activity.host_percent for activity in activities.values()) if is_host_shared else 0
+    shared_host = _shared_percent([(one.host_id, one.host_percent) for one in activities.values()])
+    shared_quota = _shared_percent([(one.quota_id, one.quota_percent) for one in activities.values()])
     pressures = {member: max((activity.workers_percent / 100, "workers"), (activity.node_percent / 100, "node"),
-                             ((activity.host_percent - shared_percent) / 100, "host"),
+                             ((activity.host_percent - shared_host) / 100, "host"),
+                             ((activity.quota_percent - shared_quota) / 100, "quota"),
                              (activity.lag_ms / FULL_LAG_MS, "lag")) for member, activity in activities.items()}
     typical = sorted(pressures.values())[(len(pressures) - 1) // 2][0] if pressures else 0.0
     idle = {member: activities[member].idle_sessions if len(activities) == len(weights) else 0 for member in weights}
@@ -98,6 +98,14 @@ def scores(weights: Mapping[str, int], loads: Mapping[str, Load], unreported: Ma
         return Score(sessions[member] + charge * full_charge, cause if largest else "idle", sessions[member], charge)
 
     return {member: score(member) for member in weights}
+
+
+def _shared_percent(limits: list[tuple[int, int]]) -> int:
+    """Returns the use of a CPU limit if all members share it, given each member's (id, percent). Otherwise returns 0.
+
+    Such a shortage is no reason to prefer any member, and would hide the other reasons.
+    """
+    return min(limits)[1] if len(limits) > 1 and len(dict(limits)) == 1 else 0
 
 
 class RecentCount:

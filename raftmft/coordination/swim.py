@@ -94,10 +94,13 @@ class Activity(NamedTuple):
     node_percent: int = 0
     """The part of one core that the event loop of its node process uses."""
     host_percent: int = 0
-    """The part of its cores or of its CPU quota, whichever is greater, that all programs together use."""
+    """The part of its cores that all programs together use."""
+    quota_percent: int = 0
+    """The used part of its CPU quota, or the part of the time for which it is throttled."""
     lag_ms: int = 0
-    cpu_pool: int = 0
-    """Identifies the cores or the quota to which `host_percent` refers."""
+    host_id: int = 0
+    quota_id: int = 0
+    """Members that share their cores have the same `host_id`, and those that share a quota the same `quota_id`."""
 
 
 @dataclass(frozen=True, slots=True)

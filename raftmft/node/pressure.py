@@ -13,7 +13,7 @@ import trio
 
 from raftmft.coordination.scores import FULL_LAG_MS
 from raftmft.coordination.swim import Activity
-from raftmft.node.host.cpu_limits import CpuLimits
+from raftmft.node.host.cpu_limits import CpuLimits, Usage
 from raftmft.node.meters import LOOP_LAG
 from raftmft.node.workers.workers import Worker
 from raftmft.wakeups import next_beat
@@ -32,8 +32,8 @@ class PressureMeter:
 
     def __init__(self, workers: Callable[[], Collection[Worker]]) -> None:
         self._workers = workers
-        self._workers_cpu = self._node_cpu = self._host_cpu = self._lag_ms = 0.0
-        self._cpu_pool = 0
+        self._workers_cpu = self._node_cpu = self._host_cpu = self._quota_cpu = self._lag_ms = 0.0
+        self._host = self._quota = Usage()
 
     def activity(self, arrivals: int, burst: int) -> Activity:
         """Returns the averages and the current number of idle sessions."""
@@ -41,11 +41,12 @@ class PressureMeter:
             idle_sessions=sum(min(worker.idle_sessions, worker.load) for worker in self._workers()),
             arrivals=arrivals, burst=burst,
             workers_percent=round(100 * self._workers_cpu), node_percent=round(100 * self._node_cpu),
-            host_percent=round(100 * self._host_cpu), lag_ms=round(self._lag_ms), cpu_pool=self._cpu_pool)
+            host_percent=round(100 * self._host_cpu), quota_percent=round(100 * self._quota_cpu),
+            lag_ms=round(self._lag_ms), host_id=self._host.id, quota_id=self._quota.id)
 
     async def run(self) -> None:
         """Records samples until it is cancelled."""
-        limits, host_cpu = CpuLimits(), 0.0
+        limits = CpuLimits()
         for number in itertools.count():
             began, cpu_s, due = trio.current_time(), time.thread_time(), next_beat(SAMPLE_EVERY_S)
             await trio.sleep_until(due)
@@ -53,9 +54,10 @@ class PressureMeter:
             lag_s, count = max(0.0, now - due), max(1, len(workers))
             LOOP_LAG.observe(lag_s)
             if number % SAMPLES_PER_HOST_SAMPLE == 0:
-                host_cpu, self._cpu_pool = limits.sample(now)
+                self._host, self._quota = limits.sample(now)
             lag_ms = min(MAX_LAG_MS, max(1000 * lag_s, sum(worker.lag_ms for worker in workers) / count))
             self._lag_ms += SMOOTHING * (lag_ms - self._lag_ms)
-            self._host_cpu += SMOOTHING * (host_cpu - self._host_cpu)
+            self._host_cpu += SMOOTHING * (self._host.used - self._host_cpu)
+            self._quota_cpu += SMOOTHING * (self._quota.used - self._quota_cpu)
             self._node_cpu += SMOOTHING * ((time.thread_time() - cpu_s) / (now - began) - self._node_cpu)
             self._workers_cpu += SMOOTHING * (sum(worker.cpu for worker in workers) / count - self._workers_cpu)

@@ -218,7 +218,7 @@ def test_a_burst_through_one_address_is_spread(load, most):
 @pytest.mark.parametrize("entries", ["aaa", "bbb", "abc"])
 @pytest.mark.parametrize(("figure", "cause"), [
     ({"workers_percent": 95}, "workers"), ({"node_percent": 95}, "node"), ({"lag_ms": 300}, "lag"),
-    ({"host_percent": 95, "cpu_pool": 1}, "host")])
+    ({"host_percent": 95, "host_id": 1}, "host"), ({"quota_percent": 95, "quota_id": 1}, "quota")])
 def test_a_saturated_member_is_avoided_although_it_has_no_sessions(figure, cause, entries):
     loads = dict.fromkeys("ac", measured(40, host_percent=70)) | {"b": measured(**figure)}
     assert "b" not in burst(loads, entries * 30)
@@ -234,8 +234,9 @@ def test_idle_sessions_count_for_little():
     assert burst({"a": measured(3), "b": measured(10, idle_sessions=10)}, "aa") == "bb"
 
 
-def test_a_busy_host_that_all_members_share_does_not_hide_a_busy_worker():
-    loads = dict.fromkeys("ac", measured(host_percent=100)) | {"b": measured(host_percent=100, workers_percent=100)}
+@pytest.mark.parametrize("figure", [{"workers_percent": 100}, {"quota_percent": 100, "quota_id": 1}])
+def test_a_busy_host_that_all_members_share_does_not_hide_a_busy_member(figure):
+    loads = dict.fromkeys("ac", measured(host_percent=100)) | {"b": measured(host_percent=100, **figure)}
     assert burst(loads, "a" * 6) == "acacac"
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from raftmft.node.host.cpu_limits import CpuLimits
 from raftmft.node.workers.workers import Worker, Workers
-from raftmft.wire.worker.handover import NewLogFile
+from raftmft.wire.worker.handover import NewDataConnection
 from raftmft.worker import pressure
 
 
@@ -27,18 +27,19 @@ def write_cgroup(root, version, cores, used_s, throttled):
 
 
 @pytest.mark.parametrize("version", [1, 2])
-def test_the_tightest_cpu_limit_counts_and_may_change(tmp_path, version):
+def test_cores_and_quotas_are_measured_while_they_change(tmp_path, version):
     now = 0
     limits = CpuLimits(str(tmp_path), lambda: 0.2 * now)
-    assert limits.sample(now)[0] == 0
+    assert limits.sample(now) == ((0, 0), (0, 0))
     found = []
     for now, figures in enumerate([(0.5, 50, 70), (0.5, 50.3, 70), (0.5, 50.4, 79), (0.1, 50.5, 79), (0.1, 50.6, 79),
                                    (0, 52, 79), (0.1, 53, "nonsense")], 1):
         write_cgroup(tmp_path, version, *figures)
         found.append(limits.sample(now))
-    used, pools = zip(*found, strict=True)
-    assert used == pytest.approx([0.2, 0.6, 0.9, 0.2, 1, 0.2, 0.2], abs=0.01)
-    assert pools[0] == pools[-1] != pools[1] == pools[2]
+    cores, quotas = zip(*found, strict=True)
+    assert [usage.used for usage in cores] == pytest.approx([0.2] * 7)
+    assert [usage.used for usage in quotas] == pytest.approx([0, 0.6, 0.9, 0, 1, 0, 0], abs=0.01)
+    assert cores[0].id == cores[-1].id != quotas[1].id == quotas[2].id
 
 
 def test_waiting_for_a_core_counts_unless_the_worker_is_idle(monkeypatch):
@@ -58,7 +59,7 @@ async def test_a_worker_is_chosen_by_its_load(autojump_clock):
     workers.live = {0: one, 1: two}
     for expected in (one, two, one, two):
         assert workers.least_loaded() is expected, "hand-overs count before their cost is measured"
-        await expected.pass_file(NewLogFile(), 0)
+        await expected.pass_file(NewDataConnection("", b""), 0)
     one.sessions, two.sessions = {0: "ann"}, dict.fromkeys(range(8), "bob")
     assert workers.least_loaded() is one
     two.idle_sessions = 8

@@ -275,6 +275,21 @@ async def test_no_request_fails_when_one_link_fails_in_one_direction(
         assert not view.reaches(lost) and view.reaches(nodes[3 - source - target].me)
 
 
+async def test_leadership_leaves_a_broken_link_while_writes_never_pause(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(globals(), "LATENCY_S", 0.02)
+    async with running(0) as cluster, trio.open_nursery() as writers:
+        leader, lost = cluster.one("leader"), cluster.one("follower")
+        lost.membership.set_load(Load(sessions=1))
+        await trio.sleep(2)
+        cluster.broken_at[leader.me, lost.me] = trio.current_time()
+        writers.start_soon(lost.epoch.value, c.NoOp())
+        await trio.sleep(1.5)
+        with trio.fail_after(1.5):
+            while leader.driver.status().role == "leader":
+                writers.start_soon(leader.epoch.value, c.NoOp())
+                await trio.sleep(0.01)
+
+
 async def test_leadership_stays_if_no_voter_reaches_more_members() -> None:
     async with running(0) as cluster:
         leader, lost = cluster.one("leader"), cluster.one("follower")

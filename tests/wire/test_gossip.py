@@ -368,11 +368,11 @@ def test_rumours_that_do_not_fit_are_left_out_from_the_end():
 
 
 def test_a_members_activity_arrives_and_an_invalid_one_is_ignored():
-    rumour = Rumour("a", State.ALIVE, 1, 1, Load(activity=Activity(*range(8))))
+    rumour = Rumour("a", State.ALIVE, 1, 1, Load(activity=Activity(*range(10))))
     ((_, _, got),) = acquainted().send("a", "b", Message(Kind.PING, 1, "b", (rumour,)))
     assert got.rumours == (rumour,)
-    assert gossip._activity_in([[*range(8), "later"]]) == Activity(*range(8))
-    assert {gossip._activity_in(more) for more in ([], [None], [[1]], [[-1] * 8], ["12345678"])} == {None}
+    assert gossip._activity_in([[*range(10), "later"]]) == Activity(*range(10))
+    assert {gossip._activity_in(more) for more in ([], [None], [[1]], [[-1] * 10], ["0123456789"])} == {None}
 
 
 def test_an_odd_load_is_sent_as_a_valid_one():

@@ -43,7 +43,8 @@ GAUGES = {
     "routing_active_sessions": "Sessions on this node that are logging in, have a file open or were recently active",
     "routing_workers_ratio": "Average part of the time for which this node's workers use or await a core",
     "routing_node_ratio": "Part of one core that the event loop of the node process uses",
-    "routing_host_ratio": "Used part of this node's cores or of its CPU quota, whichever is greater",
+    "routing_host_ratio": "Part of this node's cores that all programs together use",
+    "routing_quota_ratio": "Used part of this node's CPU quota, or the part of the time for which it is throttled",
     "routing_lag_seconds": "Average lag of the event loop of this node or of its workers, whichever is greater",
     "missing_chunks":
         "Chunks that this node should store but cannot fetch from any member; see raftmft file list --damaged",

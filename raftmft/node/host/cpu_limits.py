@@ -12,10 +12,18 @@ import zlib
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import PurePosixPath
+from typing import NamedTuple
 
 from raftmft.node.host.usage import host_busy_s
 
 _UNREADABLE = (OSError, ValueError, LookupError, ZeroDivisionError)
+
+
+class Usage(NamedTuple):
+    """The used fraction (0 to 1) of a limit. Nodes that share the limit get the same `id`."""
+
+    used: float = 0.0
+    id: int = 0
 
 
 class CpuLimits:
@@ -29,16 +37,17 @@ class CpuLimits:
         self._counters: dict[str, tuple[float, ...]] = {}
         self._sampled_at = 0.0
 
-    def sample(self, now: float) -> tuple[float, int]:
-        """Returns the used fraction (0 to 1) of the tightest limit since the last call, and a number for that limit.
-
-        Nodes that share the limit get the same number.
-        """
+    def sample(self, now: float) -> tuple[Usage, Usage]:
+        """Returns the usage of the cores, and that of the tightest quota, since the last call."""
         before, self._counters = self._counters, dict(self._read_counters())
         elapsed_s, self._sampled_at = now - self._sampled_at, now
-        used, limit = max((((new - old) / elapsed_s, limit) for limit, counters in self._counters.items()
-                           for new, old in zip(counters, before.get(limit, ()), strict=False)), default=(0.0, ""))
-        return max(0.0, min(1.0, used)), zlib.crc32(f"{self._boot_id} {limit}".encode())
+
+        def tightest(kind: str) -> Usage:
+            return max((Usage(max(0.0, min(1.0, (new - old) / elapsed_s)), zlib.crc32((self._boot_id + limit).encode()))
+                        for limit, counters in self._counters.items() if limit.startswith(kind)
+                        for new, old in zip(counters, before.get(limit, ()), strict=False)), default=Usage())
+
+        return tightest("cores"), tightest("cgroup")
 
     def _read_counters(self) -> Iterator[tuple[str, tuple[float, ...]]]:
         """Yields each limit's identity, with counters that advance by one per second while it is exhausted."""

@@ -41,7 +41,7 @@ LEAST_LIMIT_S = 1.0
 FORGOTTEN_AFTER_S = 10.0
 HANDOVER_LIMIT_S = 5.0
 UNMEASURED_S = 3.0
-"""About how long a connection other than a client's counts as a session. After that, its cost shows in the CPU use."""
+"""About how long a relay or a data connection counts as a session. After that, its cost shows in the CPU use."""
 _WARNINGS = ("-W", "ignore:DSA is deprecated")
 """asyncssh imports DSA, which makes cryptography print a warning on standard error, and thus in the log."""
 _ALLOCATOR = {"MALLOC_ARENA_MAX": "1", "MALLOC_MMAP_THRESHOLD_": str(1 << 20), "MALLOC_TRIM_THRESHOLD_": str(8 << 20)}
@@ -169,7 +169,7 @@ class Worker:
 
     async def pass_file(self, message: handover.Handover, *fds: int) -> None:
         """Sends a message with its file descriptors. If the call is cancelled, nothing was sent."""
-        if not isinstance(message, handover.NewConnection | handover.NewFtpConnection):
+        if isinstance(message, handover.NewRelay | handover.NewDataConnection):
             self._unmeasured.add(trio.current_time())
         rights = [(socket.SOL_SOCKET, socket.SCM_RIGHTS, b"".join(fd.to_bytes(4, sys.byteorder) for fd in fds))]
         try:
