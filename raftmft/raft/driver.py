@@ -255,6 +255,7 @@ class RaftDriver:
         cancellation, the transfer may or may not happen.
         """
         while self._replica.engine.state() == LEADER:
+            self._replica.pause_appending()
             self._replica.engine.hand_over(to)
             self._wake.set()
             await trio.sleep(HAND_OVER_AGAIN_S)

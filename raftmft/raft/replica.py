@@ -62,6 +62,7 @@ logger = logging.getLogger(__name__)
 MAX_TICK_COUNT = 4096
 MAX_TICK_BYTES = 4 << 20
 """The limits for the commands that one tick appends or forwards."""
+MAX_APPEND_PAUSE_S = 0.5
 MAX_UNCOMMITTED_BYTES = 32 << 20
 """Above this limit, a leader leaves commands in the queue until a majority has caught up."""
 APPLY_SLICE_S = 0.005
@@ -136,6 +137,7 @@ class Replica:
         self.engine.outbox.clock_ms = self.clocks.own_ms
         self._boot = rng.getrandbits(48)
         self._seen: dict[str, tuple[int, int, int]] = {}
+        self._paused_until = float("-inf")
         self._uncommitted: deque[tuple[int, int]] = deque()
         self._uncommitted_bytes = 0
         self._apply_count = 64
@@ -378,11 +380,19 @@ class Replica:
         if (leader := engine.leader()) is not None and engine.connected_to(leader):
             self._forward_commands(leader)
 
+    def pause_appending(self) -> None:
+        """Leaves new commands queued for a moment, so that a successor can get the whole log (Ongaro's
+        dissertation, 3.10). Repeated calls pause at most a third of the time, because the transfer may be impossible.
+        """
+        now, pause_s = patches.monotonic(), min(MAX_APPEND_PAUSE_S, self.engine.timing.election_min_s)
+        if now >= self._paused_until + 2 * pause_s:
+            self._paused_until = now + pause_s
+
     def _append_commands(self) -> None:
         wanted, self._wanted = self._wanted, None
         if wanted is not None:
             self.engine.step_towards(*wanted)
-        if not self.table.has_queued():
+        if not self.table.has_queued() or patches.monotonic() < self._paused_until:
             return
         commit, term = self.engine.commit_index(), self.engine.term()
         while self._uncommitted and self._uncommitted[0][0] <= commit:

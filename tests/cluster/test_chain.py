@@ -55,6 +55,14 @@ async def test_a_full_chunk_leaves_once_and_a_smaller_one_for_each(tmp_path):
         assert n1.pool.in_flight_bytes("n2") == n2.forwarding.held_bytes == 0
 
 
+async def test_nobody_waits_for_a_dial_over_a_broken_link_in_the_chain(tmp_path):
+    async with cluster_of(tmp_path, *OWNERS) as cluster:
+        n1, n2, _ = cluster.nodes.values()
+        n2.pool._is_link_broken = lambda member: member == "n3"
+        n2.pool._dial = lambda member: pytest.fail("the dial would only end at its timeout")
+        assert await put(n1, chunk()[1], 2) == {"n2", "n3"}
+
+
 async def test_a_longer_chain_answers_for_each_member(tmp_path):
     async with cluster_of(tmp_path, "n1", "n2", "n3", "n4", "n5") as cluster:
         n1 = cluster.nodes["n1"]

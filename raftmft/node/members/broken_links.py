@@ -33,7 +33,7 @@ PROBE_LIMIT_S, ASK_LIMIT_S, HAND_OVER_LIMIT_S = 0.3, 0.8, 2.0
 PATIENCE_S = 10.0
 """How long a link may take to recover by itself if the member behind it has no sessions."""
 PAUSE_S = 10.0
-"""The minimum time between two transfers by one member."""
+"""The minimum time between two attempted transfers by one member."""
 
 
 class BrokenLinks:
@@ -59,8 +59,7 @@ class BrokenLinks:
                             "(see raftmft doctor)", ", ".join(sorted(lost)), successor, extra=fields(member=successor))
                 with trio.move_on_after(HAND_OVER_LIMIT_S):
                     await self._driver.hand_over(successor)
-                if self._driver.status().role != "leader":
-                    await trio.sleep(PAUSE_S)
+                await trio.sleep(PAUSE_S)
 
     async def _successor(self, lost: set[str]) -> str | None:
         """Returns the voter that reaches the most members, if those include all that this one does and a lost one."""
