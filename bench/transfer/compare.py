@@ -6,13 +6,15 @@ current table are running. The release runs on the same Python, always with defa
 The client is OpenSSH's `sftp`, which logs in before timing starts and chooses its own cipher unless the row names one.
 Every upload has unique content. A round transfers small files for about 1.5 s in each direction, or 128 MiB of large
 files. Small files are uploaded with fsync. Large files are not, which benefits only the peers, because raftmft always
-syncs. In the row `leased`, `reads.mode` is `leased` and `audit.opens` is `relaxed`.
+syncs. In the rows `journaled` and `relaxed`, that is the value of `audit.opens`, and `reads.mode` is `leased`. In the
+rows `direct`, that is the value of `replication.transport`.
 
 Each figure is followed by that of the release and of the peer, with the ratio of this checkout's figure to theirs:
 
   per s     files or MB per second
   CPU ms    CPU time of all server processes, per file or per MB; milliseconds per MB equal seconds per GB
   node ms   the same for the busiest node process, without its workers
+  main %    the share of all node processes in the CPU time
   waiting   CPU usage of the subjects that were waiting for their turn, in percent of a core
 
 The GlusterFS rows require root. As root, GlusterFS and lftp are installed if a selected row needs them.
@@ -43,11 +45,12 @@ from bench.raft.members import Handle, stop, three_members
 from bench.transfer import workloads
 from bench.transfer.workloads import Figure, Figures, Workload, large_files, small_files
 from raftmft.bench.cpu import cpu_s
-from tests.e2e.released import RELEASED_0_2
+from tests.e2e.released import RELEASED_0_3
 
 GCM = "aes128-gcm@openssh.com"
-NODES = {"1 node": 1, "3 nodes": 3, "9 nodes": 9}
-COLUMNS = {"per_s": "per s", "cpu_ms": "CPU ms", "node_cpu_ms": "node ms"}
+NODES = {"1 node": 1, "3 nodes": 3}
+COLUMNS = {"per_s": "per s", "cpu_ms": "CPU ms", "node_cpu_ms": "node ms", "main_percent": "main %"}
+DIRECT = [("replication.transport", "direct")]
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,10 +82,14 @@ TABLES = [
         Row("idle", workloads.idle),
         Row("4 KiB x1", partial(small_files, count=1), is_headline=True),
         Row("4 KiB x8", partial(small_files, count=8), is_headline=True),
-        Row("leased x8", partial(small_files, count=8, ways=["get"]), is_headline=True,
+        Row("journaled x8", partial(small_files, count=8, ways=["get"]), is_headline=True,
+            settings=[("reads.mode", "leased"), ("audit.opens", "journaled")]),
+        Row("relaxed x8", partial(small_files, count=8, ways=["get"]),
             settings=[("reads.mode", "leased"), ("audit.opens", "relaxed")]),
         Row("large x1", partial(large_files, count=1), is_headline=True),
-        Row("large x8", partial(large_files, count=8), is_headline=True)]),
+        Row("large x8", partial(large_files, count=8), is_headline=True),
+        Row("direct x1", partial(large_files, count=1), settings=DIRECT),
+        Row("direct x8", partial(large_files, count=8), settings=DIRECT)]),
     Table("1 node", "sshd", [
         Row("4 KiB x8", partial(small_files, count=8), is_headline=True),
         Row("ls", workloads.listing),
@@ -90,8 +97,6 @@ TABLES = [
         Row("large x1", partial(large_files, count=1), is_headline=True),
         Row("GCM x1", partial(large_files, count=1, cipher=GCM), is_headline=True),
         Row("GCM x8", partial(large_files, count=8, cipher=GCM))]),
-    Table("9 nodes", "3 nodes", [Row("4 KiB x8", partial(small_files, count=8, ways=["put"]), is_headline=True)],
-          has_release=False),
     Table("3 nodes", "sshd", [Row("lftp mirror", workloads.mirror)]),
     Table("3 members", "floor", [Row("one at a time", workloads.commits)], has_release=False),
 ]
@@ -172,7 +177,7 @@ def print_result(result: dict[str, Any]) -> None:
     """Prints the medians and ratios of one operation. A figure that a subject does not have is shown as a dash."""
     line = f"{result['row']}: {result['what']}".ljust(26)
     for column in COLUMNS:
-        ours, decimals = result["ours"][column], 0 if column == "per_s" else 2
+        ours, decimals = result["ours"][column], 2 if column.endswith("_ms") else 0
         line += f"{ours:11.{decimals}f}" if ours else f"{'-':>11}"
         for side in ("release", "theirs"):
             other = result[side][column] if side in result else 0
@@ -199,14 +204,14 @@ def require(program: str, package: str) -> None:
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.epilog = "\n  ".join(["rows (x8 means eight concurrent sessions; * marks the headline rows):", *row_names()])
-    parser.add_argument("--dir", type=Path, help="directory for the data, on a real disk with 15 GB free")
+    parser.add_argument("--dir", type=Path, help="directory for the data, on a real disk with 30 GB free")
     parser.add_argument("--rounds", type=int, default=5, help="number of rounds")
     parser.add_argument("--headline", action="store_true", help="run only the headline rows, in about eight minutes")
     parser.add_argument("--only", nargs="+", default=[""], metavar="WORDS",
                         help='run only rows that contain one of these, such as "sshd: ls"')
     parser.add_argument("--scale", type=float, default=1.0, help="multiplier for the number and size of files")
-    parser.add_argument("--release", default=RELEASED_0_2, metavar="COMMIT",
-                        help='the commit to compare with, or "" for none (default: version 0.2.0)')
+    parser.add_argument("--release", default=RELEASED_0_3, metavar="COMMIT",
+                        help='the commit to compare with, or "" for none (default: version 0.3.0)')
     parser.add_argument("--log", type=Path, default=Path(os.devnull), metavar="FILE",
                         help="append each result to this file as a line of JSON, as soon as it is complete")
 

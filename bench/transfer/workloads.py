@@ -37,11 +37,15 @@ QUIET_CORES, QUIET_CORES_PER_NODE = 0.2, 0.05
 
 
 class Figure(NamedTuple):
-    """A rate in units per second, and CPU milliseconds per unit: of all servers, and of the busiest node process."""
+    """A rate in units per second, and CPU milliseconds per unit: of all servers, and of the busiest node process.
+
+    `main_percent` is the share of all node processes, without their workers, in the servers' CPU time.
+    """
 
     per_s: float
     cpu_ms: float
     node_cpu_ms: float = 0.0
+    main_percent: float = 0.0
 
 
 Figures = dict[str, Figure]
@@ -59,8 +63,9 @@ def timed(server: Server, units: float, work: Callable[[], object]) -> Figure:
     work()
     elapsed_s = time.perf_counter() - began
     used_s = _cpu_s_when_quiet(server) - before_s
-    busiest_ms = max((processes.cpu_ms(pid) - before_ms for pid, before_ms in nodes_ms.items()), default=0.0)
-    return Figure(units / elapsed_s, 1e3 * used_s / units, busiest_ms / units)
+    main_ms = [processes.cpu_ms(pid) - before_ms for pid, before_ms in nodes_ms.items()]
+    return Figure(units / elapsed_s, 1e3 * used_s / units, max(main_ms, default=0.0) / units,
+                  sum(main_ms) / used_s / 10 if used_s else 0.0)
 
 
 def _cpu_s_when_quiet(server: Server) -> float:
