@@ -30,6 +30,7 @@ class WorkerPeers:
         self._seed, self._state, self._roster, self._view = seed, state, roster, view
         self._linked, self._workers = linked, workers
         self._credentials = credentials_of(files)
+        self._accepted = 0
         self._members: Members | None = None
         """What the workers were sent last, or None before the first one has started."""
         state.subscribe(self.refresh, [MemberBoot])  # the member's version may have changed
@@ -74,9 +75,11 @@ class WorkerPeers:
         magic, process, ticket = data.OPENING.unpack(opening)
         if magic != data.MAGIC:
             raise FrameError("opened a data connection of an unknown version")
-        workers = self._workers()
-        worker = workers.least_loaded() if not process else next(
-            (one for one in workers.live.values() if one.process.pid == process), None)
+        # Workers take turns. Connections arrive in bursts before they cause any load, so a choice by load would give
+        # them all to one worker.
+        workers = [one for one in self._workers().live.values() if process in (0, one.process.pid)]
+        self._accepted += not process
+        worker = workers[self._accepted % len(workers)] if workers else None
         if worker is not None and self._members is not None:
             try:
                 await worker.pass_file(NewDataConnection(address, ticket if process else b""), accepted.fileno())
