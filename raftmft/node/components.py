@@ -11,8 +11,6 @@
 
 from __future__ import annotations
 
-import errno
-import logging
 import secrets
 import socket
 from collections.abc import Collection, Sequence
@@ -48,8 +46,7 @@ from raftmft.core.identity.commands import Arrange, PlanStep
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.options import GC_AUDIT_KEY, REPAIR_KEY, REPAIR_RATE_KEY, SCRUB_KEY
 from raftmft.core.outcome import Outcome
-from raftmft.errors import PromisesLost, RaftmftError
-from raftmft.logs.lines import fields
+from raftmft.errors import PromisesLost
 from raftmft.node.admin.tls import AdminTls
 from raftmft.node.attention.configuration import ConfigurationMonitor
 from raftmft.node.attention.directories import DirectoryMonitor
@@ -156,6 +153,7 @@ from raftmft.node.transfers.service import Transfers
 from raftmft.node.web_accounts.services import add_web_accounts
 from raftmft.node.workers.board import Board
 from raftmft.node.workers.evictions import Evictions
+from raftmft.node.workers.leftovers import adopt_segments, check_exit
 from raftmft.node.workers.places import PlaceCache
 from raftmft.node.workers.settings import WorkerSettings
 from raftmft.node.workers.workers import Worker, Workers
@@ -164,13 +162,9 @@ from raftmft.raft.checkpointer import Checkpointer
 from raftmft.raft.driver import RaftDriver
 from raftmft.raft.replica import Replica
 from raftmft.raft.snapshotter import Snapshotter
-from raftmft.store.errors import StoreBroken
 from raftmft.wire.joining import JOIN, RENEW, RETURN, Admitted
 from raftmft.wire.preface import Preface
-from raftmft.wire.worker.control import EXIT_DISK_FAILED, Greeting
-from raftmft.wire.worker.copies import COPIES
-
-log = logging.getLogger(__name__)
+from raftmft.wire.worker.control import Greeting
 
 WINDOW_CHUNKS = 8
 RAFT, GOSSIP = "raft", "gossip"
@@ -541,27 +535,13 @@ class Components:
                         self.settings.traces_endpoint, self.board.descriptor, self.state.machine.path)
 
     async def _worker_gone(self, worker: Worker) -> None:
-        if worker.process.returncode == EXIT_DISK_FAILED:  # the kernel may not report the error a second time
-            raise StoreBroken(f"{self.storage.directory}: worker {worker.number} could not write or sync its data; "
-                              "check the disk, then restart the node")
+        check_exit(worker, self.data_dir.chunks)
         self.local_chunks.note_delay(worker.name, 0.0, 0)
         await self.dispatch.worker_gone(worker)
-        for writer in (worker.name, worker.name + COPIES):
-            await self._adopt_segments(worker, writer)
-
-    async def _adopt_segments(self, worker: Worker, writer: str) -> None:
-        try:
-            losses = self.repair_mark.losses
-            await trio.to_thread.run_sync(self.storage.index.adopt_all, writer)
-            if self.repair_mark.losses != losses:
-                self.repairer.kick()
-        except (RaftmftError, OSError) as error:
-            if isinstance(error, OSError) and error.errno == errno.EIO:
-                raise StoreBroken(f"{self.storage.directory}: the data of worker {worker.number} cannot be synced "
-                                  f"({error.strerror}); check the disk, then restart the node") from error
-            # The next start scans these segments again. Acknowledged chunks are already in the index.
-            log.error("the segments of worker %d could not be finalized: %s", worker.number, error,
-                      extra=fields(worker=worker.number))
+        losses = self.repair_mark.losses
+        await adopt_segments(worker, self.data_dir.chunks, self.storage.index)
+        if self.repair_mark.losses != losses:
+            self.repairer.kick()
 
     async def _relayed(self, sock: socket.socket, preface: Preface) -> None:
         await self.ports.arrived(sock, preface)
