@@ -44,7 +44,7 @@ from bench.cluster.scaling_load import Load, Workload
 from bench.common import cgroups, processes, servers
 from bench.common.sftp import MIB
 from raftmft import __version__
-from tests.e2e.harness import Cluster
+from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.released import RELEASED_0_3
 
 WORKLOADS = [
@@ -108,12 +108,19 @@ def figures(per_s: float, busy: Usage, idle: Usage, leader: str, quota: float) -
     return found
 
 
+def _has_final_voters(cluster: Cluster) -> bool:
+    """All founders vote at first. Version 0.3.0 has no limit."""
+    voting = cluster.status().get("voting")
+    return not voting or not voting["limit"] or len(voting["voters"]) <= voting["limit"]
+
+
 def one_round(release: str, nodes: int, options: argparse.Namespace) -> Iterator[dict[str, Any]]:
     """Starts a cluster, and yields the result of each workload on it."""
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=options.dir))).absolute()
         cluster = stack.enter_context(servers.dev_cluster(folder / "cluster", nodes, release=release, workers=1,
                                                           settings=() if release else options.set))
+        wait_for("the choice of voters", lambda: _has_final_voters(cluster))
         server, stored = servers.server_of(cluster), defaultdict[int, list[str]](list)
         for pid in server.pids:
             stack.enter_context(cgroups.cpu_quota(pid, options.cores))
