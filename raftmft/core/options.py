@@ -350,7 +350,8 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
            "that is sent in ASCII mode is then damaged instead of refused", _one_of(ON, OFF), level=TWELFTH),
     Option(FTP_ROUTING_KEY, "word", ON, "on or off",
            "whether FTPS sessions are relayed to the least-loaded member that has the same certificate; with off, the "
-           "node that a client dials serves it", _one_of(ON, OFF), level=THIRTEENTH),
+           "node that a client dials serves it; the default is off in clusters that were created before feature level "
+           "13", _one_of(ON, OFF), level=THIRTEENTH),
     Option(FTP_CAS_KEY, "certificates", "",
            f"at most {certificate_lists.MAX_CERTIFICATES} PEM certificates, or nothing",
            "the CAs that may issue the client certificates of FTPS users; see 'raftmft ftp client-ca'",

@@ -113,7 +113,8 @@ async def test_only_a_new_cluster_limits_its_voters_and_an_export_says_so(tmp_pa
         upgraded.ok(c.MemberBoot(member.id, b"upgraded", "2", 13))
     upgraded.ok(c.FeatureRaise(13))
     assert (upgraded.machine.options.voter_limit, new.machine.options.voter_limit) == (0, 5)
-    assert "raft.max_voters=0" in str(await upgraded.api.get(f"{V1}/export/left-out"))
+    left_out = str(await upgraded.api.get(f"{V1}/export/left-out"))
+    assert "raft.max_voters=0" in left_out and "ftp.routing=off" in left_out
     new.ok(c.ConfigSet("replicas", "6"))
     assert new.machine.options.voter_limit == 7, "a majority must be as large as the write quorum"
 

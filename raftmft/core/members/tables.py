@@ -36,11 +36,12 @@ _LEVEL_9 = (
     "OR EXISTS (SELECT 1 FROM settings WHERE key IN ('feature_level', 'key'))",
 )
 
-_LEVEL_13 = (
-    # In an existing cluster all members keep their votes, because a limit lowers the number of tolerated failures.
-    "INSERT INTO settings SELECT 'default.raft.max_voters', '0' WHERE EXISTS (SELECT 1 FROM users) "
-    "OR EXISTS (SELECT 1 FROM settings WHERE key IN ('feature_level', 'key'))",
-)
+# An existing cluster keeps its behavior. A limit on voters would lower the number of tolerated failures, and routing
+# would send FTPS data connections over the network between the members.
+_LEVEL_13 = tuple(
+    f"INSERT INTO settings SELECT 'default.{option}', '{value}' WHERE EXISTS (SELECT 1 FROM users) "
+    "OR EXISTS (SELECT 1 FROM settings WHERE key IN ('feature_level', 'key'))"
+    for option, value in (("raft.max_voters", "0"), ("ftp.routing", "off")))
 
 LAYOUTS = {
     FIRST: Layout(_LEVEL_1, [
