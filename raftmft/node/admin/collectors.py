@@ -60,8 +60,8 @@ def _of_cluster(node: NodeContext) -> dict[str, float]:
     facts, machine = node.view.facts(), node.state.machine
     status, (files, size) = status_of(node), machine.namespace.all_chunk_totals()
     counts = {entry["kind"]: entry["count"] for entry in status["attention"]}
-    load = Load(**facts.loads[node.me])
-    activity, name = load.activity or Activity(), next((m.name for m in facts.members if m.id == node.me), "")
+    load = Load(**facts.loads[node.seed.me])
+    activity, name = load.activity or Activity(), next((m.name for m in facts.members if m.id == node.seed.me), "")
     return {
         "routing_score": sum(member["score"] or 0 for member in status["members"] if member["name"] == name),
         "routing_active_sessions": load.sessions - activity.idle_sessions,

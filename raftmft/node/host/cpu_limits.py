@@ -93,7 +93,8 @@ def _groups(membership: str, mounts: str) -> list[tuple[str, str | None]]:
 
 def _directories(controller: str, path: str, mounts: str) -> dict[PurePosixPath, str]:
     """Returns where a cgroup and its ancestors are mounted. The controller of cgroup v2 is ""."""
-    own, found = PurePosixPath(path), {}
+    own = PurePosixPath(path)
+    found: dict[PurePosixPath, str] = {}
     for line in mounts.splitlines():
         mount, _, source = line.partition(" - ")
         kind, *_, options = source.split()
