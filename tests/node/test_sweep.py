@@ -146,7 +146,7 @@ MUTANTS: dict[str, tuple[int, type, str, Callable[..., Any]]] = {
     "open reads do not count": (16, InUse, "opened", lambda *_: None),
     "what is stored does not count": (1, InUse, "stores", lambda *_: None),
     "entries meanwhile do not count": (1, Names, "applied", lambda *_: None),
-    "acknowledgements of two placements count": (13, Coverage, "ensure", _as_it_is),
+    "acknowledgements of two placements count": (31, Coverage, "ensure", _as_it_is),
 }
 """With a seed that notices, which is tried first: after a change of the program it may be another."""
 
