@@ -11,6 +11,8 @@ idle cluster spends in the same time is subtracted. All figures are per file:
   sleeps    voluntary context switches of all threads
   CPU ms    CPU time of all threads
   entries   Raft log entries
+  barriers  read barriers, of which concurrent ones share a round of messages
+  requests  requests between a worker and its node
 
 Sleeps, CPU time and entries are measured in a first pass. Calls and messages are counted in a second pass, under a
 profiler that the benchmark injects. Concurrent sessions share batches, so their figures depend on timing.
@@ -45,6 +47,8 @@ DEFERRED_S = {"put": 2.5, "get": 1.0}
 """How long deferred work is awaited. The repairer checks new files after 2 s, and reads are recorded within 0.5 s."""
 COLUMNS = {"calls": "calls", "c_calls": "C calls", "all_calls": "all calls", "messages": "messages", "sleeps": "sleeps",
            "cpu_ms": "CPU ms"}
+_COUNTED = {"barriers": r"raftmft/node/epoch\.py:\d+ Epoch\.read_then",
+            "requests": r"raftmft/wire/link\.py:\d+ request"}
 _SOCKET_SEND = re.compile(r"<method 'send\w*' of '_socket\.socket' objects>")
 _PATH_PREFIX = re.compile(r"^/.*/(site-packages/|python3\.\d+/|(?=raftmft/))")
 
@@ -218,11 +222,14 @@ def measure(cluster: Cluster, reports: Path, options: argparse.Namespace) -> dic
     for way in DEFERRED_S:
         counts = profiled[way] | timed[way]
         each, entries = {process.name: sums(counts, process.name) for process in running}, counts["", "entries", ""]
-        print_table(f"per {way}: {entries:.2f} Raft entries, {relayed_sessions} of {options.sessions} sessions relayed",
+        waits = {name: round(sum(count for key, count in counts.items() if re.fullmatch(function, key[2])), 2)
+                 for name, function in _COUNTED.items()}
+        print_table(f"per {way}: {entries:.2f} Raft entries, {waits['barriers']:z.2f} barriers, "
+                    f"{waits['requests']:z.2f} requests, {relayed_sessions} of {options.sessions} sessions relayed",
                     {**each, "total": sums(counts), "idle, per second": sums(profiled["idle"] | timed["idle"])})
         if options.profile:
             print_profile(counts, running, options.profile)
-        rows.append({"way": way, "entries": entries, **sums(counts), "processes": each})
+        rows.append({"way": way, "entries": entries, **waits, **sums(counts), "processes": each})
     return {"nodes": options.nodes, "sessions": options.sessions, "relayed": relayed_sessions, "rows": rows}
 
 
