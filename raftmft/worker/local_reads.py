@@ -3,9 +3,9 @@
 `LocalReads` wraps the link, so the file layer does not know who answers. The node answers whenever the worker cannot
 be sure: without a lease, while an unapplied entry could change the answer, and after any error.
 
-An open is answered here only if opens are deferred and all chunks in its manifest have known locations. It is
-written to the report pipe before it is returned, with no await since the state was read. The node therefore learns of
-it even if this process is killed, and the reply to `ConfirmReports` proves that the pipe has all earlier opens.
+An open is answered here only if opens are deferred. It is written to the report pipe before it is returned, with no
+await since the state was read. The node therefore learns of it even if this process is killed, and the reply to
+`ConfirmReports` proves that the pipe has all earlier opens.
 
 A journaled open is appended to this worker's journal at the same moment, so both have the same order. It is returned
 once it is synced there. If the sync fails or is late, it is returned once the node has committed it.
@@ -30,7 +30,7 @@ from raftmft.store.open_journal import SYNC_LIMIT_S, JournalWriter
 from raftmft.store.shared_places import SharedPlaces
 from raftmft.wire import link as wire
 from raftmft.wire.worker.board import Record
-from raftmft.wire.worker.chunks import BadChunk
+from raftmft.wire.worker.chunks import BadChunk, LocateChunks, Place
 from raftmft.wire.worker.handover import JournalFile, ReportPipe
 from raftmft.wire.worker.logins import EndSession
 from raftmft.wire.worker.message import Notification, Request
@@ -144,11 +144,16 @@ class LocalReads:
         elif type(request) in _AFTER_REPORTS and self._has_uncollected:
             self._ask_to_collect()
         reply = await self._link.request(message, operation_id)
-        if isinstance(reply, Opened) and self._places is not None:
-            for chunk_id, place in zip(reply.content.id_list(), reply.places, strict=False):
-                if place is not None:
-                    self._places.put(chunk_id, *place)
+        if isinstance(reply, Opened):
+            self._keep_places(reply.content.id_list(), reply.places)
+        elif type(request) is LocateChunks:
+            self._keep_places(request.ids, cast(list[Place | None], reply))
         return reply
+
+    def _keep_places(self, ids: list[bytes], places: list[Place | None]) -> None:
+        for chunk_id, place in zip(ids, places, strict=False):
+            if place is not None and self._places is not None:
+                self._places.put(chunk_id, *place)
 
     def _ask_to_collect(self) -> None:
         self._has_uncollected = False
@@ -179,7 +184,9 @@ class LocalReads:
         if payload and not position:
             return None
         opened.open, opened.places = self._next_open, list(map(self._places.get, opened.content.id_list()))
-        if None in opened.places or not self._report(OpenedLocally(
+        if len(opened.places) > 1 and None in opened.places:
+            return None  # the node locates all chunks in one reply
+        if not self._report(OpenedLocally(
                 request.session, opened.open, request.path, resolved, opened.file, opened.version, opened.content,
                 opened.digest, at, operation_id, time.monotonic() - began_s, label, time_ms, position)):
             return None

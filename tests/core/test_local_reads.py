@@ -31,7 +31,7 @@ from raftmft.node.workers.board import Board
 from raftmft.store import open_journal, shared_places
 from raftmft.wire import frames
 from raftmft.wire import link as wire
-from raftmft.wire.worker.chunks import BadChunk
+from raftmft.wire.worker.chunks import BadChunk, LocateChunks
 from raftmft.wire.worker.handover import JournalFile, ReportPipe
 from raftmft.wire.worker.logins import EndSession
 from raftmft.wire.worker.names import ListDirectory, Stat
@@ -69,7 +69,7 @@ class Setup:
 
     async def request(self, message: Any, operation_id: str = "") -> Any:
         self.sent.append(message)
-        return NODE
+        return [PLACE] if type(message) is LocateChunks else NODE
 
     def notify(self, message: Any) -> None:
         self.sent.append(message)
@@ -301,9 +301,11 @@ def test_the_node_opens_what_the_worker_cannot_locate_or_report(it: Setup) -> No
     assert it.sent[-1] == CollectReports(end)
     os.read(it.pipe, 1 << 20)
     it.reads.notify(BadChunk(content(10).ids, *PLACE[:2]))
-    assert it.open("a") == NODE
-    it.places.put(content(10).ids, *PLACE)
-    assert it.open("a") != NODE
+    assert it.open("a").places == [None]
+    it.ask(LocateChunks([content(10).ids]))
+    assert it.open("a").places == [PLACE]
+    it.world.put(it.ann, "large", 2 << 20, seed=2)
+    assert it.open("large") == NODE
     it.world.ok(c.ConfigSet("audit.opens", "strict"))
     assert it.open("a") == NODE
 
