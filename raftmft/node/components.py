@@ -41,7 +41,7 @@ from raftmft.cluster.repairer import Repairer
 from raftmft.cluster.replicator import Replicator
 from raftmft.coordination.swim import Load
 from raftmft.core.commands import ConfigSet, ExpireMember
-from raftmft.core.features import EIGHTH, SECOND, TENTH, THIRTEENTH
+from raftmft.core.features import EIGHTH, SECOND, TENTH
 from raftmft.core.identity.commands import Arrange, PlanStep
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.options import GC_AUDIT_KEY, REPAIR_KEY, REPAIR_RATE_KEY, SCRUB_KEY
@@ -201,7 +201,6 @@ class Components:
         self.replica = Replica(self.me, founders, journal, self.state, snapshots=self.snapshots.held)
         self.replica.compaction.fit(self.space.now.size)
         self.replica.reads.may_confirm_itself = lambda: self.state.machine.settings.level >= EIGHTH
-        self.replica.pacer.may_announce = lambda: self.state.machine.settings.level >= THIRTEENTH
         self.driver = RaftDriver(self.replica, lambda member, body: self.links.send(member, RAFT, body),
                                  lambda: self.links.together, self.poller)
 

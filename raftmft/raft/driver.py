@@ -127,12 +127,10 @@ class RaftDriver:
         """Handles one Raft message from a peer. Never raises. Messages after a fatal error are ignored."""
         if self._fatal is not None or self._stopped:
             return
-        began = patches.monotonic()
         try:
             self._is_round_due |= self._replica.receive(member_id, body)
         except Exception as error:
             self._stop(error)
-        self._governor.overhead_s += patches.monotonic() - began
         self._is_flush_due = True
         if not self._poller.in_batch and not self._wake.is_set():
             self.flush()
@@ -313,17 +311,16 @@ class RaftDriver:
         """Does all work that is possible now. The rest waits for the end of the sync or the next loop iteration."""
         if self._thread is None or self._fatal is not None:
             return
-        replica, began = self._replica, patches.monotonic()
+        replica, pacer, began = self._replica, self._replica.pacer, patches.monotonic()
+        rounds, has_committed = pacer.rounds, replica.engine.is_replication_due
         try:
-            if replica.pacer.is_on and self._syncing is None and began >= replica.pacer.opens_at:
-                self._ask()
-                self._is_round_due |= replica.has_requests()
             if self._is_round_due and self._syncing is None:
                 self._round(self._thread)
             self._serve_reads()  # first, so that other members do not wait for this one to apply a commit
-            if replica.pacer.is_on:
+            if pacer.interval_s:
                 self._set_alarm()
-            self._governor.overhead_s += patches.monotonic() - began
+            if has_committed or pacer.rounds != rounds:
+                self._governor.overhead_s += patches.monotonic() - began
             if replica.is_apply_due() and replica.apply():
                 self._wake.set()
         except Exception as error:
@@ -393,14 +390,14 @@ class RaftDriver:
             self._alarm.deadline = trio.current_time() + max(0.0, opens_at - patches.monotonic())
 
     async def _follow_pace(self) -> None:
-        """Passes on the waiting requests when the pacer allows it, which is usually between two ticks."""
+        """Begins a round when the pacer allows it, which is usually between two ticks."""
         while True:
             with self._alarm:
                 await trio.sleep_forever()
             self._alarm = trio.CancelScope()
             if not self._replica.pacer.is_open():  # the time has changed since the alarm went off
                 self._alarm_at = math.inf
-            self._is_flush_due = True
+            self._is_round_due = self._is_flush_due = True
             self.flush()
 
     def _release(self, box: list[Outgoing]) -> None:
@@ -436,19 +433,14 @@ class RaftDriver:
 
     # --- read barriers -----------------------------------------------------------------------------------------------
     def _serve_reads(self) -> None:
-        """Advances the reads, and sends the messages that need no sync."""
-        if self._barriers.waiting and not self._replica.pacer.is_on:
-            self._ask()
-        if box := self._replica.hurry():
-            self._release(box)
-
-    def _ask(self) -> None:
-        """Starts a round for the waiting reads, unless one is in progress."""
+        """Starts a round for the waiting reads, unless one is in progress, and sends the messages that need no sync."""
         if not self._asked_for and self._barriers.waiting and (now := patches.monotonic()) >= self._ask_again_at:
             self._asked_for = self._barriers.begin()
             if self._asked_for:
                 self._ask_again_at = now + ROUND_S
                 self._replica.reads.ask(self._told)
+        if box := self._replica.hurry():
+            self._release(box)
 
     def _end_read(self, waiter: Waiter) -> None:
         """Makes the read's callback due, with its index or, if it has none, with NoQuorum."""

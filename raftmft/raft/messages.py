@@ -224,21 +224,10 @@ class LeaseGrant:
     duration_ms: int
 
 
-@dataclass(frozen=True, slots=True)
-class Pace:
-    """A busy leader asks a follower to gather its requests for `wait_ms`, send them, and then wait for the next Pace.
-    The request expires after `limit_ms` (pacing.py). It is sent only at feature level 13.
-    """
-
-    term: int
-    wait_ms: int
-    limit_ms: int
-
-
 LeaseMessage = LeaseCall | LeaseRequest | LeaseGrant
 Message = (AppendEntries | AppendReply | RequestVote | Vote | Forward | ForwardReply | TimeoutNow | PreVote
            | PreVoteReply | SnapshotOffer | ReadIndexRequest | ReadIndexReply | Confirm | Confirmed
-           | CommitIndexRequest | Pace | LeaseMessage)
+           | CommitIndexRequest | LeaseMessage)
 
 
 def encode(message: Message) -> bytes:
@@ -279,8 +268,6 @@ def encode(message: Message) -> bytes:
         fields = [14, message.term, message.round]
     elif type(message) is CommitIndexRequest:
         fields = [15, message.term, message.question, message.voters_digest]
-    elif type(message) is Pace:
-        fields = [17, message.term, message.wait_ms, message.limit_ms]
     elif type(message) is LeaseCall:
         fields = [20, message.term, message.round]
     elif type(message) is LeaseRequest:
@@ -451,7 +438,6 @@ _DECODERS: dict[int, tuple[int, Any]] = {
     13: (1, _numbers(Confirm)),
     14: (1, _numbers(Confirmed)),
     15: (2, _numbers(CommitIndexRequest)),
-    17: (2, _numbers(Pace)),
     20: (1, _numbers(LeaseCall)),
     21: (2, _numbers(LeaseRequest)),
     22: (3, _numbers(LeaseGrant)),

@@ -33,7 +33,6 @@ from raftmft.raft.base import LEADER
 from raftmft.raft.confirmations import Confirmations
 from raftmft.raft.engine import Engine
 from raftmft.raft.messages import CommitIndexRequest, Confirm, Confirmed, ReadIndexReply, ReadIndexRequest
-from raftmft.raft.pacing import Pacer
 
 ReadMessage = ReadIndexRequest | CommitIndexRequest | ReadIndexReply | Confirm | Confirmed
 DELEGATE_S = 1.0
@@ -52,8 +51,8 @@ class ReadIndex:
     `first` starts the numbering of questions. It should be unlikely to repeat a number from an earlier run.
     """
 
-    def __init__(self, engine: Engine, pacer: Pacer, first: int) -> None:
-        self._engine, self._pacer = engine, pacer
+    def __init__(self, engine: Engine, first: int) -> None:
+        self._engine = engine
         self._confirmations = Confirmations(engine, first)
         self.may_confirm_itself: Callable[[], bool] = lambda: False
         """Whether every member understands a CommitIndexRequest."""
@@ -99,26 +98,14 @@ class ReadIndex:
         """Whether the question has been answered with an index that is not applied yet."""
         return self._open and self._index > 0
 
-    @property
-    def has_new(self) -> bool:
-        """Whether a question waits to be sent, or to be confirmed by this leader."""
-        return bool(self._waiting) or (self._open and not self._sent)
-
-    @property
-    def in_round(self) -> int:
-        """The number of questions that this leader is confirming."""
-        return len(self._under_way)
-
     def _end(self, index: int) -> None:
         notify = self._notify
         self.forget()
         notify(index)
 
     # --- the rounds --------------------------------------------------------------------------------------------------
-    def tick(self, *, may_begin: bool = True) -> None:
-        """Sends this member's question. On the leader, starts or repeats a round of confirmations. Without `may_begin`,
-        it only continues what is in progress.
-        """
+    def tick(self) -> None:
+        """Sends this member's question. On the leader, starts or repeats a round of confirmations."""
         if not (self._open or self._waiting or self._under_way):
             return
         engine = self._engine
@@ -133,19 +120,19 @@ class ReadIndex:
             self._confirmations.abandon()
             self._delegates_until = patches.monotonic() + DELEGATE_S
             self.ask(self._notify)
-        if self._open and not self._sent and may_begin:
+        if self._open and not self._sent:
             if leads:
                 self._sent, self._waiting[engine.member] = True, self._question
             elif (leader := engine.leader()) is not None and engine.connected_to(leader):
                 self._send_question(leader)
-        if leads and (may_begin or self._under_way):
+        if leads:
             self._lead()
 
     def _send_question(self, leader: str) -> None:
         engine, self._sent = self._engine, True
         voters = engine.configuration.voters
         if (engine.followers_needed > 1 and engine.member in voters and patches.monotonic() >= self._delegates_until
-                and self.may_confirm_itself() and not self._pacer.is_on):
+                and self.may_confirm_itself()):
             self._confirming = voters
             engine.outbox.early(leader, CommitIndexRequest(engine.term(), self._question, digest_of(voters)), self.lost)
             self._confirmations.begin({engine.member, leader})  # the leader confirms with its reply
@@ -159,7 +146,6 @@ class ReadIndex:
         elif self._waiting and self._knows_commit():
             self._under_way, self._waiting = self._waiting, {}
             self._commit = self._engine.commit_index()
-            self._pacer.count(len(self._under_way))
             self._confirmations.begin({self._engine.member})
             self._judge()
 
@@ -190,7 +176,7 @@ class ReadIndex:
         if member != self._engine.member:
             if index:
                 self._engine.expedite(member, index)
-            self._engine.reply(member, ReadIndexReply(self._engine.term(), question, index))
+            self._engine.outbox.early(member, ReadIndexReply(self._engine.term(), question, index))
         elif self._open and question == self._question:
             if not index:
                 self._end(0)

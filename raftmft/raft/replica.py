@@ -22,7 +22,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from random import Random
 
-from raftmft.core.commands import ClusterResume, EventRetry, ExpireMember, MemberBoot, PlanStep
+from raftmft.core.commands import ClusterResume, EventRetry, ExpireMember, MemberBoot, OpenRead, PlanStep, PutFile
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.errors import PromisesLost
@@ -46,7 +46,6 @@ from raftmft.raft.messages import (
     LeaseMessage,
     LeaseRequest,
     LogEntry,
-    Pace,
     decode,
     within_bytes,
 )
@@ -68,8 +67,8 @@ MAX_UNCOMMITTED_BYTES = 32 << 20
 APPLY_SLICE_S = 0.005
 MIN_APPLY, MAX_APPLY = 16, 1024
 """The bounds for the number of entries in one apply batch, which is adjusted to take about APPLY_SLICE_S."""
-MIN_PACED_APPLY = 48
-"""The lower bound for routine entries while rounds are paced. Waiting for a CPU then makes every batch seem slow."""
+MIN_LIGHT_APPLY, _LIGHT = 64, stamped.prefixes([PutFile, OpenRead])
+"""A batch may always be filled up to this size with these commands, which are cheap and cheaper together."""
 MAX_APPLY_BYTES = 4 << 20
 """The limit for the commands in one apply batch, because entries may contain file content."""
 _ENDS_BATCH = frozenset({PlanStep, ExpireMember, MemberBoot, ClusterResume, EventRetry})
@@ -123,7 +122,7 @@ class Replica:
         self.engine = Engine(member, list(founders), journal, timing or Timing(), rng,
                              on_append=self._take_commands, on_uncertain=self._uncertain)
         self.pacer = Pacer(self.engine)
-        self.reads = ReadIndex(self.engine, self.pacer, rng.getrandbits(48))
+        self.reads = ReadIndex(self.engine, rng.getrandbits(48))
         self.lease = Lease(self.engine, rng)
         self._grants = LeaseGrants(self.engine, self.lease)
         if machine.applied > journal.last_index:
@@ -158,8 +157,8 @@ class Replica:
     def step(self) -> None:
         """Appends or forwards the queued commands. It must not be called while a batch is being persisted."""
         self._more_commands = False
-        if self.pacer.is_on:
-            self.pacer.advance(self.reads.in_round > 0)
+        if self.pacer.interval_s:
+            self.pacer.advance()
         self.engine.step()
 
     def collect(self) -> Work:
@@ -191,11 +190,11 @@ class Replica:
         """Advances reads and announces commits without waiting for a round or a sync, and returns the messages that may
         be sent now.
         """
-        if self.pacer.is_on:
-            self.pacer.advance(self.reads.in_round > 0)
+        if self.pacer.interval_s:
+            self.pacer.advance()
         if self.engine.is_replication_due:
             self.engine.replicate()
-        self.reads.tick(may_begin=not self.pacer.is_on)
+        self.reads.tick()
         return self.engine.outbox.take_early()
 
     def persist(self, batch: Batch) -> None:
@@ -222,10 +221,6 @@ class Replica:
         engine, timing = self.engine, self.engine.timing
         return (engine.state() == FOLLOWER and not self.lease.is_held
                 and patches.monotonic() - engine.heard_leader_at < timing.election_min_s - 4 * timing.tick_s)
-
-    def has_requests(self) -> bool:
-        """Whether commands, reads or replies wait for a round."""
-        return self.table.has_queued() or self.reads.has_new or bool(self.engine.outbox.held)
 
     def can_apply(self) -> bool:
         """Whether any entries are committed and on the local disk, but not applied yet."""
@@ -292,8 +287,6 @@ class Replica:
         elif type(message) is Forward:
             self._on_forward(member, message)
             return self.pacer.is_open()
-        elif type(message) is Pace:
-            self.pacer.receive(member, message)
         elif type(message) is ForwardReply:
             for request, index in message.placed:
                 self.table.answered(request, index, message.term, self.engine.applied())
@@ -352,16 +345,11 @@ class Replica:
     def _uncertain(self, first: int | None) -> None:
         self.table.uncertain(first)
         if first is None:
-            self.pacer.reset()
+            self.pacer.set_interval(0.0)
             self.reads.lost()
 
     def _take_commands(self) -> None:
         """Ends a round: sends read requests, and appends (as leader) or forwards the queued commands."""
-        if self.pacer.is_on:
-            if not self.pacer.is_open():
-                return
-            if self.has_requests():
-                self.pacer.passed_on()
         self.reads.tick()
         engine = self.engine
         if engine.state() == LEADER:
@@ -397,7 +385,7 @@ class Replica:
         commit, term = self.engine.commit_index(), self.engine.term()
         while self._uncommitted and self._uncommitted[0][0] <= commit:
             self._uncommitted_bytes -= self._uncommitted.popleft()[1]
-        if self._uncommitted_bytes >= MAX_UNCOMMITTED_BYTES:
+        if self._uncommitted_bytes >= MAX_UNCOMMITTED_BYTES or not self.pacer.is_open():
             return
         stamp_ms = self.clocks.stamp_ms(self.engine.configuration.voters, self.member, patches.monotonic())
         if stamp_ms is None:
@@ -419,12 +407,12 @@ class Replica:
             entries.append((command, index, term))
             size += len(command)
         self.engine.append(entries)
-        self.pacer.count(index - commit + self.reads.in_round)
+        self.pacer.appended()
         self._uncommitted.append((index, size))
         self._uncommitted_bytes += size
         for member, pairs in placed.items():
             self.engine.awaited(member, pairs[0][1], pairs[-1][1])
-        self._answer(placed)
+        self._answer(placed, is_held=self.engine.is_paced)
         self._more_commands = self.table.has_queued()
 
     def _forward_commands(self, leader: str) -> None:
@@ -469,11 +457,11 @@ class Replica:
         if refused:
             self._answer({member: refused})
 
-    def _answer(self, placed: dict[str, list[tuple[int, int]]]) -> None:
-        term = self.engine.term()
+    def _answer(self, placed: dict[str, list[tuple[int, int]]], *, is_held: bool = False) -> None:
+        term, send = self.engine.term(), self.engine.outbox.hold if is_held else self.engine.outbox.early
         for member, pairs in placed.items():
             for at in range(0, len(pairs), MAX_BATCH_COUNT):
-                self.engine.reply(member, ForwardReply(term, pairs[at : at + MAX_BATCH_COUNT]))
+                send(member, ForwardReply(term, pairs[at : at + MAX_BATCH_COUNT]))
 
     # --- applying ----------------------------------------------------------------------------------------------------
     def apply(self) -> bool:
@@ -485,19 +473,24 @@ class Replica:
         started = patches.monotonic()  # the simulation's clock, so that a seed does not depend on the host's speed
         while (first := engine.applied() + 1) <= (limit := min(engine.commit_index(), journal.durable_index)):
             begun = patches.monotonic()
-            if self.pacer.is_on and engine.urgent_index < first:
-                self._apply_count = max(self._apply_count, MIN_PACED_APPLY)
-            log, _ = within_bytes(journal.slice(first, min(limit, first + self._apply_count - 1)), MAX_APPLY_BYTES)
+            log = self._next_batch(first, limit)
             self._apply_entries(log)
             now = patches.monotonic()
             if now - begun > APPLY_SLICE_S:
                 self._apply_count = max(MIN_APPLY, self._apply_count // 2)
-            elif log[-1][1] - first + 1 == self._apply_count and now - begun < APPLY_SLICE_S / 2:
+            elif log[-1][1] - first + 1 >= self._apply_count and now - begun < APPLY_SLICE_S / 2:
                 self._apply_count = min(MAX_APPLY, self._apply_count * 2)
             if now - started > APPLY_SLICE_S:
                 break
         self.reads.applied()
         return self.can_apply()
+
+    def _next_batch(self, first: int, limit: int) -> list[LogEntry]:
+        count = self._apply_count
+        log = self.journal.slice(first, min(limit, first + max(count, MIN_LIGHT_APPLY) - 1))
+        if len(log) > count and sum(not stamped.is_among(entry[0], _LIGHT) for entry in log) > count:
+            del log[count:]
+        return within_bytes(log, MAX_APPLY_BYTES)[0]
 
     def _apply_entries(self, log: list[LogEntry]) -> None:
         """Applies a batch. If a command ends it early, the entries after that are removed from `log`."""

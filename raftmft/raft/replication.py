@@ -27,7 +27,7 @@ from operator import attrgetter
 from raftmft.raft import patches
 from raftmft.raft.base import LEADER
 from raftmft.raft.elections import Elections
-from raftmft.raft.messages import MAX_BATCH_BYTES, MAX_BATCH_COUNT, AppendEntries, AppendReply, Message, within_bytes
+from raftmft.raft.messages import MAX_BATCH_BYTES, MAX_BATCH_COUNT, AppendEntries, AppendReply, within_bytes
 from raftmft.raft.progress import Progress
 from raftmft.raft.transport import Peer
 
@@ -97,19 +97,12 @@ class Replication(Elections):
         self._widen()
         return super().hand_over(to)
 
-    def reply(self, member: str, message: Message) -> None:
-        """Sends the reply to a follower's request, now or at the end of the paced round."""
-        if self.is_paced:
-            self.outbox.hold(member, message)
-        else:
-            self.outbox.early(member, message)
-
-    def release(self) -> list[str]:
-        """Ends a paced round, and returns the followers that had requests in it."""
+    def release(self) -> None:
+        """Ends a paced round, so that everything that was held back is sent."""
         for progress in self.progress.values():
             progress.is_held = False
         self.is_replication_due = True
-        return self.outbox.release()
+        self.outbox.release()
 
     # --- acknowledgments ---------------------------------------------------------------------------------------------
     def _on_append_reply(self, member: str, message: AppendReply) -> bool:
@@ -163,6 +156,7 @@ class Replication(Elections):
         """Sends the follower what it still needs in order to apply the entry at `index`, as soon as possible."""
         progress = self.awaited(member, index, index)
         if progress is not None and progress.commit_told < index and member in self._SyncObj__connectedNodes:
+            progress.is_held = False
             self._send_to(member, progress, {}, heartbeat=False)
 
     def _rank(self) -> None:
@@ -195,7 +189,7 @@ class Replication(Elections):
             self._widen()
             return
         if self.is_paced:
-            self._plan_paced(now)
+            self._plan_paced(now, last)
             return
         places = max(self.followers_needed, MIN_ACTIVE)
         for member, progress in self.progress.items():
@@ -217,12 +211,13 @@ class Replication(Elections):
         if missing > 0:
             self._widen()
 
-    def _plan_paced(self, now: float) -> None:
+    def _plan_paced(self, now: float, last: int) -> None:
         """Sends the new entries only to the followers that the commit needs. Others get them with the commit index."""
         majority = [progress for progress in self._ranked if progress.late_at > now][: self.followers_needed]
         for member, progress in self.progress.items():
             progress.is_held = progress not in majority and member not in self.holders
-            progress.due = self.journal.last_index
+            if not progress.is_held or now < progress.active_until or last - progress.next >= MAX_DEFERRED_ENTRIES:
+                progress.due = last
         if len(majority) < self.followers_needed:
             self._widen()
 

@@ -36,6 +36,11 @@ def is_routine(command: bytes) -> bool:
     return command[0] == 0 and command.startswith(ROUTINE, _HEAD.size)
 
 
+def is_among(command: bytes, kinds: tuple[bytes, ...]) -> bool:
+    """Whether the entry is one of the commands with these `prefixes`."""
+    return command[0] == 0 and command.startswith(kinds, _HEAD.size)
+
+
 def head(stamp_ms: int) -> bytes:
     """Returns the bytes that precede an envelope with this timestamp."""
     return _HEAD.pack(0, max(0, stamp_ms))

@@ -40,8 +40,8 @@ class Outbox(Transport):
         """Returns this member's wall clock, which is included in every acknowledgment."""
         self._early: list[tuple[str, Message, Callable[[], None] | None]] = []
         self._late: list[tuple[str, Message, Callable[[], None] | None]] = []
-        self.held: dict[str, list[Message]] = {}
-        """The replies that wait for the end of a paced round, for each member that has requests in it."""
+        self._held: dict[str, list[Message]] = {}
+        """The replies that wait for the end of a paced round, by member."""
 
     @property
     def ready(self) -> bool:
@@ -62,20 +62,18 @@ class Outbox(Transport):
 
     def early(self, member: str, message: Message, lost: Callable[[], None] | None = None) -> None:
         """Queues a message that does not depend on the local disk."""
-        if self.held and (held := self.held.get(member)):
+        if self._held and (held := self._held.pop(member, None)):
             self._early += [(member, reply, None) for reply in held]
-            held.clear()
         self._early.append((member, message, lost))
 
     def hold(self, member: str, message: Message) -> None:
         """Like `early`, but waits for `release` or for the next message to this member, which never overtakes it."""
-        self.held.setdefault(member, []).append(message)
+        self._held.setdefault(member, []).append(message)
 
-    def release(self) -> list[str]:
-        """Queues the held messages. Returns the members for which any were held since the last call."""
-        held, self.held = self.held, {}
+    def release(self) -> None:
+        """Queues the held messages."""
+        held, self._held = self._held, {}
         self._early += [(member, reply, None) for member, replies in held.items() for reply in replies]
-        return list(held)
 
     def late(self, member: str, message: Message) -> None:
         """Queues a message that may be sent only after all changes so far are on disk."""

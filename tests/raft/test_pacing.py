@@ -1,4 +1,4 @@
-"""A saturated leader serves all requests in common rounds, and nobody else waits."""
+"""A saturated leader appends commands in larger rounds, and nobody else waits."""
 
 from __future__ import annotations
 
@@ -10,31 +10,20 @@ import trio
 
 from raftmft.errors import NotApplied, OutcomeUnknown
 from raftmft.raft import pacing
-from raftmft.raft.messages import (
-    AppendEntries,
-    Confirm,
-    Confirmed,
-    Forward,
-    ForwardReply,
-    Pace,
-    ReadIndexReply,
-    ReadIndexRequest,
-    decode,
-)
-from raftmft.raft.pacing import MAX_HOLD_S, MAX_INTERVAL_S, MIN_REQUESTS, MOST_COSTS, WINDOW_S, Governor
-from raftmft.wire.commands import encode_envelope
+from raftmft.raft.messages import AppendEntries, CommitIndexRequest, ForwardReply, ReadIndexReply, decode
+from raftmft.raft.pacing import MAX_HOLD_S, MAX_INTERVAL_S, MIN_ENTRIES, MOST_COSTS, WINDOW_S, Governor
+from raftmft.raft.readindex import digest_of
 from tests.raft import test_replication
 from tests.raft.cluster import LiveCluster, quick_disk  # noqa: F401
 from tests.raft.test_engine import Bench
 from tests.raft.test_replication import ROUTINE, Sent, forward, step, with_entries
 
-leader, follower, routine_no_ops = test_replication.leader, test_replication.follower, test_replication.routine_no_ops
+leader, routine_no_ops = test_replication.leader, test_replication.routine_no_ops
 INTERVAL_S = 0.05
 
 
 @pytest.fixture
 def paced(leader: Bench) -> Bench:
-    leader.replica.pacer.may_announce = lambda: True
     leader.replica.pacer.set_interval(INTERVAL_S)
     return leader
 
@@ -49,18 +38,21 @@ def kinds(sent: Sent, to: str) -> list[type]:
     return [type(message) for member, message in sent if member == to]
 
 
-def test_a_follower_gets_its_replies_the_entries_and_their_commit_together(paced: Bench) -> None:
-    term = paced.engine.term()
-    assert not paced.tell("c", ReadIndexRequest(term, 7)) and not hurry(paced)
+def test_a_follower_gets_its_reply_the_entries_and_their_commit_together(paced: Bench) -> None:
     sent = forward(paced, "c")
-    assert with_entries(sent) == "de" and ForwardReply not in kinds(sent, "c")
-    assert not kinds(hurry(paced, "de"), "c"), "the read is not confirmed yet"
-    question = next(message for _, message in sent if isinstance(message, Confirm))
-    for member in "de":
-        assert not paced.tell(member, Confirmed(term, question.round))
-    sent = hurry(paced)
-    assert kinds(sent, "c") == [ForwardReply, ReadIndexReply, Pace, AppendEntries]
+    assert with_entries(sent) == "de" and not kinds(sent, "c") and not hurry(paced, "d")
+    sent = hurry(paced, "e")
+    assert kinds(sent, "c") == [ForwardReply, AppendEntries] and with_entries(sent) == "c"
     assert {m.commit_index for _, m in sent if isinstance(m, AppendEntries)} == {paced.replica.journal.last_index}
+
+
+def test_a_read_does_not_wait_for_the_round(paced: Bench) -> None:
+    step(paced, ROUTINE)
+    hurry(paced, "de")
+    paced.now += INTERVAL_S
+    step(paced, ROUTINE)
+    question = CommitIndexRequest(paced.engine.term(), 7, digest_of(paced.engine.configuration.voters))
+    assert kinds(paced.tell("c", question), "c") == [AppendEntries, ReadIndexReply]
 
 
 def test_the_next_round_waits_for_the_interval(paced: Bench) -> None:
@@ -77,31 +69,20 @@ def test_a_late_voter_is_replaced_and_no_entry_overtakes_its_log_position(paced:
     assert kinds(paced.tick(), "c") == [ForwardReply, AppendEntries]
 
 
-def test_earlier_releases_get_no_pace_message(paced: Bench) -> None:
-    paced.replica.pacer.may_announce = lambda: False
-    forward(paced, "c")
-    assert kinds(hurry(paced, "de"), "c") == [ForwardReply, AppendEntries]
-
-
-@pytest.mark.parametrize("end", ["next round", "pacing ends", "silence", "new leader"])
-def test_a_follower_sends_once_per_round(follower: Bench, end: str) -> None:
-    follower.tell("a", Pace(1, 20, 3_600_000))
-    follower.replica.reads.ask(lambda _: None)
-    assert not step(follower, ROUTINE) and not hurry(follower)
-    follower.now += 0.021
-    assert kinds(step(follower, ROUTINE), "a") == [ReadIndexRequest, Forward]
-    assert not step(follower, ROUTINE)
-    if end == "silence":
-        follower.now += MAX_HOLD_S
-    elif end == "new leader":
-        follower.tell("c", AppendEntries(2, 1, 1, 0, []))
+@pytest.mark.parametrize("end", ["no commit", "pacing ends", "new leader"])
+def test_nothing_is_held_back_indefinitely(paced: Bench, end: str) -> None:
+    sent = forward(paced, "c")
+    if end == "no commit":
+        paced.now += MAX_HOLD_S
+    elif end == "pacing ends":
+        paced.replica.pacer.set_interval(0.0)
     else:
-        follower.tell("a", Pace(1, 0, 100 if end == "next round" else 0))
-    assert [m.commands for _, m in step(follower) if isinstance(m, Forward)] == [[(3, encode_envelope(ROUTINE))]]
+        sent = paced.tell("a", AppendEntries(paced.engine.term() + 1, 1, 1, 0, []))
+    assert ForwardReply in kinds(sent + hurry(paced), "c")
 
 
 @pytest.mark.parametrize(("busy_share", "requests", "round_cost_s", "interval_s"), [
-    (1.0, MIN_REQUESTS, 0.001, MOST_COSTS * 0.001), (1.0, 100, 1.0, MAX_INTERVAL_S), (1.0, 1, 0.001, 0),
+    (1.0, MIN_ENTRIES, 0.001, MOST_COSTS * 0.001), (1.0, 100, 1.0, MAX_INTERVAL_S), (1.0, 1, 0.001, 0),
     (0.5, 100, 0.001, 0)])
 def test_only_a_saturated_leader_with_concurrent_requests_paces(
         leader: Bench, busy_share: float, requests: int, round_cost_s: float, interval_s: float) -> None:
@@ -109,34 +90,34 @@ def test_only_a_saturated_leader_with_concurrent_requests_paces(
     governor = Governor(pacer, lambda: busy_share * leader.now)
     for _ in range(10):
         leader.now += 1.1 * WINDOW_S
-        pacer.rounds, pacer.most_requests, governor.overhead_s = 10, requests, 10 * round_cost_s
+        pacer.rounds, pacer.most_entries, governor.overhead_s = 10, requests, 10 * round_cost_s
         governor.tick()
     assert pacer.interval_s == pytest.approx(interval_s)
     leader.now += 1.1 * WINDOW_S
     governor.tick()
-    assert not pacer.is_on, "pacing ends with the load"
+    assert not pacer.interval_s, "pacing ends with the load"
 
 
 async def test_drivers_serve_commands_and_reads_in_paced_rounds(
         tmp_path: Path, monkeypatch: pytest.MonkeyPatch, routine_no_ops: None) -> None:
     monkeypatch.setattr(pacing, "SATURATED", 0.0)
     monkeypatch.setattr(pacing, "WINDOW_S", 0.05)
-    acknowledged, paces = [0], []
+    acknowledged, while_paced = [0], []
 
     async def client(driver) -> None:
-        while len(paces) < 20:
+        while len(while_paced) < 20:
             before = max(acknowledged)
             assert await driver.barrier(timeout_s=30) >= before
             with suppress(NotApplied, OutcomeUnknown):  # a busy host may cause an election
                 acknowledged.append((await driver.propose(ROUTINE, timeout_s=30)).index)
+                if driver._replica.pacer.interval_s:
+                    while_paced.append(acknowledged[-1])
 
     async with trio.open_nursery() as nursery:
         cluster = LiveCluster(nursery, tmp_path, size=5)
-        cluster.drop = lambda _, __, body: isinstance(decode(body), Pace) and paces.append(body)
         await cluster.start()
         async with trio.open_nursery() as clients:
             for host in [*cluster.hosts.values()] * 8:
-                host.driver._replica.pacer.may_announce = lambda: True
                 clients.start_soon(client, host.driver)
         await cluster.stop()
     assert len(acknowledged) > 20

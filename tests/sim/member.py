@@ -104,7 +104,6 @@ class Member:
         self.syncing, self._woken, self.stall_s = None, False, 0.0
         is_at_level_8 = cluster.rng.random() < cluster.level_8_share
         self.replica.reads.may_confirm_itself = lambda: is_at_level_8
-        self.replica.pacer.may_announce = lambda: is_at_level_8
         if cluster.is_leased:
             self.replica.lease.host, self.replica.lease.clock = self.board, self.board.clock
         self.frontend = Frontend(self)
