@@ -155,7 +155,7 @@ class PeerLinks:
         if self.together.links is None:
             return link.add(peer.encode_control(kind, body)) and link.flush()
         self.together.links[link] = None
-        return link.add(peer.encode_control(kind, body))
+        return link.add(self.together.frame(kind, body))
 
     async def request(self, member: str, op: str, args: dict[str, Any] | None = None, *, timeout_s: float = 5.0) -> Any:
         """Sends a request to `member`, and returns the result of its handler for `op`.
@@ -425,12 +425,23 @@ class _Together:
 
     links: dict[_Link, None] | None = None
 
+    def __init__(self) -> None:
+        self._frames: dict[tuple[str, int], tuple[bytes, bytes]] = {}
+
+    def frame(self, kind: str, body: bytes) -> bytes:
+        """Returns the frame of a message. A body that goes to several members in one block is encoded once."""
+        key = kind, id(body)
+        if key not in self._frames:
+            self._frames[key] = peer.encode_control(kind, body), body  # keeping the body keeps its id unique
+        return self._frames[key][0]
+
     def __enter__(self) -> None:
         assert self.links is None, "batches cannot be nested"
         self.links = {}
 
     def __exit__(self, *_: object) -> None:
         links, self.links = self.links or {}, None
+        self._frames.clear()
         for link in links:
             link.flush()
 

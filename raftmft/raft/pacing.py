@@ -27,8 +27,6 @@ MAX_HOLD_S = 0.4
 """A round that is not committed after this time no longer holds anything back."""
 WINDOW_S = 0.5
 """How often the interval is adjusted."""
-MIN_FOLLOWERS = 4
-"""With fewer followers, a round has so few messages that waiting loses more than it saves."""
 MIN_ENTRIES = 6
 """Rounds are paced only if this many entries were uncommitted at once during the last window."""
 IDLE, RELIEVED, SATURATED = 0.5, 0.8, 0.92
@@ -58,7 +56,7 @@ class Pacer:
     def appended(self) -> None:
         """Records that the leader has begun a round."""
         engine = self._engine
-        if len(engine.progress) >= MIN_FOLLOWERS:
+        if engine.progress:  # a single node has no messages to save
             self.rounds += 1
             self.most_entries = max(self.most_entries, engine.journal.last_index - engine.commit_index())
         if self.interval_s:

@@ -114,7 +114,7 @@ async def test_drivers_serve_commands_and_reads_in_paced_rounds(
                     while_paced.append(acknowledged[-1])
 
     async with trio.open_nursery() as nursery:
-        cluster = LiveCluster(nursery, tmp_path, size=5)
+        cluster = LiveCluster(nursery, tmp_path)
         await cluster.start()
         async with trio.open_nursery() as clients:
             for host in [*cluster.hosts.values()] * 8:

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import msgpack
 import pytest
 
-from raftmft.core.commands import COMMANDS, FILE_COMMANDS, Envelope, NoOp, PlanStep, Rmdir, UserAdd
+from raftmft.core.commands import COMMANDS, FILE_COMMANDS, Command, Envelope, NoOp, OpenRead, PlanStep, Rmdir, UserAdd
 from raftmft.raft import patches, proposals, replica, stamped
 from raftmft.raft.messages import (
     AppendEntries,
@@ -244,3 +244,20 @@ def test_the_queue_of_forwarded_commands_is_bounded_in_bytes(monkeypatch: pytest
     table = ProposalTable()
     assert [table.add_remote("a", request, b"four") for request in (1, 2, 3)] == [True, True, False]
     assert len(list(table.drain(1, 100))) == 1 and table.add_remote("a", 4, b"four")
+
+
+def test_entries_replace_heartbeats(leader: Bench) -> None:
+    beaten = set()
+    for _ in range(10):
+        step(leader, ROUTINE)
+        notified(leader, "de")
+        beaten |= {member for member, _ in leader.tick()}
+    assert beaten == {"a", "c"}
+
+
+@pytest.mark.parametrize(("command", "size"), [(OpenRead(1, (b"f",)), 40), (Rmdir(1, (b"d",)), replica.MIN_APPLY)])
+def test_only_cheap_commands_exceed_the_size_of_a_slow_batch(follower: Bench, command: Command, size: int) -> None:
+    entry = stamped.command_of(Envelope(command), 5)
+    follower.tell("a", AppendEntries(1, 41, 1, 0, [(entry, index, 1) for index in range(2, 42)]))
+    follower.replica._apply_count = replica.MIN_APPLY
+    assert len(follower.replica._next_batch(2, 41)) == size
