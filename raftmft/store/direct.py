@@ -54,7 +54,7 @@ class DirectAppender:
 
     def _stage(self, parts: Sequence[Buffer], start: int) -> None:
         staging, filled = self._staging, 0
-        for part in map(memoryview, parts):
+        for part in [memoryview(one) for one in parts]:
             while part:
                 count = min(len(part), STAGING_BYTES - filled)
                 staging[filled : filled + count] = part[:count]
