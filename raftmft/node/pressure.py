@@ -55,7 +55,10 @@ class PressureMeter:
             LOOP_LAG.observe(lag_s)
             if number % SAMPLES_PER_HOST_SAMPLE == 0:
                 self._host, self._quota = limits.sample(now)
-            lag_ms = min(MAX_LAG_MS, max(1000 * lag_s, sum(worker.lag_ms for worker in workers) / count))
+            for worker in workers:
+                worker.check_progress()
+            workers_lag_ms = sum(FULL_LAG_MS if worker.is_stalled else worker.lag_ms for worker in workers) / count
+            lag_ms = min(MAX_LAG_MS, max(1000 * lag_s, workers_lag_ms))
             self._lag_ms += SMOOTHING * (lag_ms - self._lag_ms)
             self._host_cpu += SMOOTHING * (self._host.used - self._host_cpu)
             self._quota_cpu += SMOOTHING * (self._quota.used - self._quota_cpu)

@@ -1,10 +1,13 @@
 """What a node measures for routing, and how it chooses a worker."""
 
+import socket
 from types import SimpleNamespace
 
 import pytest
+import trio
 
 from raftmft.node.host.cpu_limits import CpuLimits
+from raftmft.node.pressure import PressureMeter
 from raftmft.node.workers.workers import Worker, Workers
 from raftmft.wire.worker.handover import NewDataConnection
 from raftmft.worker import pressure
@@ -66,3 +69,27 @@ async def test_a_worker_is_chosen_by_its_load(autojump_clock):
     assert workers.least_loaded() is two
     two.idle_sessions, one.cpu = 0, 1.0
     assert workers.least_loaded() is two
+
+
+async def test_a_worker_that_hangs_is_avoided_although_it_looks_idle(autojump_clock, nursery, caplog):
+    here, there = trio.socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    hung, busy = Worker(0, "", SimpleNamespace(pid=7), None, here), Worker(1, "", None, None, None)
+    workers = Workers(2, None, None, str)
+    workers.live, busy.cpu = {0: hung, 1: busy}, 1.0
+    meter = PressureMeter(workers.live.values)
+    nursery.start_soon(meter.run)
+    with here, there:
+        await hung.pass_file(NewDataConnection("", b""), 0)
+        assert workers.least_loaded() is hung
+        await trio.sleep(2)
+        assert workers.least_loaded() is busy
+
+        del workers.live[1]
+        await trio.sleep(20)
+        assert workers.least_loaded() is hung and meter.activity(0, 0).lag_ms == 200
+        assert caplog.text.count("worker 0 (process 7) does not respond") == 1
+
+        workers.live[1] = busy
+        await there.recv(4096)
+        await trio.sleep(1)
+        assert workers.least_loaded() is hung

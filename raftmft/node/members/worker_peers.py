@@ -77,7 +77,8 @@ class WorkerPeers:
             raise FrameError("opened a data connection of an unknown version")
         # Workers take turns. Connections arrive in bursts before they cause any load, so a choice by load would give
         # them all to one worker.
-        workers = [one for one in self._workers().live.values() if process in (0, one.process.pid)]
+        pool = self._workers()
+        workers = [one for one in pool.live.values() if one.process.pid == process] if process else pool.responsive()
         self._accepted += not process
         worker = workers[self._accepted % len(workers)] if workers else None
         if worker is not None and self._members is not None:

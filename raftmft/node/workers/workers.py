@@ -6,12 +6,14 @@ parent-death signal that a worker requests is tied to the thread that created it
 
 from __future__ import annotations
 
+import fcntl
 import logging
 import os
 import signal
 import socket
 import subprocess
 import sys
+import termios
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
@@ -42,6 +44,8 @@ FORGOTTEN_AFTER_S = 10.0
 HANDOVER_LIMIT_S = 5.0
 UNMEASURED_S = 3.0
 """About how long a relay or a data connection counts as a session. After that, its cost shows in the CPU use."""
+STALLED_CHECKS, LOGGED_CHECKS = 4, 40
+"""After so many calls of `check_progress` without progress, a worker counts as stalled, and a warning is logged."""
 _WARNINGS = ("-W", "ignore:DSA is deprecated")
 """asyncssh imports DSA, which makes cryptography print a warning on standard error, and thus in the log."""
 _ALLOCATOR = {"MALLOC_ARENA_MAX": "1", "MALLOC_MMAP_THRESHOLD_": str(1 << 20), "MALLOC_TRIM_THRESHOLD_": str(8 << 20)}
@@ -78,6 +82,7 @@ class Worker:
         self.bytes_in = self.bytes_out = 0
         self.idle_sessions, self.cpu, self.lag_ms = 0, 0.0, 0  # from its last report
         self._unmeasured = scores.RecentCount(UNMEASURED_S)
+        self._unread_bytes = self._checks_without_progress = 0
         self.worker_settings = -1  # the version of the settings that it uses (settings.py)
         self.limited: list[tuple[int, str, int]] = []  # the limited sessions last sent to it (services/bandwidth.py)
 
@@ -121,6 +126,22 @@ class Worker:
     def busyness(self) -> float:
         """How short of CPU it is, from 0 to 1."""
         return scores.busyness(max(self.cpu, self.lag_ms / scores.FULL_LAG_MS))
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether it has stopped taking connections. Its last report may then still say that it is idle."""
+        return self._checks_without_progress >= STALLED_CHECKS
+
+    def check_progress(self) -> None:
+        """Checks whether the worker reads what it was handed. Call it periodically."""
+        if not self._unread_bytes:
+            return
+        unread = int.from_bytes(fcntl.ioctl(self.handover_socket, termios.TIOCOUTQ, bytes(4)), sys.byteorder)
+        self._checks_without_progress = 0 if unread < self._unread_bytes else self._checks_without_progress + 1
+        self._unread_bytes = unread
+        if self._checks_without_progress == LOGGED_CHECKS:
+            log.warning("worker %d (process %d) does not respond; check the disk, or kill that process to replace it",
+                        self.number, self.process.pid, extra=fields(worker=self.number))
 
     def note_busy(self, connections: int) -> None:
         """Records the number of busy connections in the worker's report.
@@ -176,6 +197,7 @@ class Worker:
             with trio.fail_after(HANDOVER_LIMIT_S):
                 async with self._handover_lock:
                     await self.handover_socket.sendmsg([handover.encode(message)], rights)
+            self._unread_bytes = max(1, self._unread_bytes)  # the next check gets the exact number
         except trio.TooSlowError:
             raise OSError("the worker is not reading from its hand-over socket") from None
         except trio.ClosedResourceError:
@@ -213,9 +235,13 @@ class Workers:
             for number in range(self._count):
                 nursery.start_soon(self._keep, number)
 
+    def responsive(self) -> list[Worker]:
+        """Returns the live workers that are not stalled, or all of them if there is no such worker."""
+        return [worker for worker in self.live.values() if not worker.is_stalled] or list(self.live.values())
+
     def least_loaded(self) -> Worker | None:
-        """Returns the live worker with the lowest score (coordination/scores.py), or None if there is none."""
-        sessions = {worker: worker.counted_sessions for worker in self.live.values()}
+        """Returns the responsive worker with the lowest score (coordination/scores.py), or None if there is none."""
+        sessions = {worker: worker.counted_sessions for worker in self.responsive()}
         full_charge = scores.charge_for_full_pressure(sessions.values())
         return min(sessions, key=lambda worker: sessions[worker] + worker.busyness * full_charge, default=None)
 
