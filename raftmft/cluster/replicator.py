@@ -24,6 +24,9 @@ the next while storing it. Smaller chunks are sent to all owners directly, becau
 bytes. Each member of a chain is acknowledged separately, so a member after a slow one costs no more than with direct
 sends. A member that cannot be reached through the chain, for any reason, is sent its copy directly. A chain is
 abandoned if its first member is silent for CHAIN_PATIENCE_S. All other decisions are the same for both methods.
+
+Under overload, all copies are slow, and sending them again would add to the load. STALL_S and CHAIN_PATIENCE_S
+therefore grow with the time that the *fastest* copy of a chunk typically takes, which one hung member cannot raise.
 """
 
 from __future__ import annotations
@@ -64,6 +67,9 @@ ROOM_WAIT_S = 2.0
 CHAIN_PATIENCE_S = 1.0
 SLOW_FIRST_S = 5.0
 """How long a member is not used to start a chain after it was silent for CHAIN_PATIENCE_S."""
+USUAL_COPY_S, MAX_SLOWDOWN = 0.25, 4.0
+"""If the fastest copies take longer than this, the waits before further copies grow in proportion, up to the factor."""
+LATENCY_SAMPLES, LATENCY_KEPT_S = 16, 10.0
 TOLD_S, MAX_TOLD = 10.0, 10_000
 """How long a copy that was left to its owner's repairer counts as `owed`, and how many such copies are tracked. After
 that time, the repairer reports the copy itself.
@@ -139,6 +145,7 @@ class Replicator:
         self._shrank = trio.Event()
         self._moved_at: dict[str, float] = {}  # when a copy last succeeded, or the backlog began
         self._slow_until: dict[str, float] = {}
+        self._latencies: deque[tuple[float, float]] = deque(maxlen=LATENCY_SAMPLES)  # when, and how many seconds
         self.chains = True
         self._left_at: deque[float] = deque(maxlen=MAX_TOLD)
         self.counts: Counter[str] = Counter()
@@ -214,10 +221,11 @@ class Replicator:
             roomy = {m for m in reachable if self._has_space(m)}
             full_s = full.look(now,
                                len(reachable | job.stored_by.keys()) >= job.need > len(roomy | job.stored_by.keys()))
-            self._look_at_chains(job, now)
+            slowdown = self._slowdown(now)
+            self._look_at_chains(job, now, CHAIN_PATIENCE_S * slowdown)
             # The next member in rank stands in for an owner that is dead, has failed or has stalled.
             hopeful = sum(1 for m, copy in job.copies.items()
-                          if m in job.stored_by or (copy.running and now - copy.started_at < STALL_S))
+                          if m in job.stored_by or (copy.running and now - copy.started_at < STALL_S * slowdown))
             for member in candidates:
                 if hopeful >= max(job.need, len(owners)):
                     break
@@ -239,6 +247,11 @@ class Replicator:
                 raise NotEnoughHolders("this member is stopping; upload again through another member")
             await job.change()
             job.need = wanted()
+
+    def _slowdown(self, now: float) -> float:
+        """Returns how many times longer than usual the first copies of recent chunks took, as their median."""
+        recent = sorted(took_s for at, took_s in self._latencies if now - at < LATENCY_KEPT_S)
+        return min(MAX_SLOWDOWN, max(1.0, recent[(len(recent) - 1) // 2] / USUAL_COPY_S)) if recent else 1.0
 
     def _with_space(self, chunk_id: bytes, owners: list[str]) -> list[str]:
         """Returns the owners, replacing those whose disks are full with the next members in rank that have space."""
@@ -262,11 +275,11 @@ class Replicator:
         for owner in owners:
             self._start(job, (owner,))
 
-    def _look_at_chains(self, job: _Job, now: float) -> None:
+    def _look_at_chains(self, job: _Job, now: float, patience_s: float) -> None:
         """Sends copies directly to the later members of any chain whose first member is silent."""
         for route in {copy.route for copy in job.copies.values() if copy.running}:
             first, *then = route.members
-            if then and first in route.left and now - route.started_at >= CHAIN_PATIENCE_S:
+            if then and first in route.left and now - route.started_at >= patience_s:
                 self._slow_until[first] = now + SLOW_FIRST_S
                 for member in [m for m in then if m in route.left]:
                     self._leave(job, member)
@@ -299,7 +312,9 @@ class Replicator:
         """Handles the result for one member of a route, reported by that member or by an earlier one."""
         if not refusal:
             self.counts["copies"] += 1
-            self._moved_at[member] = trio.current_time()
+            self._moved_at[member] = now = trio.current_time()
+            if not job.stored_by:
+                self._latencies.append((now, now - route.started_at))
             job.answered(member)
         elif member in route.left:
             job.answered(member, f"{member}: {refusal}")

@@ -1,0 +1,36 @@
+"""When all members are slow, chunks are not sent more often than necessary."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import trio
+
+from raftmft.cluster.replicator import LATENCY_KEPT_S, STALL_S, Replicator
+from raftmft.core.manifest import CHUNK_SIZE
+
+
+async def test_overload_causes_no_further_copies_but_a_hung_owner_does(autojump_clock: Any) -> None:
+    sent, hung = [], set()
+
+    async def chain(members: Any, _: bytes, __: bytes, on_result: Any) -> None:
+        sent.extend(members)
+        await trio.sleep(1000 if members[0] in hung else 1.5 * STALL_S)
+        for member in members:
+            on_result(member, "")
+
+    async def put() -> str:
+        sent.clear()
+        await replicator.put(bytes(32), lambda: bytes(CHUNK_SIZE), "bc", 2)
+        return "".join(sorted(sent))
+
+    replicator = Replicator("a", chain, lambda _: True, lambda _: True, lambda _: "bcde")
+    async with trio.open_nursery() as nursery:
+        await nursery.start(replicator.run)
+        assert "d" in await put()
+        assert [await put() for _ in range(3)] == ["bc"] * 3
+        await trio.sleep(LATENCY_KEPT_S)
+        assert "d" in await put(), "an earlier overload is forgotten"
+        hung.add("b")
+        assert "d" in await put()
+        nursery.cancel_scope.cancel()
