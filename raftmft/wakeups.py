@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import trio
 
-_MOMENTS = trio.lowlevel.RunVar[dict[float, trio.Event]]("moments")
+_MOMENTS = trio.lowlevel.RunVar[dict[float, trio.Event] | None]("moments")
 """The moments for which a task has set a timer. The event is set when that task wakes up or is cancelled."""
 
 

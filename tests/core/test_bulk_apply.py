@@ -66,3 +66,13 @@ def test_a_series_has_the_effects_of_the_handlers(monkeypatch, r, setup, seed):
     codes = Counter(outcome.rejection and outcome.rejection.code for outcome in expected)
     assert Code.INTERNAL not in codes and codes[None] > 10
     assert setup == "rule" or statements.count("SAVEPOINT entry") < len(expected)
+
+
+def test_the_files_of_a_series_count_toward_the_quota_together(r):
+    r.ok(c.ConfigSet("upload.inline", "on"))
+    r.ok(c.UserSet("ann", quota_bytes=700))
+    other, first = r.copied(":memory:"), len(r.entries)
+    for name in "abc":
+        target = other.machine.inline_uploads.prepare(r.ann, path(name), truncate=True, mode=None).target
+        r.apply(c.PutFile(r.ann, target, content(300), bytes(300), "digest", c.Attrs()))
+    assert [outcome.ok for outcome in other.machine.apply_batch(r.entries[first:])] == [True, True, False]
