@@ -325,6 +325,7 @@ async def test_an_upload_waits_for_its_set_and_others_share_the_reading(
 async def test_manifests_are_read_in_pages_and_small_files_left_out(
         state: World, cluster: Cluster, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raftmft.node.chunks.home_index.PAGE", 3)
+    monkeypatch.setattr("raftmft.node.chunks.home_index.FEW_FILES", 2)
     session = state.login("ann")
     for seed in range(1, 9):
         state.put(session, f"file{seed}", LEAST_OFFERED + 2 * MIB, seed=seed)
@@ -338,3 +339,7 @@ async def test_manifests_are_read_in_pages_and_small_files_left_out(
         assert all(homes.refers(ann, found) for found in ids_of(LEAST_OFFERED + 2 * MIB, seed))
         assert not homes.refers(ann, ids_of(LEAST_OFFERED - 1, 100 + seed)[0])
     assert len(homes._homes[ann].files) == 8 and homes.chunks == 24
+    monkeypatch.delattr("raftmft.node.chunks.home_index.open_reader")  # one more file needs no reader
+    state.put(session, "next", MIB, seed=9)
+    await homes.refresh(ann)
+    assert homes.refers(ann, ids_of(MIB, 9)[0])

@@ -45,6 +45,8 @@ SLICE, RUN = 1 << 13, 1 << 16
 """Entries sorted in one step (which blocks other threads for a few milliseconds), and the length of the longest run."""
 PAGE = 1 << 10
 """Manifests in memory at a time. Each has up to 2 KiB of ids."""
+FEW_FILES = 64
+"""Fewer new files than this are read on the event loop. Opening a reader parses the whole schema, and costs more."""
 LOAD_LIMIT_S = 2.0
 """How long an upload waits for its home's set. After that, its first chunks are stored even if they are duplicates."""
 READERS = 2
@@ -203,6 +205,11 @@ class HomeIndex:
 
     async def _published(self, uid: int, after: int, newest: int) -> AsyncGenerator[Published, None]:
         """Yields the files to index, from the version `newest` down to the one after `after`."""
+        page, has_more = self._references().published(uid, after, newest + 1, FEW_FILES)
+        if not has_more:
+            for found in page:
+                yield found
+            return
         before, counts = newest + 1, None if after else self._counts
         with closing(await self._in_thread(open_reader, self._state_path)) as reader:
             content = HomeContent(reader)
