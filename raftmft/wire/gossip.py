@@ -244,15 +244,19 @@ def _parse(body: bytes) -> _Parsed:
 
 def _rumour_out(rumour: Rumour) -> list[Any]:
     load = rumour.load
-    return [rumour.member, int(rumour.state), rumour.incarnation, rumour.load_seq, None if load is None else [
+    return [rumour.member, int(rumour.state), rumour.incarnation, rumour.load_seq,
+            None if load is None else _load_out(load)]
+
+
+def _load_out(load: Load) -> tuple[Any, ...]:
+    return (
         _clamp(load.sessions), _clamp(load.bytes_per_s), load.cpu if math.isfinite(load.cpu) else 1.0,
         _clamp(load.disk_free), load.mode[:MAX_MODE], _clamp(load.applied_index), _clamp(load.missing_chunks),
-        load.version[:MAX_VERSION_TEXT], bool(load.has_quorum), int(load.disk), *(
-            min(_clamp(number), _SMALL) for number in (load.disk_mib, load.room_mib, load.live_mib,
-                                                       load.reclaimable_mib, load.copied_per_min, load.https_port,
-                                                       load.https_audience)),
-        _clamp(load.missing_bytes), _clamp(load.copied_bytes_per_s), min(_clamp(load.ftps_audience), _SMALL),
-        None if load.activity is None else [min(_clamp(number), _SMALL) for number in load.activity]]]
+        load.version[:MAX_VERSION_TEXT], bool(load.has_quorum), int(load.disk),
+        *_small((load.disk_mib, load.room_mib, load.live_mib, load.reclaimable_mib, load.copied_per_min,
+                 load.https_port, load.https_audience)),
+        _clamp(load.missing_bytes), _clamp(load.copied_bytes_per_s), *_small((load.ftps_audience,)),
+        None if load.activity is None else _small(load.activity))
 
 
 def _rumour_in(value: Any) -> Rumour:
@@ -311,7 +315,11 @@ def _activity_in(more: list[Any]) -> Activity | None:
 
 
 def _clamp(number: float) -> int:
-    return max(0, min(int(number), _BIG - 1))
+    return 0 if number < 0 else int(number) if number < _BIG else _BIG - 1
+
+
+def _small(numbers: tuple[int, ...]) -> list[int]:
+    return [0 if number < 0 else int(number) if number < _SMALL else _SMALL for number in numbers]
 
 
 def _text(value: Any, limit: int) -> TypeGuard[str]:
