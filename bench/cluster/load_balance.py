@@ -3,8 +3,8 @@
 The first table shows the busiest member's sessions as a multiple of what an ideal router would give it, for raftmft and
 three other routing methods, and the parts of the sessions that raftmft relayed and gave to the last member.
 
-The second shows the time until all members have detected a failure, the number of false
-positives, and the traffic per member, with 10% of datagrams lost. Both simulations run in virtual time.
+The second shows the time until all members have detected a failure, the number of false positives, and the traffic per
+member, with 10% of datagrams lost. Both simulations run in virtual time.
 """
 
 from __future__ import annotations
