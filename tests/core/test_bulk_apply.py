@@ -8,6 +8,7 @@ import pytest
 from machine_world import content, path
 
 from raftmft.core import commands as c
+from raftmft.core.audit.log import AuditWriter
 from raftmft.core.fs import opens
 from raftmft.core.machine.divergence import POINT_EVERY
 from raftmft.core.outcome import Code
@@ -76,3 +77,20 @@ def test_the_files_of_a_series_count_toward_the_quota_together(r):
         target = other.machine.inline_uploads.prepare(r.ann, path(name), truncate=True, mode=None).target
         r.apply(c.PutFile(r.ann, target, content(300), bytes(300), "digest", c.Attrs()))
     assert [outcome.ok for outcome in other.machine.apply_batch(r.entries[first:])] == [True, True, False]
+
+
+def test_a_bug_in_a_series_rejects_only_its_entry(monkeypatch, r):
+    def record(self, kind, real=AuditWriter.record, **fields):
+        if (kind, fields["path"]) == ("publish", "/b"):
+            raise KeyError("a bug")
+        real(self, kind, **fields)
+
+    r.ok(c.ConfigSet("upload.inline", "on"))
+    other, first = r.copied(":memory:"), len(r.entries)
+    r.machine._series.clear()
+    monkeypatch.setattr(AuditWriter, "record", record)
+    for name in "abc":
+        target = other.machine.inline_uploads.prepare(r.ann, path(name), truncate=True, mode=None).target
+        r.apply(c.PutFile(r.ann, target, content(300), bytes(300), "digest", c.Attrs()))
+    assert [outcome.ok for outcome in other.machine.apply_batch(r.entries[first:])] == [True, False, True]
+    assert other.state() == r.state() and other.machine.digest() == r.machine.digest()

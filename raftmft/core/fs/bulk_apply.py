@@ -33,7 +33,10 @@ class Series(Protocol):
         """Checks a command, and returns what `add` needs. Returns None or raises Refuse if it needs its handler."""
 
     def add(self, command: Any, admitted: Any) -> dict[str, Any]:
-        """Applies the command that was just admitted, and returns the value of its outcome."""
+        """Applies the command that was just admitted, and returns the value of its outcome.
+
+        If it raises, it must have changed nothing but the audit records, which the caller discards.
+        """
 
     def flush(self) -> None:
         """Writes the rows, and ends the series. Call it outside a savepoint."""
@@ -128,6 +131,7 @@ class NewFiles:
                session=session, size=0, outcome="ok, to write")
         record("publish", user=user, path=place.text, target=place.label, member=member, address=address,
                session=session, size=manifest.size, digest=command.digest)
+        self._namespace.fresh.created(principal, file, target.name, place.rights)
         self._inodes.append((
             file, FILE, columns.get("mode", target.mode & PERMISSION_BITS), place.tree, uid, columns.get("atime", now),
             columns.get("mtime", now), now, manifest.size, manifest.depth, manifest.ids, command.digest, file))
@@ -136,7 +140,6 @@ class NewFiles:
         growth = self._trees[place.tree]
         growth.files += 1
         growth.size_bytes += manifest.size
-        self._namespace.fresh.created(principal, file, target.name, place.rights)
         return {}
 
     def flush(self) -> None:

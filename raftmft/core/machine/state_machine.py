@@ -453,13 +453,15 @@ class Machine:
         if series is not self._open_series:
             self._end_series()
             self._open_series = series
+        mark = self._state.mark()
         try:
             admitted = series.admit(command)
+            return None if admitted is None else series.add(command, admitted)
         except Exception as error:
             if _is_local_failure(error):
                 raise
+            self._state.rewind(mark)
             return None  # the handler decides on the rejection
-        return None if admitted is None else series.add(command, admitted)
 
     def _end_series(self) -> None:
         if self._open_series is not None:
