@@ -81,7 +81,7 @@ def test_the_files_of_a_series_count_toward_the_quota_together(r):
 
 def test_a_bug_in_a_series_rejects_only_its_entry(monkeypatch, r):
     def record(self, kind, real=AuditWriter.record, **fields):
-        if (kind, fields["path"]) == ("publish", "/b"):
+        if (kind, fields.get("path")) == ("publish", "/b"):
             raise KeyError("a bug")
         real(self, kind, **fields)
 
