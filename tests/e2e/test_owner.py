@@ -86,16 +86,18 @@ def test_root_recovers_exports_restores_and_joins_for_the_service(owned: Hosts) 
     hosts.start_as(OWNER, a)
     hosts.wait_ready(a)  # root at the owner's socket
     token = hosts.token(a)
-    done(hosts, "backup", "create", *where, "--out", str(secret / "backup"))
 
+    key_file = a.data_dir / "keys" / "cluster.key"
+    [first_key] = KeyRing.load(key_file).names()
     b = hosts.join("b", token)
     give(b.data_dir)
     (b.data_dir / "keys" / "cluster.key").unlink()
     done(hosts, *hosts.join_words("b", hosts.token(a), "--replace", "--name", "b"))
     assert foreign(b.data_dir) == []
-    # Replacing b begins a rotation of the cluster key, which cannot end while b does not run.
-    wait_for("the offered cluster key", lambda: len(KeyRing.load(a.data_dir / "keys" / "cluster.key").names()) == 2)
+    # Replacing b rotates the cluster key. b does not vote yet, so the rotation ends without it.
+    wait_for("the rotation of the cluster key", lambda: first_key not in KeyRing.load(key_file))
 
+    done(hosts, "backup", "create", *where, "--out", str(secret / "backup"))
     done(hosts, "key", "export", *where, *phrase, "--out", str(secret / "export"))
     done(hosts, "key", "verify", str(secret / "export"), *phrase, "--against", str(a.data_dir))
     assert (secret / "export").stat().st_uid == 0
