@@ -1,4 +1,4 @@
-"""Measures how throughput grows with the number of hosts. Requires root, and takes about half an hour.
+"""Measures how throughput grows with the number of hosts. Requires root, and takes about an hour.
 
 Each node has one worker, and runs in a cgroup of its own with the same CPU quota. The quota is small enough that the
 largest cluster and its clients leave part of this machine idle. Each round starts a new cluster of every size, one at a
@@ -6,7 +6,7 @@ time and in rotating order. The release is measured at the smallest and the larg
 
 The clients are OpenSSH's `sftp`, with a fixed number of sessions per node. They connect to the nodes round
 robin, and the cluster routes them. Small files have 4 KiB and large files 16 MiB. Every upload has unique content, and
-each download is a random file among the uploaded ones. Timing starts when all sessions are transferring.
+each download is a random file among the uploaded ones. Timing starts when every session has transferred a file.
 
 The figures are medians. CPU time is in milliseconds per file or per MB, and in parentheses without the idle load, which
 is measured for each process before the first session:
@@ -130,7 +130,6 @@ def one_round(release: str, nodes: int, options: argparse.Namespace) -> Iterator
             sessions = options.sessions or workload.sessions_per_node
             load = Load(server, replace(workload, sessions_per_node=sessions), stored[workload.size])
             with load.running():
-                time.sleep(WARM_UP_S)
                 busy = usage_during(cluster, options.seconds)
             per_s, leader = load.units_between(busy.began, busy.ended) / (busy.ended - busy.began), cluster.leader()
             yield {"workload": workload.name, "unit": workload.unit, "version": version_of(release), "nodes": nodes,

@@ -69,12 +69,10 @@ class Load:
                     for _ in range(nodes):
                         self._logins.acquire()
                     time.sleep(WAVE_PAUSE_S)
+                # The rate of a batch is not typical if the cluster was filling or emptying while it ran.
+                self._await_current_batches()
                 yield
-                # A batch that finished on an emptying cluster would be credited with too high a rate.
-                ended = time.monotonic()
-                while any(self._last_ended.get(number, 0) < ended and not session.done()
-                          for number, session in enumerate(self._sessions)):
-                    time.sleep(0.1)
+                self._await_current_batches()
             finally:
                 self._stopping.set()
         for session in self._sessions:
@@ -87,6 +85,12 @@ class Load:
         """Returns the work done between two monotonic times. A batch that crosses one counts in proportion."""
         batches = sum(max(0.0, min(ended, end) - max(began, start)) / (end - start) for start, end in self._batches)
         return batches * self._workload.units_per_batch
+
+    def _await_current_batches(self) -> None:
+        now = time.monotonic()
+        while any(self._last_ended.get(number, 0) < now and not session.done()
+                  for number, session in enumerate(self._sessions)):
+            time.sleep(0.1)
 
     def _session(self, number: int) -> None:
         with (tempfile.TemporaryDirectory(dir="/dev/shm") as local,
