@@ -202,6 +202,7 @@ def test_scrub(tmp_path: Path) -> None:
     assert all(row["gb_per_s"] > 0 and row["cpu_s_per_gb"] > 0 for row in json.loads(line)["rows"])
 
 
+@pytest.mark.soak
 def test_reclaim(tmp_path: Path) -> None:
     (line,) = run("reclaim", "--mib", "64", "--dir", str(tmp_path))
     assert all(row["ratio"] <= 1.25 for row in json.loads(line)["rows"])
