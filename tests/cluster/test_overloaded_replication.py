@@ -11,18 +11,19 @@ from raftmft.core.manifest import CHUNK_SIZE
 
 
 async def test_overload_causes_no_further_copies_but_a_hung_owner_does(autojump_clock: Any) -> None:
-    sent, hung = [], set()
+    sent, hung = {}, set()
 
-    async def chain(members: Any, _: bytes, __: bytes, on_result: Any) -> None:
-        sent.extend(members)
+    async def chain(members: Any, chunk_id: bytes, _: bytes, on_result: Any) -> None:
+        sent[chunk_id].extend(members)
         await trio.sleep(1000 if members[0] in hung else 1.5 * STALL_S)
         for member in members:
             on_result(member, "")
 
     async def put() -> str:
-        sent.clear()
-        await replicator.put(bytes(32), lambda: bytes(CHUNK_SIZE), "bc", 2)
-        return "".join(sorted(sent))
+        chunk_id = len(sent).to_bytes(32)  # a copy of the previous chunk may start just as its put returns
+        sent[chunk_id] = []
+        await replicator.put(chunk_id, lambda: bytes(CHUNK_SIZE), "bc", 2)
+        return "".join(sorted(sent[chunk_id]))
 
     replicator = Replicator("a", chain, lambda _: True, lambda _: True, lambda _: "bcde")
     async with trio.open_nursery() as nursery:
