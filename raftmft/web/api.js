@@ -1,5 +1,6 @@
 // Requests to the node, and hooks that load data for pages.
 
+import { afterClick } from "./clicks.js";
 import { Panel, useContext, useEffect, useState } from "./preact.js";
 import { T } from "./texts.js";
 
@@ -39,7 +40,7 @@ export function useLoaded(key, load) {
   const [state, setState] = useState({});
   useEffect(() => {
     const end = new AbortController();
-    const set = (news) => end.signal.aborted || setState({ key, time: Date.now(), ...news });
+    const set = (news) => afterClick(() => end.signal.aborted || setState({ key, time: Date.now(), ...news }));
     const tell = (value) => set({ value });
     load(tell, end.signal).then(tell, (error) => set({ error: error.message }));
     return () => end.abort();

@@ -2,6 +2,7 @@
 
 import { MANAGER } from "./actions.js";
 import { ask } from "./api.js";
+import { afterClick } from "./clicks.js";
 import { useEffect, useState } from "./preact.js";
 
 const SILENT_MS = 7000;
@@ -28,6 +29,7 @@ export function useLive(isManager) {
     }
     let source, timer;
     let heardAt = Date.now();
+    const update = (change) => afterClick(() => setLive(change));
     const after = (ms, step) => {
       clearTimeout(timer);
       timer = setTimeout(step, ms);
@@ -38,7 +40,7 @@ export function useLive(isManager) {
     };
     const lose = () => {
       stop();
-      setLive((last) => ({ ...last, blindSince: heardAt }));
+      update((last) => ({ ...last, blindSince: heardAt }));
       lookAtMe(false);
       after(AGAIN_MS, connect);
     };
@@ -47,7 +49,7 @@ export function useLive(isManager) {
       heardAt = Date.now();
       source.onerror = connect; // nodes close streams periodically, and a load balancer may switch nodes
       after(SILENT_MS, lose);
-      setLive(({ samples }) => ({ ...event, samples: joined(event.is_first ? [] : samples, event) }));
+      update(({ samples }) => ({ ...event, samples: joined(event.is_first ? [] : samples, event) }));
     };
     function connect() {
       stop();

@@ -11,10 +11,13 @@ const isDangerous = ({ confirm, confirmIf }) => confirm && !confirmIf;
 
 function Buttons({ names, subject, about }) {
   const { role, begin } = useContext(Panel);
+  // Without a key, the focused button would take over a neighbor's action when another button or row disappears.
+  // The key is the position, so that a toggle such as Enable and Disable keeps the focus.
   return html`
     <div class="buttons">
-      ${names.filter((name) => name && mayDo(role, ACTIONS[name].role)).map((name) => html`
-        <button class=${isDangerous(ACTIONS[name]) ? "danger" : null} onClick=${() => begin({ name, subject, about })}
+      ${names.map((name, position) => !!name && mayDo(role, ACTIONS[name].role) && html`
+        <button key="${position} ${about}" class=${isDangerous(ACTIONS[name]) ? "danger" : null}
+          onClick=${() => begin({ name, subject, about })}
           aria-label=${about ? `${T.actions[name].label}: ${about}` : null}>${T.actions[name].label}</button>`)}
     </div>`;
 }
