@@ -19,6 +19,7 @@ from raftmft.errors import RaftmftError
 from tests import forked
 from tests.e2e import settling
 from tests.forked import RAFTMFT
+from tests.live_files import read_existing
 from tests.process_tree import open_files
 
 T = TypeVar("T")
@@ -189,12 +190,7 @@ class Cluster:
 
     def segments(self, name: str, look: Callable[[Path], T], pattern: str = "*.seg") -> Iterator[tuple[Path, T]]:
         """Each segment of a node, and what `look` makes of it. A running node may delete one at any moment."""
-        for path in sorted((self.folder / name / "chunks").glob(pattern)):
-            try:
-                seen = look(path)
-            except FileNotFoundError:
-                continue
-            yield path, seen
+        return read_existing(sorted((self.folder / name / "chunks").glob(pattern)), look)
 
     def store_plain(self) -> None:
         """What clients upload from now on stands on the disks as it is, so that a test can find it there."""

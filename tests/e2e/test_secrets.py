@@ -45,6 +45,7 @@ from tests.e2e.fixtures import Clusters
 from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.test_ca_rotation import await_adoption
 from tests.e2e.test_client_listener import greeting
+from tests.live_files import read_existing
 from tests.test_formats import unknown_files
 
 SILENCE_S, ANSWER_S = 2.0, 60.0
@@ -250,8 +251,10 @@ def check_modes(folder: Path, members: dict[str, Path]) -> None:
         assert stat.S_IMODE(path.stat().st_mode) == 0o700, path
     private = [folder / "dev.json", folder / "admin.token", folder / "demo.key"]
     for member in members.values():
-        private += [member / "admin.token", member / "seed.json",
-                    *filter(Path.is_file, (member / "raft").rglob("*")),
-                    *(path for path in (member / "keys").iterdir() if path.suffix != ".crt")]
+        private += [member / "admin.token", member / "seed.json"]
+        listed = [*filter(Path.is_file, (member / "raft").rglob("*")),
+                  *(path for path in (member / "keys").iterdir() if path.suffix != ".crt")]
+        for path, status in read_existing(listed, Path.stat):
+            assert stat.S_IMODE(status.st_mode) == 0o600, path
     for path in private:
         assert stat.S_IMODE(path.stat().st_mode) == 0o600, path

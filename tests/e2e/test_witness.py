@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import signal
 import time
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -15,6 +16,7 @@ from tests.e2e.hosts import Host, Hosts
 from tests.e2e.injection import FAST_REPAIR
 from tests.e2e.test_growth import Writer
 from tests.e2e.test_recover import add_user, get, put, sftp_port
+from tests.live_files import read_existing
 
 pytestmark = [pytest.mark.timed, pytest.mark.timings(FAST_REPAIR)]
 GAP_S = 6.0
@@ -38,7 +40,8 @@ def well(hosts: Hosts, host: Host) -> bool:
 
 def chunk_bytes(host: Host) -> int:
     """What a member's segments hold, about: they are preallocated, and an empty one begins with its head alone."""
-    return sum(len(path.read_bytes().rstrip(b"\0")) for path in (host.data_dir / "chunks").glob("*.seg"))
+    segments = read_existing((host.data_dir / "chunks").glob("*.seg"), Path.read_bytes)
+    return sum(len(content.rstrip(b"\0")) for _, content in segments)
 
 
 def test_two_and_a_witness_lose_one_and_write_on(hosts: Hosts) -> None:

@@ -27,6 +27,7 @@ from raftmft.raft import checkpointer, compaction, journal, snapshots, snapshott
 from raftmft.raft.checkpoint import Checkpoint, StateFailed
 from raftmft.raft.deflate import Deflater
 from raftmft.raft.snapshots import SnapshotFolder
+from tests.live_files import read_existing
 from tests.raft.cluster import Host, LiveCluster, StoredMachine, quick_disk, until  # noqa: F401
 from tests.sim.steady import steady_clock  # noqa: F401
 
@@ -67,6 +68,10 @@ async def fill_until_compacted(host: Host, first: int, hosts: list[Host]) -> int
         await fill(host, first, 20)
         first += 20
     return first
+
+
+def journal_bytes(host: Host) -> int:
+    return sum(status.st_size for _, status in read_existing(host.path.parent.glob(f"{host.path.name}.*"), Path.stat))
 
 
 def numbers(host: Host) -> list[int]:
@@ -160,9 +165,10 @@ async def test_the_log_and_its_part_in_memory_stay_bounded_however_long_commits_
             await until(lambda drivers=drivers, number=number: all(  # type: ignore[misc]
                 driver.status().applied_index > number + 19 and not driver.compaction.is_due() for driver in drivers))
             for host, driver in zip(hosts, drivers, strict=True):
-                on_disk = sum(file.stat().st_size for file in host.path.parent.glob(f"{host.path.name}.*"))
                 # What is kept anyway, or what follows the older of two snapshots; and what came since it was dropped.
-                assert on_disk <= max(20_000, 10_000 + round_bytes) + 10_000 + 2 * round_bytes
+                limit = max(20_000, 10_000 + round_bytes) + 10_000 + 2 * round_bytes
+                # A thread deletes the obsolete segments. Nothing is committed during this wait.
+                await until(lambda host=host, limit=limit: journal_bytes(host) <= limit)
                 assert driver._replica.journal._memory <= 4000 + round_bytes
                 written = max(written, driver._replica.journal.bytes_written)
         assert written > 100_000 and all(host.base_index > 200 for host in hosts)
