@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from pathlib import Path
@@ -170,6 +171,7 @@ class LiveCluster:
         self.names = [f"n{i}" for i in range(size)]
         self.hosts = {name: Host(self, name) for name in self.names}
         self.rng = Random(0)
+        self._in_transit: deque[tuple[RaftDriver, str, bytes]] = deque()
         self.cut: set[str] = set()
         self.drop: Callable[[str, str, bytes], bool] = lambda source, target, body: False
         self.spoil: Callable[[str, bytes, bytes | None], bytes | None] = lambda member, wanted, data: data
@@ -194,8 +196,14 @@ class LiveCluster:
             return False
         if source in self.cut or target in self.cut or self.drop(source, target, body):
             return True
-        trio.lowlevel.spawn_system_task(_deliver, driver, source, body)
+        self._in_transit.append((driver, source, body))
+        trio.lowlevel.spawn_system_task(self._deliver_oldest)
         return True
+
+    async def _deliver_oldest(self) -> None:
+        """Keeps messages in order, as a control link does, although trio runs these tasks in any order."""
+        driver, source, body = self._in_transit.popleft()
+        driver.receive(source, body)
 
     async def leader(self, among: list[Host] | None = None) -> Host:
         """The member that leads and whom a majority still answers; waits for it."""
@@ -204,10 +212,6 @@ class LiveCluster:
                 if host.driver is not None and (status := host.driver.status()).role == "leader" and status.has_quorum:
                     return host
             await trio.sleep(0.005)
-
-
-async def _deliver(driver: RaftDriver, source: str, body: bytes) -> None:
-    driver.receive(source, body)
 
 
 async def until(condition: Callable[[], bool]) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -106,12 +105,14 @@ async def test_drivers_serve_commands_and_reads_in_paced_rounds(
 
     async def client(driver) -> None:
         while len(while_paced) < 20:
-            before = max(acknowledged)
+            before, term = max(acknowledged), driver.status().term
             assert await driver.barrier(timeout_s=30) >= before
-            with suppress(NotApplied, OutcomeUnknown):  # a busy host may cause an election
+            try:
                 acknowledged.append((await driver.propose(ROUTINE, timeout_s=30)).index)
                 if driver._replica.pacer.interval_s:
                     while_paced.append(acknowledged[-1])
+            except (NotApplied, OutcomeUnknown) as error:  # a busy host may cause an election
+                assert driver.status().term > term or "in time" not in str(error), "a command was never answered"
 
     async with trio.open_nursery() as nursery:
         cluster = LiveCluster(nursery, tmp_path)
