@@ -74,6 +74,9 @@ _OPTIONS: dict[str, tuple[str, str, click.ParamType, str]] = {
                          "accept a certificate whose common name is the user's name."),
     "ftp_certificate_required": ("--ftp-certificate-required/--ftp-certificate-optional", "", click.BOOL,
                                  "Whether FTPS requires a client certificate in addition to the password."),
+    "ftp_allow_unclean_close": ("--ftp-allow-unclean-close/--ftp-require-clean-close", "", click.BOOL,
+                                "Whether an FTPS upload may end without a TLS close_notify, as those of .NET and Mono "
+                                "do. Some interrupted uploads are then published."),
     "expires": ("--expires", "TIME", _Limit(spelling.expiry_of),
                 "When the account expires, such as 2027-03-01 or 2027-03-01T18:00:00Z; 'none' for never."),
     "note": ("--note", "TEXT", click.STRING, "A note for other administrators."),

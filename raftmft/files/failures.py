@@ -120,6 +120,8 @@ class FailureReporter:
 
     def __init__(self, link: NodeLink, user: UserSession) -> None:
         self._link, self._user = link, user
+        self.interruption = "the client disconnected before the upload was complete"
+        """The message for an interrupted upload."""
 
     def of(self, operation: str, where: bytes | Handle, target: bytes | None = None, *,
            may_be_missing: bool = False) -> ReportedOperation:
@@ -173,7 +175,7 @@ class FailureReporter:
         elif isinstance(error, Refused):
             reason, message = LOST, "the session ended before the upload was complete"
         else:
-            reason, message = LOST, "the client disconnected before the upload was complete"
+            reason, message = LOST, self.interruption
         return OperationFailed(self._user.id, UPLOAD, upload.path, reason, message, size, number)
 
     async def send(self, report: OperationFailed | None) -> None:

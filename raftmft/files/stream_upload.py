@@ -130,6 +130,10 @@ class StreamUpload:
         else:
             await self._files.commit(self._handle)
 
+    def explain_interruption(self, cause: str) -> None:
+        """Sets the message with which the audit log records that the upload was interrupted."""
+        self._files.parts().failures.interruption = cause
+
     async def _store(self, data: memoryview) -> None:
         if data and not self._files.try_write(self._handle, self._offset, data):
             await self._files.write(self._handle, self._offset, data)

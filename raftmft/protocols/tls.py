@@ -20,6 +20,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import cast
 
+from raftmft.protocols.tls_records import RecordBoundaries
+
 RECORD_BYTES = 16 << 10
 """The most content in one TLS record."""
 BULK_BYTES = 256 << 10
@@ -52,7 +54,7 @@ class TlsStream(asyncio.BufferedProtocol):
     """One connection. Deadlines are times of `time.monotonic`. `on_lost` is called once, when the socket closes.
 
     `drain` waits while more than `max_unsent_bytes` have not reached the kernel. With `reads_after_reset`, input that
-    arrived before the client reset the connection can still be read.
+    arrived before the client reset the connection can still be read, and `has_bare_fin` works.
     """
 
     def __init__(self, context: ssl.SSLContext | None, *, max_unsent_bytes: int = MAX_UNSENT_BYTES,
@@ -60,6 +62,7 @@ class TlsStream(asyncio.BufferedProtocol):
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls: ssl.SSLObject | None = None
         self._max_unsent_bytes, self._reads_after_reset = max_unsent_bytes, reads_after_reset
+        self._records = RecordBoundaries() if reads_after_reset else None
         self._transport: asyncio.Transport
         self._waiter: asyncio.Future[None] | None = None
         self._first_byte: int | None = None
@@ -105,6 +108,12 @@ class TlsStream(asyncio.BufferedProtocol):
         """Whether bytes have arrived that were not read yet."""
         return bool(self._incoming.pending or (self._tls is not None and self._tls.pending()))
 
+    @property
+    def has_bare_fin(self) -> bool:
+        """Whether the input has ended with a FIN after a whole TLS record, and only `close_notify` is missing."""
+        is_between_records = self._records is not None and not self._records.is_within_record
+        return is_between_records and self._has_fin and not (self.is_lost or self.has_input or self._has_close_notify)
+
     # --- called by the transport ---------------------------------------------------------------------------------
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
@@ -119,6 +128,8 @@ class TlsStream(asyncio.BufferedProtocol):
         if self._first_byte is None:
             self._first_byte = _RECEIVED[0]
         self._incoming.write(_RECEIVED[:nbytes])
+        if self._records is not None:
+            self._records.feed(_RECEIVED[:nbytes])
         if self._incoming.pending >= (BULK_BYTES if self.is_bulk else RECORD_BYTES):
             self._is_reading = False
             self._transport.pause_reading()

@@ -267,6 +267,7 @@ const COMMON = {
     used_bytes: "Used", with_files: "Also delete its files", protocol: "Protocol", protocols: "Protocols",
     links: "Allowed links", ftp_certificates: "FTPS client certificates",
     ftp_certificate_required: "FTPS requires a client certificate",
+    ftp_allow_unclean_close: "FTPS allows an unclean close",
     // LDAP directories
     base: "Search base", bind_dn: "Bind DN", bind_password: "Bind password", bind_pattern: "Bind pattern",
     ca_certificate: "CA certificate", cache_seconds: "Cache lifetime (seconds)", directory: "LDAP directory",
@@ -335,6 +336,8 @@ const COMMON = {
     protocols: "Enter a list of sftp, https and ftps, or all. If neither a user nor their groups set any, the option "
       + "login.protocols applies.",
     ftp_certificates: "Enter SHA-256 fingerprints, separated by commas. FTPS then requires one of these certificates.",
+    ftp_allow_unclean_close: "For .NET and Mono, which send no TLS close_notify. Some interrupted uploads are then " +
+      "published.",
     quota_bytes: "Example: 50GiB. Enter 0 for no limit.",
     subdirectory: "Mounts only this directory of the folder, and creates it when needed. {user} is replaced by the "
       + "user name. Default: the current mount's subdirectory, or the whole folder.",

@@ -17,6 +17,7 @@ from tests.ftp.test_transfers import (  # noqa: F401 (these depend on how connec
     test_a_download_is_closed_only_when_the_client_has_read_all_of_it,
     test_a_partial_never_has_the_size_of_the_whole_file,
     test_abor_ends_a_transfer_that_waits_for_its_connection_or_for_bandwidth,
+    test_an_allowed_unclean_close_publishes_nothing_after_a_sign_of_a_cut,
     test_an_upload_that_the_client_gives_up_is_not_published_despite_close_notify,
     test_other_commands_wait_for_the_transfer,
     wait_for_bytes,

@@ -4,6 +4,7 @@ import ftplib
 import hashlib
 import os
 import socket
+import struct
 
 import pytest
 
@@ -116,6 +117,32 @@ def test_an_upload_that_the_client_gives_up_is_not_published_despite_close_notif
         assert [ftp.reply()[:3], ftp.reply()[:3], ftp.ask("QUIT")[:3]] == ["426", "226", "221"]
     node.wait_last_ended()
     assert (node.has(how), node.partials["anna", (how.encode(),)].size) == (False, 99_999)
+
+
+def test_only_an_allowed_user_may_omit_close_notify(node, ftp):
+    advice = "raftmft user set anna --ftp-allow-unclean-close"
+    assert advice in ftp.cut("STOR unclean", b"abc") and not node.has("unclean")
+    assert advice in wait_for("the report", lambda: failures(node, b"unclean"))[0].detail
+    with connect(node.ftp_port, node.ftp_ca, "bert", "bert-secret") as allowed:
+        allowed.sendcmd("ALLO 4")
+        assert "3 of the 4 bytes" in allowed.cut("STOR unclean", b"abc")
+        assert allowed.cut("STOR unclean", b"ab").startswith("226") and allowed.get("RETR unclean") == b"ab"
+
+
+@pytest.mark.parametrize("sign", ["reset", "record", "QUIT", "disconnected"])
+def test_an_allowed_unclean_close_publishes_nothing_after_a_sign_of_a_cut(node, sign):
+    with connect(node.ftp_port, node.ftp_ca, "bert", "bert-secret") as ftp:
+        with ftp.transfercmd(f"STOR {sign}") as data:
+            data.sendall(b"abc")
+            wait_for_bytes(ftp, 3)
+            if sign == "reset":
+                data.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            elif sign == "record":
+                os.write(data.fileno(), b"\x17\x03\x03\x01\x00part")
+            else:
+                ftp.tell("QUIT") if sign == "QUIT" else ftp.close()
+        assert sign in wait_for("the report", lambda: failures(node, sign.encode()))[0].detail
+    assert (sign.encode(),) not in node.files["bert"]
 
 
 def test_other_commands_wait_for_the_transfer(node, ftp):

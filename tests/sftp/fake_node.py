@@ -449,6 +449,9 @@ class FakeNode:
     def _fs_overwrites(self, session: int, path: Key) -> Any:
         return []
 
+    def _ftp_unclean_close(self, user: str) -> bool:
+        return user == "bert"
+
     def _ftp_client(self, session: int, client: str) -> None:
         """The request is in `log`."""
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 
+from raftmft.core.identity.access.fields import UNCLEAN_CLOSE
 from raftmft.core.identity.commands import FtpLogin, FtpTransport, Login, SessionClient
 from raftmft.core.identity.credentials.password_policy import MUST_CHANGE
 from raftmft.core.identity.ftp_logins import transport_problem
@@ -21,7 +22,7 @@ from raftmft.node.services.files import own_session
 from raftmft.node.services.logins import Logins, OtherProtocol
 from raftmft.node.state import ReplicatedState
 from raftmft.node.workers.workers import Worker
-from raftmft.wire.worker.ftp import DATA_PROBLEMS, DataProblems, LogInByFtp, NameClient
+from raftmft.wire.worker.ftp import DATA_PROBLEMS, AllowsUncleanClose, DataProblems, LogInByFtp, NameClient
 from raftmft.wire.worker.logins import LoggedIn
 from raftmft.wire.worker.routing import handles
 
@@ -65,6 +66,11 @@ class FtpLogins:
     @handles
     async def _name_client(self, worker: Worker, request: NameClient) -> None:
         await self._epoch.value(SessionClient(own_session(worker, request.session), request.client))
+
+    @handles
+    async def _allows_unclean_close(self, _: Worker, request: AllowsUncleanClose) -> bool:
+        profile = self._state.machine.profiles.get(request.user)
+        return profile is not None and bool(profile.each(UNCLEAN_CLOSE))
 
     @handles
     def _count(self, _: Worker, report: DataProblems) -> None:

@@ -115,6 +115,7 @@ _TYPES: dict[str, Any] = {
     "links": values.LinkKinds,
     "ftp_certificates": Annotated[Text, values.limit_text(fingerprints_of), Form(emptied="none"), ADVANCED],
     "ftp_certificate_required": Annotated[Flag, Form(otherwise="--ftp-certificate-optional"), ADVANCED],
+    "ftp_allow_unclean_close": Annotated[Flag, Form(otherwise="--ftp-require-clean-close"), ADVANCED],
     "grants": Annotated[list[Grant], HIDDEN],  # each grant has a form of its own
 }
 

@@ -65,6 +65,11 @@ class Control:
         """Whether the client has sent anything after the current command."""
         return self._parser.has_input or self.stream.has_input
 
+    @property
+    def has_quit(self) -> bool:
+        """Whether a QUIT waits for the end of the transfer."""
+        return bool(self._queued) and self._queued[-1].verb == "QUIT"
+
     async def start_tls(self, context: ssl.SSLContext) -> None:
         """Continues with TLS. It must be called before the client can have begun its handshake."""
         with suppress(OSError):  # an urgent byte is not part of a TLS record

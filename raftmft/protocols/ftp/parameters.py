@@ -49,8 +49,17 @@ async def do_nothing(session: Session, argument: bytes) -> Reply:
 
 
 async def superfluous(session: Session, argument: bytes) -> Reply:
-    """ALLO and ACCT."""
+    """ACCT."""
     return Reply(202, "This command is not needed here")
+
+
+async def allocate(session: Session, argument: bytes) -> Reply:
+    """ALLO: reserves nothing. The size may be an estimate, so it only decides about an upload that is in doubt."""
+    try:
+        session.announced_bytes = arguments.offset(argument.strip().partition(b" ")[0])
+    except CommandFailed:
+        session.announced_bytes = None
+    return await superfluous(session, argument)
 
 
 async def transfer_type(session: Session, argument: bytes) -> Reply:
@@ -147,5 +156,5 @@ def _check_not_epsv_only(session: Session) -> None:
 
 BEFORE_LOGIN: dict[str, Handler] = {"FEAT": features, "OPTS": options, "SYST": system, "NOOP": do_nothing}
 COMMANDS: dict[str, Handler] = {
-    "ALLO": superfluous, "ACCT": superfluous, "TYPE": transfer_type, "MODE": transfer_mode, "STRU": structure,
+    "ALLO": allocate, "ACCT": superfluous, "TYPE": transfer_type, "MODE": transfer_mode, "STRU": structure,
     "REST": restart, "ABOR": abort, "PASV": passive, "EPSV": extended_passive, "PORT": active, "EPRT": extended_active}

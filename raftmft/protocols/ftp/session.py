@@ -51,6 +51,8 @@ class Session:
     """The port for the next transfer: a passive one, or in active mode the client's address."""
     is_epsv_only: bool = False
     restart_offset: int = 0
+    announced_bytes: int | None = None
+    """The size that ALLO has given for the next upload."""
     rename_source: bytes | None = None
     last_size: tuple[bytes, Progress] | None = None
     """The path and the answer of the last SIZE since the last change, from which APPE continues."""

@@ -95,6 +95,11 @@ class Transfer:
         await self.stop_watching()
         self._check()
 
+    @property
+    def is_interrupted(self) -> bool:
+        """Whether the client has sent ABOR, or the session has ended."""
+        return self._is_interrupted
+
     async def stop_watching(self) -> None:
         """Leaves further commands to the control connection's own task."""
         if self._watching is not None:

@@ -9,7 +9,7 @@ from raftmft.files.errors import FILE_ERRORS, FileError, Reason
 from raftmft.files.handles import REPLACE, WriteMode
 from raftmft.files.limits import MAX_DATA
 from raftmft.files.stream_upload import APPEND, CONTINUE, CREATE, StreamUpload
-from raftmft.protocols.ftp import limits
+from raftmft.protocols.ftp import limits, unclean_close
 from raftmft.protocols.ftp.line_endings import FromNetwork
 from raftmft.protocols.ftp.replies import CommandFailed, Reply
 from raftmft.protocols.ftp.session import Handler, Session
@@ -44,6 +44,7 @@ async def _upload(session: Session, path: bytes, how: WriteMode, announcement: s
     offset, session.restart_offset = session.restart_offset, 0
     last_size, session.last_size = session.last_size, None
     seen = last_size[1] if last_size is not None and last_size[0] == path else None
+    announced, session.announced_bytes = session.announced_bytes, None
     async with Transfer(session, is_upload=True) as transfer:
         if offset and session.is_ascii:
             await transfer.files.report_refused_upload(path, FileError(Reason.INVALID, NO_ASCII_RESTART))
@@ -54,7 +55,13 @@ async def _upload(session: Session, path: bytes, how: WriteMode, announcement: s
             began_s = time.monotonic()
             text = FromNetwork(allows_nul=session.settings.ascii_allows_nul) if session.is_ascii else None
             try:
-                await _receive(transfer, stream, upload, text)
+                if not await _receive(transfer, stream, upload, text):
+                    start = seen.size if how == APPEND and seen is not None and seen.is_partial else offset
+                    await unclean_close.confirm_whole(session, transfer, announced, start)
+            except ConnectionLost as error:
+                if not transfer.is_interrupted:
+                    upload.explain_interruption(str(error))
+                raise
             except FILE_ERRORS:
                 transfer.close_later()  # after a reset, most clients would not read the reply that gives the reason
                 raise
@@ -65,9 +72,10 @@ async def _upload(session: Session, path: bytes, how: WriteMode, announcement: s
     return Reply(226, f"Stored {transfer.bytes} bytes")
 
 
-async def _receive(transfer: Transfer, stream: TlsStream, upload: StreamUpload, text: FromNetwork | None) -> None:
+async def _receive(transfer: Transfer, stream: TlsStream, upload: StreamUpload, text: FromNetwork | None) -> bool:
+    """Writes what arrives. Returns False if only `close_notify` is missing, and raises ConnectionLost after a cut."""
     buffer = memoryview(bytearray(PIECE_BYTES))
-    stream.is_bulk = True
+    stream.is_bulk = is_clean = True
     try:
         while size := await stream.receive_into(buffer, time.monotonic() + limits.STALL_LIMIT_S):
             transfer.bytes += size
@@ -75,10 +83,13 @@ async def _receive(transfer: Transfer, stream: TlsStream, upload: StreamUpload, 
     except TooSlow:
         raise ConnectionLost(f"nothing has arrived for {limits.STALL_LIMIT_S:g} seconds") from None
     except ConnectionLost:
-        ending = "ended without a TLS close_notify" if stream.is_tls else "was reset"
-        raise ConnectionLost(f"the data connection {ending}, so the file was not published") from None
+        if not stream.has_bare_fin:
+            ending = "was reset" if stream.is_lost else "ended within a TLS record"
+            raise ConnectionLost(f"the data connection {ending}, so the file was not published") from None
+        is_clean = False
     if text is not None:
         await upload.write(memoryview(text.finish()))
+    return is_clean
 
 
 COMMANDS: dict[str, Handler] = {"STOR": store, "APPE": append, "STOU": store_unique}

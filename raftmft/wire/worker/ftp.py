@@ -53,6 +53,13 @@ class NameClient(Request[None]):
     client: str
 
 
+@message("ftp.unclean_close")
+class AllowsUncleanClose(Request[bool]):
+    """Asks whether the user's uploads may end without a TLS close_notify."""
+
+    user: str
+
+
 @message("ftp.problems")
 class DataProblems(Notification):
     """Reports how often each of DATA_PROBLEMS has occurred since the last report."""

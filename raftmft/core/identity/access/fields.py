@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from raftmft.core.command import ELEVENTH, FOURTH, TWELFTH, Path
+from raftmft.core.command import ELEVENTH, FOURTH, THIRTEENTH, TWELFTH, Path
 from raftmft.core.identity.access.divisions import USER_PLACEHOLDER
 from raftmft.core.identity.access.hours import parse_hours
 from raftmft.core.identity.access.rights import rights_of
@@ -34,6 +34,7 @@ SUBDIRECTORY = "subdirectory"
 SHARE, REQUEST = "share", "request"
 """The kinds of share links."""
 CERTIFICATES, CERTIFICATE_REQUIRED = "ftp_certificates", "ftp_certificate_required"
+UNCLEAN_CLOSE = "ftp_allow_unclean_close"
 Fields = dict[str, Any]
 
 
@@ -152,6 +153,7 @@ TERMS = {
     CERTIFICATES: Term((USER,), "", "the SHA-256 fingerprints of the client certificates of which FTPS requires one",
                        _check_fingerprints, TWELFTH),
     CERTIFICATE_REQUIRED: Term(_PEOPLE, False, "whether FTPS requires a client certificate", level=TWELFTH),
+    UNCLEAN_CLOSE: Term(_PEOPLE, False, "whether an FTPS upload may end without a TLS close_notify", level=THIRTEENTH),
     "grants": Term(_PEOPLE, [], "the mounted folders, with their paths and rights", _check_grants),
 }
 DEFAULTS: dict[str, Fields] = {kind: {name: term.default for name, term in TERMS.items() if kind in term.kinds}

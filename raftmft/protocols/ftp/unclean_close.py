@@ -1,0 +1,36 @@
+"""Decides whether an upload is whole although its data connection has ended without a TLS `close_notify`.
+
+.NET ends every upload with a bare FIN. So does the kernel of a killed client, and anyone on the network can forge one.
+It therefore counts only for users who are allowed it, and only if nothing indicates that the upload was cut.
+"""
+
+from __future__ import annotations
+
+from raftmft.protocols.ftp.session import Session
+from raftmft.protocols.ftp.transfer import Transfer
+from raftmft.protocols.tls import ConnectionLost
+from raftmft.wire.worker.ftp import AllowsUncleanClose
+
+GRACE_S = 0.25
+"""How long the control connection must outlive the data connection. A nearby host repeats a lost FIN in that time."""
+NOT_ALLOWED = ("the data connection ended without a TLS close_notify, so the file was not published; if this client "
+               "never sends one, an administrator can allow that with "
+               "'raftmft user set {user} --ftp-allow-unclean-close'")
+
+
+async def confirm_whole(session: Session, transfer: Transfer, announced: int | None, offset: int) -> None:
+    """Raises ConnectionLost with the cause unless the upload may be published, or RaftmftError.
+
+    `announced` is the size from ALLO. For an upload that resumes at `offset`, it may include the earlier bytes.
+    """
+    if announced is not None and announced != transfer.bytes and offset + transfer.bytes < announced:
+        raise ConnectionLost(f"the data connection ended without a TLS close_notify after {offset + transfer.bytes} of "
+                             f"the {announced} bytes that ALLO announced, so the file was not published")
+    user = transfer.files.user.user
+    if not await session.host.ask(AllowsUncleanClose(user)):
+        await transfer.settle(0)
+        raise ConnectionLost(NOT_ALLOWED.format(user=user))
+    await transfer.settle(GRACE_S)
+    if session.control.has_quit:  # as a client does that cleans up after an error
+        raise ConnectionLost("the client sent no TLS close_notify, and QUIT before the reply, so the file was not "
+                             "published")

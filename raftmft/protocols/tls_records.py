@@ -1,0 +1,31 @@
+"""Finds the boundaries of TLS records, without I/O. `ssl` does not report whether it holds a part of one."""
+
+from __future__ import annotations
+
+HEADER_BYTES = 5
+"""The type, the version, and two bytes for the length of the body."""
+
+
+class RecordBoundaries:
+    """Follows one direction of a connection from its first byte."""
+
+    def __init__(self) -> None:
+        self._header = b""
+        self._missing_bytes = 0
+
+    @property
+    def is_within_record(self) -> bool:
+        """Whether the last record is incomplete."""
+        return bool(self._header or self._missing_bytes)
+
+    def feed(self, data: memoryview) -> None:
+        """Takes the next bytes from the network."""
+        position, size = self._missing_bytes, len(data)
+        while position < size:
+            end = position + HEADER_BYTES - len(self._header)
+            header = self._header + data[position:end]
+            if end > size:
+                self._header, position = header, size
+            else:
+                self._header, position = b"", end + (header[3] << 8 | header[4])
+        self._missing_bytes = position - size
