@@ -25,7 +25,7 @@ from raftmft.files.handles import REPLACE, Directory, Handle, InlineHandle, Writ
 from raftmft.files.session import FileSession
 from raftmft.files.whole_upload import WholeUpload
 from raftmft.wire.worker.failures import UPLOAD
-from raftmft.wire.worker.names import FindRestartPoint, ListOverwrites, RestartPoint
+from raftmft.wire.worker.names import FindRestartPoint, ListOverwrites, RestartPoint, Stat
 
 APPEND = WriteMode(create=True, append=True)
 CONTINUE = WriteMode()
@@ -129,6 +129,17 @@ class StreamUpload:
             await self._whole.commit()
         else:
             await self._files.commit(self._handle)
+
+    async def affects_content(self) -> bool:
+        """Returns whether the upload contains bytes, or replaces a file that is not known to be empty."""
+        upload = await self._files.upload_of(self._handle)
+        if upload.size or not upload.file:
+            return upload.size > 0
+        try:
+            entry = (await self._files.parts().lookup.ask(Stat(self._files.user.id, upload.path, True, []))).entry
+        except Refused:
+            return True
+        return entry is None or entry.id != upload.file or entry.size > 0
 
     def explain_interruption(self, cause: str) -> None:
         """Sets the message with which the audit log records that the upload was interrupted."""

@@ -29,6 +29,8 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import NamedTuple
 
+from raftmft.protocols.tls_records import RecordBoundaries
+
 MAX_PIPES = 16
 PIPE_BYTES = 512 << 10
 COPY_BYTES = 128 << 10
@@ -135,8 +137,9 @@ class Pumps:
 class Pump:
     """Takes ownership of two TCP sockets and joins them. `ended` is done once both are closed; do not cancel it.
 
-    With `choices`, the target's first byte is not passed on, but selects the policy from then on. Whatever the client
-    has sent on the connection of `after` is passed on before anything that it sends on this one later.
+    With `choices`, the target's first byte outside a TLS record is not passed on, but selects the policy from then on.
+    Whatever the client has sent on the connection of `after` is passed on before anything that it sends on this one
+    later.
     """
 
     def __init__(self, pumps: Pumps, client: socket.socket, target: socket.socket, policy: Policy, *,
@@ -147,6 +150,7 @@ class Pump:
         self.ended: asyncio.Future[None] = pumps.loop.create_future()
         self._timer: asyncio.TimerHandle | None = None
         self._fin_at_s = 0.0
+        self._handshake = RecordBoundaries()
         try:
             for sock in (client, target):
                 _reset_on_close(sock, True)
@@ -193,9 +197,7 @@ class Pump:
     def _move(self, source: _Side) -> None:
         if source.pipe is None:
             try:
-                if self._choices is not None and source is self._target and (choice := source.socket.recv(1)):
-                    self._policy, self._choices = self._choices.get(choice, self._policy), None
-                if not self._fill_pipe(source):
+                if self._awaits_choice(source) or not self._fill_pipe(source):
                     return self._copy(source)
             except BlockingIOError:
                 return self._enter(source, _READING)
@@ -218,6 +220,15 @@ class Pump:
             self._pumps.empty_pipes.append(source.pipe)
             source.pipe = None
         self._enter(source, _WRITING if source.pending else _READING)
+
+    def _awaits_choice(self, source: _Side) -> bool:
+        """Consumes the target's choice if it is next, and returns whether it is still to come. Raises OSError."""
+        if self._choices is None or source is self._client:
+            return False
+        if self._handshake.is_within_record or source.socket.recv(1, socket.MSG_PEEK) not in self._choices:
+            return True
+        self._policy, self._choices = self._choices[source.socket.recv(1)], None
+        return False
 
     def _fill_pipe(self, source: _Side) -> bool:
         """Returns False if `_copy` must read instead. splice stops at urgent data, and may report that as the end."""
@@ -246,6 +257,8 @@ class Pump:
             self._fin_at_s = self._pumps.loop.time()
             self._enter(source, _ENDING)
             return self._pass_end(source)
+        if choices := (self._choices if source is self._target else None):
+            count = self._handshake.bytes_before(choices, buffer[:count])
         data = buffer[:count] if self._after is None else bytes(buffer[:count])  # that pump uses the buffer too
         if source is self._client and not self._may_pass(count):
             return
@@ -255,6 +268,8 @@ class Pump:
             return self._enter(source, _WRITING)
         except OSError:
             return self._fail(source.other)
+        if choices:
+            self._handshake.feed(buffer[:sent])
         source.socket.recv_into(buffer, sent, socket.MSG_TRUNC)
         source.moved += sent
         self._enter(source, _WRITING if sent < count else _READING)
@@ -289,7 +304,8 @@ class Pump:
 
     def _holds_fin(self) -> bool:
         target, waited_s = self._target, self._pumps.loop.time() - self._fin_at_s
-        is_early = target.moved > 0 and target.state != _ENDED and waited_s < self._policy.holds_fin_s
+        may_wait = self._choices is not None or waited_s < self._policy.holds_fin_s
+        is_early = target.moved > 0 and target.state != _ENDED and may_wait
         return is_early or self._awaits_delivery()
 
     def _pass_end(self, source: _Side) -> None:

@@ -69,6 +69,8 @@ class TlsStream(asyncio.BufferedProtocol):
         self._is_reading = self._may_write = True
         self._is_discarding = self._has_fin = self._has_close_notify = self._is_shut_down = False
         self._sent_since_yield = 0
+        self._deferred_tickets = b""
+        self.has_skipped_handshake = False
         self.has_closed_early = False
         """Whether the peer's FIN arrived while content was unacknowledged or still unwritten."""
         self.is_bulk = self.is_lost = False
@@ -95,7 +97,7 @@ class TlsStream(asyncio.BufferedProtocol):
     @property
     def peer_certificate(self) -> bytes | None:
         """The client's certificate in DER format, if it has presented one."""
-        return None if self._tls is None else self._tls.getpeercert(binary_form=True)
+        return None if self._tls is None or self.has_skipped_handshake else self._tls.getpeercert(binary_form=True)
 
     @property
     def peer_host(self) -> str:
@@ -153,8 +155,12 @@ class TlsStream(asyncio.BufferedProtocol):
         self._wake()
 
     # --- receiving -----------------------------------------------------------------------------------------------
-    async def handshake(self, deadline: float) -> None:
-        """Performs the TLS handshake. Raises ConnectionLost."""
+    async def handshake(self, deadline: float, *, defers_tickets: bool = False) -> None:
+        """Performs the TLS handshake. Raises ConnectionLost.
+
+        With `defers_tickets`, TLS 1.3 tickets are sent only with the next output. A client that uploads never reads. If
+        it closes with a ticket unread, its kernel resets the connection and discards the end of the file.
+        """
         assert self._tls is not None
         while self._first_byte is None:
             await self._await_input(deadline)
@@ -163,6 +169,8 @@ class TlsStream(asyncio.BufferedProtocol):
         while True:
             try:
                 self._tls.do_handshake()
+                if defers_tickets and self._tls.version() == "TLSv1.3":
+                    self._deferred_tickets = self._outgoing.read()
                 return
             except ssl.SSLWantReadError:
                 pass
@@ -171,7 +179,17 @@ class TlsStream(asyncio.BufferedProtocol):
             finally:
                 self.flush()
                 self._acknowledge_promptly()
-            await self._await_input(deadline)
+            try:
+                await self._await_input(deadline)
+            except ConnectionLost:
+                if not (self.is_lost and self._incoming.pending):  # the client's last message may precede its reset
+                    raise
+
+    def skip_handshake(self) -> bool:
+        """Returns whether the client has sent nothing but a FIN. The stream is then empty, and cannot be written."""
+        if self._first_byte is None and self._has_fin and not self.is_lost:
+            self.has_skipped_handshake = self._has_close_notify = True
+        return self.has_skipped_handshake
 
     def _acknowledge_promptly(self) -> None:
         """Many clients write their last handshake messages and first data separately, with Nagle's algorithm on. Each
@@ -245,6 +263,8 @@ class TlsStream(asyncio.BufferedProtocol):
         """Encrypts data, which `drain` then sends. The caller may reuse its buffer. Raises ConnectionLost."""
         if self.is_lost:
             raise ConnectionLost("the connection was closed")
+        if self.has_skipped_handshake and data:
+            raise ConnectionLost("the client closed the connection without a TLS handshake")
         self.has_closed_early |= self._has_fin and bool(data)
         if self._tls is None:
             self._outgoing.write(data)
@@ -313,12 +333,13 @@ class TlsStream(asyncio.BufferedProtocol):
     def flush(self) -> None:
         """Sends what was written, without waiting. The caller must bound how much it sends in this way."""
         if self._outgoing.pending and not self.is_lost and not self._transport.is_closing():
-            self._transport.write(self._outgoing.read())
+            self._transport.write(self._deferred_tickets + self._outgoing.read())
+            self._deferred_tickets = b""
 
     # --- ending --------------------------------------------------------------------------------------------------
     def write_plain(self, data: bytes) -> None:
-        """Sends data without encryption, to a client that does not speak TLS."""
-        if not self.is_lost:
+        """Sends data without encryption, to a relay or to a client that does not speak TLS."""
+        if not self.is_lost and not self._transport.is_closing():
             self._transport.write(data)
 
     async def close(self, linger_s: float) -> None:

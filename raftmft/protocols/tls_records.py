@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import copy
+from collections.abc import Container
+
 HEADER_BYTES = 5
 """The type, the version, and two bytes for the length of the body."""
 
@@ -17,6 +20,15 @@ class RecordBoundaries:
     def is_within_record(self) -> bool:
         """Whether the last record is incomplete."""
         return bool(self._header or self._missing_bytes)
+
+    def bytes_before(self, marks: Container[bytes], data: memoryview) -> int:
+        """Returns how many of the next bytes precede one of `marks` in place of a record. It does not take them."""
+        ahead, position = copy.copy(self), 0
+        while position < len(data) and (ahead.is_within_record or bytes(data[position:position + 1]) not in marks):
+            piece = data[position:position + (ahead._missing_bytes or 1)]
+            ahead.feed(piece)
+            position += len(piece)
+        return position
 
     def feed(self, data: memoryview) -> None:
         """Takes the next bytes from the network."""

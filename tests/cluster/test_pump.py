@@ -151,8 +151,13 @@ async def test_a_half_closed_connection_without_progress_ends(join):
 @in_loop
 async def test_the_close_of_a_downloading_client_waits_for_the_end_of_the_stream(join, rest, ending):
     client, server, _ = join(choices={b"D": PATIENT._replace(proves_delivery=True, holds_fin_s=math.inf)})
-    server.send(b"Dfirst")
-    assert await asyncio.get_running_loop().sock_recv(client, 100) == b"first"
+    for piece in (b"\x16\3\3\0", b"DD", b"D" * 67 + b"Dfirst"):  # a record of 68 bytes precedes the choice
+        server.send(piece)
+        await turns()
+    received = b""
+    while not received.endswith(b"first"):
+        received += await asyncio.get_running_loop().sock_recv(client, 100)
+    assert received == b"\x16\3\3\0" + b"D" * 69 + b"first"
     client.close()
     await turns()
     assert not readable(server)

@@ -57,7 +57,7 @@ async def test_a_stranger_is_closed_and_counted_and_the_client_is_still_accepted
     with closing(await listen(FtpSettings(count=counted.append), CLIENT, needs_address=False)) as port:
         with dial(port, "127.0.0.3", version_1("127.0.0.2")) as stranger:  # its header is not trusted
             assert await receive(stranger) == b""
-        with dial(port, "127.0.0.2", b"mine"), await port.accept() as accepted:
+        with dial(port, "127.0.0.2", b"mine"), await port.connection() as accepted:
             assert await receive(accepted) == b"mine"
     assert counted == ["other_address"]
 
@@ -71,7 +71,7 @@ async def test_behind_a_load_balancer_the_header_names_the_client(header):
         for wrong in (header("192.0.2.6"), b"no header"):
             with dial(port, "127.0.0.9", wrong) as refused:
                 assert await receive(refused) == b""
-        with dial(port, "127.0.0.9", header("192.0.2.5") + b"content"), await port.accept() as accepted:
+        with dial(port, "127.0.0.9", header("192.0.2.5") + b"content"), await port.connection() as accepted:
             assert await receive(accepted) == b"content"
         assert await receive(silent) == b""
     assert counted == ["other_address", "proxy_header"]
@@ -81,7 +81,7 @@ async def test_behind_a_load_balancer_the_header_names_the_client(header):
 async def test_a_dual_stack_port_recognizes_ipv4_clients_and_only_they_can_use_pasv():
     settings = FtpSettings(listen="::ffff:127.0.0.1")
     with closing(await listen(settings, CLIENT, needs_address=True)) as port:
-        with dial(port, "127.0.0.2"), await port.accept() as accepted:
+        with dial(port, "127.0.0.2"), await port.connection() as accepted:
             assert (accepted.getpeername()[0], port.advertised) == ("::ffff:127.0.0.2", "127.0.0.1")
     with pytest.raises(DataPortError, match="use EPSV"):
         await listen(settings, Client("[::1]:5000", 1, 30, server_host="::1"), needs_address=True)
@@ -108,7 +108,7 @@ async def test_one_client_gets_half_of_the_range_and_a_port_is_free_once_it_is_c
         with pytest.raises(DataPortError, match="No passive port is free"):
             await take(CLIENT._replace(address="127.0.0.2:5001"))
         assert (await take(Client("127.0.0.3:5000", 2, 30))).port in settings.passive_ports
-        with dial(ports[0], "127.0.0.2", host=settings.listen), await ports[0].accept():
+        with dial(ports[0], "127.0.0.2", host=settings.listen), await ports[0].connection():
             assert (await take(CLIENT)).port == ports[0].port
     assert counted == ["no_free_port"]
     one, other = map(ipaddress.ip_address, ("2001:db8::1", "2001:db8::2"))
@@ -120,8 +120,9 @@ async def test_a_port_to_which_nobody_connects_is_given_up(monkeypatch):
     monkeypatch.setattr(data_ports, "CONNECT_LIMIT_S", 0)
     counted = []
     with closing(await listen(FtpSettings(count=counted.append), CLIENT, needs_address=False)) as port:
+        port.expect()
         with pytest.raises(DataPortError, match="No data connection"):
-            await port.accept()
+            await port.connection()
     assert counted == ["timed_out"]
 
 

@@ -13,6 +13,11 @@ from raftmft.wire.worker import handover
 from raftmft.wire.worker.relays import CutRelay, RelayEnded
 from tests.cluster.test_pump import tcp_pair
 from tests.ftp.client import HOST, TIMEOUT_S, connect, dial
+from tests.ftp.test_data_tls import (  # noqa: F401
+    test_a_connection_without_a_handshake_damages_nothing,
+    test_an_empty_transfer_needs_no_handshake,
+    test_the_handshake_may_precede_the_command,
+)
 from tests.ftp.test_transfers import (  # noqa: F401 (these depend on how connections end, so they run here too)
     test_a_download_is_closed_only_when_the_client_has_read_all_of_it,
     test_a_partial_never_has_the_size_of_the_whole_file,

@@ -12,7 +12,8 @@ open, so that the server never waits for a TCP handshake. Much as in SOCKS, a fe
     the server's stream       ->
 
 Instead of OK, the entry may send FAILED with a text for the client. UPLOAD and DOWNLOAD are single bytes, which the
-server sends when the transfer begins, whether or not the client has connected. Closing the link releases its port.
+server sends when the transfer begins, whether or not the client has connected. If the client begins TLS before its
+command, whole records of the handshake precede that byte. Closing the link releases its port.
 """
 
 from __future__ import annotations

@@ -69,11 +69,6 @@ class PassivePort:
         self._expiry = self._loop.call_later(MAX_PORT_S, self._release)
         self._loop.add_reader(listener.fileno(), self._accept_waiting)
 
-    async def accept(self) -> socket.socket:
-        """Returns the client's connection, which the caller then owns. Raises DataPortError."""
-        self.expect()
-        return await self.connection()
-
     def expect(self) -> None:
         """Gives the client CONNECT_LIMIT_S to connect, because its transfer has begun."""
         if not self._is_released.is_set():
@@ -81,7 +76,7 @@ class PassivePort:
             self._expiry = self._loop.call_later(CONNECT_LIMIT_S, self._time_out)
 
     async def connection(self) -> socket.socket:
-        """Like `accept`, but waits for as long as the port is open."""
+        """Returns the client's connection, which the caller then owns. Raises DataPortError once the port expires."""
         await self._is_released.wait()
         connection, self._connection = self._connection, None
         if connection is None:
@@ -89,7 +84,7 @@ class PassivePort:
         return connection
 
     def close(self) -> None:
-        """Releases the port, and closes a connection that `accept` has not returned."""
+        """Releases the port, and closes a connection that `connection` has not returned."""
         self._release()
         if self._connection is not None:
             self._connection.close()

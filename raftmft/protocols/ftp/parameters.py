@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from raftmft.protocols.ftp import arguments, data_ports
+from raftmft.protocols.ftp.data_connection import DataConnection
 from raftmft.protocols.ftp.data_ports import ActiveRefused, DataPortError, PassivePort
 from raftmft.protocols.ftp.listing_formats import FACTS
 from raftmft.protocols.ftp.relayed_ports import RelayedPort
@@ -134,7 +135,7 @@ async def _listen(session: Session, *, needs_address: bool) -> PassivePort | Rel
             port = await data_ports.listen(session.settings, session.client, needs_address=needs_address)
     except DataPortError as error:
         raise CommandFailed(425, str(error)) from None
-    session.set_data_port(port)
+    session.set_data_port(DataConnection(session, port))
     return port
 
 
@@ -145,7 +146,7 @@ def _use_active(session: Session, host: str, port: int) -> Reply:
         data_ports.check_active(session.settings, session.client, host, port)
     except ActiveRefused as refusal:
         raise CommandFailed(500, str(refusal)) from None
-    session.set_data_port((host, port))
+    session.set_data_port(DataConnection(session, (host, port)))
     return Reply(200, "The server will connect to that port")
 
 

@@ -8,11 +8,12 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
 from raftmft.protocols.ftp import data_links, data_ports
-from raftmft.protocols.ftp.data_links import CONNECT, DOWNLOAD, EPSV, OK, PASV, UPLOAD, Message
+from raftmft.protocols.ftp.data_links import CONNECT, EPSV, OK, PASV, Message
 from raftmft.protocols.ftp.data_ports import DataPortError
 
 ANSWER_LIMIT_S = 15.0
 """How long the entry may take to provide a link, or to answer on it, in addition to its wait for the client."""
+TRANSFER_LIMIT_S = data_ports.CONNECT_LIMIT_S + ANSWER_LIMIT_S
 NO_ENTRY = "The node that relays this session does not answer; try again."
 
 
@@ -31,18 +32,26 @@ class RelayedPort:
             if message.kind != CONNECT:
                 _, self.port, self.advertised = await self._answer()
 
-    async def accept(self, *, is_upload: bool) -> socket.socket:
+    def expect(self, direction: bytes) -> None:
+        """Tells the entry that the transfer has begun, as UPLOAD or DOWNLOAD."""
+        with suppress(OSError):  # the answer has the reason
+            self._link.send(direction)
+
+    async def connection(self) -> socket.socket:
         """Returns a socket with the client's stream, which the caller then owns. Raises DataPortError."""
-        async with self._step(data_ports.CONNECT_LIMIT_S + ANSWER_LIMIT_S):
-            with suppress(ConnectionError):  # the answer has the reason
-                self._link.send(UPLOAD if is_upload else DOWNLOAD)
+        async with self._step(data_ports.MAX_PORT_S + TRANSFER_LIMIT_S):
             await self._answer()
         connection = socket.socket(fileno=self._link.detach())
         connection.setblocking(False)
         return connection
 
+    def release(self) -> None:
+        """Like `close`, but keeps the descriptor, so that it may be called while `connection` is waiting."""
+        with suppress(OSError):
+            self._link.shutdown(socket.SHUT_WR)
+
     def close(self) -> None:
-        """Releases the entry's port, and closes a connection that `accept` has not returned."""
+        """Releases the entry's port, and closes a connection that `connection` has not returned."""
         self._link.close()
 
     async def _answer(self) -> Message:

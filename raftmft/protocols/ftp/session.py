@@ -6,18 +6,28 @@ import asyncio
 import ssl
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
+from typing import Protocol
 
 from raftmft.files.session import FileSession
 from raftmft.files.stream_upload import Progress
 from raftmft.files.user_session import UserSession
 from raftmft.protocols.ftp.control import Control
-from raftmft.protocols.ftp.data_ports import PassivePort
 from raftmft.protocols.ftp.listing_formats import FACTS
-from raftmft.protocols.ftp.relayed_ports import RelayedPort, RelayedPorts
+from raftmft.protocols.ftp.relayed_ports import RelayedPorts
 from raftmft.protocols.ftp.replies import CommandFailed, Reply
 from raftmft.protocols.ftp.settings import FtpSettings
 from raftmft.protocols.host import Authenticator, Client, Host
 from raftmft.protocols.tls import TlsStream
+
+
+class DataPort(Protocol):
+    """Provides the connection for the next transfer (data_connection.py)."""
+
+    async def take(self, *, is_upload: bool) -> TlsStream:
+        """Returns the connection, which the caller then owns. Raises CommandFailed."""
+
+    def close(self) -> None:
+        """Releases the port, and closes a connection that `take` has not returned."""
 
 
 @dataclass(eq=False)
@@ -47,8 +57,7 @@ class Session:
     facts: tuple[str, ...] = FACTS
     hash_name: str = "SHA-256"
 
-    data_port: PassivePort | RelayedPort | tuple[str, int] | None = None
-    """The port for the next transfer: a passive one, or in active mode the client's address."""
+    data_port: DataPort | None = None
     is_epsv_only: bool = False
     restart_offset: int = 0
     announced_bytes: int | None = None
@@ -69,9 +78,9 @@ class Session:
         self.control.note_work()
         return argument if argument.startswith(b"/") else self.directory.rstrip(b"/") + b"/" + argument
 
-    def set_data_port(self, port: PassivePort | RelayedPort | tuple[str, int] | None) -> None:
+    def set_data_port(self, port: DataPort | None) -> None:
         """Replaces the port for the next transfer."""
-        if isinstance(self.data_port, PassivePort | RelayedPort):
+        if self.data_port is not None:
             self.data_port.close()
         self.data_port = port
 

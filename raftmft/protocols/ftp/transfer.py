@@ -8,15 +8,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import socket
-import time
 from collections.abc import Awaitable, Callable
 from types import TracebackType
 
 from raftmft.files.errors import FILE_ERRORS
 from raftmft.logs.lines import fields
-from raftmft.protocols.ftp import data_ports, limits
-from raftmft.protocols.ftp.data_ports import DataPortError, PassivePort
+from raftmft.protocols.ftp import limits
 from raftmft.protocols.ftp.replies import CommandFailed, Reply
 from raftmft.protocols.ftp.session import Session
 from raftmft.protocols.tls import ConnectionLost, TlsStream
@@ -130,62 +127,15 @@ class Transfer:
                 await self.files.close()
             del self._session.closing[stream]
 
-    async def _data_socket(self) -> socket.socket:
-        session, port = self._session, self._session.data_port
-        assert port is not None
-        if isinstance(port, PassivePort):
-            return await port.accept()
-        if isinstance(port, tuple):
-            if session.entry is None:
-                return await data_ports.connect(session.settings, session.client, *port)
-            port = await session.entry.connect(*port)
-        return await port.accept(is_upload=self._is_upload)
-
     async def _connect(self) -> None:
         session = self._session
-        try:
-            connection = await self._data_socket()
-        except DataPortError as error:
-            raise CommandFailed(425, str(error)) from None
-        stream = self._new_stream()
-        try:
-            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            await asyncio.get_running_loop().connect_accepted_socket(lambda: stream, connection)
-        except OSError as error:
-            connection.close()
-            raise CommandFailed(425, f"The data connection has failed: {error.strerror}") from None
-        self._stream = stream
-        if stream.is_tls:
-            await self._secure(stream)
-        elif session.control.stream.is_tls and not session.has_logged_plain_data:
+        assert session.data_port is not None
+        stream = self._stream = await session.data_port.take(is_upload=self._is_upload)
+        if not stream.is_tls and session.control.stream.is_tls and not session.has_logged_plain_data:
             session.has_logged_plain_data = True
             user = self.files.user
             log.info("FTP session %d has logged in with TLS, but transfers data without it (PROT C)", user.id,
                      extra=fields(**user.about))
-
-    def _new_stream(self) -> TlsStream:
-        session, context = self._session, self._session.context
-        tickets = context.num_tickets
-        # A client that uploads never reads. If it closes with a TLS 1.3 ticket unread, its kernel resets the connection
-        # and discards the end of the file.
-        if self._is_upload:
-            context.num_tickets = 0
-        try:
-            return TlsStream(context if session.protects_data else None, max_unsent_bytes=0,
-                             reads_after_reset=session.protects_data)
-        finally:
-            context.num_tickets = tickets
-
-    async def _secure(self, stream: TlsStream) -> None:
-        session = self._session
-        try:
-            await stream.handshake(time.monotonic() + limits.HANDSHAKE_LIMIT_S)
-        except ConnectionLost as error:
-            raise CommandFailed(425, f"The data connection has no TLS session: {error}") from None
-        if session.settings.requires_session_reuse and not stream.is_resumed:
-            raise CommandFailed(522, "The data connection must reuse the TLS session of the control connection")
-        if stream.peer_certificate != session.control.stream.peer_certificate:
-            raise CommandFailed(522, "The data connection must have the client certificate of the control connection")
 
     def _status(self) -> Reply:
         return Reply(213, f"{self.bytes} bytes have been transferred so far")

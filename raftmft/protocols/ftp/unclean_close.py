@@ -6,6 +6,7 @@ It therefore counts only for users who are allowed it, and only if nothing indic
 
 from __future__ import annotations
 
+from raftmft.files.stream_upload import StreamUpload
 from raftmft.protocols.ftp.session import Session
 from raftmft.protocols.ftp.transfer import Transfer
 from raftmft.protocols.tls import ConnectionLost
@@ -16,6 +17,19 @@ GRACE_S = 0.25
 NOT_ALLOWED = ("the data connection ended without a TLS close_notify, so the file was not published; if this client "
                "never sends one, an administrator can allow that with "
                "'raftmft user set {user} --ftp-allow-unclean-close'")
+
+
+async def confirm_empty(session: Session, transfer: Transfer, upload: StreamUpload, announced: int | None) -> None:
+    """Like `confirm_whole`, for a connection without a handshake, which is how some clients send an empty file.
+
+    A failed connection looks the same, so no user may replace or complete any content in this way.
+    """
+    if announced or await upload.affects_content():
+        raise ConnectionLost("the data connection ended without a TLS handshake, so nothing was changed; if the file "
+                             "is meant to be empty, delete the old one first, or update the client")
+    await transfer.settle(GRACE_S)
+    if session.control.has_quit:
+        raise ConnectionLost("the client sent no TLS handshake, and QUIT before the reply, so nothing was changed")
 
 
 async def confirm_whole(session: Session, transfer: Transfer, announced: int | None, offset: int) -> None:

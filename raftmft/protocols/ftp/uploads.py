@@ -55,6 +55,8 @@ async def _upload(session: Session, path: bytes, how: WriteMode, announcement: s
             began_s = time.monotonic()
             text = FromNetwork(allows_nul=session.settings.ascii_allows_nul) if session.is_ascii else None
             try:
+                if stream.has_skipped_handshake:
+                    await unclean_close.confirm_empty(session, transfer, upload, announced)
                 if not await _receive(transfer, stream, upload, text):
                     start = seen.size if how == APPEND and seen is not None and seen.is_partial else offset
                     await unclean_close.confirm_whole(session, transfer, announced, start)
