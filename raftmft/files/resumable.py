@@ -2,10 +2,14 @@
 
 A request that sends bytes gets a `Writer`, and must end it, normally with `finish`. A request may end before the file
 does, or meet an outage. The client then continues later, so neither is reported or counted as a failed transfer.
+
+A checkpoint cannot be undone. A writer whose bytes have yet to be verified therefore makes none (`hold`). The checksums
+of the whole file are part of the upload's metadata, so that any writer on any node verifies them before it publishes.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from blake3 import blake3
@@ -15,6 +19,7 @@ from raftmft.core.fs.inline_uploads import MAX_INLINE_BYTES
 from raftmft.core.fs.resumable import WRONG_OFFSET
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
+from raftmft.files.checksums import Checksum
 from raftmft.files.errors import FILE_ERRORS, Refused
 from raftmft.files.failures import LOST, reason_of
 from raftmft.files.handles import WriteHandle
@@ -58,9 +63,13 @@ def is_out_of_step(error: Exception) -> bool:
 
 
 class Resumables:
-    """The resumable uploads of a session's user. Methods raise one of FILE_ERRORS."""
+    """The resumable uploads of a session's user. Methods raise one of FILE_ERRORS.
 
-    def __init__(self, files: FileSession) -> None:
+    `checksums_of` returns the checksums that an upload's metadata states for the whole file.
+    """
+
+    def __init__(self, files: FileSession, checksums_of: Callable[[str], Sequence[Checksum]] = lambda _: ()) -> None:
+        self._checksums_of = checksums_of
         self._files, self._parts, self._session = files, files.parts(), files.user.id
 
     def may_put(self, size: int) -> bool:
@@ -117,13 +126,15 @@ class Resumables:
         await self._parts.lookup.ask(DeleteResumable(self._session, key, is_cancelled=True))
 
     def _writer(self, key: bytes, resumed: Resumed) -> Progress | Writer:
-        return resumed.progress if resumed.begun is None else Writer(self._files, key, resumed)
+        if resumed.begun is None:
+            return resumed.progress
+        return Writer(self._files, key, resumed, self._checksums_of(resumed.progress.metadata))
 
 
 class Writer:
     """Appends the bytes of one request to a resumable upload."""
 
-    def __init__(self, files: FileSession, key: bytes, resumed: Resumed) -> None:
+    def __init__(self, files: FileSession, key: bytes, resumed: Resumed, checksums: Sequence[Checksum]) -> None:
         assert resumed.begun is not None
         self._files, self._parts, self._key, self._progress = files, files.parts(), key, resumed.progress
         self.length = resumed.progress.length
@@ -131,7 +142,8 @@ class Writer:
         if resumed.mtime is not None:
             upload.attrs = {"atime": resumed.mtime, "mtime": resumed.mtime}
         self._handle = self._parts.handles.add(WriteHandle(upload, readable=False, writable=True, is_owner=True))
-        self._digest = RunningDigest(resumed.progress.number)
+        self.checksums, self._is_held = checksums, False
+        self._digest = RunningDigest(resumed.progress.number, checksums)
         upload.set_digest("")
 
     @property
@@ -153,12 +165,45 @@ class Writer:
                 await self._files.write(self._handle, offset, piece)
             self._digest.update(offset, piece)
 
+    def hold(self) -> None:
+        """Keeps this request's bytes out of the upload until `accept`, however it ends. Call it before `write`."""
+        self._is_held = True
+        self._upload.checkpoints.disable()
+
+    def accept(self) -> None:
+        """Lets the bytes become part of the upload."""
+        self._is_held = False
+        self._upload.checkpoints.enable()
+
+    async def verify(self, checksums: Sequence[Checksum]) -> None:
+        """Reads back all bytes so far, and verifies further checksums. Raises Mismatch or another RaftmftError."""
+        digest = RunningDigest(self._progress.number, checksums)
+        await digest.catch_up(self._upload)
+        digest.keep(self._upload.checkpoints.size)
+        digest.verify(self.offset)
+
+    async def refuse(self, error: Exception, *, is_unread: bool = False) -> None:
+        """Ends the writer of a request whose content is refused, and reports that. Raises nothing.
+
+        Unless the content `is_unread`, the upload is deleted if a checkpoint has some of that content, or if the next
+        query would publish the file.
+        """
+        upload = self._upload
+        with suppress(RaftmftError):
+            await upload.checkpoints.stop()
+        kept = upload.checkpoints.size
+        if not is_unread and (kept != self._progress.offset or kept == self.length):
+            return await self.discard(error)
+        await self.end()
+        self._parts.traffic.ended(True, FAILED, self._handle.began_s)
+        await self._parts.failures.send(self._parts.failures.of_upload(upload, error))
+
     async def finish(self) -> Progress:
         """Publishes the file if it has all its bytes, and otherwise makes them durable. Ends the writer in any case.
 
         If the file is refused for good, the upload is deleted. After other errors, it keeps its last checkpoint.
         """
-        upload, is_last = self._upload, self.offset == self.length
+        upload, is_last = self._upload, self.offset == self.length and not self._is_held
         try:
             if is_last:
                 await self._publish()
@@ -195,6 +240,7 @@ class Writer:
                                                       or self._digest.size < upload.size):
             await upload.checkpoints.now()
         await self._digest.catch_up(upload)
+        self._digest.verify(upload.size)
         upload.set_digest(self._digest.hex(upload.size))
         await upload.publish()
         self._parts.traffic.ended(True, OK, self._handle.began_s)

@@ -17,12 +17,12 @@ from raftmft.core.retention.kept_items import KeptContent, KeptItem, Position
 from raftmft.files.errors import FileError, Reason, Refused
 from raftmft.files.handles import ReadFile
 from raftmft.files.lookup import Slash
-from raftmft.files.paths import Path, path_bytes
+from raftmft.files.paths import BadPath, Path, path_bytes
 from raftmft.files.session import FileSession
 from raftmft.files.whole_upload import Stored, WholeUpload
 from raftmft.wire.worker import whole_files as messages
 from raftmft.wire.worker.failures import DOWNLOAD
-from raftmft.wire.worker.names import ListDirectory, RemoveDirectory, Row
+from raftmft.wire.worker.names import Entry, ListDirectory, RemoveDirectory, Row
 from raftmft.wire.worker.whole_files import Described
 
 PAGE_NAMES = 1000
@@ -47,6 +47,13 @@ class WholeFiles:
     async def describe(self, path: bytes, *, follow: bool = True) -> Described:
         """Returns what is published at a path, whose last name need not exist."""
         return await self._lookup.ask(messages.Describe(self._session, await self._begin(path), follow))
+
+    async def entry_at(self, path: bytes) -> Entry | None:
+        """Returns what is published at a path, or None if that is nothing or the path is refused."""
+        try:
+            return (await self.describe(path)).entry
+        except (Refused, BadPath):
+            return None
 
     async def describe_readable(self, path: bytes, *, is_download: bool) -> Described:
         """Describes a file that the user may download, or a directory that the user may list.
@@ -101,6 +108,10 @@ class WholeFiles:
             await self._lookup.ask(messages.EndArchive(self._session, batch, is_delivered))
 
     # --- changing ------------------------------------------------------------------------------------------------
+    async def report_refusal(self, operation: str, path: bytes, message: str) -> None:
+        """Reports a change that the protocol has refused, for the audit log. Raises nothing."""
+        await self._failures.report(operation, path, FileError(Reason.INVALID, message))
+
     async def make_directories(self, path: bytes) -> bool:
         """Creates a directory and those above it, where they are missing. Returns whether it has created any."""
         names = await self._begin(path)
@@ -150,14 +161,14 @@ class WholeFiles:
                 await self._files.rmdir(path_bytes(path))
                 path = path[:-1]
 
-    async def copy(self, source: bytes, target: bytes, *, replace: bool) -> Stored:
+    async def copy(self, source: bytes, target: bytes, *, replace: bool, mtime: int | None = None) -> Stored:
         """Copies a file on the server, sharing its chunks. Without `replace`, the target has to be absent."""
         if (file := await self.open_file(source)) is None:
             raise Refused(Code.IS_A_DIRECTORY, "a directory cannot be copied; copy its files one by one")
         try:
             async with WholeUpload(self._files, target, file.size, None if replace else ABSENT) as upload:
                 await upload.copy_from(file)
-                return await upload.commit()
+                return await upload.commit(mtime)
         finally:
             self._files.try_commit(file, downloads.CHECKSUM if not file.size else downloads.CLOSED)
 

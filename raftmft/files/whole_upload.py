@@ -6,15 +6,17 @@ before its first byte and again whenever it outgrows the answer.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from types import TracebackType
 from typing import NamedTuple
 
 from raftmft.core.fs.commands import Precondition
 from raftmft.core.fs.inline_uploads import MAX_INLINE_BYTES
+from raftmft.core.outcome import Code
 from raftmft.core.retention.kept_items import KeptContent
 from raftmft.errors import RaftmftError
 from raftmft.files.attrs import FileAttrs
-from raftmft.files.errors import FILE_ERRORS
+from raftmft.files.errors import FILE_ERRORS, Refused
 from raftmft.files.handles import REPLACE, Handle, InlineHandle, WriteHandle, WriteMode
 from raftmft.files.session import FileSession
 from raftmft.files.write.saves import SessionOver
@@ -90,6 +92,15 @@ class WholeUpload:
         upload = await self._files.upload_of(self._handle)
         await self._lookup.ask(CopyFromKept(upload.session, upload.id, version, kept.content))
         upload.adopt(kept.content, kept.digest)
+
+    def require(self, condition: Precondition | None) -> None:
+        """Replaces the precondition of the commit."""
+        self._condition = condition
+
+    async def refuse(self, message: str) -> None:
+        """Fails the upload because its content is wrong, so that its report has this message. Raises nothing."""
+        with suppress(*FILE_ERRORS):
+            (await self._files.upload_of(self._handle)).saves.poison(Refused(Code.INVALID, message))
 
     async def commit(self, mtime: int | None = None) -> Stored:
         """Publishes the file if the precondition still holds. When this returns, the file is durable."""

@@ -96,6 +96,10 @@ class Checkpoints:
         """Prevents all checkpoints, so that no partial upload can remain. Call it before the first write."""
         self._is_kept = False
 
+    def enable(self) -> None:
+        """Reverses `disable`. The next checkpoint includes the bytes that were written meanwhile."""
+        self._is_kept = True
+
     def delay_acknowledgments(self) -> None:
         """Lets writes run ahead. The caller must check `may_acknowledge` before it acknowledges one."""
         self._unacknowledged_bytes = MAX_UNACKNOWLEDGED_BYTES

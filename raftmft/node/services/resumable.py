@@ -43,6 +43,7 @@ class ResumableUploads:
         spec = request.spec
         command = c.ResumableCreate(own_session(worker, request.session), spec, request.has_content)
         progress, begun = await self._begin(worker, command)
+        progress.metadata = spec.metadata
         return resumable.Resumed(progress, begun, spec.path, spec.mtime)
 
     @handles
@@ -69,6 +70,7 @@ class ResumableUploads:
         with _rejecting():
             _, _, place = self._machine.resumable.check_open(command)
         progress, begun = await self._begin(worker, command)
+        progress.metadata = row.metadata
         return resumable.Resumed(progress, begun, tuple(bytes_of(place.text).split(b"/")[1:]), row.mtime)
 
     @handles

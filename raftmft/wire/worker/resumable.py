@@ -22,7 +22,7 @@ class Progress:
     """Whether the file is published or pending inspection. Having received all bytes does not imply that."""
     expires_ms: int
     metadata: str = ""
-    """Only in the reply to QueryResumable."""
+    """Only in the reply to QueryResumable, and beside a writer."""
 
 
 @dataclass(slots=True)
