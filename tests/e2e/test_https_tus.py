@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import hashlib
 import http.client
 import json
 import os
@@ -13,6 +14,7 @@ from pathlib import Path
 import pytest
 from blake3 import blake3
 
+from raftmft.files.write.checkpoint import MAX_BEHIND_BYTES
 from tests.e2e import https
 from tests.e2e.clients.node import PACKAGES
 from tests.e2e.harness import wait_for
@@ -29,10 +31,10 @@ class Tus(https.Session):
         self.cluster, self.node = cluster, node
         self.headers["Tus-Resumable"] = "1.0.0"
 
-    def create(self, path, length, data=b"", **metadata):
+    def create(self, path, length, data=b"", headers=(), **metadata):
         size = {"Upload-Defer-Length": "1"} if length is None else {"Upload-Length": str(length)}
-        return self.post("/uploads", data=data,
-                         headers={**CONTENT, **size, "Upload-Metadata": encoded({"path": path, **metadata})})
+        return self.post("/uploads", data=data, headers={
+            **CONTENT, **size, **dict(headers), "Upload-Metadata": encoded({"path": path, **metadata})})
 
     def new(self, *args, **metadata):
         reply = self.create(*args, **metadata)
@@ -43,10 +45,11 @@ class Tus(https.Session):
         return self.patch(url, data=data, headers={**CONTENT, "Upload-Offset": str(offset), **headers})
 
     def begin(self, method, url, length, data, headers):
-        """Sends the beginning of a body, and returns the open connection."""
+        """Sends the beginning of a body, which is chunked if `length` is None, and returns the open connection."""
+        framing = {"Transfer-Encoding": "chunked"} if length is None else {"Content-Length": str(length)}
         connection = http.client.HTTPConnection("localhost")
         connection.sock = https.connect(self.cluster, self.node)
-        connection.request(method, url, data, {**CONTENT, **headers, "Content-Length": str(length),
+        connection.request(method, url, data, {**CONTENT, **headers, **framing,
                                                "Tus-Resumable": "1.0.0", "Authorization": basic(self.cluster)})
         return connection
 
@@ -185,6 +188,81 @@ def test_bad_requests_are_refused_and_change_nothing(one, tus):
     assert refusal(tus.append(url, 3, bytes(7))) == (409, "exists")
     assert offset(tus.head(url)) == (404, -1), "an upload that can never be published is deleted"
     assert published(one, "bad") == [blake3(b"x").hexdigest()]
+
+
+def sha1(data):
+    return {"Upload-Checksum": f"sha1 {base64.b64encode(hashlib.sha1(data).digest()).decode()}"}
+
+
+def sha256(data):
+    return {"Repr-Digest": f"sha-256=:{base64.b64encode(hashlib.sha256(data).digest()).decode()}:"}
+
+
+def with_trailers(tus, method, url, data, trailers, headers):
+    """Sends a chunked body, and returns the status."""
+    lines = "".join(f"{name}: {value}\r\n" for name, value in trailers.items()).encode()
+    with closing(tus.begin(method, url, None, b"%x\r\n%b\r\n0\r\n%b\r\n" % (len(data), data, lines), headers)) as sent:
+        return sent.getresponse().status
+
+
+def test_only_verified_bytes_become_part_of_the_offset(one, tus):
+    long = bytes(MAX_BEHIND_BYTES + MIB)  # without a checksum, this would have a checkpoint
+    url = tus.new(b"/verified", None, b"a")
+    assert refusal(tus.append(url, 1, long, **sha1(b"other"))) == (460, "checksum_mismatch")
+    assert offset(tus.append(url, 1, b"b", **sha1(b"b"))) == (204, 2)
+    at_end = {"Upload-Offset": "2", "Upload-Length": "3"}
+    with closing(tus.begin("PATCH", url, None, b"1\r\nX\r\ncut\r\n", {**at_end, **sha1(b"c")})) as cut:
+        assert cut.getresponse().status == 400
+    announced = {**at_end, "Trailer": "Upload-Checksum"}
+    assert with_trailers(tus, "PATCH", url, b"X", sha1(b"c"), announced) == 460
+    assert with_trailers(tus, "PATCH", url, b"X", {}, announced) == 400
+    assert refusal(tus.append(url, 2, b"X", **{"Upload-Checksum": "whirlpool AAAA"}))[0] == 400
+    assert refusal(tus.append(url, 2, b"X", **{"Content-Encoding": "gzip"}))[0] == 415
+    assert refusal(tus.append(url, 2, b"X", **sha256(b"abc")))[0] == 460
+    assert offset(tus.head(url)) == (200, 2)
+    assert with_trailers(tus, "PATCH", url, b"c", sha1(b"c"), {**announced, **sha256(b"abc")}) == 204
+    assert tus.get("/files/verified").content == b"abc"
+
+
+def test_the_checksum_of_a_whole_file_is_verified_before_it_is_published(tus):
+    tus.new(b"/whole", 3, b"old")
+    for stated, last, status, content in ((sha256, b"X", 460, b"old"), (sha1, b"X", 460, b"old"),
+                                          (sha256, b"c", 204, b"abc")):
+        url = tus.new(b"/whole", 3, headers=stated(b"abc"))
+        assert offset(tus.append(url, 0, b"ab", **stated(b"abc"))) == (204, 2)
+        assert tus.head(url).headers["Upload-Metadata"] == encoded({"path": b"/whole"})
+        assert (tus.append(url, 2, last).status_code, tus.head(url).ok) == (status, status == 204)
+        assert tus.get("/files/whole").content == content
+    url = tus.new(b"/whole", None, b"abX")
+    assert refusal(tus.append(url, 3, b"", **sha256(b"abc"), **{"Upload-Length": "3"}))[0] == 460
+    assert not tus.head(url).ok, "HEAD must not publish what was refused"
+    for status, headers, metadata in [
+            (460, sha1(b"new"), {}), (460, {}, {"checksum": b"MD5 " + b"0" * 32}), (409, {"If-None-Match": "*"}, {}),
+            (400, {"Upload-Concat": "partial"}, {}), (400, {"If-Match": '"1"'}, {}), (400, {"Upload-Offset": "3"}, {})]:
+        assert refusal(tus.create(b"/whole", 3, b"bad", headers, **metadata))[0] == status, headers
+    assert tus.get("/files/whole").content == b"abc"
+
+
+def test_the_file_api_stores_exactly_the_file_or_keeps_the_old_one(one, tus):
+    url, data = "/files/forms/a", os.urandom(300_000)
+    form = {"files": {"file": ("a", data)}}
+    assert tus.post("/files/forms/?parents", **form, headers=sha256(data)).json()["path"] == "/forms/a"
+    for status, query, options in [
+            (400, "", {"data": b"bad", "headers": sha256(b"new")}), (409, "?overwrite=false", {"data": b"bad"}),
+            (400, "?append", {"data": b"bad"}), (400, "", {"data": iter([b"bad"]), "headers": {"X-File-Size": "9"}}),
+            (400, "", {**form, "headers": {"Content-Type": "multipart/form-data"}}),
+            (400, "", {"files": {"file": b"bad", "second": b"bad"}}),
+            (400, "", {"files": {"file": b"bad", "chunks": (None, "2")}}),
+            (409, "", {"files": {"file": b"bad", "overwrite": (None, "false")}})]:
+        assert tus.put(url + query, **options).status_code == status, options
+    plain = {"Content-Type": "text/plain"}
+    assert with_trailers(tus, "PUT", url, b"bad", sha256(b"new"), plain) == 400
+    assert b"would empty" in https.curl(one, url, "-X", "PUT", check=False).stdout
+    assert (tus.delete(f"{url}?dry_run").status_code, tus.get(url).content) == (400, data)
+    assert tus.put("/files/forms", files={"file": ("a", b"new")}).status_code == 204
+    wait_for("the record", lambda: any(
+        record["path"] == "/forms/a" and record["outcome"].startswith("invalid: the content does not match Repr-Digest")
+        for record in one.audit("--kind", "upload_failed")))
 
 
 def test_a_file_beyond_the_size_limit_is_refused_when_its_size_is_known(one, tus):

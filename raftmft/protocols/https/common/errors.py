@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from raftmft.core.outcome import Code
 from raftmft.errors import OutcomeUnknown
+from raftmft.files.checksums import Mismatch
 from raftmft.files.errors import FileError, Reason, Refused
 from raftmft.files.failures import LOST, message_of, reason_of
 from raftmft.protocols.https.http.messages import HttpError
@@ -22,6 +23,8 @@ def http_error(error: Exception) -> HttpError:
     reason, message = reason_of(error), message_of(error)
     if isinstance(error, OutcomeUnknown):
         return HttpError(503, message, "outcome_unknown", RETRY_AFTER)
+    if isinstance(error, Mismatch):
+        return HttpError(400, message, "checksum_mismatch")
     status = _STATUSES.get(reason, 500)
     if isinstance(error, Refused):
         status = _STATUSES_BY_CODE.get(error.code, status)

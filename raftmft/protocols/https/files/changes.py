@@ -1,49 +1,36 @@
-"""PUT, DELETE and POST on /files/PATH."""
+"""DELETE and the actions of POST on /files/PATH, and the responses to changes."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
 
 from raftmft.core.fs.preconditions import UNMET
 from raftmft.core.outcome import Code
-from raftmft.files.errors import FileError, Reason, Refused
+from raftmft.files.errors import Refused
 from raftmft.files.whole_files import WholeFiles
-from raftmft.files.whole_upload import Stored, WholeUpload
+from raftmft.files.whole_upload import Stored
 from raftmft.protocols.https.common.scope import Scope
+from raftmft.protocols.https.content import forms, intent
 from raftmft.protocols.https.files import conditions
 from raftmft.protocols.https.files.formats import LATEST_TIME_S, flag, number, text_of
 from raftmft.protocols.https.files.listings import shown_path
 from raftmft.protocols.https.http.messages import HttpError, Request, Response, json_response
 
-ACTIONS = ("mkdir", "move", "copy")
-
-
-async def put(request: Request, scope: Scope) -> Response:
-    """Stores the body as a file. Nothing is published unless all of it arrives."""
-    files, path, headers = scope.files, scope.path(request.rest), request.headers
-    condition, mtime = conditions.precondition_of(headers), number(request, "mtime", 0, LATEST_TIME_S)
-    if (problem := _problem_of_put(request)) is not None:
-        await files.report_refused_upload(path, FileError(Reason.INVALID, str(problem)))
-        raise problem
-    if flag(request, "parents"):
-        await WholeFiles(files).make_directories(path.rpartition(b"/")[0])
-    with if_unmet(conditions.precondition_failed()), _explaining_missing_directory():
-        async with WholeUpload(files, path, request.content_length, condition,
-                               is_checked_first="expect" in headers) as upload:
-            while piece := await request.read():
-                await upload.write(piece)
-            return stored_response(scope, request.rest, await upload.commit(mtime))
+ACTIONS = {"mkdir": (), "move": ("to",), "copy": ("to", "mtime")}
+"""Each action with those of its parameters that are refused elsewhere."""
 
 
 async def delete(request: Request, scope: Scope) -> Response:
     """Removes a file, a link, an empty directory, or with ?recursive a whole tree."""
     whole, path = WholeFiles(scope.files), scope.path(_below_root(request.rest))
-    condition, is_recursive = conditions.precondition_of(request.headers), flag(request, "recursive")
+    async with recording_refusal(scope, "remove", request.rest):
+        intent.check_change(request)
+        condition, is_recursive = conditions.precondition_of_change(request.headers), flag(request, "recursive")
     found = await whole.describe(path, follow=False)
     if found.entry is None or found.entry.kind != "dir":
-        with if_unmet(conditions.precondition_failed()):
+        with if_unmet(conditions.precondition_failed):
             await whole.remove(path, condition)
     elif condition is not None and not condition.holds_for(0, found.entry.mtime):
         raise conditions.precondition_failed()
@@ -58,11 +45,14 @@ async def delete(request: Request, scope: Scope) -> Response:
 
 async def post(request: Request, scope: Scope) -> Response:
     """Creates a directory, or moves or copies to the path in ?to=."""
-    action, path = request.query.get("action"), scope.path(request.rest)
+    action, path = request.query.get("action", ""), scope.path(request.rest)
     if action not in ACTIONS:
         raise HttpError(400, "give ?action=mkdir, move or copy; to upload a file, use PUT (curl -T)", "invalid")
-    if conditions.precondition_of(request.headers) is not None:
-        raise HttpError(400, "preconditions apply only to GET, HEAD, PUT and DELETE; omit the If- headers", "invalid")
+    async with recording_refusal(scope, "rename" if action == "move" else action, request.rest):
+        intent.check_change(request, ("action", *ACTIONS[action]))
+        conditions.check_unconditional(request.headers)
+        if forms.boundary_of(request.headers.get("content-type", "")) and b"filename" in await request.read_all():
+            raise HttpError(400, "an action would not store the form's file; omit ?action= to upload it", "invalid")
     whole = WholeFiles(scope.files)
     if action == "mkdir":
         if not flag(request, "parents"):
@@ -70,22 +60,33 @@ async def post(request: Request, scope: Scope) -> Response:
         elif not await whole.make_directories(path):
             return Response(204)
         return _created(scope, request.rest)
-    seen, replace = _below_root(request.query_path("to")), flag(request, "overwrite")
+    seen, replace = _below_root(request.query_path("to")), bool(intent.overwrite_of(request))
     if action == "move":
         await scope.files.rename(scope.path(_below_root(request.rest)), scope.path(seen), replace=replace)
         return _created(scope, seen)
-    with if_unmet(name_taken()):
-        return stored_response(scope, seen, await whole.copy(path, scope.path(seen), replace=replace))
+    mtime = number(request, "mtime", 0, LATEST_TIME_S)
+    with if_unmet(name_taken):
+        return stored_response(scope, seen, await whole.copy(path, scope.path(seen), replace=replace, mtime=mtime))
+
+
+@asynccontextmanager
+async def recording_refusal(scope: Scope, operation: str, seen: bytes) -> AsyncIterator[None]:
+    """Reports an HttpError of its block as a failed operation, for the audit log."""
+    try:
+        yield
+    except HttpError as error:
+        await WholeFiles(scope.files).report_refusal(operation, scope.path(seen), str(error))
+        raise
 
 
 @contextmanager
-def if_unmet(error: HttpError) -> Iterator[None]:
+def if_unmet(error: Callable[[], HttpError]) -> Iterator[None]:
     """Raises this error in place of the refusal that a precondition does not hold."""
     try:
         yield
     except Refused as refusal:
         if refusal.code == Code.CONFLICT and str(refusal) == UNMET:
-            raise error from None
+            raise error() from None
         raise
 
 
@@ -106,18 +107,6 @@ def stored_response(scope: Scope, seen: bytes, stored: Stored) -> Response:
     return Response(204, headers=headers)
 
 
-@contextmanager
-def _explaining_missing_directory() -> Iterator[None]:
-    """Rewords the refusal of an upload's path, which names the file although a directory is missing."""
-    try:
-        yield
-    except Refused as refusal:
-        if refusal.code == Code.NOT_FOUND and str(refusal).startswith("no such file or directory"):
-            raise HttpError(404, "the file's directory does not exist; create it, or add ?parents",
-                            "not_found") from None
-        raise
-
-
 def _created(scope: Scope, seen: bytes) -> Response:
     seen = shown_path(seen)
     return json_response({"path": text_of(seen), "href": scope.href(seen), "pending": False}, 201,
@@ -129,17 +118,3 @@ def _below_root(seen: bytes) -> bytes:
     if not seen.strip(b"/"):
         raise HttpError(409, "the top directory cannot be removed, moved or replaced", "conflict")
     return shown_path(seen)
-
-
-def _problem_of_put(request: Request) -> HttpError | None:
-    """Returns the error for a PUT whose body would be stored as something that the client did not mean."""
-    headers = request.headers
-    if request.rest.endswith(b"/"):
-        return HttpError(400, "the address must end with the file's name; use POST ?action=mkdir for a directory",
-                         "invalid")
-    if "content-range" in headers:
-        return HttpError(400, "PUT stores a whole file; to resume an upload, use tus at /uploads", "invalid")
-    if headers.get("content-encoding", "identity").lower() != "identity":
-        return HttpError(415, "Content-Encoding is not supported; omit it to store the body as it is", "invalid",
-                         {"accept-encoding": "identity"})
-    return None

@@ -84,7 +84,7 @@ def parse_tags(text: str, *, accepts_weak: bool) -> tuple[int, ...]:
 
 
 def precondition_of(headers: Mapping[str, str]) -> Precondition | None:
-    """Returns the precondition of a request that changes a file, or None if it has none. Raises HttpError."""
+    """Returns the precondition of a request, or None if it has none. Raises HttpError."""
     if CONDITIONAL_HEADERS.isdisjoint(headers):
         return None
     match, none_match = headers.get("if-match"), headers.get("if-none-match", "")
@@ -94,6 +94,20 @@ def precondition_of(headers: Mapping[str, str]) -> Precondition | None:
         none_of=() if none_match == "*" else parse_tags(none_match, accepts_weak=True),
         unmodified_since=parse_date(headers.get("if-unmodified-since", "")) if match is None else None)
     return None if condition == Precondition() else condition
+
+
+def precondition_of_change(headers: Mapping[str, str]) -> Precondition | None:
+    """Like `precondition_of`, but refuses an invalid date, since ignoring it could destroy what it should protect."""
+    if headers.get("if-unmodified-since") and parse_date(headers["if-unmodified-since"]) is None:
+        raise HttpError(400, "If-Unmodified-Since must be a date like Mon, 01 Jun 2026 04:00:12 GMT", "invalid")
+    return precondition_of(headers)
+
+
+def check_unconditional(headers: Mapping[str, str]) -> None:
+    """Raises HttpError if a request that cannot be conditional has a precondition."""
+    if precondition_of_change(headers) is not None:
+        raise HttpError(400, "preconditions apply only to downloads, PUT, form uploads and DELETE at /files; omit the "
+                             "If- headers", "invalid")
 
 
 def precondition_failed() -> HttpError:

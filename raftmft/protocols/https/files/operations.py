@@ -17,6 +17,7 @@ from raftmft.protocols.https.common.openapi import (
     operation,
     parameter,
 )
+from raftmft.protocols.https.content.forms import FORM_DATA
 from raftmft.protocols.https.files import listings, retention
 from raftmft.protocols.https.files.changes import ACTIONS
 from raftmft.protocols.https.files.formats import LATEST_TIME_S
@@ -80,23 +81,35 @@ GET = operation(
 HEAD = operation("Get a file's size, entity tag and modification time without downloading it",
                  {200: "The headers of the GET.", **_NOT_SENT}, parameters=_READING, tags=["files"])
 HEAD["responses"] = {status: answer(one["description"]) for status, one in HEAD["responses"].items()}
+CHECKSUMS = [
+    parameter("Content-Digest", "header", "The digest of the body, as `sha-256=:BASE64:`. It may be a trailer."),
+    parameter("Repr-Digest", "header", "Like `Content-Digest`."),
+    parameter("Content-MD5", "header", "The MD5 of the body, in Base64.")]
+FORM: Json = {FORM_DATA: {"schema": {"type": "object", "description": "Exactly one file, in a field of any name.",
+                                     "properties": {"file": {**BINARY, "format": "binary"}}}}}
+WRONG_CONTENT = {400: "The request is not valid, or with the code `checksum_mismatch`, its content is damaged.",
+                 411: "The request has no length, but has content or would empty a file.", 412: _UNMET,
+                 415: "The body is encoded, or is only a part of a file."}
+_MTIME = parameter("mtime", "query", "The modification time of an upload or copy, in seconds since 1970.",
+                   {**INTEGER, "minimum": 0, "maximum": LATEST_TIME_S})
 PUT = operation(
-    "Upload a file, completely or not at all", {**_STORED, 412: _UNMET, 415: "The body has a Content-Encoding."},
-    parameters=[_PATH, _flag("parents", "Creates missing directories."),
-                parameter("mtime", "query", "The modification time, in seconds since 1970.",
-                          {**INTEGER, "minimum": 0, "maximum": LATEST_TIME_S}), *_PRECONDITIONS],
-    body={"content": {_OCTETS: {"schema": BINARY}}}, tags=["files"])
+    "Upload a file, completely or not at all", {**_STORED, **WRONG_CONTENT},
+    parameters=[_PATH, _flag("parents", "Creates missing directories."), _MTIME,
+                _flag("overwrite", "With `false`, an existing file is kept."), *_PRECONDITIONS, *CHECKSUMS],
+    body={"content": {_OCTETS: {"schema": BINARY}, **FORM}}, tags=["files"])
 DELETE = operation(
     "Delete a file, a link or a directory",
     {204: "It was deleted.", 409: "The directory is not empty, or has to stay.", 412: _UNMET},
     parameters=[_PATH, _flag("recursive", "Deletes a directory with everything in it."), *_PRECONDITIONS],
     tags=["files"])
 POST = operation(
-    "Create a directory, move, or copy a file",
-    {**_STORED, 201: answer("The directory or the target was created.", _CREATED),
-     204: "A copy has replaced a file, or with `parents` the directory already exists."},
-    parameters=[_PATH, parameter("action", "query", "What to do.", {**TEXT, "enum": list(ACTIONS)}, is_required=True),
-                _TO, _OVERWRITE, _flag("parents", "With `mkdir`, also creates the directories above.")], tags=["files"])
+    "Create a directory, move or copy a file, or upload the file of a form",
+    {**_STORED, **WRONG_CONTENT, 201: answer("The directory or the target was created.", _CREATED),
+     204: "A file was replaced, or with `parents` the directory already exists."},
+    parameters=[_PATH, parameter("action", "query", "What to do. Omit it for a form.", {**TEXT, "enum": list(ACTIONS)}),
+                _TO, _OVERWRITE, _MTIME, _flag("parents", "With `mkdir` or a form, creates the directories above.")],
+    body={"content": FORM}, tags=["files"],
+    description="A form works as with PUT. If the path is a directory, the file gets the name that the form has.")
 
 _ZIP: dict[int, Json | str] = {200: answer("The archive.", BINARY, "application/zip"),
                                413: "The archive would have too many entries."}

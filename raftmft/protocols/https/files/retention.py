@@ -9,8 +9,10 @@ from raftmft.core.retention.kept_items import KeptItem, Position
 from raftmft.files.paths import path_bytes
 from raftmft.files.whole_files import WholeFiles
 from raftmft.protocols.https.common.scope import Scope
-from raftmft.protocols.https.files.changes import if_unmet, name_taken, stored_response
-from raftmft.protocols.https.files.formats import flag, iso_time, number, text_of
+from raftmft.protocols.https.content import intent
+from raftmft.protocols.https.files import conditions
+from raftmft.protocols.https.files.changes import if_unmet, name_taken, recording_refusal, stored_response
+from raftmft.protocols.https.files.formats import iso_time, number, text_of
 from raftmft.protocols.https.files.listings import shown_path
 from raftmft.protocols.https.http.messages import HttpError, Request, Response, json_response
 
@@ -37,12 +39,13 @@ async def list_versions(request: Request, scope: Scope) -> Response:
 
 async def restore_deleted(request: Request, scope: Scope) -> Response:
     """Puts a deleted file back. It replaces a file that has taken its name only with ?overwrite."""
-    return await _restore(request, scope, replace=flag(request, "overwrite"))
+    return await _restore(request, scope, replace=bool(intent.overwrite_of(request)))
 
 
 async def restore_version(request: Request, scope: Scope) -> Response:
     """Makes a previous version the content of its file, or stores it under the name in ?to=."""
-    return await _restore(request, scope, replace=flag(request, "overwrite") or "to" not in request.query)
+    overwrite = intent.overwrite_of(request)
+    return await _restore(request, scope, replace="to" not in request.query if overwrite is None else overwrite)
 
 
 async def space(request: Request, scope: Scope) -> Response:
@@ -57,7 +60,10 @@ async def _restore(request: Request, scope: Scope, *, replace: bool) -> Response
     whole, version = WholeFiles(scope.files), int(request.params["id"])
     kept = await whole.find_kept(version)
     target = shown_path(request.query_path("to")) if "to" in request.query else path_bytes(kept.path)
-    with if_unmet(name_taken()):
+    async with recording_refusal(scope, "restore", target):
+        intent.check_change(request, ("to",))
+        conditions.check_unconditional(request.headers)
+    with if_unmet(name_taken):
         return stored_response(scope, target, await whole.restore(version, kept, target, replace=replace))
 
 

@@ -6,7 +6,8 @@ from collections.abc import Awaitable, Callable
 
 from raftmft.protocols.https.common.scope import Scope
 from raftmft.protocols.https.common.site import Site
-from raftmft.protocols.https.files import changes, downloads, operations, retention, zips
+from raftmft.protocols.https.content import intent
+from raftmft.protocols.https.files import changes, downloads, operations, retention, uploads, zips
 from raftmft.protocols.https.http.messages import Request, Response
 from raftmft.protocols.https.http.routing import Handler, Route
 
@@ -17,6 +18,8 @@ def routes(site: Site) -> list[Route]:
     """Returns the routes. Each authenticates its request first."""
     def served(handler: ScopedHandler, *, changes_nothing: bool = False) -> Handler:
         async def serve(request: Request) -> Response | None:
+            if request.is_safe:  # the handlers of changes check this themselves, and record a refusal
+                intent.check_method(request, request.method)
             request.is_safe |= changes_nothing
             return await site.access.serve(request, lambda files: handler(request, Scope(files)))
 
@@ -25,9 +28,9 @@ def routes(site: Site) -> list[Route]:
     return [
         Route("GET", "/files{path}", served(downloads.get), operations.GET),
         Route("HEAD", "/files{path}", served(downloads.get), operations.HEAD),
-        Route("PUT", "/files{path}", served(changes.put), operations.PUT),
+        Route("PUT", "/files{path}", served(uploads.put), operations.PUT),
         Route("DELETE", "/files{path}", served(changes.delete), operations.DELETE),
-        Route("POST", "/files{path}", served(changes.post), operations.POST),
+        Route("POST", "/files{path}", served(uploads.post), operations.POST),
         Route("GET", "/zip", served(zips.get_zip), operations.GET_ZIP),
         # An HTML form cannot send the web client's header, which only requests that change something need.
         Route("POST", "/zip", served(zips.get_zip, changes_nothing=True), operations.POST_ZIP),

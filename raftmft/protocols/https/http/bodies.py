@@ -77,6 +77,7 @@ class Body:
         self._buffer = _EMPTY
         self._credit_s = limits.STALL_LIMIT_S
         self._chunks = 0
+        self.trailers: dict[str, str] = {}
         self.deadline = float("inf")
         """A limit for the whole body, in addition to the minimum rate."""
 
@@ -108,6 +109,10 @@ class Body:
             await asyncio.sleep(0)
         if isinstance(event, h11.Data):
             return memoryview(event.data)
+        if isinstance(event, h11.EndOfMessage):
+            for raw_name, raw_value in event.headers:
+                name, value = raw_name.decode(), raw_value.decode("latin-1")
+                self.trailers[name] = f"{self.trailers[name]}, {value}" if name in self.trailers else value
         self._input.buffered[:0] = parser.trailing_data[0]
         self.left, self._input.stream.is_bulk = 0, False
         return _EMPTY

@@ -15,6 +15,8 @@ MAX_CHUNK_HEAD_BYTES = 4 << 10
 
 HEAD_LIMIT_S = 10.0
 """For the TLS handshake with the first request's head, for each later head, and for a body that is read as a whole."""
+UNFRAMED_WAIT_S = 0.5
+"""How long an upload without a length is watched for content, before it is taken for an empty file."""
 IDLE_LIMIT_S = 65.0
 """Between requests. Load balancers commonly reuse a connection for 60 seconds, and must be the first to close it."""
 STALL_LIMIT_S = 60.0

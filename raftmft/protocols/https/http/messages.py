@@ -18,7 +18,7 @@ from raftmft.protocols.https.http.fields import Record, read_record
 from raftmft.protocols.https.http.heads import Head, checked_path, parse_query
 from raftmft.protocols.https.http.replies import Reply
 from raftmft.protocols.https.http.responses import Headers, HttpError, Response, encode_head, has_body, json_response
-from raftmft.protocols.tls import ConnectionLost
+from raftmft.protocols.tls import ConnectionLost, TooSlow
 
 __all__ = ["CLIENT_HEADER", "BodyCut", "ConnectionLost", "Headers", "HttpError", "Reply", "Request", "Response",
            "json_response"]
@@ -106,6 +106,26 @@ class Request:
         except BodyCut:
             self.is_last = True
             raise
+
+    @property
+    def trailers(self) -> dict[str, str]:
+        """The fields after a chunked body, once that has been read."""
+        return self._body.trailers
+
+    @property
+    def has_framing(self) -> bool:
+        """Whether the request has a Content-Length or a chunked body. Otherwise, HTTP defines its body as empty."""
+        return self.content_length != 0 or "content-length" in self.headers
+
+    async def check_no_body_follows(self) -> None:
+        """Raises HttpError if a request without framing has content nevertheless. Raises ConnectionLost."""
+        if not self._awaits_continue and not self._input.buffered:
+            try:
+                await self._input.fill(time.monotonic() + limits.UNFRAMED_WAIT_S)
+            except TooSlow:
+                return
+        self.is_last = True  # the content must not be read as the next request
+        raise HttpError(411, "the request has content but no length; send Content-Length or a chunked body")
 
     async def read_all(self, most_bytes: int = limits.MAX_JSON_BYTES) -> bytes:
         """Returns a small body, which must arrive within HEAD_LIMIT_S. Raises HttpError or BodyCut."""

@@ -23,7 +23,7 @@ DEFAULT_HEADERS = {
 """Added to every response that does not set them itself."""
 _HEADER_LINE = re.compile(r"[a-z0-9-]+: [\x20-\x7e]*")
 _FRAMING = frozenset({"content-length", "transfer-encoding", "connection"})
-_PHRASES = {status.value: status.phrase for status in HTTPStatus}
+_PHRASES = {status.value: status.phrase for status in HTTPStatus} | {460: "Checksum Mismatch"}
 
 
 @dataclass(slots=True)

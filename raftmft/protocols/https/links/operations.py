@@ -17,6 +17,7 @@ from raftmft.protocols.https.common.openapi import (
     nullable,
     object_of,
 )
+from raftmft.protocols.https.files.operations import CHECKSUMS, FORM, WRONG_CONTENT
 
 _TOKEN = openapi.parameter("token", "path", "The last segment of the link's URL.")
 _PATH = openapi.parameter("path", "path", "A path inside the link's folder, or the name of the shared file.")
@@ -61,12 +62,15 @@ ZIP = _operation(
     [openapi.parameter("dir", "query", "A folder inside the link's folder, or /."),
      openapi.parameter("name", "query", "Selects an entry of dir. It may be repeated.")])
 _STORED = object_of(name=TEXT, pending=BOOLEAN)
+_SENT: dict[int, Json | str] = {
+    201: answer("The file is stored, under another name if this one was taken.", _STORED),
+    202: answer("The file is stored, and awaits inspection.", _STORED), 409: "The file cannot be stored now.",
+    413: "The file exceeds a size limit.", **WRONG_CONTENT,
+    422: "An inspection has refused the file.", 507: "The recipient has no space."}
+_SENDING = [openapi.parameter("path", "path", "The name of the file. It may be empty for a form."), *CHECKSUMS]
+POST = _operation("Send the file of a form through a request link", _SENT, _SENDING,
+                  body={"required": True, "content": FORM})
 PUT = _operation(
-    "Send a file through a request link",
-    {201: answer("The file is stored, under another name if this one was taken.", _STORED),
-     202: answer("The file is stored, and awaits inspection.", _STORED), 409: "The file cannot be stored now.",
-     413: "The file exceeds a size limit.", 415: "Content-Encoding is not supported.",
-     422: "An inspection has refused the file.", 507: "The recipient has no space."},
-    [openapi.parameter("path", "path", "The name of the file.")],
-    body={"required": True, "content": {"application/octet-stream": {"schema": BINARY}}},
+    "Send a file through a request link", _SENT, _SENDING,
+    body={"required": True, "content": {"application/octet-stream": {"schema": BINARY}, **FORM}},
     description="Resumable uploads use tus at /s/{token}/uploads, which works like /uploads.")

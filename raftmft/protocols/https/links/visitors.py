@@ -25,7 +25,7 @@ from raftmft.protocols.https.access.credentials import parse_authorization
 from raftmft.protocols.https.common import pages
 from raftmft.protocols.https.common.scope import Scope
 from raftmft.protocols.https.common.site import Site
-from raftmft.protocols.https.files import changes, conditions, downloads, zips
+from raftmft.protocols.https.files import downloads, uploads, zips
 from raftmft.protocols.https.files.formats import text_of
 from raftmft.protocols.https.http.messages import CLIENT_HEADER, HttpError, Request, Response, json_response
 from raftmft.protocols.https.http.routing import Route
@@ -67,6 +67,7 @@ def routes(site: Site) -> list[Route]:
         Route("POST", f"{PREFIX}/unlock", visitors.unlock, operations.unlock(Unlocking)),
         Route("GET", f"{PREFIX}/files{{path}}", get, operations.GET),
         Route("PUT", f"{PREFIX}/files{{path}}", partial(visitors.serve, REQUEST, handler=_put), operations.PUT),
+        Route("POST", f"{PREFIX}/files{{path}}", partial(visitors.serve, REQUEST, handler=_put), operations.POST),
         Route("GET", f"{PREFIX}/zip", get_zip, operations.ZIP), Route("POST", f"{PREFIX}/zip", get_zip),
         *tus.mount(PREFIX, partial(visitors.serve, REQUEST)),
     ]
@@ -154,9 +155,7 @@ class _Visitors:
 
 async def _put(request: Request, scope: Scope) -> Response:
     """Every upload of a visitor creates a new file, whose name the visitor does not learn."""
-    for name in conditions.CONDITIONAL_HEADERS:
-        request.headers.pop(name, None)
-    response = await changes.put(request, scope)
+    response = await uploads.put(request, scope, is_visitor=True)
     return json_response({"name": text_of(request.rest.lstrip(b"/")), "pending": response.status == 202},
                          response.status)
 

@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 
 from raftmft.core.manifest import MAX_FILE_SIZE
+from raftmft.files.checksums import ALGORITHMS, Mismatch
 from raftmft.files.errors import FILE_ERRORS
 from raftmft.files.resumable import is_content_missing, is_out_of_step, is_temporary
 from raftmft.protocols.https.common import openapi
@@ -21,7 +22,7 @@ from raftmft.protocols.https.http.routing import Route
 from raftmft.protocols.https.tus import handlers
 
 VERSION = "1.0.0"
-EXTENSIONS = "creation,creation-with-upload,creation-defer-length,termination,expiration"
+EXTENSIONS = "creation,creation-with-upload,creation-defer-length,termination,expiration,checksum,checksum-trailer"
 
 ScopedHandler = Callable[[Request, Scope], Awaitable[Response | None]]
 Serve = Callable[[Request, ScopedHandler], Awaitable[Response | None]]
@@ -52,7 +53,7 @@ def mount(prefix: str, serve: Serve) -> list[Route]:
 
 async def _options(_: Request) -> Response:
     return Response(204, headers={"tus-resumable": VERSION, "tus-version": VERSION, "tus-extension": EXTENSIONS,
-                                  "tus-max-size": str(MAX_FILE_SIZE)})
+                                  "tus-max-size": str(MAX_FILE_SIZE), "tus-checksum-algorithm": ",".join(ALGORITHMS)})
 
 
 async def _handle(serve: Serve, by_method: dict[str, ScopedHandler], request: Request) -> Response | None:
@@ -84,6 +85,8 @@ async def _in_version(handler: ScopedHandler, request: Request, scope: Scope) ->
 
 
 def _http_error(error: Exception) -> HttpError:
+    if isinstance(error, Mismatch):
+        return HttpError(460, str(error))
     if is_out_of_step(error):
         return HttpError(409, str(error), "wrong_offset")
     if is_content_missing(error):  # The upload is kept, because a member or a disk that has the bytes may return.
@@ -104,26 +107,29 @@ def _operations() -> dict[tuple[str, str], openapi.Json]:
                      is_required=True)
     upload = [openapi.parameter("id", "path", "The last segment of the upload's Location."), version]
     body = {"required": False, "content": {handlers.CONTENT_TYPE: {"schema": openapi.BINARY}}}
+    checksum = header("Upload-Checksum", description="An algorithm, a space, and the digest of the body in Base64.")
     wrong_version = {412: "Tus-Resumable is missing or not supported."}
     of_content = {**wrong_version, 413: "The body exceeds the upload's length, or the file exceeds a size limit.",
-                  415: f"The Content-Type is not {handlers.CONTENT_TYPE}.", 422: "An inspection has refused the file.",
+                  415: f"The Content-Type is not {handlers.CONTENT_TYPE}, or the body is encoded.",
+                  422: "An inspection has refused the file.", 460: "The body or the file does not match its checksum.",
                   507: "The quota or the storage is full."}
     operation = partial(openapi.operation, tags=["Resumable uploads"])
     return {
         ("OPTIONS", "/uploads"): operation(
             "Show the supported version and extensions of tus",
-            {204: "See Tus-Version, Tus-Extension and Tus-Max-Size."}, security=[]),
+            {204: "See Tus-Version, Tus-Extension, Tus-Checksum-Algorithm and Tus-Max-Size."}, security=[]),
         ("POST", "/uploads"): operation(
             "Create a resumable upload", body=body,
             responses={201: "Location is the upload's address, and Upload-Offset counts the bytes that are stored.",
                        409: "The name is a directory, or it exists and overwrite is false.", **of_content},
             parameters=[
                 version, header("Upload-Length", description="The size of the file.", schema=size),
+                checksum, header("Repr-Digest", description="The digest of the whole file, as `sha-256=:BASE64:`."),
                 header("Upload-Defer-Length", description="Replaces Upload-Length if the size is not known yet.",
                        schema={**openapi.TEXT, "enum": ["1"]}),
                 header("Upload-Metadata", is_required=True, schema={**openapi.TEXT, "examples": ["path L2EudHh0"]},
-                       description="Keys with values in Base64: path or filename, and optionally overwrite, mtime and "
-                                   "idempotency_key.")]),
+                       description="Keys with values in Base64: path or filename, and optionally overwrite, mtime, "
+                                   "checksum and idempotency_key.")]),
         ("HEAD", "/uploads/{id}"): operation(
             "Get the offset from which to continue", parameters=upload,
             responses={200: "See Upload-Offset. It equals Upload-Length only if the upload is complete.",
@@ -135,7 +141,7 @@ def _operations() -> dict[tuple[str, str], openapi.Json]:
                        409: "The upload is at another offset, another request has taken it over, or its name exists.",
                        **of_content},
             parameters=[*upload, header("Upload-Offset", description="Where the body begins.", schema=size,
-                                        is_required=True),
+                                        is_required=True), checksum,
                         header("Upload-Length", description="The size of the file, if it was deferred.", schema=size)]),
         ("DELETE", "/uploads/{id}"): operation(
             "Cancel a resumable upload", {204: "The upload is gone. A published file remains.", **wrong_version},
