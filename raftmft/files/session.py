@@ -501,10 +501,10 @@ class FileSession:
                 self._handles.remove(handle)
                 self._count(handle, result)
 
-    async def suspend(self, handle: Handle) -> None:
-        """Ends an interrupted transfer. An upload to a new name can be resumed. Raises nothing."""
+    async def suspend(self, handle: Handle, *, discards: bool = False) -> None:
+        """Ends an interrupted transfer. An upload to a new name can be resumed, unless `discards`. Raises nothing."""
         if upload := await self._interrupt(handle, downloads.LOST):
-            await self._end_unpublished(upload)
+            await self._end_unpublished(upload, discards=discards)
 
     async def abort(self, handle: Handle) -> None:
         """Ends a transfer that the client reports as failed. Nothing of an upload remains. Raises nothing."""
@@ -570,11 +570,12 @@ class FileSession:
         _stop_reading(handle, ending)
         return handle if isinstance(handle, InlineHandle) else None
 
-    async def _end_unpublished(self, upload: Upload | InlineHandle, *, is_aborted: bool = False) -> None:
+    async def _end_unpublished(self, upload: Upload | InlineHandle, *, is_aborted: bool = False,
+                               discards: bool = False) -> None:
         """Suspends or discards an upload, and reports it. An inline upload gets here only if it has already failed."""
         report = self._failures.of_upload(upload, is_aborted=is_aborted)  # before the last checkpoint can fail too
         if isinstance(upload, Upload):
-            await (closing.drop if is_aborted else closing.let_go)(self.user, upload)
+            await (closing.drop if is_aborted or discards else closing.let_go)(self.user, upload)
         await self._failures.send(report)
 
     def _count(self, handle: Handle, result: str) -> None:

@@ -87,6 +87,8 @@ class StreamUpload:
         self._endings = AsyncExitStack()
         self._is_open = False
         self._last_byte = b""
+        self.leaves_partial = True
+        """Set it to False if what was written must not be resumed."""
 
     async def __aenter__(self) -> StreamUpload:
         is_continued = self._how in (APPEND, CONTINUE)
@@ -153,10 +155,10 @@ class StreamUpload:
     async def _suspend(self, _: object, error: BaseException | None, __: object) -> None:
         if not self._is_open:
             return
-        if isinstance(error, CannotResume):  # the report then names this cause
-            with suppress(*FILE_ERRORS):
+        if isinstance(error, CannotResume) or (isinstance(error, Refused) and not self.leaves_partial):
+            with suppress(*FILE_ERRORS):  # the report then names this cause
                 (await self._files.upload_of(self._handle)).saves.poison(error)
-        await self._files.suspend(self._handle)
+        await self._files.suspend(self._handle, discards=not self.leaves_partial)
 
     async def _check_before_opening(self) -> None:
         try:

@@ -1,12 +1,16 @@
 """Commands, arguments, replies and ASCII mode, without I/O."""
 
+from contextlib import nullcontext
+
 import pytest
 
 from raftmft.protocols.ftp import arguments
+from raftmft.protocols.ftp.default_type import ConversionDetector, ConvertedBinary
 from raftmft.protocols.ftp.limits import MAX_LINE_BYTES
 from raftmft.protocols.ftp.line_endings import FromNetwork, NotText, ToNetwork
 from raftmft.protocols.ftp.parser import MALFORMED, Command, CommandParser, LineTooLong
 from raftmft.protocols.ftp.replies import CommandFailed, Reply
+from raftmft.protocols.tls_records import RecordBoundaries
 
 
 @pytest.mark.parametrize(("line", "command"), [
@@ -52,6 +56,28 @@ def test_arguments():
                         (arguments.offset, b"-1"), (arguments.offset, b"9" * 20), (arguments.mode_and_path, b"9 a")]:
         with pytest.raises(CommandFailed):
             parse(text)
+
+
+@pytest.mark.parametrize(("content", "is_damaged"), [
+    (b"\0\r\n", True), (b"\r\n\x11\xfe", True), (b"%PDF-1.4\r\n", True), (b"\0\r\n\n", False), (b"\0\r", False),
+    (b"\x01gr\xf6\xdfe\x1c\x03\r\n\x1a", False), ("a\r\n".encode("utf-16"), False)])
+def test_a_converted_binary_file_is_recognized_wherever_it_is_split(content, is_damaged):
+    for at in range(len(content)):
+        detector = ConversionDetector()
+        detector.feed(content[:at])
+        detector.feed(content[at:])
+        with pytest.raises(ConvertedBinary) if is_damaged else nullcontext():
+            detector.check()
+
+
+def test_the_ends_of_tls_records_are_found_wherever_they_are_split():
+    data = memoryview(b"\x17\3\3\1\1" + bytes(257) + b"\x17\3\3\0\2ab")
+    for at in range(len(data)):
+        records = RecordBoundaries()
+        records.feed(data[:at])
+        assert records.is_within_record == (at not in (0, 262))
+        records.feed(data[at:])
+        assert not records.is_within_record
 
 
 def test_line_endings_are_converted_wherever_the_text_is_split():

@@ -189,7 +189,7 @@ def test_a_download_is_closed_only_when_the_client_has_read_all_of_it(node):
 
 def test_ascii_mode_converts_text_and_refuses_what_it_would_damage(node, ftp):
     ftp.put("STOR binary", b"\0\n")
-    ftp.cut("STOR half", b"a\r\n")
+    ftp.cut("STOR half", b"a\n")
     ftp.sendcmd("TYPE A")
     text = b"one line\r\n" * 60_000 + b"\r"
     assert ftp.put("STOR text", text).startswith("226") and ftp.put("APPE text", b"end\r\n").startswith("226")
@@ -201,6 +201,17 @@ def test_ascii_mode_converts_text_and_refuses_what_it_would_damage(node, ftp):
     for name, rest, code in (("binary", None, "550"), ("text", 5, "555")):
         with pytest.raises(ftplib.error_perm, match=code):
             ftp.get(f"RETR {name}", rest)
+
+
+def test_without_type_converted_bytes_are_neither_published_as_a_binary_file_nor_resumed(node, ftp):
+    converted = b"\0a\r\n"
+    assert ftp.put("STOR converted", converted).startswith("550 the file is not text")
+    assert "sent no TYPE" in repr(wait_for("the report", lambda: failures(node, b"converted")))
+    assert ftp.cut("STOR converted-text", b"a\r\nb").startswith("426")
+    assert ftp.codes("SIZE converted", "SIZE converted-text") == [550, 550]
+    for proof in ("ALLO 4", "TYPE I"):
+        ftp.sendcmd(proof)
+        assert ftp.put("STOR converted", converted).startswith("226") and node.content("converted") == converted
 
 
 def test_an_option_lets_ascii_mode_accept_nul_bytes(node, ftp, set_ftp):

@@ -69,6 +69,7 @@ async def transfer_type(session: Session, argument: bytes) -> Reply:
     if name not in ("A", "A N", "I", "L 8", "L8"):
         raise CommandFailed(504 if name[:1] in ("A", "E", "L") else 501, "Use TYPE I for binary, or TYPE A for ASCII")
     session.is_ascii = name.startswith("A")
+    session.has_sent_type = True
     return Reply(200, "Switched to ASCII mode" if session.is_ascii else "Switched to binary mode")
 
 

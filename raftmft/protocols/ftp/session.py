@@ -52,6 +52,7 @@ class Session:
     directory: bytes = b"/"
     is_ascii: bool = False
     """RFC 959 makes ASCII the default. Here, a client that never sends TYPE gets its bytes unchanged."""
+    has_sent_type: bool = False
     protects_data: bool = False
     has_logged_plain_data: bool = False
     facts: tuple[str, ...] = FACTS

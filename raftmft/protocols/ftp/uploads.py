@@ -10,6 +10,7 @@ from raftmft.files.handles import REPLACE, WriteMode
 from raftmft.files.limits import MAX_DATA
 from raftmft.files.stream_upload import APPEND, CONTINUE, CREATE, StreamUpload
 from raftmft.protocols.ftp import limits, unclean_close
+from raftmft.protocols.ftp.default_type import ConversionDetector
 from raftmft.protocols.ftp.line_endings import FromNetwork
 from raftmft.protocols.ftp.replies import CommandFailed, Reply
 from raftmft.protocols.ftp.session import Handler, Session
@@ -54,12 +55,16 @@ async def _upload(session: Session, path: bytes, how: WriteMode, announcement: s
             stream = await transfer.connect(announcement)
             began_s = time.monotonic()
             text = FromNetwork(allows_nul=session.settings.ascii_allows_nul) if session.is_ascii else None
+            detector = (None if session.has_sent_type
+                        else ConversionDetector(announced, allows_nul=session.settings.ascii_allows_nul))
             try:
                 if stream.has_skipped_handshake:
                     await unclean_close.confirm_empty(session, transfer, upload, announced)
-                if not await _receive(transfer, stream, upload, text):
+                if not await _receive(transfer, stream, upload, text, detector):
                     start = seen.size if how == APPEND and seen is not None and seen.is_partial else offset
                     await unclean_close.confirm_whole(session, transfer, announced, start)
+                if detector is not None:
+                    detector.check()
             except ConnectionLost as error:
                 if not transfer.is_interrupted:
                     upload.explain_interruption(str(error))
@@ -74,13 +79,17 @@ async def _upload(session: Session, path: bytes, how: WriteMode, announcement: s
     return Reply(226, f"Stored {transfer.bytes} bytes")
 
 
-async def _receive(transfer: Transfer, stream: TlsStream, upload: StreamUpload, text: FromNetwork | None) -> bool:
+async def _receive(transfer: Transfer, stream: TlsStream, upload: StreamUpload, text: FromNetwork | None,
+                   detector: ConversionDetector | None) -> bool:
     """Writes what arrives. Returns False if only `close_notify` is missing, and raises ConnectionLost after a cut."""
     buffer = memoryview(bytearray(PIECE_BYTES))
     stream.is_bulk = is_clean = True
     try:
         while size := await stream.receive_into(buffer, time.monotonic() + limits.STALL_LIMIT_S):
             transfer.bytes += size
+            if detector is not None:
+                detector.feed(buffer[:size])
+                upload.leaves_partial = not detector.looks_converted  # the client would resume at the wrong byte
             await upload.write(buffer[:size] if text is None else memoryview(text.convert(buffer[:size])))
     except TooSlow:
         raise ConnectionLost(f"nothing has arrived for {limits.STALL_LIMIT_S:g} seconds") from None
