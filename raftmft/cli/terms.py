@@ -77,6 +77,8 @@ _OPTIONS: dict[str, tuple[str, str, click.ParamType, str]] = {
     "ftp_allow_unclean_close": ("--ftp-allow-unclean-close/--ftp-require-clean-close", "", click.BOOL,
                                 "Whether an FTPS upload may end without a TLS close_notify, as those of .NET and Mono "
                                 "do. Some interrupted uploads are then published."),
+    "ftp_raw_names": ("--ftp-raw-names/--ftp-utf8-names", "", click.BOOL,
+                      "Whether FTPS lists names that are not UTF-8 unchanged, for clients that use another encoding."),
     "expires": ("--expires", "TIME", _Limit(spelling.expiry_of),
                 "When the account expires, such as 2027-03-01 or 2027-03-01T18:00:00Z; 'none' for never."),
     "note": ("--note", "TEXT", click.STRING, "A note for other administrators."),

@@ -267,7 +267,7 @@ const COMMON = {
     used_bytes: "Used", with_files: "Also delete its files", protocol: "Protocol", protocols: "Protocols",
     links: "Allowed links", ftp_certificates: "FTPS client certificates",
     ftp_certificate_required: "FTPS requires a client certificate",
-    ftp_allow_unclean_close: "FTPS allows an unclean close",
+    ftp_allow_unclean_close: "FTPS allows an unclean close", ftp_raw_names: "FTPS lists non-UTF-8 names unchanged",
     // LDAP directories
     base: "Search base", bind_dn: "Bind DN", bind_password: "Bind password", bind_pattern: "Bind pattern",
     ca_certificate: "CA certificate", cache_seconds: "Cache lifetime (seconds)", directory: "LDAP directory",

@@ -51,6 +51,8 @@ def test_arguments():
     assert arguments.extended_host_and_port(b"!2!2001:DB8::1!21!") == ("2001:db8::1", 21)
     assert arguments.time_and_path(b"20010909014640.5  a b") == (1_000_000_000, b" a b")
     assert arguments.flags_and_path(b"-l -a -x.csv") == (b"la", b"-x.csv")
+    assert [b"|".join(arguments.stem_and_extension(name)) for name in (b"a.1.tar.gz", b"a.b/.c", b"d/", b"a.csv")] == [
+        b"a.1|.tar.gz", b"a.b/.c|", b"d/upload|", b"a|.csv"]
     for parse, text in [(arguments.host_and_port, b"192,0,2,256,1,1"), (arguments.extended_host_and_port, b""),
                         (arguments.time_and_path, b"20010231000000 a"), (arguments.time_and_path, b"19690101000000 a"),
                         (arguments.offset, b"-1"), (arguments.offset, b"9" * 20), (arguments.mode_and_path, b"9 a")]:

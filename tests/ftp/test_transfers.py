@@ -230,7 +230,7 @@ def test_listings(node, ftp):
         ftp.put(f"STOR d/{name}", b"abc")
     node.files["anna"][b"d", b"x\r\n226 \xff"] = File(1, EMPTY, 0o644)
     assert ftp.codes("MFMT 20010909014640 d/a.csv", "SITE CHMOD 600 d/a.csv") == [213, 200]
-    assert ftp.get("NLST d") == b"d/[b].csv\r\nd/a.csv\r\nd/x??226 \xff\r\nd/\xc3\xbc.txt\r\n"
+    assert ftp.get("NLST d") == b"d/[b].csv\r\nd/a.csv\r\nd/x??226 \xee\xbf\xbf\r\nd/\xc3\xbc.txt\r\n"
     ftp.cwd("d")
     assert [ftp.nlst(pattern) for pattern in ("*.csv", "[b].csv", "../d/?.txt", ".*", "*.no")] == [
         ["[b].csv", "a.csv"], ["[b].csv"], ["../d/ü.txt"], [".hidden"], []]
@@ -244,6 +244,40 @@ def test_listings(node, ftp):
     assert ftp.codes("EPSV", "MLSD a.csv", "EPSV", "LIST missing") == [229, 501, 229, 550]
 
 
+def test_times_are_set_and_sorted_by(node, ftp):
+    ftp.cwd(ftp.mkd("timed"))
+    for name in ("a", "b", "c", "20200101000000 c"):
+        ftp.put(f"STOR {name}", b"")
+    assert ftp.codes("MDTM 20020101000000 a", "SITE UTIME 200301010000 b", "MDTM 20021301000000 a",
+                     "SITE UTIME c 20090101000000 20010101000000 20090101000000 UTC") == [213, 200, 501, 200]
+    assert ftp.ask("MDTM 20200101000000 c")[4:].isdigit()
+    assert ["".join(ftp.nlst(given)) for given in ("-t ?", "-rt ?", "-r {a,c}")] == ["bac", "cab", "ca"]
+    assert ftp.nlst("-F /time?") == ["/timed/"] and ftp.codes("STAT " + "{a,b}" * 6) == [501]
+
+
+def test_a_tilde_is_the_home_unless_that_name_exists(ftp):
+    ftp.cwd(ftp.mkd("~/tilde"))
+    assert ftp.put("STOR ~/tilde/~a", b"").startswith("226")
+    assert ftp.codes("RNFR ~a", "CWD ~", "RNTO tilde/b") == [350, 250, 250] and ftp.pwd() == "/"
+    assert ftp.codes("CWD tilde", "MKD ./~", "CWD ~") == [250, 257, 250] and ftp.pwd() == "/tilde/~"
+
+
+def test_a_name_in_another_encoding_is_listed_as_utf8_and_works_as_listed(node, ftp):
+    ftp.cwd(ftp.mkd("mixed"))
+    stored = ["ö".encode(), "\ueff6".encode(), b"\xf6"]
+    node.files["anna"].update({(b"mixed", name): File(1, EMPTY, 0o644) for name in stored})
+    listed = ftp.get("NLST").decode().split()
+    assert listed[0] == "ö" and f"/mixed/{listed[2]}" in ftp.ask(f"MLST {listed[2]}")
+    for sign in (b"SIZE \xf6", "OPTS UTF8 OFF"):
+        assert ftp.ask(sign).startswith("2") and b"\xf6" in ftp.get("NLST")
+        assert ftp.ask("OPTS UTF8 ON") and ftp.nlst() == listed
+    for name, shown in zip(stored, listed, strict=True):
+        assert ftp.delete(shown) and (b"mixed", name) not in node.files["anna"]
+    node.files["bert"][b"\xf6",] = File(1, EMPTY, 0o644)
+    with connect(node.ftp_port, node.ftp_ca, "bert", "bert-secret") as with_raw_names:
+        assert b"\xf6" in with_raw_names.get("NLST")
+
+
 def test_a_large_directory_is_listed_page_by_page(node, ftp):
     ftp.mkd("large")
     names = [f"{number:04}" for number in range(1200)]
@@ -255,8 +289,8 @@ def test_directories_and_unique_names(node, ftp):
     assert ftp.ask('XMKD say "hi"') == '257 "/say ""hi""" was created'
     assert ftp.codes('CWD say "hi"', "CWD missing", "RNTO a") == [250, 550, 503] and ftp.pwd() == '/say "hi"'
     with ftp.data_socket() as data:
-        name = ftp.ask("STOU").removeprefix("150 FILE: ")
+        name = ftp.ask("STOU a.csv").removeprefix("150 FILE: ")
         ftp.secure(data).unwrap().close()
-    assert ftp.reply().startswith("226") and ftp.nlst() == [name]
+    assert ftp.reply().startswith("226") and ftp.nlst("a.*.csv") == [name]
     assert ftp.codes("RMD .", f"DELE {name}", "RMD .", "CDUP", "CDUP") == [550, 250, 250, 250, 250]
     assert ftp.pwd() == "/"

@@ -452,6 +452,9 @@ class FakeNode:
     def _ftp_unclean_close(self, user: str) -> bool:
         return user == "bert"
 
+    def _ftp_raw_names(self, user: str) -> bool:
+        return user == "bert"
+
     def _ftp_client(self, session: int, client: str) -> None:
         """The request is in `log`."""
 

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from collections import Counter
 
-from raftmft.core.identity.access.fields import UNCLEAN_CLOSE
+from raftmft.core.features import THIRTEENTH
+from raftmft.core.identity.access.fields import RAW_NAMES, UNCLEAN_CLOSE
 from raftmft.core.identity.commands import FtpLogin, FtpTransport, Login, SessionClient
 from raftmft.core.identity.credentials.password_policy import MUST_CHANGE
 from raftmft.core.identity.ftp_logins import transport_problem
@@ -22,7 +23,14 @@ from raftmft.node.services.files import own_session
 from raftmft.node.services.logins import Logins, OtherProtocol
 from raftmft.node.state import ReplicatedState
 from raftmft.node.workers.workers import Worker
-from raftmft.wire.worker.ftp import DATA_PROBLEMS, AllowsUncleanClose, DataProblems, LogInByFtp, NameClient
+from raftmft.wire.worker.ftp import (
+    DATA_PROBLEMS,
+    AllowsUncleanClose,
+    DataProblems,
+    LogInByFtp,
+    NameClient,
+    WantsRawNames,
+)
 from raftmft.wire.worker.logins import LoggedIn
 from raftmft.wire.worker.routing import handles
 
@@ -69,8 +77,16 @@ class FtpLogins:
 
     @handles
     async def _allows_unclean_close(self, _: Worker, request: AllowsUncleanClose) -> bool:
-        profile = self._state.machine.profiles.get(request.user)
-        return profile is not None and bool(profile.each(UNCLEAN_CLOSE))
+        return self._has_setting(request.user, UNCLEAN_CLOSE)
+
+    @handles
+    async def _wants_raw_names(self, _: Worker, request: WantsRawNames) -> bool:
+        """Members of an older version would not understand an escaped name."""
+        return self._state.machine.settings.level < THIRTEENTH or self._has_setting(request.user, RAW_NAMES)
+
+    def _has_setting(self, user: str, name: str) -> bool:
+        profile = self._state.machine.profiles.get(user)
+        return profile is not None and bool(profile.each(name))
 
     @handles
     def _count(self, _: Worker, report: DataProblems) -> None:

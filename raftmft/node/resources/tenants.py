@@ -116,6 +116,7 @@ _TYPES: dict[str, Any] = {
     "ftp_certificates": Annotated[Text, values.limit_text(fingerprints_of), Form(emptied="none"), ADVANCED],
     "ftp_certificate_required": Annotated[Flag, Form(otherwise="--ftp-certificate-optional"), ADVANCED],
     "ftp_allow_unclean_close": Annotated[Flag, Form(otherwise="--ftp-require-clean-close"), ADVANCED],
+    "ftp_raw_names": Annotated[Flag, Form(otherwise="--ftp-utf8-names"), ADVANCED],
     "grants": Annotated[list[Grant], HIDDEN],  # each grant has a form of its own
 }
 

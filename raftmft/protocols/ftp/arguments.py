@@ -14,6 +14,9 @@ LATEST_S = (1 << 32) - 1
 """The latest time that SFTP clients can be shown."""
 _PORT = re.compile(rb",".join([rb" *(\d{1,3}) *"] * 6))
 _TIME = re.compile(rb"(\d{4})(\d\d)(\d\d)(\d\d)(\d\d)(\d\d)(?:\.\d+)? (.+)", re.DOTALL)
+_UTIME_LAST = re.compile(rb"(.+) \d{14} (\d{14}) \d{14} UTC", re.DOTALL)
+_WITHOUT_SECONDS = re.compile(rb"\A\d{12}(?= )")
+_EXTENSION = re.compile(rb"(?<=[^/])(?:\.[A-Za-z]{2,4}){0,2}\.[^./]+\Z")
 _MODE = re.compile(rb"0*([0-7]{1,4}) (.+)", re.DOTALL)
 _FLAGS = re.compile(rb"-([A-Za-z1]+)(?: |\Z)")
 
@@ -72,7 +75,26 @@ def time_and_path(argument: bytes) -> tuple[int, bytes]:
             seconds = -1
         if 0 <= seconds <= LATEST_S:
             return seconds, match[7]
-    raise CommandFailed(501, "MFMT needs a time in UTC from 1970 to 2105, as YYYYMMDDHHMMSS, and a name")
+    raise CommandFailed(501, "This command needs a time in UTC from 1970 to 2105, as YYYYMMDDHHMMSS, and a name")
+
+
+def begins_with_time(argument: bytes) -> bool:
+    """Returns whether an argument has the form of MFMT's."""
+    return _TIME.fullmatch(argument) is not None
+
+
+def utime_as_mfmt(argument: bytes) -> bytes:
+    """Converts the argument of SITE UTIME: "TIME NAME", or "NAME ACCESSED MODIFIED CREATED UTC"."""
+    if match := _UTIME_LAST.fullmatch(argument):
+        return match[2] + b" " + match[1]
+    return _WITHOUT_SECONDS.sub(rb"\g<0>00", argument)
+
+
+def stem_and_extension(argument: bytes) -> tuple[bytes, bytes]:
+    """Splits the argument of STOU, which need not have a name, before an extension such as .csv or .tar.gz."""
+    if match := _EXTENSION.search(argument):
+        return argument[: match.start()], match[0]
+    return argument if argument.rpartition(b"/")[2] else argument + b"upload", b""
 
 
 def mode_and_path(argument: bytes) -> tuple[int, bytes]:

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import re
+
 from raftmft.files.errors import FILE_ERRORS
-from raftmft.protocols.ftp import access, downloads, listings, names, parameters, uploads
+from raftmft.protocols.ftp import access, downloads, listings, name_encoding, names, parameters, uploads
 from raftmft.protocols.ftp.parser import Command
 from raftmft.protocols.ftp.replies import CommandFailed, Reply, reply_for
 from raftmft.protocols.ftp.session import Handler, Session
 
 VERBS_PER_LINE = 14
 NOT_IMPLEMENTED = frozenset({"REIN", "SMNT", "ADAT", "MIC", "CONF", "ENC", "HOST", "LANG", "LPRT", "LPSV"})
+KEEP_RENAME_SOURCE = frozenset({"RNFR", "NOOP", "PWD", "XPWD", "CWD", "XCWD", "CDUP", "XCUP"})
+_TILDE = re.compile(rb"(?:^| )~(?:[/ ]|$)")
 
 
 async def _help(session: Session, argument: bytes) -> Reply:
@@ -36,11 +40,29 @@ async def execute(session: Session, command: Command) -> Reply | None:
             return Reply(502, "This command is not supported")
         if command.verb not in COMMANDS:
             return Reply(500, "Unknown command; see HELP")
-        return await COMMANDS[command.verb](session, command.argument)
+        return await _run(session, command)
     except CommandFailed as failure:
         return failure.reply
     except FILE_ERRORS as error:
         return reply_for(error)
     finally:
-        if command.verb not in ("RNFR", "NOOP"):
+        if command.verb not in KEEP_RENAME_SOURCE:
             session.rename_source = None
+
+
+async def _run(session: Session, command: Command) -> Reply | None:
+    """Calls the handler, which sees and returns names as they are stored."""
+    handler, argument = COMMANDS[command.verb], command.argument
+    if command.verb in BEFORE_LOGIN:
+        return await handler(session, argument)
+    if not argument.isascii():
+        if not name_encoding.is_utf8(argument):
+            session.has_raw_names = True
+        argument = name_encoding.from_client(argument)
+    if _TILDE.search(argument):  # a client that empties a directory named "~" must not empty the home
+        session.tilde_is_home = await listings.find(session.files, session.path(b"./~"), follow=False) is None
+    reply = await handler(session, argument)
+    if reply is None:
+        return None
+    text = session.shown(reply.text) if isinstance(reply.text, bytes) else reply.text
+    return Reply(reply.code, text, [session.shown(line) for line in reply.lines])

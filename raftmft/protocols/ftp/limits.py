@@ -11,6 +11,9 @@ MAX_QUEUED_COMMANDS = 64
 MAX_CLOSING = 8
 """Limits a session's data connections that are still open after their transfer's last reply."""
 MAX_SOFTWARE_CHARS = 128
+MAX_SORTED_NAMES, MAX_SORTED_BYTES = 100_000, 16 << 20
+MAX_ALTERNATIVES = 32
+"""Limits the patterns to which the braces of one pattern expand."""
 
 HANDSHAKE_LIMIT_S = 30.0
 """For the TLS handshake of a data connection. That of the control connection counts toward the time to log in."""

@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import fnmatch
+import itertools
 import re
 import stat
 import time
 from collections.abc import Callable, Sequence
 
 from raftmft.files.attrs import MODE_BITS, FileAttrs
+from raftmft.protocols.ftp.limits import MAX_ALTERNATIVES, MAX_LINE_BYTES
+from raftmft.protocols.ftp.replies import CommandFailed
 
 FACTS = ("type", "size", "modify", "UNIX.mode")
 _WILDCARD = re.compile(rb"[*?\[]")
+_BRACES = re.compile(rb"\{([^{},]*,[^{}]*)\}")
 
 
 def time_text(seconds: int | None) -> str:
@@ -31,13 +35,19 @@ def facts_line(name: bytes, attrs: FileAttrs, facts: Sequence[str]) -> bytes:
 
 def is_pattern(name: bytes) -> bool:
     """Returns whether the name contains a wildcard."""
-    return _WILDCARD.search(name) is not None
+    return _WILDCARD.search(name) is not None or _BRACES.search(name) is not None
 
 
 def matcher(pattern: bytes) -> Callable[[bytes], bool]:
-    """Returns a test for names, with wildcards as in a shell. "?" matches one character of UTF-8.
+    """Returns a test for names, with wildcards and {a,b} as in a shell. "?" matches one character of UTF-8.
 
     `fnmatch` builds an expression that does not backtrack over earlier stars, so no pattern is slow.
+    Raises CommandFailed if the braces expand to too much.
     """
-    expression = re.compile(fnmatch.translate(pattern.decode("utf-8", "surrogateescape")))
+    choices = [part.split(b",") if number % 2 else [part] for number, part in enumerate(_BRACES.split(pattern))]
+    combinations = itertools.islice(itertools.product(*choices), MAX_ALTERNATIVES + 1)
+    patterns = [b"".join(parts).decode("utf-8", "surrogateescape") for parts in combinations]
+    if len(patterns) > MAX_ALTERNATIVES or sum(map(len, patterns)) > MAX_LINE_BYTES:
+        raise CommandFailed(501, "The pattern has too many alternatives; use several listings")
+    expression = re.compile("|".join(map(fnmatch.translate, patterns)))
     return lambda name: expression.match(name.decode("utf-8", "surrogateescape")) is not None

@@ -1,4 +1,7 @@
-"""LIST, NLST, MLSD, MLST and STAT. A listing is sent page by page, so a directory may have any size."""
+"""LIST, NLST, MLSD, MLST and STAT. A listing is sent page by page, so a directory may have any size.
+
+Only a listing in another order than by name is held in memory.
+"""
 
 from __future__ import annotations
 
@@ -12,12 +15,13 @@ from raftmft.files.failures import message_of, reason_of
 from raftmft.files.paths import path_bytes
 from raftmft.files.session import FileSession
 from raftmft.files.stream_upload import unfinished_overwrites
-from raftmft.protocols.ftp import arguments
+from raftmft.protocols.ftp import arguments, limits, name_encoding
 from raftmft.protocols.ftp.listing_formats import facts_line, is_pattern, matcher
 from raftmft.protocols.ftp.replies import CommandFailed, Reply, inner_lines, one_line
 from raftmft.protocols.ftp.session import Handler, Session
 from raftmft.protocols.ftp.transfer import PATIENCE, Transfer
 from raftmft.protocols.long_names import longname
+from raftmft.wire.worker.ftp import WantsRawNames
 
 LINES_PER_WRITE = 200
 Lines = AsyncIterator[bytes]
@@ -65,7 +69,7 @@ async def status(session: Session, argument: bytes) -> Reply:
 async def _send_status(session: Session, lines: Lines) -> None:
     await session.control.send(b"213-Status follows\r\n")
     try:
-        async for batch in _batches(lines):
+        async for batch in _batches(session, lines):
             await session.control.send(inner_lines(batch))
     except FILE_ERRORS as error:  # the reply's code cannot be changed any more
         raise CommandFailed(421, f"The listing is incomplete: {message_of(error)}") from None
@@ -76,7 +80,7 @@ async def _send(session: Session, open_lines: Callable[[FileSession], Awaitable[
     async with Transfer(session) as transfer:
         lines = await open_lines(transfer.files)
         stream = await transfer.connect("Sending the listing")
-        async for batch in _batches(lines):
+        async for batch in _batches(session, lines):
             await stream.drain(*PATIENCE)
             data = b"".join(one_line(line) + b"\r\n" for line in batch)
             stream.write(data)
@@ -87,10 +91,12 @@ async def _send(session: Session, open_lines: Callable[[FileSession], Awaitable[
     return Reply(226, "The listing is complete")
 
 
-async def _batches(lines: Lines) -> AsyncIterator[list[bytes]]:
+async def _batches(session: Session, lines: Lines) -> AsyncIterator[list[bytes]]:
     batch: list[bytes] = []
     async for line in lines:
-        batch.append(line)
+        if session.has_raw_names is None and not name_encoding.is_utf8(line):
+            session.has_raw_names = await session.host.ask(WantsRawNames(session.files.user.user))
+        batch.append(session.shown(line))
         if len(batch) == LINES_PER_WRITE:
             yield batch
             batch = []
@@ -102,7 +108,7 @@ async def _open_facts(session: Session, files: FileSession, path: bytes) -> Line
     try:
         directory = await files.open_directory(path)
     except Refused as refusal:
-        if reason_of(refusal) == "not found" and await _find(files, path) is not None:
+        if reason_of(refusal) == "not found" and await find(files, path) is not None:
             raise CommandFailed(501, "This is not a directory; use MLST") from None
         raise
     # After an interrupted overwrite, FileZilla reports success if the old file is listed with the size of the new one.
@@ -112,7 +118,7 @@ async def _open_facts(session: Session, files: FileSession, path: bytes) -> Line
     async def lines() -> Lines:
         async for name, attrs in files.entries(directory):
             if stat.S_ISLNK(attrs.mode or 0):  # a link to a directory stays a link, or a mirror could loop
-                target = await _find(files, path + b"/" + name)
+                target = await find(files, path + b"/" + name)
                 attrs = target if target is not None and stat.S_ISREG(target.mode or 0) else attrs
             yield facts_line(name, attrs, without_size if name in unfinished else session.facts)
 
@@ -126,21 +132,42 @@ async def _open_ls(session: Session, files: FileSession, argument: bytes, *, is_
     parent, slash, last = given.rpartition(b"/")
     prefix, pattern = given.rstrip(b"/") + b"/" if given not in (b"", b".") else b"", b"*"
     if given and not given.endswith(b"/"):
-        found = await _find(files, path)
+        found = await find(files, path)
         if found is None and is_pattern(last):
             prefix, pattern = parent + slash, last
             path = session.path(prefix or b".")
         elif found is not None and (b"d" in flags or not stat.S_ISDIR(found.mode or 0)):
-            return _only(longname(last, found, owner) if is_long else given)
+            return _each([longname(last, found, owner) if is_long else given])
     directory = await files.open_directory(path)
     matches, shows_hidden = matcher(pattern), b"a" in flags.lower() or pattern.startswith(b".")
 
-    async def lines() -> Lines:
+    async def dated_lines() -> AsyncIterator[tuple[int, bytes]]:
         async for name, attrs in files.entries(directory):
             if (shows_hidden or not name.startswith(b".")) and matches(name):
-                yield await _long_line(files, path, name, attrs) if is_long else prefix + name
+                line = await _long_line(files, path, name, attrs) if is_long else prefix + name
+                yield attrs.mtime or 0, line + _type_mark(attrs, is_long) if b"F" in flags else line
 
-    return lines()
+    if b"t" in flags or b"r" in flags:
+        return _each(await _sorted(dated_lines(), flags))
+    return (line async for _, line in dated_lines())
+
+
+async def _sorted(dated_lines: AsyncIterator[tuple[int, bytes]], flags: bytes) -> list[bytes]:
+    """Returns the lines with the newest first for -t, and in reverse for -r. They arrive in the order of the names."""
+    rows, size = [], 0
+    async for row in dated_lines:
+        rows.append(row)
+        size += len(row[1])
+        if len(rows) > limits.MAX_SORTED_NAMES or size > limits.MAX_SORTED_BYTES:
+            raise CommandFailed(550, "The listing is too long to be sorted; omit -t and -r, or use a pattern")
+    if b"t" in flags:
+        rows.sort(key=lambda row: -row[0])
+    return [line for _, line in (reversed(rows) if b"r" in flags else rows)]
+
+
+def _type_mark(attrs: FileAttrs, is_long: bool) -> bytes:
+    mode = attrs.mode or 0
+    return b"/" if stat.S_ISDIR(mode) else b"@" if stat.S_ISLNK(mode) and not is_long else b""
 
 
 async def _long_line(files: FileSession, directory: bytes, name: bytes, attrs: FileAttrs) -> bytes:
@@ -151,14 +178,15 @@ async def _long_line(files: FileSession, directory: bytes, name: bytes, attrs: F
     return line
 
 
-async def _only(line: bytes) -> Lines:
-    yield line
+async def _each(lines: list[bytes]) -> Lines:
+    for line in lines:
+        yield line
 
 
-async def _find(files: FileSession, path: bytes) -> FileAttrs | None:
+async def find(files: FileSession, path: bytes, *, follow: bool = True) -> FileAttrs | None:
     """Returns the attributes at a path, or None if it leads to nothing that the user may see."""
     try:
-        return await files.stat(path)
+        return await files.stat(path, follow=follow)
     except (Refused, FileError) as error:
         if reason_of(error) not in ("not found", "permission"):
             raise

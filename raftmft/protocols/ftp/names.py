@@ -13,6 +13,7 @@ from raftmft.files.paths import path_bytes
 from raftmft.files.stream_upload import progress_at
 from raftmft.protocols.ftp import arguments
 from raftmft.protocols.ftp.listing_formats import time_text
+from raftmft.protocols.ftp.listings import find
 from raftmft.protocols.ftp.parameters import HASHES
 from raftmft.protocols.ftp.replies import CommandFailed, Reply, quoted
 from raftmft.protocols.ftp.session import Handler, Session
@@ -59,6 +60,7 @@ async def delete(session: Session, argument: bytes) -> Reply:
 
 async def rename_from(session: Session, argument: bytes) -> Reply:
     """RNFR."""
+    session.rename_source = None
     path = session.path(argument)
     try:
         await session.files.stat(path, follow=False)
@@ -87,7 +89,9 @@ async def size(session: Session, argument: bytes) -> Reply:
 
 
 async def modification_time(session: Session, argument: bytes) -> Reply:
-    """MDTM."""
+    """MDTM: with a time before the name, it acts as MFMT, unless a file has all of that as its name."""
+    if arguments.begins_with_time(argument) and await find(session.files, session.path(argument)) is None:
+        return await set_modification_time(session, argument)
     return Reply(213, time_text((await session.files.stat(session.path(argument))).mtime))
 
 
@@ -99,10 +103,13 @@ async def set_modification_time(session: Session, argument: bytes) -> Reply:
 
 
 async def site(session: Session, argument: bytes) -> Reply:
-    """SITE: only CHMOD and HELP."""
+    """SITE: only CHMOD, UTIME and HELP."""
     verb, _, rest = argument.partition(b" ")
     if verb.upper() == b"HELP":
-        return Reply(214, "CHMOD HELP")
+        return Reply(214, "CHMOD HELP UTIME")
+    if verb.upper() == b"UTIME":
+        await set_modification_time(session, arguments.utime_as_mfmt(rest))
+        return Reply(200, "The time was changed")
     if verb.upper() != b"CHMOD":
         raise CommandFailed(500, "Unknown SITE command; see SITE HELP")
     mode, name = arguments.mode_and_path(rest)

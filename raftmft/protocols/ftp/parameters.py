@@ -26,8 +26,9 @@ async def features(session: Session, argument: bytes) -> Reply:
 async def options(session: Session, argument: bytes) -> Reply:
     """OPTS, for UTF8, MLST and HASH."""
     name, _, value = arguments.word(argument).partition(" ")
-    if name in ("UTF8", "UTF-8") and value != "OFF":
-        return Reply(200, "Names are always passed unchanged, so UTF-8 works")
+    if name in ("UTF8", "UTF-8"):
+        session.has_raw_names = value == "OFF"
+        return Reply(200, "Names are passed unchanged" if session.has_raw_names else "Names are in UTF-8")
     if name == "MLST":
         session.facts = tuple(fact for fact in FACTS if fact.upper() in value.split(";"))
         return Reply(200, "MLST OPTS " + "".join(f"{fact};" for fact in session.facts))

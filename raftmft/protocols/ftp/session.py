@@ -11,6 +11,7 @@ from typing import Protocol
 from raftmft.files.session import FileSession
 from raftmft.files.stream_upload import Progress
 from raftmft.files.user_session import UserSession
+from raftmft.protocols.ftp import name_encoding
 from raftmft.protocols.ftp.control import Control
 from raftmft.protocols.ftp.listing_formats import FACTS
 from raftmft.protocols.ftp.relayed_ports import RelayedPorts
@@ -50,6 +51,10 @@ class Session:
     """For commands on names. Each transfer has a FileSession of its own."""
 
     directory: bytes = b"/"
+    tilde_is_home: bool = False
+    """Whether "~" means the home in the current command. It does unless the current directory has that name in it."""
+    has_raw_names: bool | None = None
+    """Whether the client uses another encoding than UTF-8, or None if that is not known yet."""
     is_ascii: bool = False
     """RFC 959 makes ASCII the default. Here, a client that never sends TYPE gets its bytes unchanged."""
     has_sent_type: bool = False
@@ -77,7 +82,13 @@ class Session:
         if not argument:
             raise CommandFailed(501, "This command needs a name")
         self.control.note_work()
+        if self.tilde_is_home and argument.partition(b"/")[0] == b"~":
+            return argument[1:] or b"/"
         return argument if argument.startswith(b"/") else self.directory.rstrip(b"/") + b"/" + argument
+
+    def shown(self, line: bytes) -> bytes:
+        """Returns a line that may contain names in a form that the client can decode."""
+        return line if line.isascii() else name_encoding.to_client(line, is_raw=bool(self.has_raw_names))
 
     def set_data_port(self, port: DataPort | None) -> None:
         """Replaces the port for the next transfer."""

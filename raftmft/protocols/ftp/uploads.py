@@ -9,7 +9,7 @@ from raftmft.files.errors import FILE_ERRORS, FileError, Reason
 from raftmft.files.handles import REPLACE, WriteMode
 from raftmft.files.limits import MAX_DATA
 from raftmft.files.stream_upload import APPEND, CONTINUE, CREATE, StreamUpload
-from raftmft.protocols.ftp import limits, unclean_close
+from raftmft.protocols.ftp import arguments, limits, unclean_close
 from raftmft.protocols.ftp.default_type import ConversionDetector
 from raftmft.protocols.ftp.line_endings import FromNetwork
 from raftmft.protocols.ftp.replies import CommandFailed, Reply
@@ -36,9 +36,10 @@ async def append(session: Session, argument: bytes) -> Reply:
 
 async def store_unique(session: Session, argument: bytes) -> Reply:
     """STOU: creates a file with a new name, which the reply 150 gives (RFC 1123, 4.1.2.9)."""
-    name = b"%s.%s" % (argument or b"upload", secrets.token_hex(6).encode())
+    stem, extension = arguments.stem_and_extension(argument)
+    name = b"%s.%s%s" % (stem, secrets.token_hex(6).encode(), extension)
     session.restart_offset = 0
-    return await _upload(session, session.path(name), CREATE, b"FILE: " + name)
+    return await _upload(session, session.path(name), CREATE, b"FILE: " + session.shown(name))
 
 
 async def _upload(session: Session, path: bytes, how: WriteMode, announcement: str | bytes) -> Reply:

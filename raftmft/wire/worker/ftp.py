@@ -60,6 +60,13 @@ class AllowsUncleanClose(Request[bool]):
     user: str
 
 
+@message("ftp.raw_names")
+class WantsRawNames(Request[bool]):
+    """Asks whether the user's listings have names that are not UTF-8 unchanged."""
+
+    user: str
+
+
 @message("ftp.problems")
 class DataProblems(Notification):
     """Reports how often each of DATA_PROBLEMS has occurred since the last report."""

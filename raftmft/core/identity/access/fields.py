@@ -34,7 +34,7 @@ SUBDIRECTORY = "subdirectory"
 SHARE, REQUEST = "share", "request"
 """The kinds of share links."""
 CERTIFICATES, CERTIFICATE_REQUIRED = "ftp_certificates", "ftp_certificate_required"
-UNCLEAN_CLOSE = "ftp_allow_unclean_close"
+UNCLEAN_CLOSE, RAW_NAMES = "ftp_allow_unclean_close", "ftp_raw_names"
 Fields = dict[str, Any]
 
 
@@ -154,6 +154,7 @@ TERMS = {
                        _check_fingerprints, TWELFTH),
     CERTIFICATE_REQUIRED: Term(_PEOPLE, False, "whether FTPS requires a client certificate", level=TWELFTH),
     UNCLEAN_CLOSE: Term(_PEOPLE, False, "whether an FTPS upload may end without a TLS close_notify", level=THIRTEENTH),
+    RAW_NAMES: Term(_PEOPLE, False, "whether FTPS lists names that are not UTF-8 unchanged", level=THIRTEENTH),
     "grants": Term(_PEOPLE, [], "the mounted folders, with their paths and rights", _check_grants),
 }
 DEFAULTS: dict[str, Fields] = {kind: {name: term.default for name, term in TERMS.items() if kind in term.kinds}
