@@ -207,6 +207,7 @@ FTP_PLAIN_KEY, FTP_ACTIVE_KEY, FTP_REUSE_KEY = "ftp.plain_networks", "ftp.active
 FTP_CAS_KEY, FTP_CERTIFICATES_KEY = "ftp.client_cas", "ftp.require_client_certificate"
 FTP_ADDRESS_KEY, FTP_NUL_KEY = "ftp.public_address", "ftp.ascii_allows_nul"
 FTP_ROUTING_KEY = "ftp.routing"
+FTP_UPLOAD_WAIT_KEY, FTP_BLOCK_WAIT_KEY, MAX_FTP_WAIT_S = "ftp.upload_wait_s", "ftp.block_wait_s", 900
 
 OPTIONS: dict[str, Option] = {option.key: option for option in (
     Option("replicas", "int", "", f"a whole number, 1 to {MAX_REPLICAS}",
@@ -352,6 +353,12 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
            "whether FTPS sessions are relayed to the least-loaded member that has the same certificate; with off, the "
            "node that a client dials serves it; the default is off in clusters that were created before feature level "
            "13", _one_of(ON, OFF), level=THIRTEENTH),
+    Option(FTP_UPLOAD_WAIT_KEY, "int", "15", f"a whole number, 0 to {MAX_FTP_WAIT_S}",
+           "seconds for which rules wait for a second block (APPE or REST) of an FTP upload, unless the client "
+           "disconnects or uploads another file", _whole(0, MAX_FTP_WAIT_S), level=THIRTEENTH),
+    Option(FTP_BLOCK_WAIT_KEY, "int", "120", f"a whole number, 0 to {MAX_FTP_WAIT_S}",
+           "seconds for which rules wait for the next block of an FTP upload that is known to have several, unless the "
+           "client disconnects", _whole(0, MAX_FTP_WAIT_S), level=THIRTEENTH),
     Option(FTP_CAS_KEY, "certificates", "",
            f"at most {certificate_lists.MAX_CERTIFICATES} PEM certificates, or nothing",
            "the CAs that may issue the client certificates of FTPS users; see 'raftmft ftp client-ca'",

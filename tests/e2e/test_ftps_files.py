@@ -97,10 +97,19 @@ def test_a_sender_finishes_its_upload_in_a_drop_box_although_a_rule_moves_it(clu
     lftp(cluster, "n3", tree, "set xfer:use-temp-file yes; cd box; put big -o lftp")
     wait_for("the rule", lambda: ftp.nlst("work") == ["work/a.csv", "work/curl", "work/lftp"])
     assert ftp.put("STOR box/b.csv", b"abc").startswith("226")
+    ftp.sendcmd("TYPE I")
+    assert ftp.put("STOR box/blocks", b"abc", 0).startswith("226"), "this finishes the previous file"
     wait_for("the rule", lambda: "work/b.csv" in ftp.nlst("work"))
     assert ftp.codes("MFMT 20010909014640 box/b.csv", "SIZE box/b.csv") == [213, 213]
     assert ftp.ask("MDTM work/b.csv") == "213 20010909014640"
     assert ftp.put("APPE box/b.csv", b"def").startswith("554"), "the rest would be published without its beginning"
+    ftp.sendcmd("TYPE I")
+    assert "only be continued at byte 3" in ftp.put("STOR box/blocks", b"X", 1)
+    assert [ftp.put("STOR box/blocks", *block)[:3] for block in ((b"def", 3), (b"", 6))] == ["226", "226"]
+    ftp.quit()
+    with ftplib_client(cluster, "n1") as other:
+        wait_for("the rule", lambda: "work/blocks" in other.nlst("work"))
+        assert other.get("RETR work/blocks") == b"abcdef"
 
 
 def test_a_rule_deletes_only_what_the_client_has_received(cluster, ftp, tmp_path):

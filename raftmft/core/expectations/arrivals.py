@@ -46,6 +46,10 @@ class Arrivals:
         return {**self._registry.facts(user=arrival.user, path="/" + arrival.file.split("/", 2)[2], file=arrival.file,
                                        size=arrival.size), "digest": arrival.digest}
 
+    def finished(self, file: int, due_ms: int) -> None:
+        """Handles an FTP upload that gets no more blocks."""
+        self._deadlines.release(file, due_ms)
+
     def renamed(self, facts: Facts) -> None:
         """Handles a file, directory or link that a client has renamed."""
         try:
@@ -107,22 +111,21 @@ class Arrivals:
     def _arrive(self, arrival: Arrival, before: str = "", *, from_client: bool) -> None:
         """Passes a file to the expectations that select it, and did not select it at the location `before`."""
         watches, name = list(self._store.selecting(arrival.file, arrival.user)), name_of(arrival.file)
-        if not watches or self._fresh.is_temporary(name):
+        if not watches or self._fresh.is_temporary(name) or self._fresh.blocks.is_fragment(arrival.inode):
             return
         was_finished = bool(before) and not self._fresh.is_temporary(name_of(before))
-        is_provisional = from_client and (not arrival.size or self._fresh.names.is_provisional(name))
+        delay_ms = self._uploads.delay_ms(arrival.inode, name, arrival.size) if from_client else 0
         for watch in watches:
             if not was_finished or not watch.selects(before, arrival.user):
-                self._pass(watch, arrival, is_delivered=not from_client, is_provisional=is_provisional)
+                self._pass(watch, arrival, is_delivered=not from_client, delay_ms=delay_ms)
             elif from_client:
                 self._deadlines.follow(watch.name, before, arrival.file)
 
-    def _pass(self, watch: Watch, arrival: Arrival, *, is_delivered: bool = False,
-              is_provisional: bool = False) -> None:
+    def _pass(self, watch: Watch, arrival: Arrival, *, is_delivered: bool = False, delay_ms: int = 0) -> None:
         if watch.terms.collect_s:
             self._collection.arrive(watch, arrival, is_delivered=is_delivered)
         else:
-            self._deadlines.arrive(watch, arrival, is_provisional=is_provisional)
+            self._deadlines.arrive(watch, arrival, delay_ms=delay_ms)
 
     def _directory_moved(self, user: str, before: str, after: str, directory: int) -> None:
         self._collection.directory_moved(before, after)

@@ -33,8 +33,8 @@ from raftmft.core.expectations.records import (
     has_name,
 )
 from raftmft.core.expectations.store import ExpectationStore, Watch
+from raftmft.core.fs.blocks import MAX_DELAY_MS
 from raftmft.core.paging import paged
-from raftmft.core.rules.uploads import PROVISIONAL_MS
 from raftmft.core.state import State
 from raftmft.text.amounts import duration_text
 from raftmft.text.display import clipped, counted
@@ -83,13 +83,13 @@ class Deadlines:
 
     def _is_decidable(self, name: str, deadline_ms: int, now_ms: int) -> bool:
         """A deadline waits for the provisional uploads that were in time."""
-        return now_ms > deadline_ms + PROVISIONAL_MS or (now_ms > deadline_ms and not self._store.rows(
+        return now_ms > deadline_ms + MAX_DELAY_MS or (now_ms > deadline_ms and not self._store.rows(
             "SELECT 1 FROM arrivals WHERE name = ? AND deadline_ms = ? AND time_ms <= ? AND ready_ms > ?",
             name, UNASSIGNED, deadline_ms, now_ms))
 
     # --- arrivals ------------------------------------------------------------------------------------------------
-    def arrive(self, watch: Watch, arrival: Arrival, *, is_provisional: bool = False) -> None:
-        """Counts a file that the expectation selects."""
+    def arrive(self, watch: Watch, arrival: Arrival, *, delay_ms: int = 0) -> None:
+        """Counts a file that the expectation selects. A provisional upload counts only after `delay_ms`."""
         name, db = watch.name, self._state.db
         db.execute("DELETE FROM arrivals WHERE name = ? AND file = ? AND +ready_ms > 0", (name, arrival.file))
         if arrival.size < watch.terms.min_bytes:
@@ -99,10 +99,10 @@ class Deadlines:
         progress = self._store.progress(name)
         # After the clock was set back, a file must not fall into a period that has already been decided.
         arrival = arrival._replace(time_ms=max(arrival.time_ms, progress.checked_ms + 1))
-        if not is_provisional and arrival.time_ms <= progress.deadline_ms:
+        if not delay_ms and arrival.time_ms <= progress.deadline_ms:
             self._assign(watch.terms, progress, arrival)
         elif self._count(name, UNASSIGNED) < MAX_UNASSIGNED:
-            self._insert(name, UNASSIGNED, arrival, self._state.stamp_ms + PROVISIONAL_MS if is_provisional else 0)
+            self._insert(name, UNASSIGNED, arrival, delay_ms and self._state.stamp_ms + delay_ms)
         else:
             self._store.update(name, dropped_ms=arrival.time_ms)
 
@@ -118,6 +118,12 @@ class Deadlines:
             return None
         self._state.db.execute(f"DELETE {where}", (inode,))
         return Arrival(*row)
+
+    def release(self, inode: int, ready_ms: int) -> None:
+        """Counts the provisional upload of a file at this time, or now if that has passed."""
+        if self._state.db.execute("UPDATE arrivals SET ready_ms = ? WHERE inode = ? AND ready_ms > 0",
+                                  (max(ready_ms, self._state.stamp_ms), inode)).rowcount:
+            self.settle()
 
     def settle(self) -> int:
         """Counts up to MAX_SETTLED provisional uploads that were not continued, and returns their number."""

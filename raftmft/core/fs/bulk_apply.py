@@ -14,6 +14,7 @@ from collections.abc import Callable
 from typing import Any, Protocol
 
 from raftmft.core.fs.attributes import columns_of
+from raftmft.core.fs.blocks import Opening
 from raftmft.core.fs.commands import OpenRead, PutFile
 from raftmft.core.fs.inline_uploads import check_length
 from raftmft.core.fs.namespace import FILE, PERMISSION_BITS, Place
@@ -21,7 +22,7 @@ from raftmft.core.fs.opens import INSERT_OPEN, Opens
 from raftmft.core.fs.publish import INSERT_FILE, check_file
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.access.permissions import Principal, Quota, charge, writer
-from raftmft.core.identity.access.rights import WRITE
+from raftmft.core.identity.access.rights import ALL, WRITE
 from raftmft.core.state import State
 from raftmft.core.wiring import Context
 
@@ -132,6 +133,10 @@ class NewFiles:
         record("publish", user=user, path=place.text, target=place.label, member=member, address=address,
                session=session, size=manifest.size, digest=command.digest)
         self._namespace.fresh.created(principal, file, target.name, place.rights)
+        blocks = self._namespace.fresh.blocks
+        if place.rights != ALL or blocks.may_exist:
+            blocks.published(principal, Opening(file), (target.parent, target.name), file, manifest.size,
+                             is_fresh=place.rights != ALL)
         self._inodes.append((
             file, FILE, columns.get("mode", target.mode & PERMISSION_BITS), place.tree, uid, columns.get("atime", now),
             columns.get("mtime", now), now, manifest.size, manifest.depth, manifest.ids, command.digest, file))

@@ -7,7 +7,7 @@ or create it empty and write its content later. Four terms describe this:
 - An upload is *fresh* for FRESH_MS after it was published, or for TEMPORARY_MS if it has a temporary name. During that
   time, the write right also allows the sender's final steps (this module).
 - An upload is *provisional* if it is empty or its name may be temporary. Its events are delayed by a few seconds, and
-  are withdrawn if the sender continues (rules/uploads.py).
+  are withdrawn if the sender continues (rules/uploads.py). So is an FTP upload that may get another block (blocks.py).
 - A *tombstone* answers the sender's requests for a fresh upload that a rule has moved or deleted
   (rules/actions/tombstones.py).
 
@@ -21,6 +21,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from raftmft.core.command import SIXTH
+from raftmft.core.fs.blocks import Blocks
 from raftmft.core.identity.access.permissions import Principal
 from raftmft.core.identity.access.rights import ALL, WRITE
 from raftmft.core.options import TEMPORARY_KEY, Options
@@ -54,6 +55,7 @@ class FreshUploads:
 
     def __init__(self, state: State, settings: Settings, options: Options) -> None:
         self._state, self._settings, self._options = state, settings, options
+        self.blocks = Blocks(state, settings, options)
 
     @property
     def is_on(self) -> bool:
@@ -126,20 +128,23 @@ class FreshUploads:
             self._state.db.execute("INSERT INTO fresh VALUES (?,?,?,?,?,?)", (
                 file, file, principal.uid, principal.session, period_ms, self._state.stamp_ms + period_ms))
 
-    def published(self, principal: Principal, file: int, name: bytes, rights: int) -> None:
+    def published(self, principal: Principal, file: int, name: bytes, rights: int) -> bool:
         """Marks the file's current content as a fresh upload. This is skipped if it cannot matter: when the user has
-        all rights, no rules exist, and the tree has no retention policy.
+        all rights, no rules exist, and the tree has no retention policy. Returns whether it was marked.
         """
         may_have_rows = self._state.cache.may_have_rows
         if rights == ALL and not (may_have_rows["rules"] or may_have_rows["policies"]):
-            return
+            return False
         if self.is_on and (rights != ALL or self._state.db.execute(
                 "SELECT 1 FROM rules UNION ALL SELECT 1 FROM policies JOIN inodes ON tree = uid WHERE id = ? LIMIT 1",
                 (file,)).fetchone()):
             self._put(file, principal.uid, principal.session, TEMPORARY_MS if self.is_temporary(name) else FRESH_MS)
+            return True
+        return False
 
     def renamed(self, principal: Principal, file: int, source: bytes, target: bytes) -> None:
         """Updates a fresh upload after a user has renamed it. The period restarts when the file gets its final name."""
+        self.blocks.renamed(file)
         fresh = self.get(file)
         if fresh is None:
             return

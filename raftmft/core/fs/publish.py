@@ -68,7 +68,9 @@ class Publisher:
             file, mtime = self._write_new(command, principal, upload, place)
         else:
             mtime = self._write_over(command, principal, upload, file, name, place)
-        self._namespace.fresh.published(principal, file, name, place.rights)
+        fresh = self._namespace.fresh
+        fresh.blocks.published(principal, upload.opening, (parent, name), file, command.manifest.size,
+                               is_fresh=fresh.published(principal, file, name, place.rights))
         return file, mtime, place
 
     def finish(self, command: Publish, principal: Principal, upload: Upload, closed_at: int = 0) -> dict[str, Any]:
@@ -147,11 +149,13 @@ class Publisher:
         fresh, is_synced = self._namespace.fresh, upload.id <= upload.base == old_version
         is_own = fresh.may_rewrite(principal.uid, file, name, place.rights, is_being_written=True)
         is_new = is_new or (is_synced and fresh.may_continue(principal.uid, file, place.rights))
-        need(place.rights, WRITE if is_new or is_own else OVERWRITE)
+        is_block = fresh.blocks.is_extension(file, upload.id, manifest.size)
+        is_restart = upload.truncate and fresh.blocks.may_restart(principal.uid, file)
+        need(place.rights, WRITE if is_new or is_own or is_block or is_restart else OVERWRITE)
         if upload.file and not upload.truncate and old_version != (command.base or upload.base):
             raise Refuse(Code.CONFLICT, f"{text_of(upload.name)} was changed by another session meanwhile")
         self._namespace.quota(principal, place.tree).check(manifest.size - old_size)
-        self._namespace.gate.replacing(file, goes_on=is_synced or (is_own and not old_size),
+        self._namespace.gate.replacing(file, goes_on=is_synced or is_block or (is_own and not old_size),
                                        finisher=principal.uid if is_own else 0, author=principal.uid)
         columns = columns_of(command.attrs)
         if not is_new and not place.rights & ATTRIBUTES:

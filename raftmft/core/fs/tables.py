@@ -233,6 +233,20 @@ _OPEN_JOURNALS = (
         recorded INTEGER NOT NULL) WITHOUT ROWID""",
 )
 
+_FTP_UPLOADS = (
+    # See blocks.py.
+    """CREATE TABLE ftp_uploads (
+        parent INTEGER NOT NULL, name BLOB NOT NULL, file INTEGER NOT NULL, version INTEGER NOT NULL,
+        size INTEGER NOT NULL, uid INTEGER NOT NULL, session INTEGER NOT NULL, state TEXT NOT NULL,
+        upload INTEGER NOT NULL, has_blocks INTEGER NOT NULL, began_with_append INTEGER NOT NULL,
+        has_events INTEGER NOT NULL, since_ms INTEGER NOT NULL, until_ms INTEGER NOT NULL, expires_ms INTEGER NOT NULL,
+        PRIMARY KEY (parent, name)) WITHOUT ROWID""",
+    "CREATE INDEX ftp_uploads_by_file ON ftp_uploads (file)",
+    "CREATE INDEX ftp_uploads_by_expiry ON ftp_uploads (expires_ms)",
+    "CREATE INDEX ftp_uploads_receiving ON ftp_uploads (upload) WHERE upload > 0",
+    "CREATE INDEX ftp_uploads_waiting ON ftp_uploads (session, version) WHERE state = 'waiting' AND until_ms > 0",
+)
+
 LAYOUTS = {
     FIRST: Layout(_LEVEL_1, [
         Table("opens", "session, id", 16), Table("inodes", "id", 17), Table("dentries", "parent, name", 18),
@@ -244,6 +258,7 @@ LAYOUTS = {
     EIGHTH: Layout(_LEVEL_8),
     ELEVENTH: Layout(_RESUMABLE, [Table("resumable", "id")]),
     TWELFTH: Layout(_OVERWRITES, [Table("overwrites", "file, uid")]),
-    THIRTEENTH: Layout((*_SYMLINKS, *_REFERENCE_LOG, *_OPEN_JOURNALS), [
+    THIRTEENTH: Layout((*_SYMLINKS, *_REFERENCE_LOG, *_OPEN_JOURNALS, *_FTP_UPLOADS), [
+        Table("ftp_uploads", "parent, name"),
         Table("symlinks", "inode"), Table("symlink_scan", "inode"), Table("open_journals", "id")]),
 }

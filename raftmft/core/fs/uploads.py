@@ -24,6 +24,7 @@ from typing import Any, NamedTuple
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers, Path
 from raftmft.core.features import ELEVENTH, FIFTH, SECOND, TWELFTH
+from raftmft.core.fs.blocks import Opening
 from raftmft.core.fs.commands import BeginUpload, Checkpoint, EndUpload
 from raftmft.core.fs.namespace import FILE, FILE_MODE, LINK, PERMISSION_BITS, S_IFREG, Namespace, Resolved, not_found
 from raftmft.core.fs.partials import Partials
@@ -61,6 +62,11 @@ class Upload(NamedTuple):
     exclusive: int
     append: int
     mode: int
+
+    @property
+    def opening(self) -> Opening:
+        """What blocks.py needs to know of the upload."""
+        return Opening(self.id, self.truncate, self.append)
 
 
 class Uploads:
@@ -149,8 +155,11 @@ class Uploads:
         profile = self._namespace.profiles.of(principal.user)
         # An upload that does not truncate the file gets its content, so it also requires the read right.
         is_own = self._namespace.fresh.may_rewrite(principal.uid, resolved.inode, resolved.name, resolved.rights)
+        blocks = self._namespace.fresh.blocks
+        is_unfinished = (blocks.may_restart(principal.uid, resolved.inode) if command.truncate
+                         else blocks.may_extend(principal, resolved.inode, resolved.rights))
         need(resolved.rights, WRITE if resolved.kind != FILE or (command.create and command.exclusive) or is_own
-             else OVERWRITE if command.truncate else OVERWRITE | READ)
+             or is_unfinished else OVERWRITE if command.truncate else OVERWRITE | READ)
         profile.check_name(resolved.name)
         self.check_settled(resolved.parent, resolved.name)
         if resolved.kind is None and (resolved.tree != principal.uid or profile.own):
@@ -184,7 +193,9 @@ class Uploads:
                          is_own: bool) -> dict[str, Any]:
         if command.create and command.exclusive:
             raise Refuse(Code.EXISTS, f"{text_of(name)} exists")
-        self._namespace.gate.check(file, finisher=principal.uid if is_own else 0, discards=True)
+        is_block = not command.truncate and self._namespace.fresh.blocks.may_extend(principal, file, WRITE)
+        self._namespace.gate.check(file, finisher=principal.uid if is_own else 0, goes_on=is_block,
+                                   discards=not is_block)
         mode, size, depth, ids, digest, version, mtime = self._state.db.execute(
             "SELECT mode, size, depth, ids, digest, version, mtime FROM inodes WHERE id = ?", (file,)).fetchone()
         if command.truncate:
@@ -279,6 +290,10 @@ class Uploads:
             f"SELECT {_COLUMNS} FROM uploads WHERE session = ? ORDER BY id", (principal.session,)).fetchall()
         for row in rows:
             self._end(Upload._make(row), principal, keep=True)
+
+    def client_left(self, session: int) -> None:
+        """Records that the client itself has ended a session, and therefore has no more blocks to send."""
+        self._namespace.fresh.blocks.disconnected(session)
 
     def discard(self, session: int, upload: int) -> None:
         """Ends an upload that can never be published, and deletes its partial upload. Does nothing if it has none."""
@@ -430,5 +445,6 @@ class Uploads:
             return
         db = self._state.db
         db.execute("DELETE FROM uploads WHERE id = ?", (upload,))
+        self._namespace.fresh.blocks.upload_ended(upload)
         if self._state.cache.may_have_rows["sources"]:
             db.execute("DELETE FROM sources WHERE upload = ?", (upload,))

@@ -349,6 +349,8 @@ class Sessions:
         kind = "session_killed" if command.reason == "killed" else "logout"
         if command.reason == WORKER_DIED:
             self._failures.uploads_lost(who, WORKER_DIED)
+        elif command.reason in ("", "closed"):
+            self._uploads.client_left(who.session)
         self._leave(who, kind, clipped(command.reason) or "closed")
         return {}
 

@@ -125,6 +125,8 @@ class Inspection:
         self._namespace.quota(principal, self._namespace.tree_of(parent)).check(command.manifest.size)
         self.pending.add(principal, (parent, name), upload.mode, command, verdict.passed)
         self._namespace.fresh.published(principal, self._state.index, name, WRITE)
+        self._namespace.fresh.blocks.published(principal, upload.opening, (parent, name), self._state.index,
+                                               command.manifest.size, is_fresh=True)
         self.record(principal, case, f"held as {self._state.index} for {', '.join(rule.name for rule in left.rules)}")
         return {}
 

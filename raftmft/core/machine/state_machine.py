@@ -29,7 +29,7 @@ from raftmft.core.expectations.registry import Expectations
 from raftmft.core.features import Features
 from raftmft.core.fs.archives import Archives
 from raftmft.core.fs.bulk_apply import NewFiles, NewOpens, Series
-from raftmft.core.fs.commands import OpenRead, Publish, PutFile
+from raftmft.core.fs.commands import OpenRead, Publish, PutFile, RegisterUpload
 from raftmft.core.fs.descriptions import Descriptions
 from raftmft.core.fs.home_content import HomeContent
 from raftmft.core.fs.inline_uploads import InlineUploads
@@ -166,6 +166,7 @@ class Machine:
         self.inline_uploads = InlineUploads(context, fs, handlers[Publish], lambda: rules.registry.exist,
                                             inspection.verdicts.scope.may_apply, lambda: bool(rules.triggers.observer))
         handlers |= self.inline_uploads.handlers
+        handlers[RegisterUpload] = rules.block_events.registering(handlers[RegisterUpload])
         self.share_links = ShareLinksDomain(context, fs, identity, handlers)
         handlers |= self.share_links.handlers
         handlers |= self.resumable.wrap(handlers, [Publish, ScreenedPublish])
@@ -215,6 +216,7 @@ class Machine:
         self.admission = members.admission
         self.rules = rules.registry
         self.events = rules.events
+        self.block_events = rules.block_events
         self.backlog = rules.backlog
         self.triggers = rules.triggers
         self.inspection = inspection.verdicts
@@ -495,7 +497,7 @@ class Machine:
                 more.append(self.share_links.registry.sweep())
             if self.settings.level >= features.TWELFTH:
                 more.append(self._pulls.records.sweep())
-            more.append(self.namespace.symlinks.scan())
+            more += [self.namespace.symlinks.scan(), self.namespace.fresh.blocks.sweep()]
             if self.triggers.observer:
                 more.append(self.expectations.sweep())
             return any(more)

@@ -28,7 +28,7 @@ from raftmft.core.wiring import Context
 
 CACHE_KIB = 2048
 _TABLES = frozenset({"clock", "dentries", "folders", "fresh", "grants", "held", "inodes", "memberships", "partials",
-                     "rules", "sessions", "symlinks", "tombstones", "uploads", "users"})
+                     "rules", "sessions", "symlinks", "tombstones", "uploads", "users", "ftp_uploads"})
 _FILTERED = {"settings": "key NOT LIKE 'sealed%'", "terms": f"kind IN ('{USER}', '{GROUP}', '{FOLDER}')"}
 """Tables that have secrets in some rows. A temporary view of the same name hides each of them."""
 _HARMLESS = (sqlite3.SQLITE_SELECT, sqlite3.SQLITE_FUNCTION, sqlite3.SQLITE_TRANSACTION, sqlite3.SQLITE_RECURSIVE)

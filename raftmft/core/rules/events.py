@@ -36,6 +36,10 @@ MAX_DONE, AT_ONCE = 10_000, 2000
 MAX_RETRIED = 250
 """The number of events that one entry should retry or drop."""
 TOLD_EVERY_MS = 60_000
+INCOMPLETE = ("the file is incomplete, because a later block of its FTP upload has failed; the sender must resume or "
+              "repeat the upload")
+HELD_MS = 365 * 86_400_000
+"""The delay of an event while the next block of its file arrives. The end of that block always ends it."""
 _encode = json.JSONEncoder(sort_keys=True).encode
 
 
@@ -69,6 +73,11 @@ class Event(NamedTuple):
     def content(self) -> Manifest:
         """The content of the file at the time of the event."""
         return Manifest(self.size, self.depth, self.ids)
+
+    @property
+    def is_provisional(self) -> bool:
+        """Whether the event was delayed or held because its upload may be unfinished, and has not run."""
+        return not self.turn and self.due_ms > 0
 
 
 class Events:
@@ -116,6 +125,8 @@ class Events:
 
     def blocker(self, event: Event) -> str:
         """Describes what a blocked event is waiting for. Returns "" if the event is not blocked."""
+        if event.state == WAITING and event.is_provisional and event.delay_ms == HELD_MS:
+            return "the rest of the upload"
         return self._order.blocker(event.session, event.rule) if event.blocked and event.state == WAITING else ""
 
     def failed_before(self, event: Event) -> int:
@@ -131,6 +142,11 @@ class Events:
                                      "WHERE event = ? AND step = ?", (event.id, step)).fetchone()
         return None if row is None else event._replace(
             facts=json.loads(row[0]), file=row[1], file_version=row[2], size=row[3], depth=row[4], ids=row[5])
+
+    def is_awaited(self, version: int) -> bool:
+        """Returns whether a non-empty version of a file has an event that is waiting and has had no error."""
+        return bool(self._select("file_version = ? AND size > 0 AND +state = 'waiting' AND attempts = 0 LIMIT 1",
+                                 version))
 
     def owners(self) -> list[str]:
         """Returns the members that own waiting events."""
@@ -205,14 +221,36 @@ class Events:
         self.stirred.add((member, rule.name))
         self._order.update(session, rule.name)
 
-    def withdraw(self, file: int) -> list[Event]:
+    def withdraw(self, file: int, version: int = 0) -> list[Event]:
         """Deletes and returns the delayed events of a file whose upload turned out to be unfinished. Events that have
-        already completed a turn remain.
+        already completed a turn remain. With `version`, only the events of that content are deleted.
         """
-        events = self._select("file = ? AND turn = 0 AND due_ms > 0 ORDER BY id", file)
+        events = self._provisional(file, version)
         for event in events:
             self._drop(event)
         return events
+
+    def release(self, file: int, version: int, due_ms: int) -> None:
+        """Makes the delayed events of a file's content due at this time, or immediately if it is 0."""
+        for event in self._provisional(file, version):
+            self._state.db.execute("UPDATE events SET due_ms = ? WHERE id = ?", (due_ms, event.id))
+            self.stirred.add((event.member, event.rule))
+
+    def hold(self, file: int, version: int, *, has_failed: bool) -> None:
+        """Keeps the delayed events of a file's content from running, because the file has a further block. If that
+        block has failed, so do the events, which brings them to an administrator's attention. They can be withdrawn.
+        """
+        state, error = (FAILED, INCOMPLETE) if has_failed else (WAITING, "")
+        for event in self._provisional(file, version):
+            self._state.db.execute("UPDATE events SET state = ?, error = ?, due_ms = ?, delay_ms = ? WHERE id = ?",
+                                   (state, error, self._state.stamp_ms + HELD_MS, HELD_MS, event.id))
+            if state != event.state:
+                self._count(event.rule, **{state: 1, event.state: -1})
+                self._order.update(event.session, event.rule)
+
+    def _provisional(self, file: int, version: int) -> list[Event]:
+        return self._select("file = ? AND turn = 0 AND due_ms > 0 AND ? IN (0, file_version) ORDER BY id",
+                            file, version)
 
     def pending_file_left(self, session: int) -> None:
         """Unblocks the events that were waiting for a file of this session that has stopped being pending."""

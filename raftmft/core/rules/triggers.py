@@ -56,6 +56,9 @@ class UploadObserver(Protocol):
     def reopened(self, file: int) -> Facts | None:
         """A file was opened for writing. Returns its facts if `closed` must be called again at the CLOSE."""
 
+    def finished(self, file: int, due_ms: int) -> None:
+        """An FTP upload gets no more blocks. It stays provisional until `due_ms`."""
+
     def renamed(self, facts: Facts) -> None:
         """A client has renamed something."""
 

@@ -56,6 +56,14 @@ class UploadEvents:
         """Returns whether the rename of a file that is not fresh counts as an upload for this rule."""
         return UPLOAD in rule.spec["on"] and self._arrives(rule, self._before(facts), facts, False)
 
+    def provisional_ms(self, name: bytes, size: int) -> int:
+        """Returns how long an upload is provisional because of its name or size, or 0."""
+        return PROVISIONAL_MS if not size or self._fresh.names.is_provisional(name) else 0
+
+    def delay_ms(self, file: int, name: bytes, size: int) -> int:
+        """Returns how long an upload that was just closed is provisional for any reason, or 0."""
+        return max(self.provisional_ms(name, size), self._fresh.blocks.delay_ms(file))
+
     def _arrives(self, rule: Rule, before: Facts, facts: Facts, is_fresh: bool) -> bool:
         if self.unmet(rule, facts):
             return False
@@ -70,10 +78,13 @@ class UploadEvents:
         rules get an event.
         """
         only = facts.pop("rules", None)
-        is_provisional = not facts["size"] or self._fresh.names.is_provisional(bytes_of(facts["name"]))
-        for rule in self._registry.candidates(UPLOAD, facts):
-            if (only is None or rule.name in only) and not self.unmet(rule, facts):
-                self._events.add(rule, UPLOAD, facts, file, PROVISIONAL_MS if is_provisional else 0)
+        delay_ms = self.delay_ms(file, bytes_of(facts["name"]), facts["size"])
+        rules = [rule for rule in self._registry.candidates(UPLOAD, facts)
+                 if (only is None or rule.name in only) and not self.unmet(rule, facts)]
+        for rule in rules:
+            self._events.add(rule, UPLOAD, facts, file, delay_ms)
+        if rules:
+            self._fresh.blocks.announced(file)
 
     def renamed(self, facts: Facts) -> None:
         """Creates the upload and rename events for a file, directory or link that a client has renamed."""

@@ -8,6 +8,7 @@ from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.members.wiring import MembersDomain
 from raftmft.core.rules.attempts import Attempts
 from raftmft.core.rules.backlog import Backlog
+from raftmft.core.rules.blocks import BlockEvents
 from raftmft.core.rules.events import Events
 from raftmft.core.rules.move_budget import MoveBudget
 from raftmft.core.rules.registry import RuleRegistry
@@ -26,12 +27,13 @@ class RulesDomain:
         self.attempts = Attempts(settings, self.registry, self.events, audit)
         self.backlog = Backlog(state, self.registry)
         self.triggers = Triggers(state, fs.namespace, self.registry, self.events)
+        self.block_events = BlockEvents(state, fs.namespace, self.events, self.triggers)
         audit.listener = self.triggers.recorded
         self.handlers = combine(self.registry, self.events, self.attempts, self.triggers)
 
     def with_triggers(self, inner: Handlers) -> Handlers:
         """Returns wrappers for the `inner` handlers of an upload, which decide when its event is created."""
-        return {BeginUpload: self.triggers.beginning(inner[BeginUpload]),
+        return {BeginUpload: self.block_events.beginning(self.triggers.beginning(inner[BeginUpload])),
                 Publish: self.triggers.publishing(inner[Publish]),
                 EndUpload: self.triggers.ending(inner[EndUpload])}
 

@@ -56,7 +56,8 @@ class Upload:
         self._most = begun.max_size
         self.attrs: dict[str, int] = {}
         # A commit always publishes a new name, but publishes an existing file only if it has changed.
-        self.is_changed = is_truncated or not self.file
+        self.is_changed = is_truncated or not self.file or begun.fixed_size is not None
+        self._fixed_size = begun.fixed_size or 0
         self.is_removed = self._is_over = False
         self.reports_close = begun.reports_close
         """Whether rules are waiting for the commit, because a sync has published it or it reopens an empty placeholder.
@@ -103,6 +104,9 @@ class Upload:
             self._refuse_resume(offset)
         if self.appends:
             offset = self.size
+        if offset < self._fixed_size:
+            self.saves.poison(Refused(Code.PERMISSION, f"this file can only be continued at byte {self._fixed_size}"))
+            self.saves.check()
         end = offset + size
         check_size(end)
         if 0 < self._most < end:  # poison the upload, or a commit would publish the part that fitted

@@ -11,7 +11,7 @@ from raftmft.core.features import TENTH
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.outcome import Code
 from raftmft.core.rules.commands import EventRetry
-from raftmft.core.rules.events import DONE, FAILED, MAX_RETRIED, STATES, WAITING, Event, page_of
+from raftmft.core.rules.events import DONE, FAILED, HELD_MS, INCOMPLETE, MAX_RETRIED, STATES, WAITING, Event, page_of
 from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
 from raftmft.node.admin.audit import iso
 from raftmft.node.admin.fields import Field, limit_field
@@ -91,7 +91,11 @@ class EventsApi:
         for state in (WAITING, FAILED) if body.get("waiting") else (FAILED,):
             before = 1 << 62
             while page := await self._page(state=state, rule=body["rule"], before=before, limit=MAX_RETRIED):
-                ids, errors = (tuple(event.id for event in page), []) if drop else await self._checks.retry(page)
+                whole = [event for event in page if not event.is_provisional]  # a fragment is delivered only by its id
+                ids, errors = (tuple(event.id for event in page), []) if drop else await self._checks.retry(whole)
+                if not drop and state == FAILED and len(whole) < len(page):
+                    skipped += len(page) - len(whole)
+                    first_error = first_error or INCOMPLETE
                 if errors:
                     skipped += len(errors)
                     first_error = first_error or str(errors[0])
@@ -114,8 +118,9 @@ class EventsApi:
 
     def _shown(self, event: Event) -> dict[str, Any]:
         member = self._machine.members.get(event.member)
+        is_scheduled = event.due_ms and event.state == WAITING and event.delay_ms != HELD_MS
         return {"id": event.id, "rule": event.rule, "state": event.state, "member": member.name if member else "",
                 "actions_done": event.step, "attempts": event.attempts, "error": event.error,
-                "due": iso(event.due_ms) if event.due_ms and event.state == WAITING else None,
+                "due": iso(event.due_ms) if is_scheduled else None,
                 "waits_for": self._machine.events.blocker(event),
                 "facts": placeholder_values(self._machine, event.rule, event.facts)}

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Any, TypeVar
 
 import trio
@@ -38,6 +39,7 @@ from raftmft.wire.worker import answers, names, reads, uploads
 from raftmft.wire.worker.routing import handles
 
 PUBLISH_LIMIT_S = 4.5
+TAKE_LIMIT_S, TAKE_POLL_S = 3.0, 0.02
 MAX_PLACEMENTS = 8
 """How often to try a publish or checkpoint if the membership keeps changing, before it fails."""
 MAX_INSPECTIONS = 3
@@ -138,6 +140,22 @@ class Files:
 
     @handles
     async def _begin(self, worker: Worker, request: uploads.BeginUpload) -> uploads.Begun:
+        """Begins an upload. If the user's previous FTP upload is in the way, the refusal ends its wait for more blocks,
+        and its rules get a moment to take it.
+        """
+        is_in_the_way = partial(self._state.machine.block_events.awaits_rules, request.session, request.path)
+        may_be_taken = request.truncate and is_in_the_way()
+        try:
+            return await self._begin_once(worker, request)
+        except Rejected as refusal:
+            if not may_be_taken or refusal.code != Code.PERMISSION:
+                raise
+        with trio.move_on_after(TAKE_LIMIT_S):
+            while is_in_the_way():
+                await trio.sleep(TAKE_POLL_S)
+        return await self._begin_once(worker, request)
+
+    async def _begin_once(self, worker: Worker, request: uploads.BeginUpload) -> uploads.Begun:
         if self._inspection_runner:
             await self._inspection_runner.settled(_user(worker, request.session), request.path)
         with self._chunks.in_use.asking():
@@ -151,7 +169,7 @@ class Files:
         return uploads.Begun(
             value["upload"], value["file"], value["mode"], base, mtime=value.get("mtime"),
             max_size=value.get("most", 0), taken_size=value.get("taken_size", 0),
-            reports_close=bool(value.get("told_at_close")))
+            reports_close=bool(value.get("told_at_close")), fixed_size=value.get("fixed_size"))
 
     @handles
     async def _checkpoint(self, worker: Worker, request: uploads.Checkpoint) -> None:

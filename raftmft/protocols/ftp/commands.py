@@ -46,6 +46,7 @@ async def execute(session: Session, command: Command) -> Reply | None:
     except FILE_ERRORS as error:
         return reply_for(error)
     finally:
+        session.follows_rest = command.verb == "REST"
         if command.verb not in KEEP_RENAME_SOURCE:
             session.rename_source = None
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from raftmft.core.fs.blocks import TOO_LATE
 from raftmft.core.outcome import Code
 from raftmft.files.errors import Refused
 from raftmft.files.failures import LOST, message_of, reason_of
@@ -56,7 +57,7 @@ def quoted(path: bytes) -> bytes:
 
 def reply_for(error: Exception) -> Reply:
     """Returns the reply to one of FILE_ERRORS."""
-    if isinstance(error, CannotResume):
+    if isinstance(error, CannotResume) or str(error) == TOO_LATE:
         return Reply(554, str(error))
     is_permanent = isinstance(error, Refused) and error.code == Code.NOT_EMPTY
     return Reply(550 if is_permanent else _CODES.get(reason_of(error), 451), message_of(error))

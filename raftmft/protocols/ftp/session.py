@@ -66,6 +66,8 @@ class Session:
     data_port: DataPort | None = None
     is_epsv_only: bool = False
     restart_offset: int = 0
+    follows_rest: bool = False
+    """Whether the previous command was REST."""
     announced_bytes: int | None = None
     """The size that ALLO has given for the next upload."""
     rename_source: bytes | None = None

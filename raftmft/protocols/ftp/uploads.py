@@ -21,12 +21,15 @@ PIECE_BYTES = MAX_DATA // RECORD_BYTES * RECORD_BYTES
 GRACE_SHARE, LEAST_GRACE_S, MAX_GRACE_S = 0.02, 0.001, 0.1
 """An upload waits this share of its duration for an ABOR, or for the end of the control connection, that its end has
 overtaken."""
+FIRST_BLOCK = WriteMode(create=True, truncate=True, append=True)
+"""For a STOR after REST 0, with which clients such as fsspec begin a file in blocks (core/fs/blocks.py)."""
 NO_ASCII_RESTART = "A transfer cannot be resumed in ASCII mode; use binary mode (TYPE I), or start again"
 
 
 async def store(session: Session, argument: bytes) -> Reply:
     """STOR: replaces a file or, after REST, continues it."""
-    return await _upload(session, session.path(argument), REPLACE, "Send the file")
+    return await _upload(session, session.path(argument), FIRST_BLOCK if session.follows_rest else REPLACE,
+                         "Send the file")
 
 
 async def append(session: Session, argument: bytes) -> Reply:

@@ -42,6 +42,8 @@ class Begun:
     """The size that STAT reported for a file that a rule has taken from this name, or 0."""
     reports_close: bool = False
     """Rules wait for the close, so it must be committed even if nothing changes."""
+    fixed_size: int | None = None
+    """Set for a later block of an FTP upload. It must not change this many leading bytes, and is always published."""
 
 
 @message("fs.begin")

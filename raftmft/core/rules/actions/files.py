@@ -185,6 +185,7 @@ class FileActions:
         if self._fresh.is_on:
             if event.facts["event"] != DOWNLOAD:
                 self._tombstones.add(event.file, parent, name)
+                self._fresh.blocks.taken(event.file)
             self._fresh.forget(event.file)
             if self._namespace.count_names(event.file) == 1:
                 self._uploads.detach(event.file, parent, name)

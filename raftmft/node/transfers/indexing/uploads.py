@@ -6,8 +6,9 @@ import re
 from typing import NamedTuple
 
 from raftmft.core.audit.kinds import Failure, PullOrigin
-from raftmft.core.command import TENTH
+from raftmft.core.command import TENTH, THIRTEENTH
 from raftmft.core.fs.fresh_uploads import FRESH_MS
+from raftmft.core.protocols import FTPS
 from raftmft.node.transfers.indexing.failures import ENDING, REFUSAL, REPORT, Failures
 from raftmft.node.transfers.indexing.places import Place, mark_of
 from raftmft.node.transfers.indexing.sessions import bounded
@@ -257,7 +258,8 @@ class Uploads:
     def _continues(self, record: Record, there: Place, opened: Opened | None) -> bool:
         """Returns whether a publish belongs to the upload that is already at its location.
 
-        That is so after an fsync, which needs no new open, and if the sender fills its empty or temporary file.
+        That is so after an fsync, which needs no new open, if the sender fills its empty or temporary file, and for
+        a later block of an FTP upload.
         """
         user, session, time, size, result, delivery = self._writer.columns(
             there.upload, "user, session, time, size, result, delivery")
@@ -267,6 +269,9 @@ class Uploads:
             return bool(session == record.session)
         is_unfinished = (not size and bool(record.size)) or (
             session == record.session and self._writer.is_temporary(record.path))
+        if session == record.session and 0 < opened.size == size and not delivery and self._db.execute(
+                "SELECT 1 FROM sessions WHERE id = ? AND protocol = ?", (session, FTPS)).fetchone():
+            return self._writer.state.level >= THIRTEENTH
         return is_unfinished and not delivery and record.time - time <= FRESH_MS
 
     def _absorb_placeholder(self, record: Record, no: int, location: str) -> None:

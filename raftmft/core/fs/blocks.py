@@ -1,0 +1,265 @@
+"""FTP uploads in blocks: a STOR, and then APPE or REST with STOR. Requires feature level 13.
+
+FTP has no CLOSE. Each transfer is published and acknowledged, and nothing says whether another block follows. Every FTP
+upload is therefore provisional (fresh_uploads.py) for a while, in which its sender may extend it with the write right
+alone. The new content then replaces the earlier events, and leaves no version. An upload is in one of these states:
+
+- WAITING: no block is in progress. The upload is *finished* when its period ends, its client disconnects, its sender
+  renames it, or another upload opens the file. Unless it is known to have blocks, it is also finished when its session
+  uploads another file. A session that the server ends proves nothing, so the period then continues.
+- RECEIVING: a later block is in progress, for any length of time.
+- FRAGMENT: a later block has failed, so the file is known to be incomplete. Its sender can resume it or start again.
+- TAKEN: a rule has moved or deleted the finished file. The row only serves to refuse a late block.
+
+The events exist from the first acknowledgment on, and become due without a command, so no failure can lose them.
+rules/blocks.py keeps them in step with the state. Uploads for which none of this matters get no row.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from raftmft.core.command import THIRTEENTH
+from raftmft.core.identity.access.permissions import Principal
+from raftmft.core.identity.access.rights import WRITE
+from raftmft.core.options import FTP_BLOCK_WAIT_KEY, FTP_UPLOAD_WAIT_KEY, MAX_FTP_WAIT_S, Options
+from raftmft.core.protocols import FTPS
+from raftmft.core.settings import Settings
+from raftmft.core.state import State
+
+WAITING, RECEIVING, FRAGMENT, TAKEN = "waiting", "receiving", "fragment", "taken"
+MARGIN_MS = 1000
+"""Events are due this long after the period, because the clock of the member that runs them may be ahead."""
+MAX_DELAY_MS = 1000 * MAX_FTP_WAIT_S + MARGIN_MS
+RESUMABLE_MS = 86_400_000
+MAX_WAITING_PER_SESSION = 32
+EXPIRE_AT_ONCE = 500
+TOO_LATE = "the beginning of this file has already been delivered; upload the whole file again with STOR"
+
+
+class Sent(NamedTuple):
+    """The last FTP upload to a name. `upload` is the block in progress, or 0.
+
+    `since_ms` is when the last block was published, and `until_ms` is the end of the period, or 0 if the upload was
+    finished earlier. `began_with_append` means that APPE has brought the first bytes.
+    """
+
+    parent: int
+    name: bytes
+    file: int
+    version: int
+    size: int
+    uid: int
+    session: int
+    state: str
+    upload: int
+    has_blocks: int
+    began_with_append: int
+    has_events: int
+    since_ms: int
+    until_ms: int
+    expires_ms: int
+
+
+class Opening(NamedTuple):
+    """How an upload was opened. The FTP server sets both flags for a STOR after REST 0, which announces blocks."""
+
+    id: int
+    truncate: int = 1
+    append: int = 0
+
+
+class Blocks:
+    """Stores the state of FTP uploads.
+
+    `on_change` is called with an upload that was finished, or has become RECEIVING or a FRAGMENT. `on_superseded` is
+    called with one whose content has turned out to be only a part of the file.
+    """
+
+    def __init__(self, state: State, settings: Settings, options: Options) -> None:
+        self._state, self._settings, self._options = state, settings, options
+        self.on_change: Callable[[Sent], None] = lambda sent: None
+        self.on_superseded: Callable[[Sent], None] = lambda sent: None
+        self.is_observed: Callable[[], bool] = lambda: False
+
+    @property
+    def may_exist(self) -> bool:
+        """False if there are certainly no rows."""
+        return self._state.cache.may_have_rows["ftp_uploads"] and self._settings.level >= THIRTEENTH
+
+    def at(self, parent: int, name: bytes) -> Sent | None:
+        """Returns the last FTP upload to a name, or None."""
+        return next(iter(self._select("parent = ? AND name = ?", parent, name)), None)
+
+    def of_file(self, file: int) -> Sent | None:
+        """Returns the FTP upload of a file's current content, or None."""
+        return next(iter(self._select(
+            f"file = ?1 AND state != '{TAKEN}' AND version = (SELECT version FROM inodes WHERE id = ?1 AND nlink < 2)",
+            file) if file else ()), None)
+
+    def is_ftp(self, session: int) -> bool:
+        """Returns whether this is a live FTP session."""
+        return self._state.db.execute(
+            "SELECT 1 FROM sessions WHERE id = ? AND protocol = ?", (session, FTPS)).fetchone() is not None
+
+    def may_extend(self, principal: Principal, file: int, rights: int) -> bool:
+        """Returns whether an open that does not truncate the file is the next block of this user's upload."""
+        sent, now_ms = self.of_file(file), self._state.stamp_ms
+        if sent is None or sent.uid != principal.uid or not rights & WRITE or not self.is_ftp(principal.session):
+            return False
+        if sent.state != WAITING:
+            return True
+        is_in_time = sent.until_ms - MAX_DELAY_MS < now_ms < sent.until_ms
+        if sent.session != principal.session:
+            return is_in_time and (bool(sent.has_blocks) or not self.is_ftp(sent.session))
+        # If no rule has heard of the file, the longer period delays nothing.
+        return is_in_time or (not sent.has_events and abs(now_ms - sent.since_ms) < self._wait_ms(has_blocks=True))
+
+    def is_extension(self, file: int, upload: int, size: int) -> bool:
+        """Returns whether a live upload that has reached this size is the next block of the file."""
+        return (sent := self.of_file(file)) is not None and sent.upload == upload and size >= sent.size
+
+    def may_restart(self, uid: int, file: int) -> bool:
+        """Returns whether the user may replace the file without the overwrite right, because it is incomplete."""
+        sent = self.of_file(file)
+        return sent is not None and sent.state != WAITING and sent.uid == uid and bool(self._state.db.execute(
+            "SELECT 1 FROM inodes WHERE id = ? AND gid = ?", (file, uid)).fetchone())
+
+    def is_late(self, principal: Principal, sent: Sent) -> bool:
+        """Returns whether an APPE to the vacant name is a block of the file that a rule has taken from it."""
+        is_recent = sent.session == principal.session or abs(self._state.stamp_ms - sent.since_ms) < MAX_DELAY_MS
+        return sent.state == TAKEN and sent.uid == principal.uid and is_recent and self.is_ftp(principal.session)
+
+    def delay_ms(self, file: int) -> int:
+        """Returns how long the events of a file that was just published must wait for another block."""
+        sent = self.of_file(file)
+        if sent is None or (sent.state == WAITING and not sent.until_ms):
+            return 0
+        return max(0, sent.until_ms - sent.since_ms) + MARGIN_MS
+
+    def is_fragment(self, file: int) -> bool:
+        """Returns whether a block of the file has failed."""
+        return (sent := self.of_file(file)) is not None and sent.state == FRAGMENT
+
+    # --- apply ---------------------------------------------------------------------------------------------------
+    def published(self, principal: Principal, opening: Opening, where: tuple[int, bytes], file: int, size: int, *,
+                  is_fresh: bool) -> None:
+        """Handles content that was published, or left pending, by any protocol. `where` is (parent, name)."""
+        if not (is_fresh or self.may_exist or self.is_observed()) or self._settings.level < THIRTEENTH:
+            return
+        before, now_ms, version = self.at(*where), self._state.stamp_ms, self._state.index
+        if before is not None and before.file == opening.id:  # inspection has released the pending file
+            self._put(before._replace(file=file, version=version, since_ms=now_ms, expires_ms=now_ms + RESUMABLE_MS,
+                                      until_ms=before.until_ms and now_ms + before.until_ms - before.since_ms))
+            return
+        has_blocks = bool(opening.truncate and opening.append)
+        began_with_append = bool(opening.append and not opening.truncate)
+        if before is not None:
+            has_blocks |= before.upload == opening.id and before.size > 0
+            if not opening.truncate and (before.upload == opening.id or before.session == principal.session):
+                began_with_append = bool(before.began_with_append)
+            is_continued = before.uid == principal.uid or (before.file == file and not opening.truncate)
+            if before.state in (RECEIVING, FRAGMENT) and is_continued:
+                self.on_superseded(before)
+                self._delete(before)
+            else:
+                self.forget(before)
+        if (is_fresh or self.is_observed()) and self.is_ftp(principal.session):
+            self.moved_on(principal.session)
+            wait_ms = self._wait_ms(has_blocks=has_blocks)
+            self._put(Sent(*where, file, version, size, principal.uid, principal.session, WAITING, 0, has_blocks,
+                           began_with_append, 0, now_ms, wait_ms and now_ms + wait_ms, now_ms + MAX_DELAY_MS))
+
+    def announced(self, file: int) -> None:
+        """Records that the file's content has got events."""
+        if (sent := self.of_file(file)) is not None:
+            self._put(sent := sent._replace(has_events=1))
+            if sent.state == FRAGMENT:
+                self.on_change(sent)
+
+    def receive(self, sent: Sent, upload: int) -> None:
+        """Records that the next block has begun."""
+        self._change(sent._replace(state=RECEIVING, upload=upload))
+
+    def interrupt(self, sent: Sent) -> None:
+        """Records that the next block has failed."""
+        self._change(sent._replace(state=FRAGMENT, upload=0, expires_ms=self._state.stamp_ms + RESUMABLE_MS))
+
+    def upload_ended(self, upload: int) -> None:
+        """Handles the end of any live upload. A block that was published has already replaced its row."""
+        for sent in self._select("upload = +? AND upload > 0", upload):
+            self.interrupt(sent)
+
+    def finish(self, sent: Sent) -> None:
+        """Ends the period of a waiting upload."""
+        if sent.state == WAITING and sent.until_ms:
+            self._change(sent._replace(until_ms=0))
+
+    def moved_on(self, session: int) -> None:
+        """Handles a session that uploads another file. It may alternate between files that have blocks."""
+        for position, sent in enumerate(self._waiting(session), 1):
+            if not sent.has_blocks or position >= MAX_WAITING_PER_SESSION:
+                self.finish(sent)
+
+    def disconnected(self, session: int) -> None:
+        """Finishes the uploads of a session that its client has ended."""
+        for sent in self._waiting(session):
+            self.finish(sent)
+
+    def renamed(self, file: int) -> None:
+        """Handles a file that a user has renamed."""
+        if (sent := self.of_file(file)) is not None:
+            self.forget(sent)
+
+    def taken(self, file: int) -> None:
+        """Handles a file that a rule is about to move or delete.
+
+        A sender who began with APPE sends whole files that way, or writes a log, so its next APPE begins a new file.
+        """
+        if (sent := self.of_file(file)) is not None and sent.state != RECEIVING:
+            self.forget(sent)
+            if sent.size and not sent.began_with_append:
+                self._put(sent._replace(state=TAKEN))
+
+    def forget(self, sent: Sent) -> None:
+        """Deletes the row of an upload that cannot be continued, and leaves none of its events waiting for a block."""
+        if sent.state == RECEIVING:
+            self.interrupt(sent)
+        self.finish(sent)
+        self._delete(sent)
+
+    def sweep(self) -> bool:
+        """Deletes expired rows. Returns True if there may be more."""
+        now_ms = self._state.stamp_ms
+        expired = self._select("expires_ms < ? ORDER BY expires_ms, parent, name LIMIT ?", now_ms, EXPIRE_AT_ONCE)
+        for sent in expired:
+            if self._state.db.execute("SELECT 1 FROM uploads WHERE file = +?1 AND file > 0 UNION ALL SELECT 1 FROM "
+                                      "held WHERE id = ?1", (sent.file,)).fetchone():
+                self._put(sent._replace(expires_ms=now_ms + MAX_DELAY_MS))
+            elif sent.has_events and now_ms < sent.since_ms + RESUMABLE_MS and self.is_ftp(sent.session):
+                self._put(sent._replace(expires_ms=sent.since_ms + RESUMABLE_MS))
+            else:
+                self.forget(sent)
+        return len(expired) == EXPIRE_AT_ONCE
+
+    def _wait_ms(self, *, has_blocks: bool) -> int:
+        return 1000 * int(self._options.get(FTP_BLOCK_WAIT_KEY if has_blocks else FTP_UPLOAD_WAIT_KEY))
+
+    def _waiting(self, session: int) -> list[Sent]:
+        return self._select(f"session = ? AND state = '{WAITING}' AND until_ms > 0 ORDER BY version DESC", session)
+
+    def _change(self, sent: Sent) -> None:
+        self._put(sent)
+        self.on_change(sent)
+
+    def _put(self, sent: Sent) -> None:
+        self._state.db.execute(f"INSERT OR REPLACE INTO ftp_uploads VALUES ({','.join('?' * len(sent))})", sent)
+
+    def _delete(self, sent: Sent) -> None:
+        self._state.db.execute("DELETE FROM ftp_uploads WHERE parent = ? AND name = ?", sent[:2])
+
+    def _select(self, where: str, *values: int | bytes) -> list[Sent]:
+        if not self.may_exist:
+            return []
+        return list(map(Sent._make, self._state.db.execute(f"SELECT * FROM ftp_uploads WHERE {where}", values)))

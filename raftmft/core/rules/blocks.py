@@ -1,0 +1,124 @@
+"""Recognizes the blocks of FTP uploads (fs/blocks.py), and keeps events and arrivals in step with their state."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+from raftmft.core.command import Handler, Path
+from raftmft.core.fs.blocks import FRAGMENT, TAKEN, TOO_LATE, WAITING, Sent
+from raftmft.core.fs.commands import BeginUpload, RegisterUpload
+from raftmft.core.fs.namespace import Namespace, Resolved
+from raftmft.core.identity.access.permissions import Principal, session_of
+from raftmft.core.identity.access.rights import OVERWRITE, READ, WRITE
+from raftmft.core.outcome import Code
+from raftmft.core.rules.events import Events
+from raftmft.core.rules.triggers import Triggers
+from raftmft.core.state import Refuse, State
+
+
+class BlockEvents:
+    """Wraps the handlers that open uploads, and listens to Blocks."""
+
+    def __init__(self, state: State, namespace: Namespace, events: Events, triggers: Triggers) -> None:
+        self._state, self._namespace, self._events, self._triggers = state, namespace, events, triggers
+        self._blocks = blocks = namespace.fresh.blocks
+        blocks.on_change, blocks.on_superseded = self._changed, self._superseded
+        blocks.is_observed = lambda: bool(triggers.observer)
+
+    def awaits_rules(self, session: int, path: Path) -> bool:
+        """Returns whether the path has an FTP upload of the session's user, on which a rule is about to act."""
+        if (found := self._find(session, path)) is None:
+            return False
+        sent = self._blocks.of_file(found[1].inode)
+        return (sent is not None and sent.uid == found[0].uid and sent.state == WAITING
+                and self._events.is_awaited(sent.version))
+
+    def beginning(self, handler: Handler) -> Handler:
+        """Wraps the BeginUpload handler.
+
+        For a later block, the value has "fixed_size": the number of leading bytes that the upload must not change.
+        """
+        def begin(command: BeginUpload) -> dict[str, Any]:
+            if (found := self._find(command.session, command.path)) is None:
+                return handler(command)
+            principal, resolved = found
+            sent = self._blocks.at(resolved.parent, resolved.name)
+            if sent is not None and not command.truncate and not command.exclusive:
+                is_there = sent.file == resolved.inode or self._is_pending(sent)
+                if is_there and self._blocks.may_extend(principal, sent.file, resolved.rights):
+                    return self._begin_block(handler, command, sent, resolved)
+                if resolved.kind is None and resolved.rights & WRITE and self._blocks.is_late(principal, sent):
+                    raise Refuse(Code.NOT_FOUND, TOO_LATE)
+            self._begin_file(principal, sent)
+            try:
+                return handler(command)
+            except Refuse as refusal:
+                if sent is not None and sent.uid == principal.uid and command.truncate and not refusal.cleanup:
+                    refusal.cleanup = partial(self._blocks.finish, sent)  # so that a rule can free the name
+                raise
+        return begin
+
+    def registering(self, handler: Handler) -> Handler:
+        """Wraps the RegisterUpload handler."""
+        def register(command: RegisterUpload) -> dict[str, Any]:
+            if self._blocks.may_exist:
+                self._begin_file(session_of(self._state, command.session),
+                                 self._blocks.at(command.target.parent, command.target.name))
+            return handler(command)
+        return register
+
+    def _find(self, session: int, path: Path) -> tuple[Principal, Resolved] | None:
+        if not self._blocks.may_exist:
+            return None
+        try:
+            principal = session_of(self._state, session)
+            return None if principal.is_visitor else (principal, self._namespace.find(principal.user, path))
+        except Refuse:
+            return None
+
+    def _is_pending(self, sent: Sent) -> bool:
+        return self._state.db.execute("SELECT 1 FROM held WHERE id = ?", (sent.file,)).fetchone() is not None
+
+    def _begin_file(self, principal: Principal, before: Sent | None) -> None:
+        if before is not None and before.state == TAKEN and before.uid == principal.uid:
+            self._blocks.forget(before)
+        elif before is not None:
+            self._blocks.finish(before)
+        self._blocks.moved_on(principal.session)
+
+    def _begin_block(self, handler: Handler, command: BeginUpload, sent: Sent, resolved: Resolved) -> dict[str, Any]:
+        try:
+            value = handler(command)
+        except Refuse as refusal:
+            refusal.cleanup = partial(self._blocks.interrupt, sent)
+            raise
+        # Only a publish completes a block, even an empty one.
+        self._state.db.execute("DELETE FROM unclosed WHERE upload = ?", (value["upload"],))
+        self._blocks.receive(sent, value["upload"])
+        return value | {"fixed_size": 0 if self._may_change(sent, resolved) else sent.size}
+
+    def _may_change(self, sent: Sent, resolved: Resolved) -> bool:
+        """Returns whether the sender could change the file even if this were not a block."""
+        is_own = self._namespace.fresh.may_rewrite(sent.uid, sent.file, sent.name, resolved.rights)
+        try:
+            self._namespace.gate.check(sent.file, finisher=sent.uid if is_own else 0, discards=True)
+        except Refuse:
+            return False
+        return is_own or resolved.rights & (OVERWRITE | READ) == OVERWRITE | READ
+
+    def _changed(self, sent: Sent) -> None:
+        observer = self._triggers.observer
+        if sent.state == WAITING:
+            delay_ms = self._triggers.uploads.provisional_ms(sent.name, sent.size)
+            due_ms = delay_ms and sent.since_ms + delay_ms
+            self._events.release(sent.file, sent.version, due_ms)
+            if observer:
+                observer.finished(sent.file, due_ms)
+        else:
+            self._events.hold(sent.file, sent.version, has_failed=sent.state == FRAGMENT)
+            if observer:
+                observer.reopened(sent.file)
+
+    def _superseded(self, sent: Sent) -> None:
+        self._events.withdraw(sent.file, sent.version)
