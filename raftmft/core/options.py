@@ -148,6 +148,13 @@ def _networks(text: str) -> tuple[Network, ...]:
     return tuple(dict.fromkeys(ipaddress.ip_network(part) for part in parts))
 
 
+def _proxies(text: str) -> tuple[Network, ...]:
+    networks = _networks(text)
+    if any(not network.prefixlen for network in networks):  # every client could choose its own address
+        raise ValueError(text)
+    return networks
+
+
 def _startups(text: str) -> Startups:
     start, rate, full = (_whole(0, MAX_STARTUPS)(part) for part in text.split(":"))
     if not 1 <= start <= full or not 1 <= rate <= 100:
@@ -201,6 +208,7 @@ TRANSPORT_KEY, DIRECT = "replication.transport", "direct"
 PUBLIC_ADDRESS_KEY = "sftp.public_address"
 LINK_DAYS_KEY, LINK_MAIL_KEY = "links.max_days", "links.mail_rule"
 PUBLIC_URL_KEY = "https.public_url"
+HTTPS_PROXIES_KEY = "https.trusted_proxies"
 SITE_NAME_KEY = "https.site_name"
 USER_IDLE_KEY, SELF_SERVICE_KEY = "https.idle_s", "https.self_service"
 FTP_PLAIN_KEY, FTP_ACTIVE_KEY, FTP_REUSE_KEY = "ftp.plain_networks", "ftp.active_mode", "ftp.require_session_reuse"
@@ -316,6 +324,11 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
            "the address at which users reach the HTTPS port, such as that of a load balancer; it is used in links, "
            "connection sheets, single sign-on and the cluster's own certificate",
            lambda text: text and https_origin_of(text), level=ELEVENTH),
+    Option(HTTPS_PROXIES_KEY, "networks", "",
+           f"networks like 10.0.0.7,fd00::/64 (at most {MAX_NETWORKS}, and none with the prefix /0), or nothing",
+           "addresses of the HTTP reverse proxies whose X-Forwarded-For header is trusted; they can claim any client "
+           "address, and are never banned automatically", _proxies, lambda networks: ",".join(map(str, networks)),
+           THIRTEENTH),
     Option(SITE_NAME_KEY, "text", "", f"one line of at most {MAX_SITE_NAME_CHARS} characters, or nothing",
            "the name that the web client shows on every page, such as that of your organization", _site_name,
            level=ELEVENTH),

@@ -27,6 +27,7 @@ const KINDS = {
   "broken-rules": ["warn", oneOrAll("rule", "rules"), "operator"],
   "broken-expectations": ["warn", oneOrAll("expectation", "expectations")],
   "blocked-symlinks": ["warn", page("files", { view: "symlinks" })],
+  "banned-proxies": ["bad", page("options")],
   "gc-disagreements": ["bad", page("health")],
   authority: ["warn", page("certificates")],
   unchecked: ["warn"],

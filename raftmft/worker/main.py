@@ -29,6 +29,7 @@ from typing import TYPE_CHECKING
 import uvloop
 
 from raftmft import traces
+from raftmft.core.identity.credentials.bans import Network, parse_network
 from raftmft.core.protocols import FTPS, HTTPS, SFTP
 from raftmft.errors import RaftmftError
 from raftmft.files.board import BoardReader
@@ -104,6 +105,7 @@ class Worker:
         self._keys = ContentKeys()
         self._banner, self._https_certificate = "", b""
         self._ftp_config: FtpConfig | None = None
+        self._https_proxies: list[Network] = []
         self._options: ServerOptions | None = None
         self._routes = Routes(self)
         self._full_logged_s = float("-inf")
@@ -165,6 +167,7 @@ class Worker:
         connections.inline.is_on = settings.has_inline_uploads
         self._https_certificate = settings.https_certificate
         self._ftp_config = settings.ftp
+        self._https_proxies = [parse_network(network) for network in settings.https_proxies]
         authenticator = NodeAuthenticator(self._link, connections)
         self._options = server_options(settings, self._banner, lambda: Server(connections, authenticator))
 
@@ -172,10 +175,12 @@ class Worker:
     def _https(self) -> HttpsServer:
         """Created for the first HTTPS connection, so that a worker without any does not import it."""
         from raftmft.protocols.https.app import App
+        from raftmft.protocols.https.proxies import ReverseProxies
         from raftmft.protocols.https.server import HttpsServer
 
         assert self._connections is not None
-        server = HttpsServer(self._connections, App(self._connections).handle)
+        proxies = ReverseProxies(self._connections, App(self._connections).handle, lambda: self._https_proxies)
+        server = HttpsServer(self._connections, proxies.handle)
         self._connections.busy_requests = lambda: server.busy_connections
         return server
 

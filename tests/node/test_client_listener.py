@@ -51,12 +51,16 @@ class FakeRules:
 
     def __init__(self, **changes: Any) -> None:
         self.networks: tuple[Network, ...] = ()
+        self.proxies: tuple[Network, ...] = ()
         self.banned: tuple[Network, ...] = ()
         self.max_startups, self.rate, self.limit = Startups(100, 30, 300), 30, 30.0
         self.__dict__.update(changes)
 
     def trusted(self) -> tuple[Network, ...]:
         return self.networks
+
+    def reverse_proxies(self) -> tuple[Network, ...]:
+        return self.proxies
 
     def startups(self) -> Startups:
         return self.max_startups

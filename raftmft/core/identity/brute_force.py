@@ -4,6 +4,9 @@ Failures are counted per pair of address and user, so a successful login clears 
 attempts on other accounts. A user is delayed but never banned, because anyone could otherwise lock out any user. An
 automatic ban does not end existing sessions, and failures are not counted while it is in effect. An IPv6 client is
 counted by its /64 network, because it can choose any address within that.
+
+A trusted reverse proxy is never banned, because that would block all its clients. Failures under its own address still
+cause delays, so that a proxy that forwards no address does not turn the protection off.
 """
 
 from __future__ import annotations
@@ -17,7 +20,7 @@ from raftmft.core.identity.commands import Guessed
 from raftmft.core.identity.credentials.bans import Bans, covers, parse_host, parse_network
 from raftmft.core.identity.credentials.commands import BanAdd, BanRemove
 from raftmft.core.machine.commands import ConfigSet
-from raftmft.core.options import ALWAYS_KEY, BAN_AFTER_KEY, BAN_KEY, WINDOW_KEY, Options
+from raftmft.core.options import ALWAYS_KEY, BAN_AFTER_KEY, BAN_KEY, HTTPS_PROXIES_KEY, WINDOW_KEY, Options
 from raftmft.core.state import State
 from raftmft.text.display import clipped
 
@@ -42,7 +45,8 @@ class BruteForceProtection:
         if host is None or not self._options.get(BAN_AFTER_KEY) or any(covers(one, host) for one in always):
             return ""
         wide = ipaddress.ip_network((host, 32 if host.version == 4 else 64), strict=False)
-        return str(ipaddress.ip_network(host) if any(map(wide.overlaps, always)) else wide)
+        spared = always + self._options.get(HTTPS_PROXIES_KEY)
+        return str(ipaddress.ip_network(host) if any(map(wide.overlaps, spared)) else wide)
 
     def delay_ms(self, address: str, user: str, now_ms: int) -> int:
         """Returns the delay for a password check. It applies whether or not the password is correct."""
@@ -76,11 +80,11 @@ class BruteForceProtection:
     def set_option(self, command: ConfigSet) -> dict[str, Any]:
         """Applies ConfigSet. If it changes the exempt networks, automatic bans that overlap them are lifted."""
         value = self._options.set(command)
-        if command.key == ALWAYS_KEY:
+        if command.key in (ALWAYS_KEY, HTTPS_PROXIES_KEY):
             for network, in self._state.db.execute(
                     "SELECT network FROM bans WHERE actor = ? AND (until_ms = 0 OR until_ms > ?) ORDER BY network",
                     (ACTOR, self._state.now_ms)).fetchall():
-                if any(map(parse_network(network).overlaps, self._options.get(ALWAYS_KEY))):
+                if any(map(parse_network(network).overlaps, self._options.get(command.key))):
                     self._bans.remove(BanRemove(network, command.actor))
         return value
 
@@ -105,6 +109,8 @@ class BruteForceProtection:
 
     def _ban(self, network: str, count: int) -> None:
         db = self._state.db
+        if any(map(parse_network(network).overlaps, self._options.get(HTTPS_PROXIES_KEY))):
+            return
         if db.execute("SELECT count(*) FROM bans").fetchone()[0] >= self._bans.limit // 2:
             return  # the other half is reserved for manual bans; the delays still apply
         if self._rows("SELECT count(*) FROM bans WHERE actor = ?", ACTOR)[0][0] >= MAX_AUTOMATIC_BANS:

@@ -11,10 +11,12 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from raftmft.core.identity.access import fields
+from raftmft.core.identity.brute_force import ACTOR
+from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.rules.backlog import Backlog, Delayed
 from raftmft.node.attention.configuration import Problems
-from raftmft.node.attention.outages import COUNTS, DIRECTORY, INSPECTOR, Outage, Outages
+from raftmft.node.attention.outages import COUNTS, DIRECTORY, INSPECTOR, PROXY, Outage, Outages
 from raftmft.node.members.status import BrokenRule
 from raftmft.node.pulls.health import JobSummary
 from raftmft.text.ages import age_text
@@ -45,12 +47,22 @@ def attention(machine: Machine, outages: Outages, broken: Problems, now_ms: int,
               blocked_symlinks: int = 0) -> list[Entry]:
     """Returns at most one entry of each kind. Those that make clients fail come first."""
     backlog = machine.backlog
-    return [*_failing_inspectors(machine, outages), *_directories(machine, outages), *_missed_files(machine),
+    return [*_banned_proxies(machine, outages, now_ms),
+            *_failing_inspectors(machine, outages), *_directories(machine, outages), *_missed_files(machine),
             *_pull_jobs(broken.jobs),
             *_stuck_inspections(machine, now_ms), *_failed_events(backlog), *_lost_events(backlog, now_ms),
             *(() if machine.settings.is_paused else _delayed_events(backlog, now_ms)),
             *_broken_rules(broken.rules), *_broken_expectations(broken.expectations), *_syslog(machine),
             *_blocked_symlinks(blocked_symlinks), *_wrong_counts(machine, outages), *_unchecked(broken.unchecked)]
+
+
+def _banned_proxies(machine: Machine, outages: Outages, now_ms: int) -> Iterator[Entry]:
+    hosts = [host for host in sorted(outages.of(PROXY))
+             if (ban := machine.bans.match(parse_host(host), now_ms)) is not None and ban.actor == ACTOR]
+    if hosts:
+        yield Entry("banned-proxies", len(hosts), f"The banned {_named('host', hosts)} sent X-Forwarded-For. If that "
+                    "is your own reverse proxy, all its clients are blocked: add it to https.trusted_proxies.",
+                    "raftmft ban list")
 
 
 def _failing_inspectors(machine: Machine, outages: Outages) -> Iterator[Entry]:

@@ -7,7 +7,7 @@ member's outages are forgotten when its link goes down, because they may have en
 A member that uses a service successfully while another reports an outage of it says so. The other member then checks
 the service again, or drops the outage if it has no way to check.
 
-Wrong reference counts (chunks/count_audit.py) are shared in the same way.
+Wrong reference counts (chunks/count_audit.py) and unlisted reverse proxies (https/clients.py) are shared likewise.
 """
 
 from __future__ import annotations
@@ -25,12 +25,13 @@ from raftmft.wire.frames import NONSENSE, unpack
 
 MESSAGE = "outages"
 DIRECTORY, INSPECTOR, COUNTS = "directory", "inspector", "counts"
+PROXY = "proxy"
 MAX_OUTAGES = 100
 """The number of outages in one message. Further ones show only in the status of the member that has them."""
 PAUSE_S = 0.5
 """The minimum time between two messages to a member."""
 Service = tuple[str, str]
-"""DIRECTORY and the directory's name, INSPECTOR and the rule's name, or COUNTS and ""."""
+"""DIRECTORY and the directory's name, INSPECTOR and the rule's name, PROXY and its address, or COUNTS and ""."""
 
 
 class Outage(NamedTuple):

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from raftmft.node.attention.outages import Outages
 from raftmft.node.epoch import Epoch
 from raftmft.node.https.api_keys import ApiKeyService
 from raftmft.node.https.branding import BrandingService
+from raftmft.node.https.clients import HttpsClients
 from raftmft.node.https.logins import HttpsLogins
+from raftmft.node.listener.policy import ReplicatedPolicy
 from raftmft.node.services.bandwidth import Bandwidth
 from raftmft.node.services.logins import Logins
 from raftmft.node.state import ReplicatedState
@@ -15,9 +18,11 @@ from raftmft.wire.worker.https_logins import API_KEY
 class HttpsServices:
     """The services of the HTTPS port. `handlers` are the objects whose `@handles` methods Dispatch routes to."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, member: str, logins: Logins, bandwidth: Bandwidth) -> None:
+    def __init__(self, state: ReplicatedState, epoch: Epoch, member: str, logins: Logins, bandwidth: Bandwidth,
+                 outages: Outages) -> None:
         self.logins = HttpsLogins(state, epoch, member, logins, bandwidth)
-        self.handlers: list[object] = [self.logins, BrandingService(state)]
+        self.handlers: list[object] = [self.logins, BrandingService(state),
+                                       HttpsClients(ReplicatedPolicy(state), logins, outages)]
         api_keys = ApiKeyService(state, epoch, logins)
         self.logins.verifiers[API_KEY] = api_keys.verify
         self.handlers.append(api_keys)

@@ -4,6 +4,7 @@
 - A refused client gets a TLS alert, because only a worker could send it an HTTP response.
 - Without a quorum, a local worker gets the connection and answers its requests with status 503.
 - A relayed connection is acknowledged (wire/preface.py).
+- The connections of a trusted reverse proxy count toward the rates of its clients (node/https/clients.py).
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from __future__ import annotations
 import socket
 from collections.abc import Awaitable, Callable, Collection
 
+from raftmft.core.identity.credentials.bans import covers, parse_host
 from raftmft.core.protocols import HTTPS
 from raftmft.node.listener.policy import ListenerPolicy
 from raftmft.node.listener.tls_listener import TLS_ALERT, TlsListener
@@ -39,6 +41,11 @@ class HttpsListener(TlsListener):
     def half_open(self) -> int:
         """The number of connections whose first request has not arrived, in this listener and this node's workers."""
         return self._deciding + sum(worker.https_waiting for worker in self._workers.live.values())
+
+    async def _apply_rate_limit(self, client: str) -> bool:
+        host = parse_host(client)
+        is_proxy = any(covers(network, host) for network in self._rules.reverse_proxies())
+        return is_proxy or await super()._apply_rate_limit(client)
 
     def _refusal(self, text: str) -> bytes:
         return TLS_ALERT

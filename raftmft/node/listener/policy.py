@@ -6,7 +6,7 @@ import time
 from typing import Protocol
 
 from raftmft.core.identity.credentials.bans import Address, Network
-from raftmft.core.options import Startups
+from raftmft.core.options import HTTPS_PROXIES_KEY, Startups
 from raftmft.node.state import ReplicatedState
 
 
@@ -15,6 +15,9 @@ class ListenerPolicy(Protocol):
 
     def trusted(self) -> tuple[Network, ...]:
         """Returns the networks of load balancers whose PROXY header is required and trusted."""
+
+    def reverse_proxies(self) -> tuple[Network, ...]:
+        """Returns the networks of the HTTP reverse proxies whose X-Forwarded-For header is trusted."""
 
     def startups(self) -> Startups:
         """Returns the thresholds for dropping connections that have not logged in."""
@@ -38,6 +41,11 @@ class ReplicatedPolicy:
     def trusted(self) -> tuple[Network, ...]:
         """Option proxy.trusted."""
         networks: tuple[Network, ...] = self._machine.options.get("proxy.trusted")
+        return networks
+
+    def reverse_proxies(self) -> tuple[Network, ...]:
+        """Option https.trusted_proxies."""
+        networks: tuple[Network, ...] = self._machine.options.get(HTTPS_PROXIES_KEY)
         return networks
 
     def startups(self) -> Startups:

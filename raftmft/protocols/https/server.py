@@ -9,16 +9,20 @@ import resource
 import socket
 import ssl
 from collections import Counter
+from contextlib import suppress
 from functools import partial
 
+from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.logs.rate_limit import LimitedLog
 from raftmft.protocols.host import Client, Host
 from raftmft.protocols.https.http import limits
 from raftmft.protocols.https.http.connection import Connection
+from raftmft.protocols.https.http.messages import Request
 from raftmft.protocols.https.http.routing import Handler
 from raftmft.protocols.tls import TlsStream
 from raftmft.protocols.tls_contexts import base_context
+from raftmft.wire.worker.https_clients import ReportUnreadChallenge
 
 log = logging.getLogger(__name__)
 
@@ -36,7 +40,7 @@ class HttpsServer:
         self._context: ssl.SSLContext | None = None
         self._connections: set[Connection] = set()
         self._is_draining = False
-        self._full = LimitedLog(log)
+        self._full, self._unread = LimitedLog(log), LimitedLog(log)
         descriptors, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
         self._capacity = min(limits.MAX_CONNECTIONS, descriptors // 2) if descriptors > 0 else limits.MAX_CONNECTIONS
 
@@ -58,7 +62,8 @@ class HttpsServer:
             accepted.close()
             self._host.ended_without_login(client)
             return
-        connection = Connection(stream, client, self._handle, partial(self._host.ended_without_login, client))
+        connection = Connection(stream, client, self._handle, partial(self._host.ended_without_login, client),
+                                self._report_discard_limit)
         if self._is_draining:
             connection.close_when_idle()
         self._connections.add(connection)
@@ -78,6 +83,21 @@ class HttpsServer:
         for connection in list(self._connections):
             if connection.idle_since is not None and connection.client.number in numbers:
                 connection.abort()
+
+    def _report_discard_limit(self, request: Request, limit: str) -> None:
+        """The client sees only a broken connection, so the administrator must be able to find the cause."""
+        address = request.client.address
+        if request.status == 401 and "authorization" not in request.headers:
+            reason = f"an upload without credentials {limit}; the client must send them with its first request"
+            self._host.spawn(self._record(ReportUnreadChallenge(address, reason)))
+        else:
+            reason = f"the body of a refused request {limit}, so the client may not have read status {request.status}"
+        self._unread.say("closed the HTTPS connection from %s (%.80r): %s", address, request.client.software, reason,
+                         extra=fields(address=address))
+
+    async def _record(self, report: ReportUnreadChallenge) -> None:
+        with suppress(RaftmftError):
+            await self._host.ask(report)
 
     def _make_space(self, client: Client) -> bool:
         """Returns whether there is space for another connection, after closing one if necessary.

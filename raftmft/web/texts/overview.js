@@ -38,6 +38,7 @@ export const OVERVIEW = {
       "failed-job-files": ["Remote files", "Show the job"],
       "failed-events": ["Failed events", "Show failed events"], "lost-events": ["Lost events", "Show the rule"],
       "retrying-events": ["Retrying", "Show waiting events"], "overdue-events": ["Overdue", "Show waiting events"],
+      "banned-proxies": ["Reverse proxy", "Show the options"],
       "gc-disagreements": ["Reference counts", "Show storage health"],
       "broken-rules": ["Broken rules", "Show the rule"], "blocked-symlinks": ["Symbolic links", "Show blocked links"],
       authority: ["Cluster CA", "Show certificates"], unchecked: ["Still checking"],

@@ -33,6 +33,8 @@ class Settings(Request[None]):
     """None if this node has no FTP port."""
     deduplicates_copies: bool = False
     """Whether `dedup.scope` is cluster."""
+    https_proxies: list[str] = field(default_factory=list)
+    """The networks of `https.trusted_proxies`. They also apply to the next request of an existing connection."""
 
 
 @dataclass(slots=True)

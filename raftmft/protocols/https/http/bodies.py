@@ -31,6 +31,10 @@ class BodyCut(ConnectionLost):
         self.error = HttpError(status, message)
 
 
+class DiscardLimit(ConnectionLost):
+    """The client was still sending a refused body at a limit, which the text names. The connection is still open."""
+
+
 class Input:
     """The bytes that a connection receives. `buffered` is what has been decrypted but belongs to no request yet."""
 
@@ -76,8 +80,8 @@ class Body:
         self._input, self._parser, self.left = source, head.parser, head.content_length
         self._buffer = _EMPTY
         self._credit_s = limits.STALL_LIMIT_S
-        self._chunks = 0
         self.trailers: dict[str, str] = {}
+        self._chunks, self._piece_bytes = 0, PIECE_BYTES
         self.deadline = float("inf")
         """A limit for the whole body, in addition to the minimum rate."""
 
@@ -89,7 +93,7 @@ class Body:
             if self._parser is not None:
                 return await self._read_chunked(self._parser)
             assert self.left is not None
-            piece = await self._receive(min(self.left, PIECE_BYTES))
+            piece = await self._receive(min(self.left, self._piece_bytes))
         except TooSlow:
             raise BodyCut(408, "the body of the request arrived too slowly") from None
         except h11.RemoteProtocolError:
@@ -101,9 +105,31 @@ class Body:
             self._input.stream.is_bulk = False
         return piece
 
+    async def discard(self, *, is_expected: bool) -> None:
+        """Reads the rest with the memory of an idle connection. Raises DiscardLimit or BodyCut.
+
+        Unless it `is_expected`, the body must begin within LINGER_S.
+        """
+        self._buffer, self._piece_bytes, self._input.stream.is_bulk = _EMPTY, RECORD_BYTES, False
+        too_large = f"was larger than {limits.MAX_DISCARDED_BYTES >> 30} GiB"
+        is_hopeless = (self.left or 0) > limits.MAX_DISCARDED_BYTES
+        deadline = time.monotonic() + (limits.LINGER_S if is_hopeless else limits.DISCARD_LIMIT_S)
+        self.deadline = deadline if is_expected else time.monotonic() + limits.LINGER_S
+        cost = 0
+        try:
+            while piece := await self.read():
+                self.deadline = deadline
+                cost += len(piece) if self._parser is None else max(len(piece), limits.LEAST_CHUNK_COST_BYTES)
+                if cost > limits.MAX_DISCARDED_BYTES:
+                    raise DiscardLimit(too_large)
+        except BodyCut as cut:
+            if cost and cut.error.status == 408:
+                raise DiscardLimit(too_large if is_hopeless else "took too long") from None
+            raise
+
     async def _read_chunked(self, parser: h11.Connection) -> memoryview:
         while (event := parser.next_event()) is h11.NEED_DATA:
-            parser.receive_data(await self._receive(PIECE_BYTES))  # type: ignore[arg-type]
+            parser.receive_data(await self._receive(self._piece_bytes))  # type: ignore[arg-type]
         self._chunks += 1
         if self._chunks % YIELD_EVERY_CHUNKS == 0:
             await asyncio.sleep(0)

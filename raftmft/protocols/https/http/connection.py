@@ -13,7 +13,7 @@ from raftmft.logs.lines import fields
 from raftmft.logs.rate_limit import LimitedLog
 from raftmft.protocols.host import Client
 from raftmft.protocols.https.http import limits
-from raftmft.protocols.https.http.bodies import BodyCut, Input
+from raftmft.protocols.https.http.bodies import BodyCut, DiscardLimit, Input
 from raftmft.protocols.https.http.heads import parse_head
 from raftmft.protocols.https.http.messages import HttpError, Request, Response
 from raftmft.protocols.https.http.responses import encode_head
@@ -27,18 +27,28 @@ _USE_TLS = HttpError(400, "this port speaks HTTPS; use an address that begins wi
 
 
 class Connection:
-    """One client's connection. `on_first_request` is called once, at the latest when the connection ends."""
+    """One client's connection. `on_first_request` is called once, at the latest when the connection ends.
+
+    `on_discard_limit` gets a request whose client has probably not read the response, and the text of DiscardLimit.
+    """
 
     def __init__(self, stream: TlsStream, client: Client, handle: Handler,
-                 on_first_request: Callable[[], None]) -> None:
+                 on_first_request: Callable[[], None],
+                 on_discard_limit: Callable[[Request, str], None] = lambda *_: None) -> None:
         self._stream, self._input, self._handle = stream, Input(stream), handle
-        self.client, self.client_host = client, client.address.rpartition(":")[0]
+        self.client = self._last_client = client
+        self._on_discard_limit = on_discard_limit
         self._on_first_request: Callable[[], None] | None = on_first_request
         self._request: Request | None = None
         self._is_closing = False
         self.idle_since: float | None = time.monotonic()
         """When it began to wait for a request or for its end, or None while it serves a request."""
         stream.on_lost = self._lost
+
+    @property
+    def client_host(self) -> str:
+        """The host of the latest request's client. Behind a reverse proxy, it can change with each request."""
+        return (self._last_client if self._request is None else self._request.client).address.rpartition(":")[0]
 
     @property
     def is_authenticated(self) -> bool:
@@ -82,15 +92,21 @@ class Connection:
         while True:
             request = Request(self._input, parse_head(await self._input.read_head(deadline)), self.client)
             request.is_last |= self._is_closing
+            request.is_first = self._on_first_request is not None
             self._report_first_request()
             self._request, self.idle_since = request, None
             try:
                 await self._answer(request)
             finally:
                 self._request, self.idle_since = None, time.monotonic()
+                self._last_client = request.client
+            try:
+                await request.skip_body()
+            except DiscardLimit as limit:
+                self._on_discard_limit(request, str(limit))
+                raise
             if request.is_last:
                 return
-            await request.skip_body()
             if self._stream.has_backlog and not request.is_authenticated:  # otherwise, unread responses would pile up
                 await self._stream.wait_until_acknowledged(limits.STALL_LIMIT_S, limits.LEAST_BYTES_PER_S)
             if self._input.buffered:

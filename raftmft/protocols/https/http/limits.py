@@ -25,4 +25,8 @@ LEAST_BYTES_PER_S = 256
 LINGER_S = 5.0
 """How long input is discarded after the last reply, so that a client that is still sending can read it."""
 MAX_SKIPPED_BYTES = 64 << 10
-"""An unread body up to this size is skipped. A longer one ends the connection."""
+"""After an unread body up to this size, the connection can be used again."""
+MAX_DISCARDED_BYTES, DISCARD_LIMIT_S = 2 << 30, 3600.0
+"""For the body of a refused request. Many clients read the response only after they have sent all of it."""
+LEAST_CHUNK_COST_BYTES = 1 << 10
+"""A smaller chunk counts as this much toward MAX_DISCARDED_BYTES, because parsing it takes as long."""

@@ -25,6 +25,8 @@ __all__ = ["CLIENT_HEADER", "BodyCut", "ConnectionLost", "Headers", "HttpError",
 
 CLIENT_HEADER = "x-raftmft-client"
 """The web client sends this with each request. Another origin cannot, because this port allows no CORS requests."""
+EXHAUSTED = ("the body is empty, probably because the client had already read its file before the Basic challenge; "
+             "send the Authorization header with the first request, or Content-Length: 0 for an empty file")
 
 
 class Request:
@@ -36,6 +38,10 @@ class Request:
         self.content_length = head.content_length
         """None for a chunked body, and 0 if there is no body."""
         self.client = client._replace(software=head.headers.get("user-agent", ""))
+        """Behind a trusted reverse proxy, ../proxies.py replaces the address with the forwarded one."""
+        self._connected_from = client.address
+        self.is_first = False
+        """Whether it is the first request of its connection."""
         self.params: dict[str, str] = {}
         """The values of the route's {name} segments."""
         self.rest = b"/"
@@ -47,10 +53,12 @@ class Request:
         self.is_authenticated = False
         """Whether it has a session. Until then, its connection may be closed to make space for another."""
         self.reply: Reply | None = None
+        self.status = 0
+        """The status of the response, once it has begun."""
         self.is_last = head.is_http_1_0 or "close" in head.headers.get("connection", "").lower()
         """Whether the connection ends after the response."""
         self._awaits_continue = head.headers.get("expect", "").lower() == "100-continue" and not head.is_http_1_0
-        self._has_read = False
+        self._has_read = self._is_body_abandoned = False
         self._on_abort: list[Callable[[], None]] = []
 
     # --- the head ------------------------------------------------------------------------------------------------
@@ -97,15 +105,31 @@ class Request:
 
         It is empty only when the whole body has arrived. Raises BodyCut.
         """
-        self._has_read = True
+        is_beginning, self._has_read = not self._has_read, True
         try:
             if self._awaits_continue and self.reply is None:
                 self._awaits_continue = False
                 await self._send_continue()
-            return await self._body.read()
+            piece = await self._body.read()
         except BodyCut:
-            self.is_last = True
+            self.abandon_body()
             raise
+        if is_beginning and not piece and self._may_repeat_a_stream():
+            raise HttpError(400, EXHAUSTED, "invalid")
+        return piece
+
+    def _may_repeat_a_stream(self) -> bool:
+        """Returns whether this may be Python's answer to a Basic challenge, with a file that it has already read.
+
+        The challenge may have come from another node, so only the client's habits can show that. Other clients rewind
+        the file or fail, and some of them send a file that is really empty in just this way.
+        """
+        header = self.headers.get
+        if self.method != "PUT" or self.content_length is not None or header("authorization", "")[:6] != "Basic ":
+            return False
+        is_renamed_urllib = header("accept-encoding") == "identity" and (
+            header("connection") == "close" or "x-forwarded-for" in self.headers)
+        return is_renamed_urllib or self.client.software.startswith(("Python-urllib/", "Python-httplib2/"))
 
     @property
     def trailers(self) -> dict[str, str]:
@@ -142,10 +166,16 @@ class Request:
         return read_record(record, await self.read_all())
 
     async def skip_body(self) -> None:
-        """Reads what the handler has left of the body, so that the next request can be read. Raises BodyCut."""
-        self._body.deadline = time.monotonic() + limits.HEAD_LIMIT_S
-        while await self._body.read():
-            pass
+        """Reads what the handler has left of the body, so that the client gets to read the response.
+
+        Raises DiscardLimit or BodyCut.
+        """
+        if self._body.left != 0 and not self._is_body_abandoned:
+            await self._body.discard(is_expected=not self._awaits_continue)
+
+    def abandon_body(self) -> None:
+        """Ends the connection after the response, without waiting for the rest of the body."""
+        self.is_last = self._is_body_abandoned = True
 
     async def _send_continue(self) -> None:
         try:
@@ -163,6 +193,7 @@ class Request:
     async def respond(self, status: int, headers: Headers, length: int | None = None) -> Reply:
         """Begins a response with a body of this length, or of an unknown one. For HEAD, the body is dropped."""
         assert self.reply is None, "the response has already begun"
+        self.status = status
         unread = self._body.left
         if unread is None or unread > limits.MAX_SKIPPED_BYTES or (unread and self._awaits_continue):
             self.is_last = True
@@ -179,7 +210,7 @@ class Request:
     def _is_proxied(self) -> bool:
         """Returns whether the socket leads to a load balancer or a relaying member instead of the client."""
         peer = parse_host(self._input.stream.peer_host)
-        return peer is not None and peer != parse_host(self.client.address)
+        return peer is not None and peer != parse_host(self._connected_from)
 
     # --- ending --------------------------------------------------------------------------------------------------
     def abort(self) -> None:

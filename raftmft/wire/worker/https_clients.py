@@ -1,0 +1,31 @@
+"""Messages about HTTPS clients that have no session (node/https/clients.py)."""
+
+from __future__ import annotations
+
+from raftmft.wire.worker.message import Request, message
+
+
+@message("https.admit")
+class AdmitForwarded(Request[float]):
+    """Applies the listener's checks to the client of a trusted reverse proxy, and returns its delay in seconds.
+
+    It is rejected with Code.PERMISSION for a ban, and with Code.LIMIT for too many new connections.
+    """
+
+    address: str
+    is_new_connection: bool
+
+
+@message("https.unlisted_proxy")
+class ReportUnlistedProxy(Request[None]):
+    """Reports a refused login with X-Forwarded-For from an address that is not a trusted reverse proxy."""
+
+    address: str
+
+
+@message("https.unread_challenge")
+class ReportUnreadChallenge(Request[None]):
+    """Reports a client that was disconnected while it sent a body without credentials, for the audit log."""
+
+    address: str
+    reason: str
