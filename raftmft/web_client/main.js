@@ -6,7 +6,7 @@ import { useAttempt } from "./fields.js";
 import { FilesPage } from "./files/page.js";
 import { html, render, useEffect, useRef, useState } from "./preact.js";
 import { Card, Frame } from "./site.js";
-import { UploadPanel } from "./uploads/panel.js";
+import { UploadNotice, UploadPanel } from "./uploads/panel.js";
 import { uploads } from "./uploads/queue.js";
 import { errorNotice, icon, lazy, text, Toast } from "./widgets.js";
 
@@ -21,6 +21,9 @@ const PAGES = {
   trash: { label: "Trash", icon: "trash", Page: lazy(() => import("./files/trash.js"), "TrashPage") },
   account: { label: "Account", icon: "user", Page: lazy(() => import("./account/page.js"), "AccountPage") },
 };
+
+/** Held uploads continue only when the server has said who is signed in. */
+const REFRESH_AGAIN_MS = 3000;
 
 /** All tabs share one cookie, so each tab tells the others who is signed in. */
 const otherTabs = new BroadcastChannel("user");
@@ -79,6 +82,7 @@ function Client() {
       setState((last) => ({ me: null, hasEnded: Boolean(last.me || last.hasEnded) }));
     } else {
       setState((last) => (last.me === undefined ? answer : last));
+      if (uploads.isHeld()) setTimeout(() => request === latest.current && refresh(), REFRESH_AGAIN_MS);
     }
   }
 
@@ -115,11 +119,6 @@ function Client() {
     <${SignIn} onSignedIn=${refresh} />`;
 }
 
-// Without this, a file that is dropped outside an upload area would replace the page.
-for (const name of ["dragover", "drop"]) {
-  addEventListener(name, (event) => event.dataTransfer.types.includes("Files") && event.preventDefault());
-}
-
 const link = location.pathname.match(/^\/s\/[\w-]+/)?.[0];
-render(html`${link ? html`<${VisitorPage} base=${link} />` : html`<${Client} />`}<${Toast} />`,
-       document.getElementById("client"));
+const page = link ? html`<${VisitorPage} base=${link} /><${UploadPanel} />` : html`<${Client} />`;
+render(html`<${UploadNotice} />${page}<${Toast} />`, document.getElementById("client"));

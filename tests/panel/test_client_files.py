@@ -2,6 +2,7 @@
 
 import io
 import json
+import os
 import re
 import zipfile
 from urllib.parse import parse_qs, urlsplit
@@ -162,6 +163,40 @@ def test_folders_are_dropped_and_nothing_is_replaced_without_asking(tab, api, tm
     check_accessibility(page, "versions", "desktop")
     confirm(page, "Restore")
     assert api.get("/files/Drops/a.txt").content == b"old a"
+
+
+def test_no_chosen_file_is_dropped_or_taken_for_another(tab, api, tmp_path):
+    def lookalike(letter):
+        (path := tmp_path / letter / "scan.bin").parent.mkdir()
+        path.write_bytes(bytes(600_000) + letter.encode() + bytes(600_000))
+        os.utime(path, (1e9, 1e9))
+        return path
+
+    page, (a, b, c) = open_folder(tab, api, "/Alike", {}), map(lookalike, "abc")
+    page.route("**/uploads/*", lambda route: route.abort() if route.request.method == "PATCH" else route.continue_())
+    with page.expect_request(lambda request: request.method == "PATCH") as cut:
+        choose(page, a)
+    button(page, "Pause scan.bin").click()
+    page.once("dialog", lambda dialog: dialog.accept())
+    page.reload()
+    expect(page.get_by_role("alert")).to_contain_text("1 upload did not finish")
+    button(page, "Dismiss the notice").click()
+    api.patch("/uploads/" + cut.value.url.rpartition("/")[2], data=a.read_bytes()[:1 << 20], headers={
+        "Tus-Resumable": "1.0.0", "Upload-Offset": "0", "Content-Type": "application/offset+octet-stream",
+    }).raise_for_status()
+
+    for path in (b, b):
+        drop(page, path)
+    expect(page.get_by_text("chosen twice")).to_be_visible()
+    drop(page, c, tmp_path / "vanished.txt")
+    expect(upload_rows(page, "failed")).to_contain_text("cannot be read")
+    page.unroute("**/uploads/*")
+    page.evaluate("dispatchEvent(new Event('online'))")
+    button(page, "Keep both").click()
+    expect(names(page)).to_have_text(["scan (2).bin", "scan.bin"])
+    button(page, "Close the uploads").click()
+    assert zip_content(api.get("/zip?dir=/Alike").content) == {
+        "scan.bin": b.read_bytes(), "scan (2).bin": c.read_bytes()}
 
 
 def test_names_stay_text_and_keep_their_bytes(tab, api, tmp_path):

@@ -107,6 +107,7 @@ def test_an_upload_continues_after_a_pause_a_reload_and_a_new_sign_in_but_never_
             sign_in(tab, "other", "sesame")
         expect(page.get_by_role("banner")).to_contain_text("other")
         expect(page.locator(".uploads")).to_have_count(0)
+        expect(page.get_by_role("alert")).to_contain_text("1 upload did not finish, because another user")
         balancer.stall_after(math.inf)
         button(page, "Sign out").click()
         expect(button(page, "Sign in")).to_be_visible()

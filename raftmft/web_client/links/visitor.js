@@ -9,6 +9,7 @@ import { counted } from "../phrases.js";
 import { html, useEffect, useRef, useState } from "../preact.js";
 import { Card, Frame } from "../site.js";
 import { UploadArea } from "../uploads/area.js";
+import { uploads } from "../uploads/queue.js";
 import { errorNotice, icon, text, when } from "../widgets.js";
 
 /** The browser's download manager gives no sign that it has begun, so the count is read again after this time. */
@@ -92,6 +93,9 @@ export function VisitorPage({ base }) {
   const [downloads, setDownloads] = useState(0);
   const recount = () => setDownloads((count) => count + 1);
   useEvent("unauthorized", () => link && reload()); // the proof has expired
+  useEffect(() => { // held uploads then fail with the reason
+    if ([404, 410].includes(error?.status)) uploads.release();
+  }, [error]);
   useEffect(() => {
     const timer = downloads && link?.downloads_left && setTimeout(reload, RECOUNT_MS);
     return () => clearTimeout(timer);

@@ -4,15 +4,21 @@
 
 import { useEvent } from "../api.js";
 import { html, useEffect, useRef, useState } from "../preact.js";
-import { icon, text, toast } from "../widgets.js";
+import { icon, text } from "../widgets.js";
+import { UNREADABLE } from "./content.js";
 import { UploadList } from "./panel.js";
 import { MAX_ITEMS, uploads, useUploads } from "./queue.js";
 
 const RELEASE_MS = 5000;
 const NO_FOLDERS = "Folders cannot be uploaded here. Choose the files in them instead.";
+const NOT_HERE = "The files that you dropped were not uploaded. Drop them where the page offers an upload.";
+const UNREADABLE_FOLDER = "The folder cannot be read, so files in it were not uploaded.";
 
-/** Adds the files and empty folders below a dropped FileSystemEntry to `found`. */
-async function walk(entry, found) {
+/** Adds the files and empty folders below a dropped FileSystemEntry to `found`, including unreadable ones. */
+const walk = (entry, found) => readEntry(entry, found)
+  .catch(() => found.push({ path: entry.fullPath, problem: entry.isFile ? UNREADABLE : UNREADABLE_FOLDER }));
+
+async function readEntry(entry, found) {
   if (found.length > MAX_ITEMS) return;
   if (entry.isFile) {
     found.push({ file: await new Promise((resolve, reject) => entry.file(resolve, reject)), path: entry.fullPath });
@@ -31,17 +37,25 @@ async function droppedFiles(dataTransfer, { mayCreateFolders }) {
     .map((item) => ({ entry: item.webkitGetAsEntry(), file: item.getAsFile() }));
   const found = [];
   for (const { entry, file } of dropped) {
-    if (!entry?.isDirectory) found.push({ file, path: `/${file.name}` });
-    else if (!mayCreateFolders) throw new Error(NO_FOLDERS);
-    else await walk(entry, found).catch(() => Promise.reject(new Error(`The folder “${entry.name}” cannot be read.`)));
+    if (!entry?.isDirectory) found.push({ file, path: `/${(file ?? entry)?.name ?? "file"}`, problem: !file && UNREADABLE });
+    else if (!mayCreateFolders) found.push({ path: entry.fullPath, problem: NO_FOLDERS });
+    else await walk(entry, found);
   }
   return found;
 }
 
 const byPath = (a, b) => (a.path > b.path) - (a.path < b.path);
-const enqueue = (target, files) =>
-  Promise.resolve(files).then((found) => uploads.add(target, found.sort(byPath)))
-    .catch((error) => toast(error.message));
+const enqueue = (target, files) => uploads.add(target, Promise.resolve(files).then((found) => found.sort(byPath)));
+
+let takenDrop = null;
+// Without this, a file that is dropped outside an upload area would replace the page.
+for (const name of ["dragover", "drop"]) {
+  addEventListener(name, (event) => {
+    if (!event.dataTransfer.types.includes("Files")) return;
+    event.preventDefault();
+    if (name === "drop") setTimeout(() => takenDrop === event || uploads.setNotice(NOT_HERE));
+  });
+}
 
 /** Uploads what is dropped anywhere on the page. Returns whether files are being dragged over it. */
 function useDrop(target) {
@@ -56,6 +70,7 @@ function useDrop(target) {
   onFiles("dragleave", () => (depth.current = Math.max(0, depth.current - 1)));
   onFiles("drop", (event) => {
     depth.current = 0;
+    takenDrop = event;
     enqueue(target, droppedFiles(event.dataTransfer, target));
   });
   return isOver;

@@ -32,6 +32,7 @@ function summarize(items) {
 /** The line that screen readers announce. It has no counts that change with every file. */
 function headline({ active, sending, retrying, paused, conflict, failed, done }) {
   if (retrying && !sending) return "Reconnecting…";
+  if (active && uploads.isHeld()) return "Waiting for access";
   if (active) return "Uploading…";
   if (conflict) return "Waiting for your decision";
   if (paused) return "Paused";
@@ -48,7 +49,9 @@ function statusOf(item) {
     case "paused": return `Paused at ${progress}`;
     case "conflict": return "A file with this name already exists.";
     case "failed": return text(item.error);
-    default: return html`${item.file ? size(item.size) : "Folder"} · Sent ${when(item.finished)}`;
+    default:
+      if (item.wasSentEarlier) return "This file was already sent before the page was left.";
+      return html`${item.file ? size(item.size) : "Folder"} · Sent ${when(item.finished)}`;
   }
 }
 
@@ -80,7 +83,7 @@ function row(item) {
           <div role="group" aria-labelledby="upload-${item.number}">${decisions([item])}</div>`}
       </div>
       ${(isInProgress || item.state === "failed") && html`
-        ${button(...controls[item.state] ?? ["pause", "Pause", uploads.pause])}
+        ${!item.problem && button(...controls[item.state] ?? ["pause", "Pause", uploads.pause])}
         ${button("bad", isInProgress ? "Cancel" : "Dismiss", uploads.remove)}`}
     </li>`;
 }
@@ -144,6 +147,16 @@ export function UploadList({ items, isPanel }) {
               </button></li>`}
           </ul>`}
       </section>`}`;
+}
+
+/** Reports files that were not uploaded and have no row. */
+export function UploadNotice() {
+  useUploads();
+  return uploads.notice() && html`
+    <aside class="upload-notice notice warn" aria-label="Files that were not uploaded">
+      <p role="alert">${text(uploads.notice())}</p>
+      ${iconButton("bad", "Dismiss the notice", () => uploads.setNotice(null))}
+    </aside>`;
 }
 
 /** All uploads, except those that an upload area on the page shows. */

@@ -1,7 +1,9 @@
 // The upload queue of this tab. It outlives pages and sign-ins, but not a change of user.
 //
+// A chosen file leaves the queue only when it was sent, when the user removes it, or with a notice.
+//
 // The states of an item:
-//   waiting    for one of the MAX_PARALLEL places
+//   waiting    for one of the MAX_PARALLEL places, or for another item with the same path
 //   sending
 //   retrying   after a failure of the network or the cluster. It keeps its place, so an outage causes few requests.
 //   paused     by the user
@@ -10,8 +12,11 @@
 //   done
 
 import { child, encodedPath, parentOf, pathFrom, segmentsOf, withSuffix } from "../paths.js";
+import { counted } from "../phrases.js";
 import { useEffect, useState } from "../preact.js";
-import { forget, forgetAll, keyOf, recall, remember } from "./resume.js";
+import { toast } from "../widgets.js";
+import { checkReadable, EMPTY_PREFIX, extended, haveSameContent } from "./content.js";
+import { claim, forget, forgetAll, keyOf, recall, recallUnsent, remember, rememberUnsent } from "./resume.js";
 import { createFolder, terminate, transfer } from "./transfer.js";
 
 /** A browser opens six connections to a host. The others stay free for browsing and downloads. */
@@ -27,10 +32,14 @@ const RENDER_MS = 250;
 const [TOO_MANY, NO_SPACE] = [429, 507];
 const TEMPORARY_STATUSES = new Set([0, 408, 423, 429, 500, 502, 503, 504, 520, 521, 522, 523, 524]);
 
-const UNREADABLE = "The file cannot be read. It may have been changed or moved since you chose it.";
 const GAVE_UP = "The server could not be reached for 30 minutes.";
+const notSent = (count, reason) => `${counted(count, "upload")} did not finish, because ${reason}.`;
 
 let items = [];
+/** Says what happened to files that are not in the queue. It stays until the user dismisses it. */
+let notice = recallUnsent() ? `${notSent(recallUnsent(), "the page was left")} Choose the files again.` : null;
+/** The number of dropped selections whose folders are still being read. */
+let reading = 0;
 let user = null;
 let isHeld = false;
 let lastNumber = 0;
@@ -39,9 +48,12 @@ const waiting = new Set();
 const running = new Set();
 const listeners = new Set();
 
+const countUnsent = () => items.reduce((count, item) => count + (item.state !== "done"), reading);
+
 function changed() {
   renderTimer ??= setTimeout(() => {
     renderTimer = null;
+    rememberUnsent(countUnsent());
     for (const listener of listeners) listener({});
   }, RENDER_MS);
 }
@@ -58,19 +70,60 @@ function setState(item, state, error = null) {
 function startWaiting() {
   for (const item of waiting) {
     if (isHeld || running.size >= MAX_PARALLEL) return;
+    if ([...running].some((other) => other.path === item.path && other !== item.twin)) continue;
     setState(item, "sending");
     running.add(item);
     item.stop = new AbortController();
-    run(item, item.stop.signal);
+    (item.twin ? compareWithTwin : run)(item, item.stop.signal);
   }
+}
+
+/** Ends the item's connection to an upload on the server. */
+function detach(item) {
+  forget(item.key);
+  item.release?.();
+  Object.assign(item, { id: null, idempotencyKey: null, key: null, release: null, prefix: EMPTY_PREFIX });
 }
 
 /** Drops the server's upload, so that the next attempt starts from the first byte. */
 function discard(item) {
   const { id } = item;
-  forget(item.key);
-  Object.assign(item, { id: null, idempotencyKey: null, sent: 0 });
+  detach(item);
+  Object.assign(item, { sent: 0, wasSentEarlier: false });
   return id && terminate(item, id);
+}
+
+/** Gives the item the upload that an earlier page has begun with the same content, if there is one. */
+async function adopt(item, signal) {
+  if (!item.key) {
+    const key = await keyOf(item.base || user, item.path, item.file);
+    const release = key && await claim(key);
+    if (signal.aborted) release?.();
+    else if (release) Object.assign(item, { key, release });
+  }
+  signal.throwIfAborted();
+  const earlier = recall(item.key);
+  if (!earlier) return;
+  item.prefix = await extended(item.prefix, item.file, earlier.prefix?.length ?? 0, signal);
+  if (item.prefix.digest === earlier.prefix?.digest) Object.assign(item, { id: earlier.id, wasSentEarlier: true });
+  else await terminate(item, earlier.id);
+}
+
+/** Removes the item if it is the same file as its `twin`, which then continues. Otherwise, both are sent. */
+async function compareWithTwin(item, signal) {
+  const { twin } = item;
+  const isSame = await haveSameContent([item.file, twin.file], signal);
+  if (signal.aborted) return;
+  item.twin = null;
+  if (isSame && twin.state !== "removed") {
+    if (["paused", "failed"].includes(twin.state)) setState(twin, "waiting");
+    else toast("Files that you have chosen twice are uploaded once.");
+    setState(item, "removed");
+    items.splice(items.indexOf(item), 1);
+  } else {
+    setState(item, "waiting");
+  }
+  startWaiting();
 }
 
 /** Waits for the delay, the return of the network, or the signal. */
@@ -97,22 +150,22 @@ function ensureFolder({ base, directory, folders }, path) {
 }
 
 async function attempt(item, signal, onAdvance) {
+  if (item.problem) throw new Error(item.problem);
   await ensureFolder(item, item.file ? parentOf(item.path) : item.path);
   if (!item.file) return;
-  try {
-    // A request with an unreadable body fails like the network, so the file is checked before another attempt.
-    if (item.idempotencyKey) await item.file.slice(0, 1).arrayBuffer();
-    item.key = await keyOf(item.base || user, item.path, item.file);
-  } catch {
-    throw new Error(UNREADABLE);
-  }
-  item.id ??= recall(item.key);
+  await checkReadable(item.file); // a request with an unreadable body would fail like the network
+  if (!item.id) await adopt(item, signal);
   item.idempotencyKey ??= crypto.randomUUID();
   await transfer(item, {
     signal,
     onCreated(id) {
       item.id = id;
-      remember(item.key, id);
+      remember(item);
+    },
+    async beforeSending(end) {
+      item.wasSentEarlier = false;
+      if (item.key) item.prefix = await extended(item.prefix, item.file, end, signal);
+      remember(item);
     },
     onProgress(bytes) {
       if (bytes > item.mostSent) onAdvance();
@@ -143,8 +196,8 @@ async function run(item, signal) {
     const error = await attempt(item, signal, onAdvance).then(() => null, (error) => error);
     if (signal.aborted) return;
     if (!error) {
-      forget(item.key);
-      Object.assign(item, { id: null, sent: item.size, finished: new Date().toISOString() });
+      detach(item);
+      Object.assign(item, { sent: item.size, finished: new Date().toISOString() });
       setState(item, "done");
       dispatchEvent(new CustomEvent("uploaded", { detail: item.path }));
     } else if (error.status === 401) {
@@ -179,36 +232,51 @@ const action = (states, change) => (some) => {
   startWaiting();
 };
 
+const likenessOf = ({ base, originalPath, file }) => [base, originalPath, file?.size, file?.lastModified].join(" ");
+
+function append({ base, directory, mayReplace }, files) {
+  if (!files.length) throw new Error("Nothing was uploaded, because your selection contains no files.");
+  if (items.length + files.length > MAX_ITEMS) items = items.filter((item) => item.state !== "done");
+  if (items.length + files.length > MAX_ITEMS) {
+    throw new Error(`At most ${MAX_ITEMS.toLocaleString()} files can be uploaded at a time. Choose fewer files.`);
+  }
+  const folders = new Map();
+  const unsent = new Map(items.filter((item) => item.file && !item.twin && item.state !== "done")
+    .map((item) => [likenessOf(item), item]));
+  for (const { file, path: label, problem } of files) {
+    const path = pathFrom([...segmentsOf(directory), ...segmentsOf(encodedPath(label))]);
+    const item = { number: ++lastNumber, base, directory, path, file, folders, mayReplace, size: file?.size ?? 0,
+                   originalPath: path, copyNumber: 1, replaces: false, id: null, sent: 0, mostSent: 0, denials: 0,
+                   prefix: EMPTY_PREFIX, problem };
+    item.twin = unsent.get(likenessOf(item));
+    items.push(item);
+    setState(item, problem ? "failed" : "waiting", problem);
+  }
+}
+
 export const uploads = {
   /**
-   * Adds `files`, a list of `{file, path}` with paths relative to `directory`. An empty folder has no `file`.
-   * Throws an Error if the queue would become too long.
+   * Adds `files`, a promise of a list of `{file, path}` with paths relative to the target's directory. An empty folder
+   * has no `file`, and an entry that cannot be sent has a `problem` instead.
    */
-  add({ base, directory, mayReplace }, files) {
-    if (items.length + files.length > MAX_ITEMS) items = items.filter((item) => item.state !== "done");
-    if (items.length + files.length > MAX_ITEMS) {
-      throw new Error(`At most ${MAX_ITEMS.toLocaleString()} files can be uploaded at a time. Choose fewer files.`);
+  async add(target, files) {
+    const chooser = user;
+    reading += 1;
+    try {
+      const found = await files;
+      if (user === chooser) append(target, found);
+    } catch (error) {
+      notice = error.message;
     }
-    const folders = new Map();
-    const unfinished = new Map(items.filter((item) => item.state !== "done")
-      .map((item) => [item.base + item.path, item]));
-    const superseded = [];
-    for (const { file, path: label } of files) {
-      const path = pathFrom([...segmentsOf(directory), ...segmentsOf(encodedPath(label))]);
-      const earlier = unfinished.get(base + path);
-      const isSame = earlier?.size === (file?.size ?? 0) && earlier.file?.lastModified === file?.lastModified;
-      if (isSame && earlier.state !== "failed") {
-        uploads.resume([earlier]);
-        continue;
-      }
-      if (earlier) superseded.push(earlier);
-      const item = { number: ++lastNumber, base, directory, path, file, folders, mayReplace, size: file?.size ?? 0,
-                     originalPath: path, copyNumber: 1, replaces: false, id: null, sent: 0, mostSent: 0,
-                     denials: 0 };
-      items.push(item);
-      setState(item, "waiting");
-    }
-    uploads.remove(superseded);
+    reading -= 1;
+    changed();
+    startWaiting();
+  },
+
+  notice: () => notice,
+  setNotice(text) {
+    notice = text;
+    changed();
   },
 
   pause: action(["waiting", "sending", "retrying"], (item) => setState(item, "paused")),
@@ -254,7 +322,11 @@ export const uploads = {
   /** Continues the uploads of the same user, and drops those of another. Null means that the user has signed out. */
   setUser(name) {
     if (name !== user) {
-      for (const item of items) setState(item, "removed");
+      if (name && countUnsent()) uploads.setNotice(notSent(countUnsent(), "another user has signed in"));
+      for (const item of items) {
+        setState(item, "removed");
+        item.release?.();
+      }
       items = [];
     }
     if (name === null) forgetAll();
@@ -262,7 +334,8 @@ export const uploads = {
     uploads.release();
   },
 
-  isUnfinished: () => items.some((item) => !["done", "failed"].includes(item.state)),
+  isUnfinished: () => countUnsent() > 0,
+  isHeld: () => isHeld,
 };
 
 /** Returns the items of the queue, and renders again when they change. */
@@ -278,4 +351,5 @@ export function useUploads() {
 /** The item's path below the folder into which it was dropped. */
 export const relativePath = ({ path, directory }) => path.slice(child(directory, "").length);
 
+addEventListener("pagehide", () => rememberUnsent(countUnsent()));
 addEventListener("beforeunload", (event) => uploads.isUnfinished() && event.preventDefault());

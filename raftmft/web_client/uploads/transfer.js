@@ -34,9 +34,10 @@ function metadataOf({ path, replaces, idempotencyKey }) {
 
 /**
  * Sends `item.file`, and continues the upload `item.id` if there is one. Calls `onCreated(id)` and `onProgress(bytes)`.
+ * Before each PATCH, it awaits `beforeSending(end)` with the offset that the request can reach.
  * Rejects with an Error as `api` does, which also has the `method` of the failed request, or with the signal's reason.
  */
-export function transfer(item, { signal, onCreated, onProgress }) {
+export function transfer(item, { signal, onCreated, beforeSending, onProgress }) {
   return new Promise((resolve, reject) => {
     let watchdog;
     function end(error) {
@@ -58,7 +59,14 @@ export function transfer(item, { signal, onCreated, onProgress }) {
       uploadDataDuringCreation: item.size < SMALL_FILE_BYTES,
       retryDelays: null,
       storeFingerprintForResuming: false,
-      onBeforeRequest(request) {
+      async onBeforeRequest(request) {
+        if (request.getMethod() === "PATCH") {
+          clearTimeout(watchdog);
+          await beforeSending(Number(request.getHeader("Upload-Offset")) + CHUNK_BYTES).catch((error) => {
+            end(error);
+            throw error;
+          });
+        }
         signal.throwIfAborted(); // the library's abort() misses a request that it has prepared but not sent
         expectProgress();
         if (request.getMethod() === "POST") request.setHeader("Upload-Metadata", metadataOf(item));
