@@ -65,6 +65,7 @@ nav:
       - operations/members.md
       - operations/availability.md
       - operations/https.md
+      - operations/reverse-proxy.md
       - operations/ftps.md
       - operations/storage.md
       - operations/monitoring.md

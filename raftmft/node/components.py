@@ -362,7 +362,8 @@ class Components:
         inline_uploads = InlineUploads(self.state, self.epoch, self.chunks,
                                        lambda: self.view.can_store(self.space.takes), self.view.has_witness)
         self.failures = Failures(self.state.machine, self.epoch, self.me)
-        self.https_services = HttpsServices(self.state, self.epoch, self.me, self.logins, self.bandwidth, self.outages)
+        self.https_services = HttpsServices(self.state, self.epoch, self.me, self.logins, self.bandwidth, self.outages,
+                                            self.links)
         self.link_visitors = add_share_links(self.https_services, self.state, self.epoch, self.me, self.keys.present,
                                              self.settings)
         self.https_services.handlers.append(ResumableUploads(self.state, self.epoch, self.chunks, inline_uploads))

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from raftmft.cluster.links import PeerLinks
 from raftmft.node.attention.outages import Outages
 from raftmft.node.epoch import Epoch
 from raftmft.node.https.api_keys import ApiKeyService
 from raftmft.node.https.branding import BrandingService
+from raftmft.node.https.challenges import Challenges
 from raftmft.node.https.clients import HttpsClients
 from raftmft.node.https.logins import HttpsLogins
 from raftmft.node.listener.policy import ReplicatedPolicy
@@ -19,9 +21,9 @@ class HttpsServices:
     """The services of the HTTPS port. `handlers` are the objects whose `@handles` methods Dispatch routes to."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, member: str, logins: Logins, bandwidth: Bandwidth,
-                 outages: Outages) -> None:
+                 outages: Outages, links: PeerLinks) -> None:
         self.logins = HttpsLogins(state, epoch, member, logins, bandwidth)
-        self.handlers: list[object] = [self.logins, BrandingService(state),
+        self.handlers: list[object] = [self.logins, BrandingService(state), Challenges(links),
                                        HttpsClients(ReplicatedPolicy(state), logins, outages)]
         api_keys = ApiKeyService(state, epoch, logins)
         self.logins.verifiers[API_KEY] = api_keys.verify

@@ -6,7 +6,7 @@ from functools import cached_property
 
 from raftmft.files.errors import FILE_ERRORS
 from raftmft.protocols.host import Host
-from raftmft.protocols.https import account, api_keys, branding
+from raftmft.protocols.https import account, api_keys, branding, challenges
 from raftmft.protocols.https.common import openapi, pages
 from raftmft.protocols.https.common.errors import http_error
 from raftmft.protocols.https.common.site import Site
@@ -35,13 +35,14 @@ class App:
     """Answers requests."""
 
     def __init__(self, host: Host) -> None:
+        self._host = host
         self._routes = all_routes(Site(host))
         self._router = Router([*self._routes, Route("GET", "/openapi.json", self._describe)])
 
     async def handle(self, request: Request) -> Response | None:
         """Runs the handler of a request. Raises HttpError or ConnectionLost."""
         try:
-            return await self._router.handler_of(request)(request)
+            return await challenges.guarded(self._host, self._router.handler_of(request), request)
         except FILE_ERRORS as error:
             raise http_error(error) from None
 

@@ -1,4 +1,4 @@
-"""Messages about HTTPS clients that have no session (node/https/clients.py)."""
+"""Messages about HTTPS clients that have no session (node/https/clients.py and challenges.py)."""
 
 from __future__ import annotations
 
@@ -29,3 +29,18 @@ class ReportUnreadChallenge(Request[None]):
 
     address: str
     reason: str
+
+
+@message("https.note_challenge")
+class NoteChallenge(Request[None]):
+    """Reports that an upload gets a Basic challenge. `key` is a hash of the client's host and the path."""
+
+    key: bytes
+    has_content: bool
+
+
+@message("https.take_challenge")
+class TakeChallenge(Request[bool]):
+    """Returns whether the latest challenged upload with this key, on any member, had content. It is then forgotten."""
+
+    key: bytes

@@ -28,5 +28,7 @@ MAX_SKIPPED_BYTES = 64 << 10
 """After an unread body up to this size, the connection can be used again."""
 MAX_DISCARDED_BYTES, DISCARD_LIMIT_S = 2 << 30, 3600.0
 """For the body of a refused request. Many clients read the response only after they have sent all of it."""
+FIRST_CHUNK_WAIT_S = 1.0
+"""How long a Basic challenge waits to see whether a chunked body is empty."""
 LEAST_CHUNK_COST_BYTES = 1 << 10
 """A smaller chunk counts as this much toward MAX_DISCARDED_BYTES, because parsing it takes as long."""

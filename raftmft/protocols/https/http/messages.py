@@ -7,7 +7,7 @@ never cancelled. If the connection ends, reading and writing raise ConnectionLos
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import cached_property
 
 from raftmft.core.identity.credentials.bans import parse_host
@@ -25,8 +25,6 @@ __all__ = ["CLIENT_HEADER", "BodyCut", "ConnectionLost", "Headers", "HttpError",
 
 CLIENT_HEADER = "x-raftmft-client"
 """The web client sends this with each request. Another origin cannot, because this port allows no CORS requests."""
-EXHAUSTED = ("the body is empty, probably because the client had already read its file before the Basic challenge; "
-             "send the Authorization header with the first request, or Content-Length: 0 for an empty file")
 
 
 class Request:
@@ -59,6 +57,8 @@ class Request:
         """Whether the connection ends after the response."""
         self._awaits_continue = head.headers.get("expect", "").lower() == "100-continue" and not head.is_http_1_0
         self._has_read = self._is_body_abandoned = False
+        self.on_empty_body: Callable[[], Awaitable[None]] | None = None
+        """Awaited by `read` if the body turns out to be empty. It may raise HttpError."""
         self._on_abort: list[Callable[[], None]] = []
 
     # --- the head ------------------------------------------------------------------------------------------------
@@ -114,22 +114,19 @@ class Request:
         except BodyCut:
             self.abandon_body()
             raise
-        if is_beginning and not piece and self._may_repeat_a_stream():
-            raise HttpError(400, EXHAUSTED, "invalid")
+        if is_beginning and not piece and self.on_empty_body is not None:
+            await self.on_empty_body()
         return piece
 
-    def _may_repeat_a_stream(self) -> bool:
-        """Returns whether this may be Python's answer to a Basic challenge, with a file that it has already read.
-
-        The challenge may have come from another node, so only the client's habits can show that. Other clients rewind
-        the file or fail, and some of them send a file that is really empty in just this way.
-        """
-        header = self.headers.get
-        if self.method != "PUT" or self.content_length is not None or header("authorization", "")[:6] != "Basic ":
-            return False
-        is_renamed_urllib = header("accept-encoding") == "identity" and (
-            header("connection") == "close" or "x-forwarded-for" in self.headers)
-        return is_renamed_urllib or self.client.software.startswith(("Python-urllib/", "Python-httplib2/"))
+    async def may_have_content(self) -> bool:
+        """Returns whether a client may have spent content on this refused request. It can consume part of the body."""
+        if self.content_length is not None or self._awaits_continue:
+            return bool(self.content_length)
+        self._body.deadline = time.monotonic() + limits.FIRST_CHUNK_WAIT_S
+        try:
+            return bool(await self._body.read())
+        except BodyCut:
+            return True
 
     @property
     def trailers(self) -> dict[str, str]:

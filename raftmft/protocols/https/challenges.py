@@ -1,0 +1,54 @@
+"""Refuses the empty body that a client sends after a Basic challenge if it cannot read its file a second time.
+
+Python's urllib does that with a file object, and would report success for an empty file. The request looks like the
+upload of a file that really is empty, so the node remembers whether the challenged request had content
+(node/https/challenges.py).
+"""
+
+from __future__ import annotations
+
+import hashlib
+from contextlib import suppress
+from functools import partial
+
+from raftmft.errors import RaftmftError
+from raftmft.protocols.host import Host
+from raftmft.protocols.https.http.messages import HttpError, Request, Response
+from raftmft.protocols.https.http.routing import Handler
+from raftmft.wire.worker.https_clients import NoteChallenge, TakeChallenge
+
+EXHAUSTED = ("the upload had content before the Basic challenge, but is empty now; the client cannot read its file "
+             "twice, so send the Authorization header with the first request")
+
+
+async def guarded(host: Host, handle: Handler, request: Request) -> Response | None:
+    """Runs a handler. Reading a body that has lost its content raises HttpError in it."""
+    if request.method != "PUT" or not _may_be_stream(request):
+        return await handle(request)
+    authorization = request.headers.get("authorization", "")
+    if authorization.lower().startswith("basic "):
+        request.on_empty_body = partial(_check, host, _key_of(request))
+    try:
+        return await handle(request)
+    except HttpError as error:
+        if error.status == 401 and not authorization:
+            with suppress(RaftmftError):
+                await host.ask(NoteChallenge(_key_of(request), await request.may_have_content()))
+        raise
+
+
+def _may_be_stream(request: Request) -> bool:
+    """A stream is chunked, but a proxy may give it a length. Python is then recognized by either of two headers."""
+    headers = request.headers
+    is_python = headers.get("accept-encoding") == "identity" or request.client.software.startswith("Python-")
+    return request.content_length is None or is_python
+
+
+def _key_of(request: Request) -> bytes:
+    client_host = request.client.address.rpartition(":")[0]
+    return hashlib.blake2b(f"{client_host} {request.path}".encode(), digest_size=16).digest()
+
+
+async def _check(host: Host, key: bytes) -> None:
+    if await host.ask(TakeChallenge(key)):
+        raise HttpError(400, EXHAUSTED, "invalid")
