@@ -126,7 +126,7 @@ def test_urllib_answers_the_challenge_but_never_with_a_file_that_it_has_already_
     with pytest.raises(urllib.request.HTTPError, match="400") as refusal:
         put(io.BytesIO(b"content"))
     refusal.value.close()
-    by_nginx = partial(request, "PUT /a", "Accept-Encoding: identity")
+    by_nginx = partial(request, "PUT /a", "Accept-Encoding: identity", "X-Forwarded-For: 127.0.0.5")
     assert ask(site, by_nginx("Content-Length: 1") + b"a").status == 401
     assert ask(site, by_nginx("Content-Length: 0", LOGIN)).status == 400
 

@@ -41,7 +41,8 @@ def _may_be_stream(request: Request) -> bool:
     """A stream is chunked, but a proxy may give it a length. Python is then recognized by either of two headers."""
     headers = request.headers
     is_python = headers.get("accept-encoding") == "identity" or request.client.software.startswith("Python-")
-    return request.content_length is None or is_python
+    may_be_proxied = "x-forwarded-for" in headers or request.is_last  # by default, nginx reuses no connection
+    return request.content_length is None or (is_python and may_be_proxied)
 
 
 def _key_of(request: Request) -> bytes:
