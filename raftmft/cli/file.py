@@ -101,6 +101,35 @@ def list_files(client: Client, output: str, folder: str | None, damaged: bool, u
     return FAILED if found["lacking"] else 0
 
 
+@file.command(epilog="Example: raftmft file unfinished /acme")
+@click.argument("path")
+@node_options
+def unfinished(client: Client, output: str, path: str) -> None:
+    """List the unfinished uploads that count toward a quota.
+
+    PATH is a home (/USER) or a shared folder (/:FOLDER). The state is uploading, interrupted or pending (awaiting
+    inspection). The size is what an upload has stored or reserved.
+    """
+    rows = _all(client, "unfinished", "id", path=as_text(path))
+    if output == "json":
+        print_json(rows)
+        return
+    print_table(("id", "state", "size", "user", "sender", "path"), [
+        (str(row["id"]), row["state"], row["size"], row["user"], row["sender"], row["path"]) for row in rows])
+
+
+@file.command(epilog="Example: raftmft file discard 4711")
+@click.argument("number", metavar="ID", type=click.IntRange(min=1))
+@node_options
+def discard(client: Client, output: str, number: int) -> None:
+    """Discard an unfinished upload, and free its quota.
+
+    ID is a number from 'raftmft file unfinished'. An upload in progress fails, and its sender has to start again. No
+    published file is changed.
+    """
+    say(output, client.call("DELETE", f"/api/v1/unfinished/{number}"), f"upload {number} discarded")
+
+
 @file.command(epilog="Example: raftmft file versions /:inbox/may.csv")
 @click.argument("path")
 @node_options

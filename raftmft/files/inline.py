@@ -174,7 +174,7 @@ class InlineUploads:
             handle.continue_from(synced.published)
             if synced.is_live:
                 await self._replace(handle, synced.published.version, synced.published.file,
-                                    reports_close=synced.published.reports_close)
+                                    reports_close=synced.published.reports_close, has_quota=synced.has_quota)
 
     # --- registering ---------------------------------------------------------------------------------------------
     async def registered(self, handle: InlineHandle) -> WriteHandle:
@@ -224,15 +224,16 @@ class InlineUploads:
                         raise other.failure
                 live = await self._lookup.ask(
                     RegisterUpload(self._user.id, handle.path, handle.target, handle.is_synced))
-                await self._replace(handle, live.upload, live.file)
+                await self._replace(handle, live.upload, live.file, has_quota=live.has_quota)
             except RaftmftError as error:
                 self._fail(handle, error)
 
-    async def _replace(self, handle: InlineHandle, number: int, file: int, *, reports_close: bool = False) -> None:
+    async def _replace(self, handle: InlineHandle, number: int, file: int, *, has_quota: bool,
+                       reports_close: bool = False) -> None:
         """Continues with an ordinary upload that is live under this number."""
         handle.is_inline = False
         begun = Begun(number, file, S_IFREG | handle.target.mode, Base(handle.target.base, EMPTY, []),
-                      max_size=handle.max_size, reports_close=reports_close)
+                      max_size=handle.max_size, reports_close=reports_close, has_quota=has_quota)
         upload = self._new_upload(begun, handle.path)
         try:
             await upload.write(0, memoryview(bytes(handle.data)))

@@ -145,6 +145,7 @@ class Writer:
         self.checksums, self._is_held = checksums, False
         self._digest = RunningDigest(resumed.progress.number, checksums)
         upload.set_digest("")
+        upload.announce(self.length or 0)
 
     @property
     def offset(self) -> int:

@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from raftmft.core.fs import downloads
 from raftmft.core.fs.archives import MAX_ARCHIVED_AT_ONCE
 from raftmft.core.fs.commands import ArchivedFile, Precondition
+from raftmft.core.fs.unfinished import UnfinishedUpload
 from raftmft.core.outcome import Code
 from raftmft.core.retention.kept_items import KeptContent, KeptItem, Position
 from raftmft.files.errors import FileError, Reason, Refused
@@ -200,6 +201,17 @@ class WholeFiles:
         async with WholeUpload(self._files, target, kept.content.size, condition, mode=kept.mode) as upload:
             await upload.copy_from_kept(version, kept)
             return await upload.commit(kept.mtime)
+
+    # --- unfinished uploads --------------------------------------------------------------------------------------
+    async def unfinished(self, after: int, limit: int) -> list[UnfinishedUpload]:
+        """Returns up to `limit` of the user's unfinished uploads whose IDs follow `after`."""
+        self._begin_operation()
+        return await self._lookup.ask(messages.ListUnfinished(self._session, after, limit))
+
+    async def discard_unfinished(self, number: int) -> None:
+        """Discards one of the user's unfinished uploads, on whichever node it may be in progress."""
+        self._begin_operation()
+        await self._lookup.ask(messages.DiscardUnfinished(self._session, number))
 
     # --- helpers -------------------------------------------------------------------------------------------------
     async def _begin(self, path: bytes) -> Path:

@@ -1,7 +1,7 @@
 """Uploads that are published completely or not at all, and never leave a partial upload.
 
-Such an upload has no checkpoints, which is where other uploads meet their quota. It asks for the free space instead,
-before its first byte and again whenever it outgrows the answer.
+Such an upload asks for the free space before its first byte, so that the client need not send a file that cannot fit.
+Below feature level 13 it has no reservation (write/reservation.py), and asks again whenever it outgrows the answer.
 """
 
 from __future__ import annotations
@@ -31,6 +31,12 @@ class Stored(NamedTuple):
     version: int
     size: int
     is_new: bool
+
+
+async def announce_size(files: FileSession, handle: Handle, size: int) -> None:
+    """Passes on the size that a client has announced for an open upload. Raises one of FILE_ERRORS."""
+    if size > MAX_INLINE_BYTES:
+        (await files.upload_of(handle)).announce(size)
 
 
 class WholeUpload:
@@ -77,8 +83,9 @@ class WholeUpload:
         """Appends at most MAX_DATA bytes."""
         offset = self._size
         self._size += len(data)
-        if self._size > self._space_bytes:
-            await self._files.upload_of(self._handle)
+        if not offset:
+            await announce_size(self._files, self._handle, self._announced)
+        if self._size > self._space_bytes and (await self._files.upload_of(self._handle)).reservation is None:
             await self._check(self._size, None)
         if not self._files.try_write(self._handle, offset, data):
             await self._files.write(self._handle, offset, data)

@@ -421,6 +421,8 @@ const COMMON = {
     // sessions and bans
     sessionEnd: action("Disconnect", ({ address }) => `Disconnects the client at ${address}. `
       + "The client can log in again and resume its uploads."),
+    uploadDiscard: action("Discard", ({ path }) => `Discards the unfinished upload ${path}. `
+      + "Its sender has to start again."),
     banAdd: action("Ban address", "Ends all sessions from the address and blocks new connections on every node.", {
       hints: { ttl_s: "Example: 7d. Leave empty for a permanent ban." } }),
     banRemove: action("Unban", "Clients at this address can connect again."),

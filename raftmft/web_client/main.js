@@ -19,6 +19,7 @@ const PAGES = {
   links: { label: "Links", icon: "share", Page: lazy(() => import("./links/page.js"), "LinksPage"),
            isOffered: (me) => me.links?.length > 0 },
   trash: { label: "Trash", icon: "trash", Page: lazy(() => import("./files/trash.js"), "TrashPage") },
+  storage: { label: "Storage", icon: "storage", Page: lazy(() => import("./files/storage.js"), "StoragePage") },
   account: { label: "Account", icon: "user", Page: lazy(() => import("./account/page.js"), "AccountPage") },
 };
 

@@ -11,6 +11,11 @@ const TEXTS = [
   ["permission", /^no grant gives|^the user is read-only/, "You do not have permission to do this here."],
   ["retention", /legal hold/, "This file is under a legal hold, so it cannot be changed or deleted."],
   ["retention", /write-once/, "Files in this folder cannot be changed or deleted."],
+  ["quota", /^the quota .* (\d+) bytes are needed and (\d+) are free(?:; unfinished uploads hold (\d+))?/,
+    (needed, free, held) => `There is not enough space: ${size(needed)} is needed, and ${size(free)} is free.${
+      held ? ` Unfinished uploads use ${size(held)}; you can discard yours on the Storage page.` : ""}`],
+  ["quota", /^the recipient .* (\d+) bytes are needed and (\d+) are free/, (needed, free) =>
+    `The recipient has no space for this file: ${size(needed)} is needed, and ${size(free)} is free.`],
   ["quota", /^the quota of (\d+) bytes/, (bytes) => `There is not enough space. The quota is ${size(bytes)}.`],
   ["too_large", /at most (\d+) bytes$/, (bytes) => `The file is too large. The limit is ${size(bytes)}.`],
   ["unavailable", /no quorum/, UNAVAILABLE],
@@ -24,7 +29,7 @@ export function messageOf(status, { error, code }) {
   }
   for (const [known, pattern, text] of TEXTS) {
     const match = code === known && error.match(pattern);
-    if (match) return typeof text === "string" ? text : text(Number(match[1]));
+    if (match) return typeof text === "string" ? text : text(...match.slice(1).map(Number));
   }
   return /^\S*[./]/.test(error) ? error : sentence(error); // a file name keeps its case
 }

@@ -114,12 +114,13 @@ class Connections:
         connection.disconnect(reason or "the session was ended by an administrator")
         await self._ends([connection.session], KILL_LIMIT_S)
 
-    def revoked(self, number: int) -> None:
-        """Fails an upload that another session has taken over. Its session then sees the name as others do."""
+    def revoked(self, number: int, *, is_discarded: bool = False) -> None:
+        """Fails an upload that was taken over or discarded. Its session then sees the name as others do."""
+        cause = "discarded by its owner or an administrator" if is_discarded else "taken over by another session"
         for connection in list(self._sessions.values()):
             for upload in connection.session.uploads() if connection.session is not None else ():
                 if upload.id == number and connection.session is not None:
-                    upload.saves.poison(Refused(Code.STALE_UPLOAD, "the upload was taken over by another session"))
+                    upload.saves.poison(Refused(Code.STALE_UPLOAD, f"the upload was {cause}"))
                     connection.session.closed(upload)
 
     def kill_half_open(self, numbers: list[int], reason: str) -> None:
@@ -175,7 +176,7 @@ class Connections:
             for connection in list(self._sessions.values()):
                 if connection.session is not None:
                     for upload in connection.session.uploads():
-                        upload.checkpoints.tick()
+                        upload.tick()
             load = [len(self._connections) + self.busy_requests(), self.handed_over, traffic.bytes_in,
                     traffic.bytes_out, traffic.operations, traffic.transfers, idle, cpu_percent, lag_ms]
             if load != last_load and now - reported >= LOAD_EVERY_S:

@@ -376,7 +376,7 @@ class Worker:
 
     @handles
     async def _revoke_upload(self, connections: Connections, request: RevokeUpload) -> None:
-        connections.revoked(request.upload)
+        connections.revoked(request.upload, is_discarded=request.is_discarded)
 
     @handles
     async def _confirm_reports(self, _: Connections, request: ConfirmReports) -> None:

@@ -42,6 +42,7 @@ NOT_CONFIGURATION = {
     "audit_marks",
     "audit_packs", "audit_blooms", "rule_marks", "events", "unclosed", "writers", "held", "fresh", "tombstones",
     "protected_trash", "stale_histories",
+    "reservations", "reserved_trees",
     "downloads", "event_results", "plans", "plan_steps", "expiry_grace", "directory_counts", "directory_scan",
     "symlinks", "symlink_scan", "digest_cursors", "reference_log", "open_journals",
     "restored_trees", "backup_jobs", "content_stamps", "histories", "past_inodes", "past_names",

@@ -70,7 +70,7 @@ async def test_a_refused_upload_is_reported_once_with_the_size_that_was_sent(clu
     assert reports(sftp) == [
         ("upload", "/a.exe", "name not allowed", 0), ("upload", "/File too large", "name not allowed", 0),
         ("upload", "/big.csv", "too large", 180), ("upload", "/over.csv", "quota", 80)]
-    assert sftp.node.failures[-1].detail.endswith("including unfinished uploads); remove files first")
+    assert sftp.node.failures[-1].detail.endswith("40 are free; remove files or ask for a larger quota")
 
 
 @inline_or_not

@@ -49,6 +49,7 @@ FULL: dict[type[c.Command], c.Command] = {type(x): x for x in (
     c.PutFile(1, TARGET, MANIFEST, b"x", "d", ATTRS, True), c.RegisterUpload(1, TARGET, True),
     c.ResumableCreate(1, c.ResumableSpec(b"k" * 16, (b"a",), None, True, 5, "m"), True),
     c.ResumablePut(1, c.ResumableSpec(b"k" * 16, (b"a",), 1, False, None, ""), MANIFEST, b"x", "d"),
+    c.ReserveSpace(1, 2, 4, 3, True), c.DiscardUpload(1, 2), c.AdminDiscardUpload(2, "actor"),
     c.ResumableOpen(1, b"k", 2, 3), c.ResumableRevoke(1, b"k"), c.ResumableDelete(1, b"k", True),
     c.PullJobSet("in", 4, "{}", True, "root"), c.PullJobRemove("in", "root"), c.PullBegin("in", "id", 5, "root"),
     c.PullAssign(7, 1, "id"), c.PullEnd(7, 2, "down", "{}", True), c.PullCancel("in", "root"),

@@ -450,3 +450,34 @@ class ArchiveEnded(Command):
     session: int
     files: tuple[ArchivedFile, ...]
     is_delivered: bool
+
+
+@command(500, THIRTEENTH)
+class ReserveSpace(Command):
+    """Reserves quota for an upload that has reached `size` bytes, or has announced them (reservations.py).
+
+    Its first `unchanged` bytes are those of the published file. A refusal for the quota ends the upload. Value:
+    {"allowed": the size up to which it may write}, and "revoked" if it has superseded an earlier attempt.
+    """
+
+    session: int
+    upload: int
+    size: int
+    unchanged: int = 0
+    is_announced: bool = False
+
+
+@command(501, THIRTEENTH)
+class DiscardUpload(Command):
+    """Discards one of the user's unfinished uploads (unfinished.py). Value: "revoked" if it was in progress."""
+
+    session: int
+    id: int
+
+
+@command(502, THIRTEENTH)
+class AdminDiscardUpload(Command):
+    """Like DiscardUpload, for an upload of any user."""
+
+    id: int
+    actor: str = ""

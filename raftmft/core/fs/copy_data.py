@@ -44,7 +44,7 @@ class DataCopies:
         if not place.rights & OVERWRITE:
             need(place.rights, WRITE)
         self._namespace.profiles.of(principal.user).check_size(command.size)
-        self._namespace.quota(principal, place.tree).check(command.size - self._replaced(upload))
+        self._namespace.quota(principal, place.tree, [upload.id]).check(command.size, replaced=self._replaced(upload))
         inode, version, path, digest = row
         self._uploads.add_source(upload.id, inode, version, command.content)
         self._audit.record(

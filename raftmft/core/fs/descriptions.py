@@ -12,6 +12,7 @@ from raftmft.core.fs import preconditions
 from raftmft.core.fs.commands import Precondition
 from raftmft.core.fs.namespace import DIRECTORY, FILE, Entry, Namespace, Resolved, not_found
 from raftmft.core.fs.partials import Partials
+from raftmft.core.fs.reservations import Reservations
 from raftmft.core.identity.access.permissions import Principal, reader, visitor_refused, writer
 from raftmft.core.identity.access.rights import LIST, OVERWRITE, READ, WRITE, need
 from raftmft.core.manifest import MAX_FILE_SIZE
@@ -31,8 +32,8 @@ class Description(NamedTuple):
 class Descriptions:
     """Answers queries, and changes nothing. All methods raise Refuse."""
 
-    def __init__(self, state: State, namespace: Namespace, partials: Partials) -> None:
-        self._state, self._namespace, self._partials = state, namespace, partials
+    def __init__(self, state: State, namespace: Namespace, partials: Partials, reservations: Reservations) -> None:
+        self._state, self._namespace, self._partials, self._reservations = state, namespace, partials, reservations
 
     def describe(self, session: int, path: Path, *, follow: bool = True) -> Description:
         """Returns the description of a path, whose last name need not exist."""
@@ -69,12 +70,13 @@ class Descriptions:
         if size > MAX_FILE_SIZE:
             raise Refuse(Code.LIMIT, f"File too large: at most {MAX_FILE_SIZE} bytes")
         partial = self._partials.get(principal.uid, resolved.parent, resolved.name)
-        freed = entry["size"] if entry is not None else partial.size if partial is not None else 0
-        quota = self._namespace.quota(principal, resolved.tree)
-        quota.check(size - freed, int(resolved.kind != FILE))
+        saved, replaced = partial.size if partial else 0, entry["size"] if entry else 0
+        earlier = self._reservations.yielding_at(principal, resolved.parent, resolved.name)
+        quota = self._namespace.quota(principal, resolved.tree, earlier)
+        quota.check(size, int(resolved.kind != FILE), saved=saved, replaced=replaced)
         if condition is not None:
             preconditions.check(condition, entry)
-        return int(max(0, quota.quota_bytes - quota.used_bytes) + freed) if quota.quota_bytes else MAX_FILE_SIZE
+        return quota.largest_size(saved=saved, replaced=replaced) if quota.quota_bytes else MAX_FILE_SIZE
 
     def _look(self, principal: Principal, path: Path, *, follow: bool) -> tuple[Resolved, Entry | None]:
         looked = (self._namespace.visitors.look(principal, path, follow=follow) if principal.is_visitor

@@ -10,7 +10,7 @@ not reached yet.
 
 from __future__ import annotations
 
-from raftmft.core.command import SEVENTH
+from raftmft.core.command import SEVENTH, THIRTEENTH
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.fields import FOLDER, USER
 from raftmft.core.options import DIRECTORIES_KEY, Options
@@ -44,7 +44,10 @@ class DirectoryLimits:
         (name,) = self._state.db.execute(query, (tree,)).fetchone()
         limit = self._catalog.terms(kind, name).get("max_directories") or self._options.get(DIRECTORIES_KEY)
         if 0 < limit < self.count(tree) + more:
-            raise Refuse(Code.QUOTA, f"the limit of {limit} directories and links is reached; remove some first")
+            free = max(0, limit - self.count(tree))
+            amounts = f": {more} needed, {free} free" if self._settings.level >= THIRTEENTH else ""
+            raise Refuse(Code.QUOTA,
+                         f"the limit of {limit} directories and links is reached{amounts}; remove some first")
 
     def forget(self, tree: int) -> None:
         """Deletes the count of a tree that was removed."""

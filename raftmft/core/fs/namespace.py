@@ -16,13 +16,14 @@ of the resolved path. symlinks.py decides whether a link may lead there at all.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple, TypeVar
 
-from raftmft.core.command import Path
+from raftmft.core.command import THIRTEENTH, Path
 from raftmft.core.fs.directory_limits import DirectoryLimits
 from raftmft.core.fs.fresh_uploads import FreshUploads
 from raftmft.core.fs.symlinks import TOO_LONG, Blocked, Followed, Symlinks, leaves_folder
+from raftmft.core.fs.tables import HELD_BYTES
 from raftmft.core.fs.visitor_policy import VisitorPolicy
 from raftmft.core.identity.access.fields import FOLDER
 from raftmft.core.identity.access.permissions import Principal, Quota, charge, session_of, visitor_refused
@@ -48,6 +49,7 @@ MAX_STEPS = 4096
 """The maximum number of names in one lookup, including those in link targets. This bounds the cost of a lookup."""
 STEPS_PER_CHECK = 100
 """What the check of a ".." after a name in a link's target counts toward MAX_STEPS."""
+_HELD = f"SELECT {HELD_BYTES.replace('@.', '')} FROM reservations WHERE upload = ? AND tree = ?"
 _ENTRY = "i.id, i.kind, i.mode, i.uid, i.gid, i.atime, i.mtime, i.size, i.nlink, i.version, i.target"
 _KINDS = {DIRECTORY: ("dir", S_IFDIR), FILE: ("file", S_IFREG), LINK: ("link", S_IFLNK)}
 ROW = ("name", "size", "uid", "gid", "mode", "atime", "mtime", "nlink")
@@ -266,17 +268,27 @@ class Namespace:
         """Returns the user's view. Raises Refuse(NO_USER) if the user does not exist."""
         return self.profiles.of(user).view if isinstance(user, str) else user
 
-    def quota(self, principal: Principal, tree: int) -> Quota:
-        """Returns the current limits and usage of `tree`, which is the user's home or a shared folder."""
-        db = self._state.db
+    def quota(self, principal: Principal, tree: int, without: Iterable[int] = ()) -> Quota:
+        """Returns the current limits and usage of `tree`, which is the user's home or a shared folder.
+
+        The reservations of the uploads in `without` do not count.
+        """
+        db, usage = self._state.db, "file_bytes + partial_bytes, files, partial_bytes"
         if tree == principal.uid:
-            quota, *used = db.execute("SELECT quota_bytes, file_bytes + partial_bytes, files FROM users WHERE uid = ?",
-                                      (tree,)).fetchone()
-            return Quota(quota, self.profiles.of(principal.user).own.get("max_files", 0), *used)
-        name, *used = db.execute("SELECT name, file_bytes + partial_bytes, files FROM folders WHERE id = ?",
-                                 (tree,)).fetchone()
-        terms = self.profiles.catalog.terms(FOLDER, name)
-        return Quota(terms.get("quota_bytes", 0), terms.get("max_files", 0), *used)
+            limit, used, files, partial = db.execute(
+                f"SELECT quota_bytes, {usage} FROM users WHERE uid = ?", (tree,)).fetchone()
+            terms = self.profiles.of(principal.user).own
+        else:
+            name, used, files, partial = db.execute(
+                f"SELECT name, {usage} FROM folders WHERE id = ?", (tree,)).fetchone()
+            terms = self.profiles.catalog.terms(FOLDER, name)
+            limit = terms.get("quota_bytes", 0)
+        max_files, reserved = terms.get("max_files", 0), 0
+        is_current = bool(limit or max_files) and self.profiles.catalog.level >= THIRTEENTH
+        if is_current and self._state.cache.may_have_rows["reservations"]:
+            (reserved,) = db.execute("SELECT held FROM reserved_trees WHERE tree = ?", (tree,)).fetchone() or (0,)
+            reserved -= sum(held for upload in without for held, in db.execute(_HELD, (upload, tree)))
+        return Quota(limit, max_files, used, files, partial, reserved, is_current)
 
     def quota_at(self, session: int, path: Path) -> tuple[Quota, bool] | Rejection:
         """Returns the quota that applies at a path, and whether the path is read-only for the session (statvfs)."""

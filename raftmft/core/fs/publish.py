@@ -123,7 +123,8 @@ class Publisher:
         manifest, state = command.manifest, self._state
         partial = self._partials.get(principal.uid, upload.parent, upload.name)
         need(place.rights, WRITE)
-        self._namespace.quota(principal, place.tree).check(manifest.size - (partial.size if partial else 0), 1)
+        self._namespace.quota(principal, place.tree, [upload.id]).check(
+            manifest.size, 1, saved=partial.size if partial else 0)
         if partial is not None or place.label:
             self._partials.drop_all(parent=upload.parent, name=upload.name)
         now, file = state.now_s, state.index
@@ -154,7 +155,7 @@ class Publisher:
         need(place.rights, WRITE if is_new or is_own or is_block or is_restart else OVERWRITE)
         if upload.file and not upload.truncate and old_version != (command.base or upload.base):
             raise Refuse(Code.CONFLICT, f"{text_of(upload.name)} was changed by another session meanwhile")
-        self._namespace.quota(principal, place.tree).check(manifest.size - old_size)
+        self._namespace.quota(principal, place.tree, [upload.id]).check(manifest.size, replaced=old_size)
         self._namespace.gate.replacing(file, goes_on=is_synced or is_block or (is_own and not old_size),
                                        finisher=principal.uid if is_own else 0, author=principal.uid)
         columns = columns_of(command.attrs)

@@ -67,7 +67,7 @@ class ResumableUploads:
 
     def __init__(self, context: Context, fs: FsDomain) -> None:
         self._state, self._settings, _, self._audit = context
-        self._namespace, self._uploads = fs.namespace, fs.uploads
+        self._namespace, self._uploads, self._reservations = fs.namespace, fs.uploads, fs.reservations
         self._store = ResumableStore(self._state)
         self._publish: Handler = fs.publisher.publish
         self.handlers: Handlers = {ResumableCreate: self._create, ResumablePut: self._put, ResumableOpen: self._open,
@@ -220,6 +220,12 @@ class ResumableUploads:
             (user,) = self._state.db.execute("SELECT name FROM users WHERE uid = ?", (row.uid,)).fetchone()
             self._drop(row, user, Failure("conflict", why))
 
+    def discard(self, number: int, user: str, why: str) -> Value:
+        """Deletes the user's upload with this ID, revokes its writer, and records it as failed."""
+        if (row := self._store.by_id(number)) is None:
+            raise missing()
+        return self._drop(row, user, Failure("error", why))
+
     # --- helpers ---------------------------------------------------------------------------------------------------
     def _check_visitor(self, principal: Principal) -> None:
         self._namespace.visitors.check_upload(principal)
@@ -274,8 +280,10 @@ class ResumableUploads:
         profile.check_size(size)
         file, kind = namespace.lookup(row.parent, row.name) or (0, None)
         replaced = namespace.content(file) if kind == FILE and row.overwrite else None
-        quota = namespace.quota(principal, row.tree)
-        quota._replace(used_bytes=quota.used_bytes - (replaced[1].size if replaced else 0)).check(size - row.size)
+        replaced_bytes = replaced[1].size if replaced else 0
+        own = {row.upload, *self._reservations.yielding_at(principal, row.parent, row.name)}
+        quota = namespace.quota(principal, row.tree, own)
+        quota._replace(used_bytes=quota.used_bytes - replaced_bytes).check(size, saved=row.size)
         return place
 
     def _writer_of(self, principal: Principal, row: Resumable) -> Upload:

@@ -247,6 +247,51 @@ _FTP_UPLOADS = (
     "CREATE INDEX ftp_uploads_waiting ON ftp_uploads (session, version) WHERE state = 'waiting' AND until_ms > 0",
 )
 
+HELD_BYTES = "(max(@.size - @.replaced, 0) - @.saved)"
+"""What the reservation @ adds to its tree's usage. It is negative if a checkpoint uses the replaced file's space."""
+
+
+def _reserve(row: str, sign: str) -> str:
+    """Returns the SQL with which a trigger adds or subtracts a reservation in `reserved_trees`."""
+    return (f"INSERT INTO reserved_trees VALUES (@.tree, {sign}{HELD_BYTES}, "
+            f"{sign}(max(@.allowed, @.replaced) - max(@.size, @.replaced))) ON CONFLICT (tree) "
+            "DO UPDATE SET held = held + excluded.held, headroom = headroom + excluded.headroom; "
+            "DELETE FROM reserved_trees WHERE tree = @.tree AND held = 0 AND headroom = 0;").replace("@", row)
+
+
+_SAVED = "UPDATE reservations SET saved = new.size, size = max(size, new.size), allowed = max(allowed, new.size)"
+_RESERVATIONS = (
+    # See reservations.py. `saved` is the size of the upload's checkpoint, which is a partial upload or in `resumable`.
+    """CREATE TABLE reservations (
+        upload INTEGER PRIMARY KEY, tree INTEGER NOT NULL, size INTEGER NOT NULL, allowed INTEGER NOT NULL,
+        saved INTEGER NOT NULL, resumable INTEGER NOT NULL, replaced INTEGER NOT NULL, file INTEGER NOT NULL,
+        touched_ms INTEGER NOT NULL)""",
+    "CREATE INDEX reservations_by_file ON reservations (file) WHERE file > 0",
+    "CREATE INDEX reservations_by_resumable ON reservations (resumable)",
+    "CREATE INDEX partials_by_id ON partials (begun)",
+    "CREATE TABLE reserved_trees (tree INTEGER PRIMARY KEY, held INTEGER NOT NULL, headroom INTEGER NOT NULL)",
+    f"CREATE TRIGGER reservation_inserted AFTER INSERT ON reservations BEGIN {_reserve('new', '+')} END",
+    f"CREATE TRIGGER reservation_deleted AFTER DELETE ON reservations BEGIN {_reserve('old', '-')} END",
+    "CREATE TRIGGER reservation_updated AFTER UPDATE ON reservations "
+    f"BEGIN {_reserve('old', '-')} {_reserve('new', '+')} END",
+    "CREATE TRIGGER reservation_ended AFTER DELETE ON uploads "
+    "BEGIN DELETE FROM reservations WHERE upload = old.id AND NOT (resumable AND saved AND file); "
+    "UPDATE reservations SET size = saved, allowed = saved WHERE upload = old.id; END",
+    f"CREATE TRIGGER reservation_partial_saved AFTER INSERT ON partials BEGIN {_SAVED} WHERE upload = new.upload; END",
+    "CREATE TRIGGER reservation_partial_dropped AFTER DELETE ON partials "
+    "BEGIN UPDATE reservations SET saved = 0 WHERE upload = old.upload; END",
+    "CREATE TRIGGER reservation_resumable_saved AFTER UPDATE OF size ON resumable "
+    f"BEGIN {_SAVED} WHERE resumable = new.id; "
+    "DELETE FROM reservations WHERE resumable = new.id AND new.is_complete; END",
+    "CREATE TRIGGER reservation_resumable_dropped AFTER DELETE ON resumable "
+    "BEGIN DELETE FROM reservations WHERE resumable = old.id AND upload NOT IN (SELECT id FROM uploads); "
+    "UPDATE reservations SET saved = 0, resumable = 0 WHERE resumable = old.id; END",
+    "CREATE TRIGGER reservation_file_changed AFTER UPDATE OF size, nlink, uid ON inodes BEGIN UPDATE reservations "
+    "SET replaced = new.size * (new.nlink > 0 AND new.uid = tree) WHERE file = old.id AND file > 0; END",
+    "CREATE TRIGGER reservation_file_removed AFTER DELETE ON inodes "
+    "BEGIN UPDATE reservations SET replaced = 0 WHERE file = old.id AND file > 0; END",
+)
+
 LAYOUTS = {
     FIRST: Layout(_LEVEL_1, [
         Table("opens", "session, id", 16), Table("inodes", "id", 17), Table("dentries", "parent, name", 18),
@@ -258,7 +303,8 @@ LAYOUTS = {
     EIGHTH: Layout(_LEVEL_8),
     ELEVENTH: Layout(_RESUMABLE, [Table("resumable", "id")]),
     TWELFTH: Layout(_OVERWRITES, [Table("overwrites", "file, uid")]),
-    THIRTEENTH: Layout((*_SYMLINKS, *_REFERENCE_LOG, *_OPEN_JOURNALS, *_FTP_UPLOADS), [
+    THIRTEENTH: Layout((*_SYMLINKS, *_REFERENCE_LOG, *_OPEN_JOURNALS, *_FTP_UPLOADS, *_RESERVATIONS), [
         Table("ftp_uploads", "parent, name"),
+        Table("reservations", "upload"), Table("reserved_trees", "tree"),
         Table("symlinks", "inode"), Table("symlink_scan", "inode"), Table("open_journals", "id")]),
 }

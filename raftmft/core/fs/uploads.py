@@ -23,7 +23,7 @@ from typing import Any, NamedTuple
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers, Path
-from raftmft.core.features import ELEVENTH, FIFTH, SECOND, TWELFTH
+from raftmft.core.features import ELEVENTH, FIFTH, SECOND, THIRTEENTH, TWELFTH
 from raftmft.core.fs.blocks import Opening
 from raftmft.core.fs.commands import BeginUpload, Checkpoint, EndUpload
 from raftmft.core.fs.namespace import FILE, FILE_MODE, LINK, PERMISSION_BITS, S_IFREG, Namespace, Resolved, not_found
@@ -262,7 +262,7 @@ class Uploads:
         place = self._namespace.place(principal.user, upload.parent, upload.name)
         need(place.rights, WRITE)
         self._namespace.profiles.of(principal.user).check_size(size)
-        self._namespace.quota(principal, place.tree).check(size - (partial.size if partial else 0))
+        self._namespace.quota(principal, place.tree, [upload.id]).check(size, saved=partial.size if partial else 0)
         self._partials.put(upload.uid, upload.parent, upload.name, upload.id, command.manifest, upload.mode, partial)
         return {}
 
@@ -296,11 +296,20 @@ class Uploads:
         self._namespace.fresh.blocks.disconnected(session)
 
     def discard(self, session: int, upload: int) -> None:
-        """Ends an upload that can never be published, and deletes its partial upload. Does nothing if it has none."""
+        """Ends an upload that can never be published, and deletes its partial upload and its reservation. Does nothing
+        if it has neither.
+        """
         row = self.live(upload, session)
         partial = self._partials.get(row.uid, row.parent, row.name)
-        if partial is not None and partial.upload == upload:
-            self._end(row, session_of(self._state, session), keep=False)
+        is_reserved = self._settings.level >= THIRTEENTH and self._state.db.execute(
+            "SELECT 1 FROM reservations WHERE upload = ?", (upload,)).fetchone()
+        if is_reserved or (partial is not None and partial.upload == upload):
+            self.abandon(upload)
+
+    def abandon(self, upload: int) -> None:
+        """Ends a live upload of any session, and deletes its partial upload."""
+        if (row := self.get(upload)) is not None:
+            self._end(row, session_of(self._state, row.session), keep=False)
 
     def detach(self, file: int, parent: int, name: bytes) -> None:
         """Detaches the uploads of a file that a rule is moving or deleting. Instead of overwriting that file, they will

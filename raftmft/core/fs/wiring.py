@@ -13,6 +13,7 @@ from raftmft.core.fs.namespace import Namespace
 from raftmft.core.fs.opens import Opens
 from raftmft.core.fs.partials import Partials
 from raftmft.core.fs.publish import Publisher
+from raftmft.core.fs.reservations import Reservations
 from raftmft.core.fs.symlinks import Symlinks
 from raftmft.core.fs.tree_removal import TreeRemoval
 from raftmft.core.fs.uploads import Uploads
@@ -35,10 +36,12 @@ class FsDomain:
         self.blocked_symlinks = BlockedSymlinks(state, namespace)
         self.partials = Partials(state, namespace, audit)
         self.uploads = Uploads(state, settings, namespace, self.partials, audit)
+        self.reservations = Reservations(context, namespace, self.uploads)
         self.failures = FailureRecords(state, settings, namespace, self.uploads, audit)
         self.opens = Opens(state, options, namespace, audit)
         self.publisher = Publisher(state, namespace, self.partials, self.uploads, audit)
         self.tree_removal = TreeRemoval(state, namespace, self.partials)
         name_changes = NameChanges(state, namespace, self.partials, self.uploads, audit)
         data_copies = DataCopies(state, namespace, self.partials, self.uploads, audit)
-        self.handlers = combine(self.uploads, self.opens, self.publisher, name_changes, data_copies, self.failures)
+        self.handlers = combine(self.uploads, self.opens, self.publisher, name_changes, data_copies, self.failures,
+                                self.reservations)

@@ -127,7 +127,7 @@ class Guards:
             principal, row, resolved = own
             if not self._namespace.fresh.may_remove(principal.uid, row.id, row.name, resolved.rights):
                 need(resolved.rights, DELETE)
-            self._inspection.drop(row, "removed while held")
+            self._inspection.withdraw(row.id)
             if resolved.kind is None:
                 return {"uploads": []}
         return self._inner[Remove](command)

@@ -190,6 +190,10 @@ class Inspection:
         self.on_refusal(row.id, f"the file was {why}")
         self.pending.drop(row)
 
+    def withdraw(self, number: int) -> None:
+        """Deletes a pending file at its uploader's request. The caller has checked the rights."""
+        self.drop(self._known(number), "removed while held")
+
     def _release(self, row: PendingFile) -> None:
         self.on_release(row.id)
         with self.pending.as_uploader(row):

@@ -35,6 +35,7 @@ from raftmft.core.fs.home_content import HomeContent
 from raftmft.core.fs.inline_uploads import InlineUploads
 from raftmft.core.fs.preconditions import Preconditions
 from raftmft.core.fs.resumable import ResumableUploads
+from raftmft.core.fs.unfinished import Discards, UnfinishedLists
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.profiles import Profiles
@@ -174,6 +175,7 @@ class Machine:
                                   self.connections, handlers)
         self.pulls = self._pulls.store
         handlers |= self._pulls.handlers
+        handlers |= Discards(context, fs, self.resumable, inspection.verdicts.withdraw).handlers
         self.user_trash = UserTrash(state, fs.namespace, fs.uploads, audit)
         handlers |= combine(Preconditions(state, fs.namespace, fs.uploads, handlers), self.user_trash,
                             Archives(state, fs.namespace, audit))
@@ -186,7 +188,9 @@ class Machine:
 
         members.upgrade.lookups = [rules.registry.lookup, self.expectations.store.lookup, self.connections.lookup,
                                    self.pulls.lookup, identity.managers.lookup]
-        self.descriptions = Descriptions(state, fs.namespace, fs.partials)
+        self.descriptions = Descriptions(state, fs.namespace, fs.partials, fs.reservations)
+        self.reservations = fs.reservations
+        self.unfinished = UnfinishedLists(context, fs)
         self.namespace = fs.namespace
         self.browser = fs.browser
         self.partials = fs.partials

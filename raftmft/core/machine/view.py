@@ -28,6 +28,7 @@ from raftmft.core.wiring import Context
 
 CACHE_KIB = 2048
 _TABLES = frozenset({"clock", "dentries", "folders", "fresh", "grants", "held", "inodes", "memberships", "partials",
+                     "reservations", "reserved_trees",
                      "rules", "sessions", "symlinks", "tombstones", "uploads", "users", "ftp_uploads"})
 _FILTERED = {"settings": "key NOT LIKE 'sealed%'", "terms": f"kind IN ('{USER}', '{GROUP}', '{FOLDER}')"}
 """Tables that have secrets in some rows. A temporary view of the same name hides each of them."""

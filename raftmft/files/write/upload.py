@@ -34,6 +34,7 @@ from raftmft.files.read.content import ChunkReader, Content, places_of
 from raftmft.files.write.buffers import Budget, Prefix, Slot
 from raftmft.files.write.checkpoint import Checkpoints
 from raftmft.files.write.chunk_writer import Buffer, ChunkWriter
+from raftmft.files.write.reservation import Reservation
 from raftmft.files.write.saves import Saves, SessionOver, StreamDigest
 from raftmft.files.write.slots import UNCHANGED, SlotTable, check_size
 from raftmft.logs.lines import fields
@@ -91,6 +92,18 @@ class Upload:
         """The version that a commit has published, or 0 if the file awaits inspection."""
         self.saves = Saves(writer, self.table, budget, self.id, window, self._saved)
         self.checkpoints = Checkpoints(self, is_kept=not self.file)
+        self.reservation = Reservation(self, is_of_file=bool(self.file)) if begun.has_quota else None
+
+    def announce(self, size: int) -> None:
+        """Records the size that the client says the file will have. A quota then has to have space for all of it."""
+        if self.reservation is not None and not 0 < self._most < size:
+            self.reservation.announce(size)
+
+    def tick(self) -> None:
+        """Starts the work that is due after some time. Called several times per second."""
+        self.checkpoints.tick()
+        if self.reservation is not None:
+            self.reservation.tick()
 
     # --- writing ---------------------------------------------------------------------------------
     def try_write(self, offset: int, data: memoryview) -> bool:
@@ -115,6 +128,8 @@ class Upload:
             self.saves.check()
         if not size:
             return True
+        if self.reservation is not None and not self.reservation.admits(offset, end):
+            return False
         if self.saves.is_full or self.checkpoints.is_behind():
             return False
         slot, position = self.slots.get(offset // CHUNK_SIZE), offset % CHUNK_SIZE
@@ -346,6 +361,8 @@ class Upload:
         On return, every chunk is durable on its write quorum, and the node has committed the manifest. With
         `goes_on`, the upload stays open and continues from the new version.
         """
+        if self.reservation is not None:
+            await self.reservation.settle()
         await self.checkpoints.stop()
         if goes_on:
             await self.checkpoints.store_copies()
@@ -372,6 +389,8 @@ class Upload:
         """Resets the upload to be an unchanged continuation of the version that it has just published."""
         self.file, self.version, self.mode, self._touched_s = file, version, mode, mtime
         self.attrs, self.is_changed = {}, False
+        if self.reservation is not None:
+            self.reservation = Reservation(self, is_of_file=True)
         # Stored chunks that are not part of this version may be deleted from here on (node/chunks/inuse.py).
         self.saves.forget_repeats()
         self.table.forget_index_but(content.index_ids())
@@ -389,6 +408,8 @@ class Upload:
 
     async def commit_end(self, *, keep: bool) -> None:
         """Ends the upload without publishing. Raises RaftmftError if the node does not confirm that."""
+        if self.reservation is not None:
+            await self.reservation.settle()
         await self.link.request(EndUpload(self.session, self.id, self.path, keep), self._operation_id)
 
     def release(self) -> None:

@@ -10,11 +10,14 @@ import trio
 
 from raftmft.core.features import THIRTEENTH, not_yet
 from raftmft.core.fs.browser import ORDERS, FileRow
+from raftmft.core.fs.commands import AdminDiscardUpload
+from raftmft.core.fs.unfinished import UnfinishedLists
 from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE, IDS_PER_INDEX, Manifest, split_ids
 from raftmft.core.names import text_of
 from raftmft.core.outcome import Code, Rejection
+from raftmft.core.state import Refuse
 from raftmft.errors import RaftmftError
-from raftmft.node.admin.api import V1, Call, Operation
+from raftmft.node.admin.api import OPERATOR, V1, Call, Operation
 from raftmft.node.admin.audit import iso
 from raftmft.node.admin.fields import Field, limit_field, sort_fields
 from raftmft.node.chunks.health import Placing, ReadIndex, WhoHolds, examine
@@ -32,6 +35,8 @@ NAME = {"name": str, "kind": str, "size": int, "mtime": str, "target": (str, Non
 UPLOAD = {"id": int, "user": str, "path": str, "session": int, "saved_bytes": (int, None)}
 PARTIAL = {"id": int, "user": str, "path": str, "partial_bytes": int, "mtime": str, "uploading": bool,
            "expires": (str, None)}
+UNFINISHED = {"id": int, "user": str, "path": str, "size": int, "state": str, "sender": str, "mtime": str,
+              "expires": (str, None)}
 FILE = {"user": str, "path": str, "file": int, "version": int, "partial": bool, "size": int, "mtime": str, "mode": str,
         "digest": str, "depth": int, "chunk_count": int, "replicas": int, "health": str, "lacking": int,
         "silent": [str], "chunks": [CHUNK]}
@@ -46,7 +51,7 @@ class _Chunk:
 
 
 class FilesApi:
-    """Read-only access to file metadata. `read_index` returns an index chunk from any member that stores it."""
+    """File metadata and unfinished uploads. `read_index` returns an index chunk from any member that stores it."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, placing: Callable[[], Placing], who_holds: WhoHolds,
                  read_index: ReadIndex) -> None:
@@ -70,6 +75,11 @@ class FilesApi:
                              *sort_fields(ORDERS))),
             Operation("GET", f"{V1}/partials", "List all users' partial uploads in and below a directory",
                       self._partials, {"partials": [PARTIAL]}, query=(path, after, limit)),
+            Operation("GET", f"{V1}/unfinished", "List the unfinished uploads that count toward a quota",
+                      self._unfinished, {"unfinished": [UNFINISHED]},
+                      query=(Field("path", "text", "/USER or /:FOLDER", required=True), after, limit)),
+            Operation("DELETE", f"{V1}/unfinished/{{id}}", "Discard an unfinished upload", self._discard, {"id": int},
+                      OPERATOR, where=(Field("id", "whole", "the upload's id"),)),
             Operation("GET", f"{V1}/blocked-symlinks", "List the symbolic links that are not followed",
                       self._blocked_symlinks, {"symlinks": [SYMLINK], "next": (int, None), "scanning": bool},
                       query=(Field("after", "whole", "the `next` of the previous page, which may have been empty"),
@@ -98,6 +108,23 @@ class FilesApi:
             {"id": row.id, "user": row.uploader, "path": row.path, "partial_bytes": row.size,
              "mtime": iso(row.touched_ms), "uploading": row.expires_ms is None,
              "expires": None if row.expires_ms is None else iso(row.expires_ms)} for row in found]}
+
+    async def _unfinished(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        page = call.query["path"], call.query.get("after", 0), call.query.get("limit", MAX_NAMES)
+        try:
+            found = await read_view(self._state.machine.path,
+                                    lambda view: UnfinishedLists(view.context, view.fs).of_tree(*page))
+        except Refuse as refusal:
+            raise Rejected(refusal.rejection.code, refusal.rejection.text) from None
+        return {"unfinished": [
+            {"id": row.id, "user": row.user, "path": row.path, "size": row.size, "state": row.state,
+             "sender": row.sender, "mtime": iso(row.touched_ms),
+             "expires": None if row.expires_ms is None else iso(row.expires_ms)} for row in found]}
+
+    async def _discard(self, call: Call) -> Any:
+        await self._epoch.value(AdminDiscardUpload(call.path["id"], call.actor))
+        return {"id": call.path["id"]}
 
     async def _blocked_symlinks(self, call: Call) -> Any:
         """A page ends only between two links, so the names of one link can exceed the limit."""

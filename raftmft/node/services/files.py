@@ -169,7 +169,14 @@ class Files:
         return uploads.Begun(
             value["upload"], value["file"], value["mode"], base, mtime=value.get("mtime"),
             max_size=value.get("most", 0), taken_size=value.get("taken_size", 0),
+            has_quota=self._state.machine.reservations.is_required(value["upload"]),
             reports_close=bool(value.get("told_at_close")), fixed_size=value.get("fixed_size"))
+
+    @handles
+    def _reserve(self, worker: Worker, request: uploads.ReserveSpace, reply: Responder[int]) -> None:
+        command = c.ReserveSpace(own_session(worker, request.session), request.upload, request.size, request.unchanged,
+                                 request.is_announced)
+        reply.after_commit(self._epoch, command, lambda value: reply.send(value["allowed"]))
 
     @handles
     async def _checkpoint(self, worker: Worker, request: uploads.Checkpoint) -> None:
@@ -349,7 +356,7 @@ class Files:
         quota, read_only = _answer(self._state.machine.namespace.quota_at(session, path))
         total, free = self._chunks.disk_bytes()
         if quota.quota_bytes:
-            total, free = quota.quota_bytes, max(0, quota.quota_bytes - quota.used_bytes)
+            total, free = quota.quota_bytes, quota.largest_size()
         return names.Space(total, free, quota.files, bool(read_only))
 
     @handles

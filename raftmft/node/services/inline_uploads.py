@@ -61,7 +61,8 @@ class InlineUploads:
                 self._chunks.begin(value["version"], worker, self._machine.settings.placement)
             published = uploads.Published(
                 value["file"], value["version"], value["mode"], value["mtime"], bool(value.get("told_at_close")))
-            reply.send(uploads.Synced(published, value["is_live"]))
+            has_quota = value["is_live"] and self._machine.reservations.is_required(value["version"])
+            reply.send(uploads.Synced(published, value["is_live"], has_quota))
 
         command = c.PutFile(session, request.bound_to, manifest, stored, request.digest, request.attrs, request.goes_on)
         if request.reports_version and not request.goes_on:
@@ -82,7 +83,8 @@ class InlineUploads:
     def _register(self, worker: Worker, request: uploads.RegisterUpload, reply: Responder[uploads.Registered]) -> None:
         def registered(value: dict[str, Any]) -> None:
             self._chunks.begin(value["upload"], worker, value["placement"])
-            reply.send(uploads.Registered(value["upload"], value["file"]))
+            has_quota = self._machine.reservations.is_required(value["upload"])
+            reply.send(uploads.Registered(value["upload"], value["file"], has_quota))
 
         command = c.RegisterUpload(own_session(worker, request.session), request.bound_to, request.is_synced)
         reply.after_commit(self._epoch, command, registered)

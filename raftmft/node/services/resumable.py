@@ -108,7 +108,8 @@ class ResumableUploads:
             self._chunks.begin(value["upload"], worker, 0 if is_old else value["placement"], content,
                                has_old_rest=bool(content.size))
         base = uploads.Base(0, content, self._chunks.locate(content.id_list()))
-        return _progress(value), uploads.Begun(value["upload"], 0, FILE_MODE | S_IFREG, base, max_size=value["most"])
+        return _progress(value), uploads.Begun(value["upload"], 0, FILE_MODE | S_IFREG, base, max_size=value["most"],
+                                               has_quota=self._machine.reservations.is_required(value["upload"]))
 
 
 @contextmanager

@@ -11,7 +11,16 @@ from collections.abc import Callable, Sequence
 
 import trio
 
-from raftmft.core.commands import BeginUpload, ResumableCreate, ResumableDelete, ResumableOpen, ResumableRevoke
+from raftmft.core.commands import (
+    AdminDiscardUpload,
+    BeginUpload,
+    DiscardUpload,
+    ReserveSpace,
+    ResumableCreate,
+    ResumableDelete,
+    ResumableOpen,
+    ResumableRevoke,
+)
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.outcome import Outcome
 from raftmft.errors import RaftmftError
@@ -22,7 +31,8 @@ from raftmft.wire.worker.uploads import RevokeUpload
 log = logging.getLogger(__name__)
 
 NOTIFY_LIMIT_S = 5.0
-REVOKING = (BeginUpload, ResumableCreate, ResumableOpen, ResumableRevoke, ResumableDelete)
+_DISCARDING = (DiscardUpload, AdminDiscardUpload)
+REVOKING = (*_DISCARDING, ReserveSpace, BeginUpload, ResumableCreate, ResumableOpen, ResumableRevoke, ResumableDelete)
 
 
 class Takeovers:
@@ -33,7 +43,7 @@ class Takeovers:
 
     def __init__(self, worker_of: Callable[[int], Worker | None]) -> None:
         self._worker_of = worker_of
-        self._revoked: list[int] = []  # bounded by the uploads that are open on this node
+        self._revoked: list[RevokeUpload] = []  # bounded by the uploads that are open on this node
         self._wake = trio.Event()
 
     def applied(self, entries: Sequence[Entry], outcomes: Sequence[Outcome]) -> None:
@@ -42,7 +52,7 @@ class Takeovers:
             if type(entry.envelope.command) in REVOKING and outcome.ok and "revoked" in outcome.value:
                 upload = int(outcome.value["revoked"])
                 if self._worker_of(upload) is not None:
-                    self._revoked.append(upload)
+                    self._revoked.append(RevokeUpload(upload, type(entry.envelope.command) in _DISCARDING))
                     self._wake.set()
 
     async def run(self) -> None:
@@ -51,13 +61,14 @@ class Takeovers:
             await self._wake.wait()
             self._wake = trio.Event()
             revoked, self._revoked = self._revoked, []
-            for upload in revoked:
+            for request in revoked:
+                upload = request.upload
                 worker = self._worker_of(upload)
                 if worker is None:
                     continue
                 try:
                     with trio.move_on_after(NOTIFY_LIMIT_S):
-                        await worker.link.request(RevokeUpload(upload))
+                        await worker.link.request(request)
                 except (OSError, RaftmftError, trio.BrokenResourceError, trio.ClosedResourceError) as error:
                     log.debug("could not notify the worker that upload %d was taken over: %s", upload, error,
                               extra=fields(upload=upload, worker=worker.number))

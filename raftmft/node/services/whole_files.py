@@ -7,6 +7,7 @@ from typing import TypeVar
 
 from raftmft.core import commands as c
 from raftmft.core.fs.descriptions import Description
+from raftmft.core.fs.unfinished import MAX_LISTED, UnfinishedUpload
 from raftmft.core.retention.kept_items import KeptContent, KeptItem
 from raftmft.core.state import Refuse
 from raftmft.node.chunks.chunks import Chunks
@@ -50,6 +51,16 @@ class WholeFiles:
         session = own_session(worker, request.session)
         self._query(reply, lambda: self._machine.descriptions.space_for_upload(
             session, request.path, request.size, request.condition))
+
+    @handles
+    def _unfinished(self, worker: Worker, request: messages.ListUnfinished,
+                    reply: Responder[list[UnfinishedUpload]]) -> None:
+        session, limit = own_session(worker, request.session), max(1, min(request.limit, MAX_LISTED))
+        self._query(reply, lambda: self._machine.unfinished.of_session(session, request.after, limit))
+
+    @handles
+    def _discard(self, worker: Worker, request: messages.DiscardUnfinished, reply: Responder[None]) -> None:
+        reply.after_commit(self._epoch, c.DiscardUpload(own_session(worker, request.session), request.id))
 
     @handles
     def _remove(self, worker: Worker, request: messages.RemoveIf, reply: Responder[list[int]]) -> None:

@@ -6,6 +6,7 @@ const ofUser = (more) => fieldsOf("user", { first: ["keys", password, "must_chan
 
 export const USERS = {
   sessionEnd: manager("DELETE /sessions/{id}", "sessions kill {id}"),
+  uploadDiscard: operator("DELETE /unfinished/{id}", "file discard {id}"),
   linkRevoke: manager("DELETE /links/{id}", "link revoke {id}", { impact: "link-revoke?id" }),
   banAdd: operator("POST /bans", "ban add {network}", {
     fields: [needed("network"), ttl, field("reason", "--reason {}"), field("force", "--force", flag)],

@@ -104,6 +104,7 @@ function Partials({ path, after }) {
       size: (_, { partial_bytes }) => size(partial_bytes),
       mtime: (mtime) => when(mtime),
       kept_until: (_, { expires }) => when(expires, T.stillUploading),
+      actions: (_, upload) => buttons(["uploadDiscard"], upload, upload.path),
     }} />
     ${pager("partial", rows.length > PAGE_ROWS && rows[PAGE_ROWS - 1].id)}`;
   return html`

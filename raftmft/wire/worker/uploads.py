@@ -44,6 +44,8 @@ class Begun:
     """Rules wait for the close, so it must be committed even if nothing changes."""
     fixed_size: int | None = None
     """Set for a later block of an FTP upload. It must not change this many leading bytes, and is always published."""
+    has_quota: bool = False
+    """The upload must reserve its space with ReserveSpace."""
 
 
 @message("fs.begin")
@@ -57,6 +59,18 @@ class BeginUpload(Request[Begun]):
     exclusive: bool = False
     append: bool = False
     mode: int | None = None
+
+
+@message("fs.reserve")
+class ReserveSpace(Request[int]):
+    """Reserves quota, like the command of this name. Returns the size up to which the upload may write."""
+
+    session: int
+    upload: int
+    path: Path
+    size: int
+    unchanged: int
+    is_announced: bool
 
 
 @message("fs.checkpoint")
@@ -124,6 +138,7 @@ class Synced:
 
     published: Published
     is_live: bool
+    has_quota: bool = False
 
 
 @message("fs.put")
@@ -151,6 +166,7 @@ class Registered:
 
     upload: int
     file: int
+    has_quota: bool = False
 
 
 @message("fs.register")
@@ -202,6 +218,7 @@ class CopyData(Request[None]):
 
 @message("upload.revoked")
 class RevokeUpload(Request[None]):
-    """Informs a worker that another session has taken over one of its uploads."""
+    """Informs a worker that another session has taken over one of its uploads, or that it was discarded."""
 
     upload: int
+    is_discarded: bool = False

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from raftmft.core.command import Path
 from raftmft.core.fs.commands import ArchivedFile, Precondition
+from raftmft.core.fs.unfinished import UnfinishedUpload
 from raftmft.core.manifest import Manifest
 from raftmft.core.retention.kept_items import KeptContent, KeptItem, Position
 from raftmft.wire.worker.message import Request, message
@@ -105,3 +106,20 @@ class CopyFromKept(Request[None]):
     upload: int
     version: int
     content: Manifest
+
+
+@message("fs.unfinished")
+class ListUnfinished(Request[list[UnfinishedUpload]]):
+    """Returns up to `limit` of the user's unfinished uploads whose IDs follow `after`."""
+
+    session: int
+    after: int
+    limit: int
+
+
+@message("fs.discard")
+class DiscardUnfinished(Request[None]):
+    """Discards one of the user's unfinished uploads."""
+
+    session: int
+    id: int

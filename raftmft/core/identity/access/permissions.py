@@ -32,14 +32,40 @@ class Quota(NamedTuple):
     max_files: int
     used_bytes: int
     files: int
+    partial_bytes: int = 0
+    """The part of `used_bytes` that is in checkpoints."""
+    reserved_bytes: int = 0
+    """What uploads in progress hold in addition to `used_bytes` (fs/reservations.py)."""
+    is_detailed: bool = False
+    """Whether refusals have the texts of feature level 13."""
 
-    def check(self, more_bytes: int, more_files: int = 0) -> None:
-        """Raises Refuse(QUOTA) if this increase, net of anything that it replaces, would exceed a limit."""
-        if more_bytes > 0 and 0 < self.quota_bytes < self.used_bytes + more_bytes:
-            raise Refuse(Code.QUOTA, f"the quota of {self.quota_bytes} bytes is used up ({self.used_bytes} bytes, "
-                                     f"unfinished uploads included); remove something first")
+    def largest_size(self, *, saved: int = 0, replaced: int = 0) -> int:
+        """Returns the largest size that `check` accepts, if there is a quota. What does not grow always fits."""
+        return max(self.quota_bytes - self.used_bytes - self.reserved_bytes + saved + replaced, saved, replaced)
+
+    def check(self, size: int, more_files: int = 0, *, saved: int = 0, replaced: int = 0) -> None:
+        """Raises Refuse(QUOTA) if adding `size` bytes and `more_files` would exceed a limit.
+
+        The operation frees its own checkpoint of `saved` bytes, and a file of `replaced` bytes.
+        """
+        if self.quota_bytes and size > (free := self.largest_size(saved=saved, replaced=replaced)):
+            raise Refuse(Code.QUOTA, self._shortage(size, free, self.partial_bytes + self.reserved_bytes - saved))
         if more_files and 0 < self.max_files < self.files + more_files:
-            raise Refuse(Code.QUOTA, f"the quota of {self.max_files} files is used up; remove something first")
+            if not self.is_detailed:
+                raise Refuse(Code.QUOTA, f"the quota of {self.max_files} files is used up; remove something first")
+            raise Refuse(Code.QUOTA, f"the quota of {self.max_files} files would be exceeded: {more_files} needed, "
+                                     f"{max(0, self.max_files - self.files)} free; remove files or have it raised")
+
+    def _shortage(self, needed: int, free: int, unfinished: int) -> str:
+        if not self.is_detailed:
+            return (f"the quota of {self.quota_bytes} bytes is used up ({self.used_bytes} bytes, "
+                    "unfinished uploads included); remove something first")
+        held = f"; unfinished uploads hold {unfinished} bytes" if unfinished > 0 else ""
+        advice = ("ask for a larger quota" if needed > self.quota_bytes else
+                  "discard them or ask for a larger quota" if needed <= free + unfinished else
+                  "remove files or ask for a larger quota")
+        return (f"the quota of {self.quota_bytes} bytes would be exceeded: at least {needed} bytes are needed and "
+                f"{free} are free{held}; {advice}")
 
 
 _WHO = f"""SELECT s.id, s.member, s.address, u.uid, u.name, u.read_only, u.enabled,

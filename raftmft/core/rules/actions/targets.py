@@ -7,7 +7,7 @@ from raftmft.core.fs.namespace import DIRECTORY, DIRECTORY_MODE, Namespace
 from raftmft.core.fs.partials import Partials
 from raftmft.core.fs.uploads import Uploads
 from raftmft.core.identity.access.fields import FOLDER, USER
-from raftmft.core.identity.access.permissions import Quota, charge
+from raftmft.core.identity.access.permissions import Principal, charge
 from raftmft.core.identity.access.views import View
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import MAX_NAME_BYTES, bytes_of, check_path
@@ -89,9 +89,9 @@ class Targets:
 
     def charge(self, parent: int, content: Manifest) -> int:
         """Charges a file to the quota of the directory's tree, and returns that tree. Raises Refuse(QUOTA)."""
-        catalog, (kind, called, view) = self._namespace.profiles.catalog, self._tree(parent)
-        terms, (files, size) = catalog.show(kind, called) or {}, catalog.stored(kind, called)
-        Quota(terms["quota_bytes"], terms["max_files"], size, files).check(content.size, 1)
+        _, called, view = self._tree(parent)
+        owner = Principal(0, "", "", max(view.uid, 0), called, read_only=0, enabled=1)
+        self._namespace.quota(owner, view.uid).check(content.size, 1)
         charge(self._state, view.uid, files=1, file_bytes=content.size)
         return view.uid
 

@@ -26,6 +26,7 @@ STEP_KINDS = {
     "resumed": StepKind("uploaded", OK, "Resumed and completed by {who}"),
     "resumes": StepKind("uploaded", OK, "This upload resumed an interrupted one after {detail}"),
     "partial kept": StepKind("interrupted", PENDING, "The first {detail} were kept, so that the client can resume"),
+    "partial discarded": StepKind("expired", OK, "The partial upload was discarded"),
     "partial expired": StepKind("expired", OK, "The partial upload expired"),
     "held": StepKind("scanned", PENDING, "Waiting for inspection by {detail}"),
     "accepted": StepKind("scanned", OK, "Inspection: {detail}"),

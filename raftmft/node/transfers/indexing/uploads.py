@@ -98,8 +98,8 @@ class Uploads:
         """Handles `partial`."""
         writer, key, size = self._writer, (record.user, record.path), size_text(record.size or 0)
         location = writer.mounts.label(*key) or record.location
-        if record.outcome == "expired":
-            writer.step(self._take_partial(record), record, "partial expired", location)
+        if record.outcome in ("expired", "discarded"):
+            writer.step(self._take_partial(record), record, f"partial {record.outcome}", location)
         elif record.outcome == "kept":
             no = self._fail(record, ENDING, location, Failure("connection lost", f"interrupted after {size}"))
             writer.step(no, record, "partial kept", location, detail=size)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from raftmft.core.fs.unfinished import MAX_LISTED, SENDERS, STATES
 from raftmft.core.identity.access.rights import WORDS
 from raftmft.protocols.https.common.openapi import (
     BINARY,
@@ -18,7 +19,7 @@ from raftmft.protocols.https.common.openapi import (
     parameter,
 )
 from raftmft.protocols.https.content.forms import FORM_DATA
-from raftmft.protocols.https.files import listings, retention
+from raftmft.protocols.https.files import listings, retention, space
 from raftmft.protocols.https.files.changes import ACTIONS
 from raftmft.protocols.https.files.formats import LATEST_TIME_S
 from raftmft.protocols.https.files.zips import FORM_TYPE
@@ -125,6 +126,15 @@ SPACE = operation(
     "Get the quota and the free space in bytes",
     {200: answer("Where no quota applies, these are the cluster's.", object_of(total=INTEGER, free=INTEGER))},
     parameters=[parameter("path", "query", "A path in the home or folder.")], tags=["files"])
+UNFINISHED = operation(
+    "List the unfinished uploads of the user, and of the user's links and pull jobs, oldest first",
+    {200: answer("A page. `size` is the bytes that an upload has stored or reserved.", object_of(
+        next=_NEXT, items=array_of(object_of(
+            id=TEXT, path=_SHOWN, size=INTEGER, state={**TEXT, "enum": list(STATES)},
+            sender={**TEXT, "enum": list(SENDERS)}, modified=TIME, expires=nullable(TIME)))))},
+    parameters=_paging(space.DEFAULT_LIMIT, MAX_LISTED, space.CURSOR_PATTERN), tags=["files"])
+DISCARD = operation("Discard an unfinished upload", {204: "It was discarded, and its space is free."},
+                    parameters=[_ID], tags=["files"])
 
 TRASH = operation(
     "List the deleted files in the user's view, newest first",

@@ -1,4 +1,4 @@
-"""A user's own trash and previous versions, and the space that is left."""
+"""A user's own trash and previous versions."""
 
 from __future__ import annotations
 
@@ -46,12 +46,6 @@ async def restore_version(request: Request, scope: Scope) -> Response:
     """Makes a previous version the content of its file, or stores it under the name in ?to=."""
     overwrite = intent.overwrite_of(request)
     return await _restore(request, scope, replace="to" not in request.query if overwrite is None else overwrite)
-
-
-async def space(request: Request, scope: Scope) -> Response:
-    """Returns the quota at ?path= and what is left of it, or the cluster's capacity where no quota applies."""
-    found = await scope.files.disk_space(scope.path(request.query_path("path") if request.query.get("path") else b"/"))
-    return json_response({"total": found.total_bytes, "free": found.free_bytes})
 
 
 async def _restore(request: Request, scope: Scope, *, replace: bool) -> Response:

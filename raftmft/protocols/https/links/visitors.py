@@ -7,6 +7,7 @@ handlers of files, zips and tus serve the request in a session that the state ma
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
@@ -184,7 +185,8 @@ def _for_visitor() -> Iterator[None]:
         if refusal.code == https_logins.UNAVAILABLE:
             raise HttpError(503, str(refusal), "unavailable") from None
         if refusal.code == Code.QUOTA:
-            raise HttpError(507, "the recipient has no space for this file; tell the sender of the link",
+            amounts = "".join(re.findall(r": at least \d+ bytes are needed and \d+ are free", str(refusal)))
+            raise HttpError(507, f"the recipient has no space for this file{amounts}; tell the sender of the link",
                             "quota") from None
         if str(refusal) == USED_UP:
             raise HttpError(410, USED_UP, "used_up") from None

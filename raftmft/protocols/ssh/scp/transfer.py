@@ -29,6 +29,7 @@ from raftmft.files.errors import FILE_ERRORS, FileError, Reason, Refused, descri
 from raftmft.files.handles import Directory, Handle
 from raftmft.files.paths import BadPath
 from raftmft.files.session import FileSession
+from raftmft.files.whole_upload import announce_size
 from raftmft.logs.lines import fields
 from raftmft.protocols.ssh.common.channel import Channel
 from raftmft.protocols.ssh.scp.byte_stream import ByteStream, StreamClosed
@@ -318,6 +319,8 @@ class Scp:
         while offset < size:
             data = memoryview(await self.stream.some(min(BLOCK_BYTES, size - offset)))
             try:
+                if not offset:
+                    await announce_size(self._files, handle, size)
                 if failure is not None:
                     await self._files.discard(handle, offset, len(data))
                 elif not self._files.try_write(handle, offset, data):
