@@ -195,9 +195,10 @@ class Writer:
         kept = upload.checkpoints.size
         if not is_unread and (kept != self._progress.offset or kept == self.length):
             return await self.discard(error)
+        report = self._parts.failures.of_upload(upload, error)  # before the end fails the saves in progress
         await self.end()
         self._parts.traffic.ended(True, FAILED, self._handle.began_s)
-        await self._parts.failures.send(self._parts.failures.of_upload(upload, error))
+        await self._parts.failures.send(report)
 
     async def finish(self) -> Progress:
         """Publishes the file if it has all its bytes, and otherwise makes them durable. Ends the writer in any case.
