@@ -88,6 +88,7 @@ def test_file_names_are_read_as_clients_write_them():
 
 def test_a_form_that_is_cut_or_ambiguous_never_ends_its_file():
     for body in [*((FILE + END)[:size] for size in range(len(FILE + END) - 2)), FILE + FILE + END, part("name=a") + END,
+                 FILE + part("name=a\r\nContent-Type: multipart/mixed") + END,
                  FILE + END + b"rest of the file\r\n" + END, FILE + b"--edges\r\n\r\nrest of the file\r\n" + END,
                  FILE + part("name=a", bytes(forms.MAX_ENVELOPE_BYTES)) + END, FILE + part('filename=""') + END]:
         with pytest.raises(HttpError):

@@ -69,8 +69,6 @@ class Form:
         if (found := await self._next_file()) is None:
             raise _invalid("the form has no file; send a field with a file name, as with curl -F file=@NAME")
         self.headers, self.filename = found
-        if media_type(self.headers.get("content-type", "")) == "multipart/mixed":
-            raise _several_files()
 
     async def read(self) -> memoryview:
         """Returns the next piece of the file, at most MAX_DATA bytes. It is empty once, at the end of a valid form."""
@@ -98,6 +96,8 @@ class Form:
             disposition = _parameters(headers.get("content-disposition", ""))
             if filename := _filename(disposition):
                 return headers, re.split(rb"[/\\]", filename)[-1]
+            if media_type(headers.get("content-type", "")) == "multipart/mixed":  # curl -F file=@a,b
+                raise _several_files()
             value = await self._take_through(self._delimiter)
             if value and "filename" in disposition:  # without content, it is a browser's unused file input
                 raise _invalid("a file in the form has an empty name; give it one")
