@@ -128,7 +128,7 @@ def test_a_code_unlocks_a_request_link_on_every_node(nodes, owner, visitor, mail
     tus = {"tus-resumable": "1.0.0", "content-type": "application/offset+octet-stream"}
     upload = visitor.post(f"{link}/uploads", data=b"by ", headers={
         **tus, "upload-length": "6", "upload-metadata": f"filename {base64.b64encode(b'taken.txt').decode()}"})
-    assert visitor.put(f"{link}/files/taken.txt", data=CONTENT).status_code == 201
+    assert visitor.post(f"{link}/files/", files={"file": ("taken.txt", CONTENT)}).status_code == 201
     assert visitor.patch(nodes.https_url("n1") + upload.headers["location"], data=b"tus",
                          headers={**tus, "upload-offset": "3"}).status_code == 204
     assert [owner.get(f"/files/in/taken{ending}.txt").content for ending in ("", " (2)", " (3)", " (4)")] == [

@@ -20,6 +20,7 @@ from tests.e2e.clients.node import PACKAGES
 from tests.e2e.harness import wait_for
 from tests.fuzz.tus import encoded
 
+pytestmark = pytest.mark.timings({"files.write.checkpoint.EVERY_S": 0.1})
 MIB = 1 << 20
 CONTENT = {"Content-Type": "application/offset+octet-stream"}
 KEY = b"0123456789abcdef"
