@@ -41,6 +41,13 @@ def list_links(client: Client, output: str, user: str | None) -> None:
     print_table(("id", "user", "kind", "path", "expires", "protection", "used", "problem"), [
         (one["id"], one["user"], one["kind"], one["path"], one["expires"], _protection(one), _use(one), one["problem"])
         for one in links])
+    affected: dict[str, list[int]] = {}
+    for one in links:
+        for warning in one.get("warnings", ()):
+            affected.setdefault(warning, []).append(one["id"])
+    for warning, (first, *others) in affected.items():
+        more = f" and {len(others)} more" if others else ""
+        click.echo(f"warning: link {first}{more}: {one_line(warning)}", err=True)
 
 
 @link.command(epilog="Example: raftmft link show 4711")
@@ -56,7 +63,8 @@ def show(client: Client, output: str, number: int) -> None:
              "location": one["location"], "created": one["created"], "expires": one["expires"],
              "protection": _protection(one), "addresses": ", ".join(one["emails"]), "used": _use(one),
              "last used": one["last_used"] or "never", "problem": one["problem"]}
-    say(output, one, "\n".join(f"{label:<12}{one_line(value)}" for label, value in facts.items() if value))
+    lines = [*facts.items(), *(("warning", warning) for warning in one.get("warnings", ()))]
+    say(output, one, "\n".join(f"{label:<12}{one_line(value)}" for label, value in lines if value))
 
 
 @link.command(epilog="Example: raftmft link revoke 4711")

@@ -1,80 +1,18 @@
 """Share links in the state machine: what visitors can reach, when a link stops, and what is counted."""
 
 import pytest
+from links_world import BIG, ELSEWHERE, HERE, Linking
 from machine_world import HOUR_MS, content, path
-from rules_world import Ruled
 from tenant_world import change
 
 from raftmft.core import commands as c
 from raftmft.core.command import Attrs, Verdict
 from raftmft.core.identity.access.permissions import reader
-from raftmft.core.links import downloads, registry, unlocking
+from raftmft.core.links import downloads, registry, repeats, unlocking
 from raftmft.core.links.records import DAY_MS
-from raftmft.core.links.visitors import method_of
 from raftmft.core.machine.view import StateView
 from raftmft.core.outcome import Code, Rejection
 from raftmft.core.state import Refuse
-from raftmft.wire.worker import names
-from raftmft.wire.worker.answers import Answers
-
-BIG = 1 << 20
-HERE, ELSEWHERE = "198.51.100.1:5000", "198.51.100.2:5000"
-
-
-class Linking(Ruled):
-    """ann may create links. Her home has /out with the file `a` and a subdirectory, /in, and /secret."""
-
-    def __init__(self, file):
-        super().__init__(file)
-        self.do("set group all", links="share,request", protocols="all")
-        for name in ("out", "out/sub", "in"):
-            self.ok(c.Mkdir(self.ann, path(name)))
-        for name in ("out/a", "out/sub/b", "secret", "in/old.csv"):
-            self.put(self.ann, name, BIG)
-
-    def creation(self, name, kind="share", days=1, session=None, **terms):
-        return c.ShareLinkCreate(session or self.ann, kind, path(name), f"hash {self.index}",
-                                 self.now_ms + days * DAY_MS, **terms)
-
-    def link(self, *arguments, **terms):
-        return self.ok(self.creation(*arguments, **terms))["id"]
-
-    def arrival(self, link, address=HERE, member="id-n1", user="ann"):
-        return c.ProtocolLogin(member, self.machine.members.epoch(member), user, address, method_of(link, ""),
-                               self.machine.users.get(user).credential, protocol="https", source=f"link:{link}")
-
-    def visit(self, link, *arguments):
-        return self.ok(self.arrival(link, *arguments))["session"]
-
-    @property
-    def answers(self):
-        machine = self.machine
-        return Answers(machine.namespace, machine.uploads, machine.inspection.pending, machine.tombstones,
-                       machine.share_links.visitors.principal_of)
-
-    def sees(self, session, name, follow=True):
-        found = self.answers.stat("ann", names.Stat(session, path(name), follow, []), self.now_ms)
-        return found.code if isinstance(found, Rejection) else found.entry
-
-    def lists(self, session, name):
-        page = self.answers.page("ann", names.ListDirectory(session, path(name), b"", 100))
-        return page.code if isinstance(page, Rejection) else [row[0] for row in page.rows]
-
-    def reads(self, session, name):
-        return self.apply(c.OpenRead(session, path(name))).ok
-
-    def counted(self, link):
-        return self.machine.share_links.records.get(link).downloads
-
-    def fetch(self, session, span=None, *, is_delivered=True, name="out/a"):
-        """Returns whether a request for content is admitted."""
-        outcome = self.apply(c.ShareLinkDownload(session, path(name), span))
-        if outcome.ok and is_delivered:
-            self.ok(c.ShareLinkDelivered(outcome.value["download"], span))
-        return outcome.ok
-
-    def outcomes(self):
-        return [record["outcome"] for record in self.machine.audit.query(kind="share_link")]
 
 
 @pytest.fixture(scope="module")
@@ -264,7 +202,7 @@ REQUESTS = {
     "a range after a whole file": ([(None, True), ((1, BIG), True)], 2),
     "all but the first byte, twice": ([((1, BIG), True), ((1, BIG), True)], 2),
     "all but the last byte, twice at once": ([((0, BIG - 1), False), ((0, BIG - 1), False)], 2),
-    "a small range, twice at once": ([((1, 10), False), ((1, 10), False)], 2),
+    "a small range, again and again": ([((1, 10), False)] * (repeats.MAX_REPEATS + 2), 2),
     "endless interruptions": ([((1, BIG), False)] * (downloads.MAX_UNDELIVERED + 1), 2),
 }
 

@@ -106,6 +106,25 @@ def test_the_count_is_exact_on_all_nodes_and_revocation_is_immediate(nodes, owne
     assert (revoked.status_code, revoked.text) == (404, unknown.text)
 
 
+def test_visitors_at_one_address_are_told_apart_on_every_node(nodes, owner, visitor):
+    (link, _), (request, _) = create(owner, "/out/a.bin", max_downloads=2), create(owner, "/in", kind="request")
+    assert "cannot be reached" in owner.get("/api/links").json()["links"][-1]["warnings"][0]
+    metadata = ",".join(f"{key} {base64.b64encode(b'x' * 16).decode()}" for key in ("filename", "idempotency_key"))
+    tus = {"tus-resumable": "1.0.0", "upload-length": "1", "upload-metadata": metadata}
+    with Session(nodes, "n2", auth=None) as neighbor:
+        for browser in (visitor, neighbor):
+            browser.get(link)
+            browser.get(request)
+        assert visitor.get(f"{link}/files", headers={"range": "bytes=0-0"}).status_code == 206
+        curl(nodes, f"{link}/files", "--range", "0-0", node="n1", auth=("", ""))
+        assert neighbor.get(f"{link}/files").status_code == 410 and visitor.get(f"{link}/info").json()["may_repeat"]
+        assert visitor.get(f"{nodes.https_url('n3')}{link}/files").content == CONTENT
+        assert curl(nodes, f"{link}/files", node="n3", auth=("", "")).stdout == CONTENT
+        first, again, other = (browser.post(f"{request}/uploads", headers=tus).headers["location"]
+                               for browser in (visitor, visitor, neighbor))
+        assert first == again != other
+
+
 def test_a_code_unlocks_a_request_link_on_every_node(nodes, owner, visitor, mailbox):
     terms = {"kind": "request", "emails": ["Eve@example.org"]}
     assert owner.post("/api/links", json={"path": "/in", **terms}).status_code == 409
@@ -132,7 +151,7 @@ def test_a_code_unlocks_a_request_link_on_every_node(nodes, owner, visitor, mail
     assert visitor.patch(nodes.https_url("n1") + upload.headers["location"], data=b"tus",
                          headers={**tus, "upload-offset": "3"}).status_code == 204
     assert [owner.get(f"/files/in/taken{ending}.txt").content for ending in ("", " (2)", " (3)", " (4)")] == [
-        CONTENT, b"by PUT", CONTENT, b"by tus"]
+        CONTENT, b"by PUT", b"by tus", CONTENT]
     assert visitor.get(f"{link}/files/").status_code == 403
     assert visitor.put(f"{link}/files/x", data=b"x", headers={"origin": "https://example.org"}).status_code == 403
 

@@ -46,7 +46,7 @@ NOT_CONFIGURATION = {
     "downloads", "event_results", "plans", "plan_steps", "expiry_grace", "directory_counts", "directory_scan",
     "symlinks", "symlink_scan", "digest_cursors", "reference_log", "open_journals",
     "restored_trees", "backup_jobs", "content_stamps", "histories", "past_inodes", "past_names",
-    "share_link_downloads", "share_link_codes", "share_link_mail",
+    "share_link_downloads", "share_link_codes", "share_link_mail", "visitor_sessions", "visitor_uploads", "sent_names",
     "lookups", "rule_totals",
     "connection_uses", "resumable", "overwrites", "expectation_progress", "arrivals", "uncollected", "misses",
 }

@@ -88,9 +88,11 @@ class Arrivals:
                     "inode = i.id LEFT JOIN users u ON u.uid = i.gid WHERE 1000 * ctime > ? AND NOT EXISTS (SELECT 1 "
                     "FROM uploads WHERE file = i.id AND file > 0) ORDER BY i.version, parent, d.name LIMIT ?",
                     tree, MAX_EXISTING_FILES, since_ms, MAX_EXISTING_FILES):
-                if watch.terms.user in ("", user) and watch.patterns.fits(name) and not self._fresh.is_temporary(name):
+                sent = self._namespace.sent_names.at(parent, name)
+                if (watch.terms.user in ("", user) and watch.patterns.fits_renamed(name, sent)
+                        and not any(map(self._fresh.is_temporary, sent or [name]))):
                     location = prefix + self._namespace.place(View(tree, root), parent, name).text
-                    if watch.selects(location, user):
+                    if self._store.selects(watch, location, user):
                         self._deadlines.arrive(watch, Arrival(location, user, size, digest, inode, time_ms))
 
     def _trees(self, watch: Watch) -> list[tuple[int, int, str]]:
@@ -105,18 +107,22 @@ class Arrivals:
         return [(tree, root, f"/{name}")
                 for tree, root in self._store.rows(f"SELECT {query} WHERE name = ?", name.removeprefix(":"))]
 
+    def _is_temporary(self, location: str) -> bool:
+        names = self._namespace.sent_names.of_location(location) or [name_of(location)]
+        return any(map(self._fresh.is_temporary, names))
+
     def _arrival(self, facts: Facts, file: int) -> Arrival:
         return Arrival(facts["file"], facts["user"], facts["size"], facts["digest"], file, self._state.stamp_ms)
 
     def _arrive(self, arrival: Arrival, before: str = "", *, from_client: bool) -> None:
         """Passes a file to the expectations that select it, and did not select it at the location `before`."""
         watches, name = list(self._store.selecting(arrival.file, arrival.user)), name_of(arrival.file)
-        if not watches or self._fresh.is_temporary(name) or self._fresh.blocks.is_fragment(arrival.inode):
+        if not watches or self._is_temporary(arrival.file) or self._fresh.blocks.is_fragment(arrival.inode):
             return
-        was_finished = bool(before) and not self._fresh.is_temporary(name_of(before))
+        was_finished = bool(before) and not self._is_temporary(before)
         delay_ms = self._uploads.delay_ms(arrival.inode, name, arrival.size) if from_client else 0
         for watch in watches:
-            if not was_finished or not watch.selects(before, arrival.user):
+            if not was_finished or not self._store.selects(watch, before, arrival.user):
                 self._pass(watch, arrival, is_delivered=not from_client, delay_ms=delay_ms)
             elif from_client:
                 self._deadlines.follow(watch.name, before, arrival.file)
@@ -132,5 +138,5 @@ class Arrivals:
         watches = self._store.entered(user, before, after)
         files = sorted(self._uploads.files_below(directory)) if watches else []
         for (_, inode, below, size, digest), watch in islice(product(files, watches), MAX_MOVED_MATCHES):
-            if watch.selects(after + below, user) and not self._fresh.is_temporary(name_of(below)):
+            if self._store.selects(watch, after + below, user) and not self._is_temporary(after + below):
                 self._pass(watch, Arrival(after + below, user, size, digest, inode, self._state.stamp_ms))

@@ -30,7 +30,6 @@ from raftmft.core.expectations.records import (
     Period,
     Progress,
     Terms,
-    has_name,
 )
 from raftmft.core.expectations.store import ExpectationStore, Watch
 from raftmft.core.fs.blocks import MAX_DELAY_MS
@@ -146,7 +145,7 @@ class Deadlines:
                                    "file = ? AND +deadline_ms > 0", name, arrival.file)
         if _is_repeated(progress, arrival, earlier):
             return
-        has_current_name = has_name(arrival.file, progress.names)
+        has_current_name = self._store.has_name(arrival.file, progress.names)
         may_be_early = terms.names != progress.names and not terms.window_s
         is_current = has_current_name and (may_be_early or arrival.time_ms > progress.opens_ms)
         counted_for = {deadline_ms for deadline_ms, *_ in earlier}
@@ -155,7 +154,7 @@ class Deadlines:
         may_be_late = arrival.time_ms <= progress.late_until_ms or progress.files >= terms.min_count
         if not has_current_name or (may_be_late and progress.missing_since_ms):
             for miss in self._lacking(name, progress.missing_since_ms if has_current_name else 0, progress.checked_ms):
-                if miss.deadline_ms not in counted_for and has_name(arrival.file, miss.names):
+                if miss.deadline_ms not in counted_for and self._store.has_name(arrival.file, miss.names):
                     self._store.add_to(name, "taken_as_late", is_current)
                     self._count_late(terms, miss, arrival)
                     return
@@ -242,7 +241,7 @@ class Deadlines:
         for number, file, user, size in self._store.rows(
                 "SELECT id, file, user, size FROM arrivals WHERE name = ? AND deadline_ms IN (?,?,?)",
                 name, EARLY, UNASSIGNED, self._store.progress(name).deadline_ms):
-            if not watch.selects(file, user) or size < watch.terms.min_bytes:
+            if not self._store.selects(watch, file, user) or size < watch.terms.min_bytes:
                 db.execute("DELETE FROM arrivals WHERE id = ?", (number,))
         self._begin(watch.terms, name, period)
 
@@ -253,7 +252,7 @@ class Deadlines:
         self._store.update(name, **period._asdict(), files=0)
         for number, file in self._store.rows("SELECT id, file FROM arrivals WHERE name = ? AND deadline_ms = ?",
                                              name, EARLY):
-            if has_name(file, period.names):
+            if self._store.has_name(file, period.names):
                 db.execute("UPDATE arrivals SET deadline_ms = ? WHERE id = ?", (UNASSIGNED, number))
         self._assign_waiting(terms, name)
 

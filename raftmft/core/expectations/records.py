@@ -6,7 +6,6 @@ import re
 from dataclasses import dataclass, fields
 from typing import Any, NamedTuple
 
-from raftmft.core.identity.access.patterns import name_fits
 from raftmft.core.names import bytes_of
 
 OPEN, RESOLVED, DISMISSED = MISS_STATES = ("open", "resolved", "dismissed")
@@ -145,8 +144,3 @@ class Miss(NamedTuple):
 def name_of(location: str) -> bytes:
     """Returns the last name of a location."""
     return bytes_of(location.rpartition("/")[2])
-
-
-def has_name(location: str, patterns: str) -> bool:
-    """Returns whether the last name of a location matches a list of patterns."""
-    return name_fits(patterns, name_of(location))

@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 
 from raftmft.core.command import TENTH
 from raftmft.core.expectations.records import Expectation, Progress, Terms, name_of
+from raftmft.core.fs.sent_names import SentNames
 from raftmft.core.identity.access.patterns import Patterns, compiled, literal_prefixes
 from raftmft.core.lookups import MAX_KEYS, Key, Lookup, key_of, scope_of
 from raftmft.core.outcome import Code
@@ -34,16 +35,13 @@ class Watch(NamedTuple):
         """Compiles the patterns of an expectation."""
         return cls(name, terms, compiled(terms.names_of_any_date), literal_prefixes(terms.names_of_any_date))
 
-    def selects(self, location: str, user: str) -> bool:
-        """Returns whether a file has the expectation's folder, sender and name. The size is not checked."""
-        return self.terms.user in ("", user) and self.terms.covers(location) and self.patterns.fits(name_of(location))
-
 
 class ExpectationStore:
     """The stored expectations. Below feature level 10, there are none."""
 
     def __init__(self, state: State, settings: Settings) -> None:
         self._state, self._settings = state, settings
+        self._sent_names = SentNames(state, settings)
         self.lookup = Lookup(state, settings, "expectation", lambda: (
             (one.name, _keys(one.terms)) for one in self.all()))
         self._watch = lru_cache(MAX_ALIKE + MAX_ALIKE // 10)(self._read_watch)
@@ -73,13 +71,23 @@ class ExpectationStore:
         """Whether an expectation is enabled."""
         return bool(self.rows("SELECT 1 FROM expectations LIMIT 1") and self.lookup.first(scope_of(_ENABLED)))
 
+    def has_name(self, location: str, patterns: str) -> bool:
+        """Returns whether the name or a sent name of the file at a location matches a list of patterns."""
+        return compiled(patterns).fits_renamed(name_of(location), self._sent_names.of_location(location))
+
+    def selects(self, watch: Watch, location: str, user: str) -> bool:
+        """Returns whether a file has the expectation's folder, sender and name. The size is not checked."""
+        return (watch.terms.user in ("", user) and watch.terms.covers(location)
+                and watch.patterns.fits_renamed(name_of(location), self._sent_names.of_location(location)))
+
     def selecting(self, location: str, user: str) -> Iterator[Watch]:
         """Yields the enabled expectations that select a file of this sender, whatever its size."""
-        name = name_of(location)
-        lowered = name.lower()
+        name, sent = name_of(location), self._sent_names.of_location(location)
+        lowered = [one.lower() for one in (name, *sent)]
         for scope in _scopes_above(location, user):
-            for watch in map(self._watch, sorted(set(self.lookup.matching(scope, lowered)))):
-                if lowered.startswith(watch.prefixes) and watch.patterns.fits(name):
+            candidates = {found for one in lowered for found in self.lookup.matching(scope, one)}
+            for watch in map(self._watch, sorted(candidates)):
+                if (sent or lowered[0].startswith(watch.prefixes)) and watch.patterns.fits_renamed(name, sent):
                     yield watch
 
     def entered(self, user: str, before: str, after: str) -> list[Watch]:

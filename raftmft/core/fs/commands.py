@@ -125,6 +125,15 @@ class BeginUpload(Command):
     mode: int | None = None
 
 
+@command(492, THIRTEENTH)
+class NoteSentName(Command):
+    """Precedes an upload to a free `path` whose name the server has chosen in place of `sent`. Value: {}."""
+
+    session: int
+    path: Path
+    sent: bytes
+
+
 @command(33, FIRST)
 class Checkpoint(Command):
     """Commits the upload's durable prefix, which remains as a partial upload if the upload is interrupted. Value: {}.

@@ -2,6 +2,7 @@
 
 Bytes that were sent have not necessarily arrived, so they count as *received* only when the client closes the handle. A
 client may read one file through several handles or sessions, so received ranges are added up per user and file version.
+From feature level 13, each visitor of a link counts as a user of its own.
 
 The bytes sent during an interrupted read count only after a *resume*: a later read that runs from some offset to the
 end of the file and is closed, which shows that the client has everything before that offset. If the node that served
@@ -12,7 +13,7 @@ of a parallel download looks like a resume, so no resume counts while the user h
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass, field
 from typing import NamedTuple
 
@@ -68,6 +69,8 @@ class Downloads:
 
     def __init__(self, state: State) -> None:
         self._state = state
+        self.visitor_of: Callable[[int], str] = lambda session: ""
+        """Returns the visitor of a link who had a session, or ""."""
 
     def completes(self, read: Read) -> bool:
         """Records a finished read, and returns whether it completes the user's download.
@@ -76,11 +79,13 @@ class Downloads:
         """
         if read.ending in (CHECKSUM, ARCHIVED) or (read.ending != UNKNOWN and read.size and not read.ranges):
             return False
-        db, key = self._state.db, (read.version, read.user)
-        row = None
-        if self._state.cache.may_have_rows["downloads"]:
-            row = db.execute("SELECT progress FROM downloads WHERE version = ? AND user = ?", key).fetchone()
-        if row is None and read.ending == CLOSED and read.size > 0 and read.ranges == ((0, read.size),):
+        is_whole = read.ending == CLOSED and read.size > 0 and read.ranges == ((0, read.size),)
+        if is_whole and not self._state.cache.may_have_rows["downloads"]:
+            return True
+        visitor = self.visitor_of(read.session)
+        db, key = self._state.db, (read.version, f"{read.user}/{visitor}" if visitor else read.user)
+        row = db.execute("SELECT progress FROM downloads WHERE version = ? AND user = ?", key).fetchone()
+        if row is None and is_whole:
             return True
         progress = _Progress(**json.loads(row[0])) if row else _Progress()
         progress.size = max(progress.size, read.size)
@@ -101,8 +106,13 @@ class Downloads:
     def _is_resumed(self, progress: _Progress, read: Read) -> bool:
         return (0 < progress.interrupted_at < progress.resumed_at
                 and Ranges([*progress.received, *progress.sent]).covers(progress.size)
-                and not self._state.db.execute("SELECT 1 FROM opens WHERE inode = ? AND version = ? AND user = ?",
-                                               (read.inode, read.version, read.user)).fetchone())
+                and not self._is_open_elsewhere(read))
+
+    def _is_open_elsewhere(self, read: Read) -> bool:
+        visitor = self.visitor_of(read.session)
+        rows = self._state.db.execute("SELECT DISTINCT session FROM opens WHERE inode = ? AND version = ? AND user = ?",
+                                      (read.inode, read.version, read.user)).fetchall()
+        return any(self.visitor_of(session) == visitor for session, in rows)
 
     def sweep(self) -> bool:
         """Deletes progress that is older than KEEP_MS, and the oldest rows in excess of MAX_KEPT. Returns True if there

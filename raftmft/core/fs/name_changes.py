@@ -176,6 +176,9 @@ class NameChanges:
                 raise Refuse(Code.INVALID, "a directory cannot be moved into itself")
             if target.kind is not None:
                 self._clear_target(principal, source.kind, target)
+            if source.name == target.name:
+                namespace.sent_names.put(target.parent, target.name,
+                                         namespace.sent_names.at(source.parent, source.name))
             namespace.drop_name(source.parent, source.name,
                                 principal.uid if self._moves.finishes(source, target) else 0)
             if source.rule != target.rule:

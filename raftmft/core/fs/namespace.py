@@ -22,6 +22,7 @@ from typing import Any, NamedTuple, TypeVar
 from raftmft.core.command import THIRTEENTH, Path
 from raftmft.core.fs.directory_limits import DirectoryLimits
 from raftmft.core.fs.fresh_uploads import FreshUploads
+from raftmft.core.fs.sent_names import SentNames
 from raftmft.core.fs.symlinks import TOO_LONG, Blocked, Followed, Symlinks, leaves_folder
 from raftmft.core.fs.tables import HELD_BYTES
 from raftmft.core.fs.visitor_policy import VisitorPolicy
@@ -125,9 +126,9 @@ class Namespace:
     """Path resolution and inode changes for the handlers, and read-only queries for the node."""
 
     def __init__(self, state: State, profiles: Profiles, gate: RetentionGate, fresh: FreshUploads,
-                 directories: DirectoryLimits, symlinks: Symlinks) -> None:
+                 directories: DirectoryLimits, symlinks: Symlinks, sent_names: SentNames) -> None:
         self._state, self.profiles, self.gate, self.fresh = state, profiles, gate, fresh
-        self.directories, self.symlinks = directories, symlinks
+        self.directories, self.symlinks, self.sent_names = directories, symlinks, sent_names
         self.visitors = VisitorPolicy()
         self.releases = 0
         """Increases when a file's content is overwritten, an upload ends unpublished, or an inode or a partial upload

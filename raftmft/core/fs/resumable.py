@@ -23,7 +23,7 @@ from functools import partial
 from typing import Any
 
 from raftmft.core.audit.kinds import UPLOAD_FAILED, Failure
-from raftmft.core.command import ELEVENTH, Attrs, Handler, Handlers
+from raftmft.core.command import ELEVENTH, THIRTEENTH, Attrs, Handler, Handlers
 from raftmft.core.fs.attributes import check_attrs
 from raftmft.core.fs.commands import (
     BeginUpload,
@@ -52,7 +52,7 @@ from raftmft.core.wiring import Context
 KEY_BYTES = 16
 MAX_METADATA_CHARS = 8192
 MAX_UNFINISHED = 1000
-"""Limits the unfinished uploads of a user, and those of each link."""
+"""Limits the unfinished uploads of a user. For links, see links/identities.py."""
 REPLACEABLE_AFTER_MS = 3600 * 1000
 """At that limit, a new upload replaces one that has been idle for this long."""
 MAX_WRITERS = 3
@@ -235,6 +235,8 @@ class ResumableUploads:
         return Owner(principal.uid, source if source.startswith(("link:", "pull:")) else "")
 
     def _new_row(self, principal: Principal, owner: Owner, resolved: Resolved, spec: ResumableSpec) -> Resumable:
+        if principal.is_visitor:
+            self._namespace.sent_names.put(resolved.parent, resolved.name, spec.path[-1:])
         return Resumable(
             self._state.index, *owner, spec.key, resolved.tree, resolved.parent, resolved.name, spec.length,
             int(spec.overwrite and not principal.is_visitor), spec.mtime, spec.metadata, is_complete=0, size=0, depth=0,
@@ -242,9 +244,13 @@ class ResumableUploads:
             touched_ms=self._state.now_ms)
 
     def _limit_unfinished(self, principal: Principal, owner: Owner) -> None:
-        if self._store.unfinished(owner) < MAX_UNFINISHED:
+        if principal.is_visitor and self._settings.level >= THIRTEENTH:
+            oldest = self._store.by_id(
+                self._namespace.visitors.add_resumable(principal, self._state.now_ms - REPLACEABLE_AFTER_MS))
+        else:
+            oldest = self._store.least_recent(owner) if self._store.unfinished(owner) >= MAX_UNFINISHED else None
+        if oldest is None:
             return
-        oldest = self._store.least_recent(owner)
         if self._state.now_ms - oldest.touched_ms < REPLACEABLE_AFTER_MS:
             raise Refuse(Code.LIMIT, f"at most {MAX_UNFINISHED} uploads can be unfinished; finish or cancel some first")
         self._drop(oldest, principal.user, Failure("limit", "the upload was not resumed, and newer ones replaced it"))

@@ -292,6 +292,18 @@ _RESERVATIONS = (
     "BEGIN UPDATE reservations SET replaced = 0 WHERE file = old.id AND file > 0; END",
 )
 
+_SENT_NAMES = (
+    # See sent_names.py.
+    """CREATE TABLE sent_names (
+        name BLOB NOT NULL, parent INTEGER NOT NULL, sent BLOB NOT NULL, is_gone INTEGER NOT NULL,
+        check_ms INTEGER NOT NULL, PRIMARY KEY (name, parent, sent)) WITHOUT ROWID""",
+    "CREATE INDEX sent_names_to_check ON sent_names (check_ms) WHERE check_ms > 0",
+    "CREATE TRIGGER sent_name_left AFTER DELETE ON dentries "
+    "WHEN EXISTS (SELECT 1 FROM sent_names WHERE name = old.name AND parent = old.parent) "
+    "BEGIN DELETE FROM sent_names WHERE name = old.name AND parent = old.parent AND is_gone; "
+    "UPDATE sent_names SET is_gone = 1, check_ms = 1 WHERE name = old.name AND parent = old.parent; END",
+)
+
 LAYOUTS = {
     FIRST: Layout(_LEVEL_1, [
         Table("opens", "session, id", 16), Table("inodes", "id", 17), Table("dentries", "parent, name", 18),
@@ -303,8 +315,8 @@ LAYOUTS = {
     EIGHTH: Layout(_LEVEL_8),
     ELEVENTH: Layout(_RESUMABLE, [Table("resumable", "id")]),
     TWELFTH: Layout(_OVERWRITES, [Table("overwrites", "file, uid")]),
-    THIRTEENTH: Layout((*_SYMLINKS, *_REFERENCE_LOG, *_OPEN_JOURNALS, *_FTP_UPLOADS, *_RESERVATIONS), [
-        Table("ftp_uploads", "parent, name"),
+    THIRTEENTH: Layout((*_SYMLINKS, *_REFERENCE_LOG, *_OPEN_JOURNALS, *_FTP_UPLOADS, *_RESERVATIONS, *_SENT_NAMES), [
+        Table("ftp_uploads", "parent, name"), Table("sent_names", "name, parent, sent"),
         Table("reservations", "upload"), Table("reserved_trees", "tree"),
         Table("symlinks", "inode"), Table("symlink_scan", "inode"), Table("open_journals", "id")]),
 }

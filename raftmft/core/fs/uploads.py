@@ -40,6 +40,7 @@ from raftmft.core.state import Refuse, State
 MAX_UPLOADS_PER_SESSION = 1024
 MAX_SOURCES_PER_UPLOAD = 256
 MAX_LISTED_OVERWRITES = 1000
+NOT_BY_VISITOR = "NOT EXISTS (SELECT 1 FROM sessions s WHERE s.id = uploads.session AND s.source GLOB 'link:*')"
 _COLUMNS = "id, session, uid, parent, name, file, base, truncate, exclusive, append, mode"
 
 
@@ -346,9 +347,14 @@ class Uploads:
 
     def _check_unwritten(self, parent: int, name: bytes) -> None:
         """Raises Refuse(EXISTS) if any session is writing a new file with this name."""
-        if self._state.db.execute("SELECT 1 FROM uploads WHERE file = 0 AND parent = ? AND name = ? LIMIT 1",
-                                  (parent, name)).fetchone() is not None:
+        if self._state.db.execute("SELECT 1 FROM uploads WHERE file = 0 AND parent = ? AND name = ? "
+                                  f"AND {self._reserves} LIMIT 1", (parent, name)).fetchone() is not None:
             raise Refuse(Code.EXISTS, f"{text_of(name)} is being written")
+
+    @property
+    def _reserves(self) -> str:
+        """SQL for the uploads that can keep others from a name. That of a link's visitor gets another name instead."""
+        return NOT_BY_VISITOR if self._settings.level >= THIRTEENTH else "1"
 
     def check_settled(self, parent: int, name: bytes) -> None:
         """Raises Refuse(CONFLICT) if a file that is pending inspection has reserved this name."""
@@ -362,8 +368,8 @@ class Uploads:
         """
         self.check_settled(parent, name)
         if self._settings.level >= SECOND and self._state.db.execute(
-                "SELECT 1 FROM uploads WHERE file = 0 AND parent = ? AND name = ? AND exclusive = 1 LIMIT 1",
-                (parent, name)).fetchone() is not None:
+                "SELECT 1 FROM uploads WHERE file = 0 AND parent = ? AND name = ? AND exclusive = 1 "
+                f"AND {self._reserves} LIMIT 1", (parent, name)).fetchone() is not None:
             raise Refuse(Code.EXISTS, f"{text_of(name)} was created exclusively by a session that is writing it")
 
     def seen_at(self, user: str, session: int, path: Path, *, follow: bool = True,

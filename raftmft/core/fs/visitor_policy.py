@@ -35,8 +35,15 @@ class VisitorPolicy:
         """Like `Namespace.look`, but returns only what the visitor may see."""
         raise visitor_refused()
 
-    def hidden_in(self, who: Principal, path: Path) -> set[bytes]:
-        """Checks that the visitor may list a directory, and returns the names that the listing must omit."""
+    def add_resumable(self, who: Principal, idle_since_ms: int) -> int:
+        """Counts the resumable upload that this entry creates toward the visitor's limits.
+
+        At a limit, it returns the ID of the visitor's own idle upload that the caller must delete, and otherwise 0.
+        """
+        raise visitor_refused()
+
+    def rows(self, who: Principal, path: Path, after: bytes | None, limit: int) -> list[tuple[Any, ...]]:
+        """Like `Namespace.rows`, but returns only what the visitor may see."""
         raise visitor_refused()
 
     def rights_of(self, who: Principal) -> int:

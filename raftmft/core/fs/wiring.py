@@ -13,7 +13,9 @@ from raftmft.core.fs.namespace import Namespace
 from raftmft.core.fs.opens import Opens
 from raftmft.core.fs.partials import Partials
 from raftmft.core.fs.publish import Publisher
+from raftmft.core.fs.renaming import Renaming
 from raftmft.core.fs.reservations import Reservations
+from raftmft.core.fs.sent_names import SentNames
 from raftmft.core.fs.symlinks import Symlinks
 from raftmft.core.fs.tree_removal import TreeRemoval
 from raftmft.core.fs.uploads import Uploads
@@ -31,7 +33,7 @@ class FsDomain:
         gate = RetentionGate(state, Policies(state, settings), audit)
         self.namespace = namespace = Namespace(state, profiles, gate, FreshUploads(state, settings, options),
                                                DirectoryLimits(state, settings, options, profiles.catalog),
-                                               Symlinks(state, profiles, options, gate))
+                                               Symlinks(state, profiles, options, gate), SentNames(state, settings))
         self.browser = FileBrowser(state, namespace)
         self.blocked_symlinks = BlockedSymlinks(state, namespace)
         self.partials = Partials(state, namespace, audit)
@@ -41,7 +43,8 @@ class FsDomain:
         self.opens = Opens(state, options, namespace, audit)
         self.publisher = Publisher(state, namespace, self.partials, self.uploads, audit)
         self.tree_removal = TreeRemoval(state, namespace, self.partials)
+        self.renaming = Renaming(state, namespace, self.uploads)
         name_changes = NameChanges(state, namespace, self.partials, self.uploads, audit)
         data_copies = DataCopies(state, namespace, self.partials, self.uploads, audit)
         self.handlers = combine(self.uploads, self.opens, self.publisher, name_changes, data_copies, self.failures,
-                                self.reservations)
+                                self.reservations, self.renaming)

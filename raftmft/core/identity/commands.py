@@ -111,6 +111,13 @@ class ProtocolLogin(ClientLogin):
     source: str = ""
 
 
+@command(490, THIRTEENTH)
+class VisitorLogin(ProtocolLogin):
+    """A Login through a share link. `visitor` identifies the visitor on all nodes (links/identities.py)."""
+
+    visitor: str = ""
+
+
 class FtpTransport(NamedTuple):
     """An FTP control connection. The texts describe its verified client certificate, and are "" without one."""
 

@@ -37,6 +37,7 @@ from raftmft.core.identity.commands import (
     ProtocolLoginRefused,
     SessionClient,
     SessionKill,
+    VisitorLogin,
 )
 from raftmft.core.identity.credentials.bans import Bans, covers, parse_host
 from raftmft.core.identity.credentials.commands import BanAdd, TotpTry
@@ -102,7 +103,8 @@ class Sessions:
         self.handlers: Handlers = {
             TotpTry: self.attempt, Login: self.login, LoginRefused: self.login_refused, Logout: self.logout,
             ClientLogin: self.login, ProtocolLogin: self.login, SessionKill: self.kill, BanAdd: self.ban,
-            ProtocolLoginRefused: self.login_refused, FtpLogin: self.login, SessionClient: self.name_client}
+            ProtocolLoginRefused: self.login_refused, FtpLogin: self.login, SessionClient: self.name_client,
+            VisitorLogin: self.login}
         self.on_end: Callable[[int], None] = lambda session: None
         """Called with the id of a session that is about to end, from feature level 11 on."""
         self.source_checks: dict[str, Callable[[int, str], str | None]] = {}

@@ -13,7 +13,7 @@ from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers
-from raftmft.core.fs.commands import BeginUpload, Link, Mkdir, Rename, ResumableCreate, Symlink
+from raftmft.core.fs.commands import BeginUpload, Link, Mkdir, NoteSentName, Rename, ResumableCreate, Symlink
 from raftmft.core.fs.namespace import VIRTUAL, Namespace
 from raftmft.core.identity.access.permissions import Principal, session_of
 from raftmft.core.identity.access.views import Mount, View
@@ -25,7 +25,7 @@ from raftmft.core.state import Refuse, State
 
 MAX_CREATED_AT_LOGIN = 32
 _NEW_NAME = {BeginUpload: "path", Mkdir: "path", Symlink: "path", Link: "target", Rename: "target",
-             ScreenedRename: "target", ResumableCreate: "spec.path"}
+             ScreenedRename: "target", ResumableCreate: "spec.path", NoteSentName: "path"}
 """The commands that create a name, and the field that contains that name."""
 
 

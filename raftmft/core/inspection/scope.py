@@ -11,7 +11,7 @@ from raftmft.core.fs.uploads import Upload
 from raftmft.core.identity.access.permissions import Principal
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import path_text, text_of
-from raftmft.core.rules.registry import Facts, Rule, RuleRegistry
+from raftmft.core.rules.registry import Facts, Rule, RuleRegistry, sent_names_of, with_sent_names
 from raftmft.core.rules.triggers import INSPECT
 from raftmft.core.rules.uploads import for_any_file
 from raftmft.core.state import State
@@ -73,12 +73,15 @@ class Scope:
         version, content, digest = self._namespace.content(source.inode) or (0, Manifest(0), "")
         before, after = (self._facts(principal, path_text(resolved.path), content.size)
                          for resolved in (source, target))
+        if source.name == target.name:
+            after = with_sent_names(after, sent_names_of(before))
         rules = self._gained(source.kind, before, after)
         if source.kind == DIRECTORY and source.tree != target.tree:
             among = [rule for rule in self._registry.candidates(INSPECT, after, any_name=True)
                      if not self._registry.unmet(for_any_file(rule), after)]
-            for _, name, kind, size in self.below(source.inode) if among else ():
-                own = {"name": text_of(name), "size": size}
+            for inode, name, kind, size in self.below(source.inode) if among else ():
+                own = with_sent_names({"name": text_of(name), "size": size},
+                                      self._namespace.sent_names.of_file(inode, name))
                 if rules := self._gained(kind, before | own, after | own, among):
                     break
         return Case(rules, {**after, "before": before["path"], "digest": digest}, content, version)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import ELEVENTH, Command, Path, command
+from raftmft.core.command import ELEVENTH, THIRTEENTH, Command, Path, command
 
 
 @command(300, ELEVENTH)
@@ -37,7 +37,8 @@ class ShareLinkDownload(Command):
 
     `span` is the requested range of bytes, without its end, or None for a whole file or a zip.
 
-    Value: {"download": the ID for ShareLinkDelivered, or 0 if the reply already counts as delivered}.
+    Value: {"download": the ID for ShareLinkDelivered, or 0 if the reply already counts as delivered}. From feature
+    level 13, "id" is the ID for ShareLinkCut.
     """
 
     session: int
@@ -48,6 +49,14 @@ class ShareLinkDownload(Command):
 @command(303, ELEVENTH)
 class ShareLinkDelivered(Command):
     """Reports that the whole reply to a request of ShareLinkDownload has reached the visitor. Value: {}."""
+
+    download: int
+    span: tuple[int, int] | None = None
+
+
+@command(491, THIRTEENTH)
+class ShareLinkCut(Command):
+    """Reports that a request of ShareLinkDownload has ended without evidence of its delivery. Value: {}."""
 
     download: int
     span: tuple[int, int] | None = None

@@ -17,10 +17,11 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.kinds import SHARE_LINK
-from raftmft.core.command import ELEVENTH, Path
+from raftmft.core.command import ELEVENTH, THIRTEENTH, Path
 from raftmft.core.fs.namespace import DIRECTORY, Namespace, Resolved
 from raftmft.core.identity.access.fields import REQUEST, SHARE, moment_ms
 from raftmft.core.identity.access.rights import LIST, READ, WRITE
+from raftmft.core.links.finished import TEMPORARY, has_temporary_name
 from raftmft.core.names import path_text
 from raftmft.core.options import LINK_DAYS_KEY
 from raftmft.core.outcome import Code
@@ -153,7 +154,12 @@ class ShareLinkRecords:
             return "the file was overwritten"
         if rights_needed(link.kind, found) & ~found.rights or (link.kind == REQUEST and read_only):
             return "the owner has lost the rights that the link needs"
-        return ""
+        return TEMPORARY if self.is_temporary(found) else ""
+
+    def is_temporary(self, found: Resolved) -> bool:
+        """Returns whether something is a file that no link shares, because its name is temporary."""
+        return (self._settings.level >= THIRTEENTH and found.kind != DIRECTORY
+                and has_temporary_name(self._namespace, found.parent, found.name))
 
     def status(self, link: ShareLink, now_ms: int) -> str:
         """Like `problem`, but also reports a link that can only finish the downloads that it has begun."""

@@ -15,6 +15,7 @@ from raftmft.core.identity.access.rights import need
 from raftmft.core.identity.managers import Managers
 from raftmft.core.identity.sessions import Sessions
 from raftmft.core.links.commands import ShareLinkCreate, ShareLinkRefused, ShareLinkRevoke
+from raftmft.core.links.finished import TEMPORARY
 from raftmft.core.links.records import DAY_MS, ShareLink, ShareLinkRecords, rights_needed
 from raftmft.core.names import check_path
 from raftmft.core.outcome import Code
@@ -108,6 +109,8 @@ class ShareLinkRegistry:
             raise not_found(command.path)
         if command.kind == REQUEST and found.kind == FILE:
             raise Refuse(Code.INVALID, "a request link needs a folder, not a file")
+        if self._records.is_temporary(found):
+            raise Refuse(Code.INVALID, TEMPORARY)
         return found
 
     def _revoke(self, command: ShareLinkRevoke) -> dict[str, Any]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import ELEVENTH
+from raftmft.core.command import ELEVENTH, THIRTEENTH
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_11 = (
@@ -29,8 +29,27 @@ _LEVEL_11 = (
     "CREATE TABLE share_link_mail (uid INTEGER PRIMARY KEY, busy_ms INTEGER NOT NULL)",
 )
 
+_LEVEL_13 = (
+    # See repeats.py.
+    *(f"ALTER TABLE share_link_downloads ADD COLUMN {column} INTEGER NOT NULL DEFAULT 0"
+      for column in ("inode", "session", "running", "ended_ms", "repeats", "is_finished")),
+    # See identities.py. The end of a read can be reported after that of its session.
+    "CREATE TABLE visitor_sessions (session INTEGER PRIMARY KEY, visitor TEXT NOT NULL)",
+    "CREATE TRIGGER visitor_session_forgotten AFTER DELETE ON ended_sessions "
+    "BEGIN DELETE FROM visitor_sessions WHERE session = old.session; END",
+    """CREATE TABLE visitor_uploads (
+        id INTEGER PRIMARY KEY, source TEXT NOT NULL, host TEXT NOT NULL, visitor TEXT NOT NULL)""",
+    "CREATE INDEX visitor_uploads_by_host ON visitor_uploads (source, host)",
+    "CREATE INDEX visitor_uploads_by_visitor ON visitor_uploads (source, visitor)",
+    "CREATE TRIGGER visitor_upload_deleted AFTER DELETE ON resumable "
+    "BEGIN DELETE FROM visitor_uploads WHERE id = old.id; END",
+    "CREATE TRIGGER visitor_upload_completed AFTER UPDATE OF is_complete ON resumable WHEN new.is_complete "
+    "BEGIN DELETE FROM visitor_uploads WHERE id = old.id; END",
+)
+
 LAYOUTS = {
     ELEVENTH: Layout(_LEVEL_11, [
         Table("share_links", "id"), Table("share_link_downloads", "id"), Table("share_link_codes", "link, email"),
         Table("share_link_mail", "uid")]),
+    THIRTEENTH: Layout(_LEVEL_13, [Table("visitor_sessions", "session"), Table("visitor_uploads", "id")]),
 }

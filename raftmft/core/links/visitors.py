@@ -4,7 +4,7 @@ A visitor has a session of the link's owner, so the owner's rights, quotas and l
 Such a session is refused by `permissions.reader` and `permissions.writer`, and hence by every handler, unless the
 handler passes it on to this module. A new command is therefore closed to visitors until somebody opens it.
 
-- A share link allows lookups, listings and opens for reading of what is published at or below its path, after symbolic
+- A share link allows lookups, listings and opens for reading of what is finished at or below its path, after symbolic
   links are resolved, and within the same mount. Anything else appears not to exist.
 - A request link allows new files directly in its directory, which appears empty to lookups. If a name is taken, the
   upload gets another one, so that the visitor can neither change nor detect a file.
@@ -14,27 +14,31 @@ from __future__ import annotations
 
 import re
 from dataclasses import replace
+from functools import partial
 from typing import Any, NamedTuple
 
 from raftmft.core.command import Handlers, Path
 from raftmft.core.fs.commands import BeginUpload, Publish
-from raftmft.core.fs.namespace import Look, Namespace, Resolved, not_found
-from raftmft.core.fs.uploads import Uploads
+from raftmft.core.fs.namespace import Look, Resolved, Rows, not_found
+from raftmft.core.fs.uploads import NOT_BY_VISITOR
 from raftmft.core.fs.visitor_policy import VisitorPolicy
+from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.access.fields import REQUEST, SHARE
 from raftmft.core.identity.access.permissions import VISITOR_METHOD, Principal, session_of
 from raftmft.core.identity.access.rights import LIST, READ, WRITE
 from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.inspection.commands import ScreenedPublish
+from raftmft.core.links.finished import is_unfinished
+from raftmft.core.links.identities import Identities
 from raftmft.core.links.records import SOURCE, UNAVAILABLE, ShareLink, ShareLinkRecords
-from raftmft.core.names import check_path, numbered, text_of
-from raftmft.core.outcome import Code
+from raftmft.core.names import check_path, text_of
+from raftmft.core.outcome import Code, Rejection
 from raftmft.core.state import Refuse, State
 
 MAX_NUMBERED_NAMES = 20
 """How many names like "report (2).pdf" are tried, before the Raft index serves as the number."""
-CONTINUE_FOR_MS = 86_400_000
-"""How long a counted download can be continued."""
+MAX_HIDDEN, LEAST_ROWS_A_QUERY = 20_000, 100
+"""The most names that one page of a listing skips, and the fewest that it reads at once."""
 
 
 class Visit(NamedTuple):
@@ -43,11 +47,12 @@ class Visit(NamedTuple):
     who: Principal
     link: ShareLink
     email: str
+    identity: str
 
     @property
-    def visitor(self) -> str:
-        """See `visitor_of`."""
-        return visitor_of(self.who.address, self.email)
+    def keys(self) -> tuple[str, str]:
+        """See `keys_of`."""
+        return keys_of(self.identity, self.who.address, self.email)
 
     @property
     def by(self) -> str:
@@ -55,9 +60,10 @@ class Visit(NamedTuple):
         return self.email and f" by {self.email}"
 
 
-def visitor_of(address: str, email: str) -> str:
-    """Returns what identifies a visitor across sessions and nodes."""
-    return f"{parse_host(address)} {email}"
+def keys_of(identity: str, address: str, email: str) -> tuple[str, str]:
+    """Returns the key of a visitor's new downloads, and that of those that began below feature level 13."""
+    by_address = f"{parse_host(address)} {email}"
+    return identity or by_address, by_address
 
 
 def method_of(link: int, email: str) -> str:
@@ -68,10 +74,11 @@ def method_of(link: int, email: str) -> str:
 class Visitors(VisitorPolicy):
     """Decides what visitors may do. `handlers` wrap those of `inner`."""
 
-    def __init__(self, state: State, records: ShareLinkRecords, namespace: Namespace, uploads: Uploads,
+    def __init__(self, state: State, records: ShareLinkRecords, fs: FsDomain, identities: Identities,
                  inner: Handlers) -> None:
-        self._state, self._records, self._namespace = state, records, namespace
-        self._uploads, self._inner = uploads, dict(inner)
+        self._state, self._records, self._namespace = state, records, fs.namespace
+        self._identities, self._renaming = identities, fs.renaming
+        self._uploads, self._inner = fs.uploads, dict(inner)
         self.handlers: Handlers = {BeginUpload: self._begin, Publish: self._publish, ScreenedPublish: self._publish}
 
     def check_login(self, uid: int, source_id: str) -> None:
@@ -99,19 +106,14 @@ class Visitors(VisitorPolicy):
         if kind not in (None, link.kind):
             raise Refuse(Code.PERMISSION, "this link is only for downloads" if link.kind == SHARE
                          else "this link is only for uploads")
-        return Visit(who, link, method.removeprefix(VISITOR_METHOD).partition(" ")[2])
+        email = method.removeprefix(VISITOR_METHOD).partition(" ")[2]
+        return Visit(who, link, email, self._identities.of_session(who.session))
 
     def check_link(self, who: Principal) -> None:
         """See VisitorPolicy."""
         self.visit(who)
 
     # --- share links ---------------------------------------------------------------------------------------------
-    def may_continue(self, link: ShareLink, visitor: str) -> bool:
-        """Returns whether the visitor has an unfinished download."""
-        return self._state.db.execute(
-            "SELECT 1 FROM share_link_downloads WHERE link = ? AND visitor = ? AND since_ms > ? LIMIT 1",
-            (link.id, visitor, self._state.now_ms - CONTINUE_FOR_MS)).fetchone() is not None
-
     def find(self, visit: Visit, path: Path, *, follow: bool = True) -> Resolved:
         """Resolves the path of something that a share link shows. Raises Refuse.
 
@@ -127,7 +129,13 @@ class Visitors(VisitorPolicy):
         is_same_mount = found.rule.mount == self._namespace.view(link.user).rule(link.path).mount
         if not (is_inside and is_same_mount and found.inode and found.rights & READ):
             raise not_found(path)
+        if self._is_unfinished(link, found.parent, found.name):
+            raise not_found(path)
         return found
+
+    def _is_unfinished(self, link: ShareLink, parent: int, name: bytes) -> bool:
+        return self._identities.is_on and is_unfinished(self._state, self._namespace, parent, name,
+                                                        is_pinned=bool(link.version))
 
     def check_read(self, who: Principal, path: Path) -> None:
         """See VisitorPolicy."""
@@ -146,11 +154,26 @@ class Visitors(VisitorPolicy):
         looked["entry"].pop("target", None)
         return looked
 
-    def hidden_in(self, who: Principal, path: Path) -> set[bytes]:
+    def rows(self, who: Principal, path: Path, after: bytes | None, limit: int) -> Rows:
         """See VisitorPolicy."""
         visit = self.visit(who, SHARE)
-        directory, hidden = self.find(visit, path).path, set()
-        for name in self._namespace.view(who.user).ways.get(directory, ()):
+        directory = self.find(visit, path)
+        hidden, step = self._unreachable_in(visit, directory.path), max(limit, LEAST_ROWS_A_QUERY)
+        shown: Rows = []
+        for _ in range(0, limit + MAX_HIDDEN, step):
+            rows = self._namespace.rows(who.user, path, after, step)
+            if isinstance(rows, Rejection):
+                raise Refuse(rows.code, rows.text)
+            shown += [row for row in rows
+                      if row[0] not in hidden and not self._is_unfinished(visit.link, directory.inode, row[0])]
+            if len(shown) >= limit or len(rows) < step:
+                return shown[:limit]
+            after = rows[-1][0]
+        raise Refuse(Code.LIMIT, "this folder has too many unfinished files to be listed; tell the sender of the link")
+
+    def _unreachable_in(self, visit: Visit, directory: Path) -> set[bytes]:
+        hidden = set()
+        for name in self._namespace.view(visit.who.user).ways.get(directory, ()):
             try:
                 self.find(visit, (*directory, name), follow=False)
             except Refuse:
@@ -181,6 +204,10 @@ class Visitors(VisitorPolicy):
         self._namespace.profiles.of(who.user).check_name(path[-1])
         return (*link.path, self._free_name(link, path[-1]))
 
+    def add_resumable(self, who: Principal, idle_since_ms: int) -> int:
+        """See VisitorPolicy."""
+        return self._identities.add_upload(who, self.visit(who, REQUEST).link.source, idle_since_ms)
+
     def _uploaded(self, visit: Visit, name: bytes, size: int) -> None:
         """Counts and audits a finished upload."""
         who, link = visit.who, visit.link
@@ -192,8 +219,9 @@ class Visitors(VisitorPolicy):
     def _begin(self, command: BeginUpload) -> dict[str, Any]:
         who = session_of(self._state, command.session)
         if who.is_visitor:
-            command = replace(command, path=self.free_path(who, command.path), create=True, truncate=True,
-                              exclusive=True, append=False, mode=None)
+            path = self.free_path(who, command.path)
+            self._namespace.sent_names.put(self.visit(who).link.inode, path[-1], command.path[-1:])
+            command = replace(command, path=path, create=True, truncate=True, exclusive=True, append=False, mode=None)
         return self._inner[BeginUpload](command)
 
     def _publish(self, command: Publish | ScreenedPublish) -> dict[str, Any]:
@@ -203,11 +231,13 @@ class Visitors(VisitorPolicy):
         visit, upload = self.visit(who, REQUEST), self._uploads.live(command.upload, who.session)
         if command.goes_on:
             raise Refuse(Code.PERMISSION, "this link only accepts complete files")
-        name = upload.name
-        if self._is_published(visit.link, name):  # a reservation does not stop a session that opens without EXCL
-            name = self._free_name(visit.link, name)
-            self._uploads.rebind([upload.id], upload.parent, name)
-        value = self._inner[type(command)](command)
+        name, publish = upload.name, partial(self._inner[type(command)], command)
+        if self._is_published(visit.link, name) or self._is_wanted_by_user(visit.link, name):
+            sent = self._namespace.sent_names.at(upload.parent, name) or [name]
+            name = self._free_name(visit.link, sent[0])
+            value = self._renaming.publish_as(upload, name, sent, publish)
+        else:
+            value = publish()
         if "refused" not in value:
             self._uploaded(visit, name, command.manifest.size)
         return value
@@ -218,18 +248,30 @@ class Visitors(VisitorPolicy):
             raise Refuse(Code.PERMISSION, "this link accepts files, but no folders")
 
     def _free_name(self, link: ShareLink, name: bytes) -> bytes:
-        candidate = name
-        for number in (*range(2, MAX_NUMBERED_NAMES + 1), self._state.index, 0):
-            if self._is_free(link, candidate):
-                return candidate
-            candidate = numbered(name, number)
+        if self._is_free(link, name):
+            return name
+        # A check before the command sees the index of the previous entry, which may have used it as its number.
+        numbers = (*range(2, MAX_NUMBERED_NAMES + 1), self._state.index,
+                   *([self._state.index + 1] if self._identities.is_on else []))
+        if free_name := self._renaming.free_name(link.user, name, numbers, partial(self._is_free, link)):
+            return free_name
         raise Refuse(Code.CONFLICT, "the file cannot be stored now; try again")
 
     def _is_published(self, link: ShareLink, name: bytes) -> bool:
         return self._namespace.lookup(link.inode, name) is not None or bool(self._state.db.execute(
             "SELECT 1 FROM held WHERE parent = ? AND name = ?", (link.inode, name)).fetchone())
 
+    def _is_wanted_by_user(self, link: ShareLink, name: bytes) -> bool:
+        """Returns whether a user has an unfinished upload to the name. One of the two files would be lost."""
+        return self._identities.is_on and bool(self._state.db.execute(
+            f"SELECT 1 FROM uploads WHERE file = 0 AND parent = ?1 AND name = ?2 AND {NOT_BY_VISITOR} UNION ALL "
+            "SELECT 1 FROM resumable WHERE parent = ?1 AND name = ?2 AND link NOT GLOB 'link:*' UNION ALL "
+            "SELECT 1 FROM partials WHERE parent = ?1 AND name = ?2 LIMIT 1", (link.inode, name)).fetchone())
+
     def _is_free(self, link: ShareLink, name: bytes) -> bool:
+        if self._identities.is_on and self._state.db.execute(
+                "SELECT 1 FROM resumable WHERE parent = ? AND name = ? LIMIT 1", (link.inode, name)).fetchone():
+            return False
         is_written = self._state.db.execute(
             "SELECT 1 FROM uploads WHERE file = 0 AND parent = ?1 AND name = ?2 UNION ALL "
             "SELECT 1 FROM partials WHERE parent = ?1 AND name = ?2 LIMIT 1", (link.inode, name)).fetchone()

@@ -6,6 +6,7 @@ from raftmft.core.command import Handlers
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.wiring import IdentityDomain
 from raftmft.core.links.downloads import DownloadCounter
+from raftmft.core.links.identities import Identities
 from raftmft.core.links.records import SOURCE, ShareLinkRecords
 from raftmft.core.links.registry import ShareLinkRegistry
 from raftmft.core.links.unlocking import Unlocking
@@ -21,10 +22,12 @@ class ShareLinksDomain:
         self.records = ShareLinkRecords(context, namespace)
         self.registry = ShareLinkRegistry(state, self.records, namespace, identity.sessions, identity.managers,
                                           context.audit)
-        self.visitors = Visitors(state, self.records, namespace, fs.uploads, inner)
+        self.identities = Identities(context, inner)
+        self.visitors = Visitors(state, self.records, fs, self.identities, inner)
         self.unlocking = Unlocking(state, self.records, identity.brute_force)
-        self.handlers = combine(self.registry, self.visitors, self.unlocking,
-                                DownloadCounter(state, self.records, namespace, self.visitors))
+        self.downloads = DownloadCounter(context, self.records, namespace, self.visitors)
+        self.handlers = combine(self.registry, self.identities, self.visitors, self.unlocking, self.downloads)
+        fs.opens.downloads.visitor_of = self.identities.of_session
         namespace.visitors = self.visitors
         identity.sessions.source_checks[SOURCE] = self.visitors.check_login
         self._on_remove, identity.users.on_remove = identity.users.on_remove, self._removing_user

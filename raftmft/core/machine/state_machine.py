@@ -502,6 +502,7 @@ class Machine:
             if self.settings.level >= features.TWELFTH:
                 more.append(self._pulls.records.sweep())
             more += [self.namespace.symlinks.scan(), self.namespace.fresh.blocks.sweep()]
+            more.append(self.namespace.sent_names.sweep())
             if self.triggers.observer:
                 more.append(self.expectations.sweep())
             return any(more)

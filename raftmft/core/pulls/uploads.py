@@ -10,6 +10,7 @@ From level 13, the listed size only admits an upload. Its length stays open unti
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from raftmft.core.audit.kinds import PULL, PullOrigin
@@ -22,7 +23,7 @@ from raftmft.core.identity.access.permissions import Principal, session_of
 from raftmft.core.inspection.commands import ScreenedPublish
 from raftmft.core.inspection.pending import PendingFiles
 from raftmft.core.inspection.verdicts import IN_DOUBT
-from raftmft.core.names import numbered, path_text, text_of
+from raftmft.core.names import path_text, text_of
 from raftmft.core.outcome import Code
 from raftmft.core.pulls.files import HELD, REFUSED, STORED, TAKEN, RemoteFile, name_problem
 from raftmft.core.pulls.jobs import RENAME, REPLACE, SOURCE_KIND, Job, below
@@ -46,7 +47,7 @@ class PullUploads:
         self._state, self._settings, self._audit = context.state, context.settings, context.audit
         self._namespace, self._uploads, self._pending = fs.namespace, fs.uploads, pending
         self._store, self._records, self._inner = store, records, dict(inner)
-        self._resumables = ResumableStore(context.state)
+        self._resumables, self._renaming = ResumableStore(context.state), fs.renaming
         self.handlers: Handlers = {ResumableCreate: self._create, ResumablePut: self._put, Mkdir: self._mkdir,
                                    Publish: self._publish, ScreenedPublish: self._publish}
 
@@ -100,12 +101,12 @@ class PullUploads:
         self._check_location(job)
         self._check_new(job, file)
         if job.settings.if_exists == RENAME and not self._is_free(upload.parent, name):
-            name = self._free_name(upload.parent, file.name)
-            self._uploads.rebind([upload.id], upload.parent, name)
+            name = self._free_name(who, upload.parent, file.name)
             self._resumables.touch(row, name=name)
         if self._settings.level >= THIRTEENTH and row.length is None and command.manifest.size >= row.size:
             self._resumables.touch(row, name=name, length=command.manifest.size)
-        value = self._inner[type(command)](command)
+        publish = partial(self._inner[type(command)], command)
+        value = self._renaming.publish_as(upload, name, [file.name], publish)
         if value.get("refused") != IN_DOUBT:
             self._record(job, who, file, (upload.parent, name), command, value.get("refused", ""))
         return value
@@ -123,7 +124,8 @@ class PullUploads:
         if settings.if_exists == RENAME:
             self._namespace.profiles.of(who.user).check_name(file.name)  # a number must not make it acceptable
             if resolved.kind is not None or not self._is_free(resolved.parent, resolved.name):
-                free_name = self._free_name(resolved.parent, file.name)
+                free_name = self._free_name(who, resolved.parent, file.name)
+                self._namespace.sent_names.put(resolved.parent, free_name, [file.name])
                 resolved = self._resolve(job, who, (*resolved.path[:-1], free_name))
         elif settings.if_exists == REPLACE and resolved.kind == LINK:
             raise _through_link(resolved.path)
@@ -154,10 +156,10 @@ class PullUploads:
     def _is_free(self, parent: int, name: bytes) -> bool:
         return self._namespace.lookup(parent, name) is None and self._pending.at(parent, name) is None
 
-    def _free_name(self, parent: int, name: bytes) -> bytes:
-        for number in (*range(2, MAX_NUMBERED_NAMES + 1), self._state.index):
-            if self._is_free(parent, candidate := numbered(name, number)):
-                return candidate
+    def _free_name(self, who: Principal, parent: int, name: bytes) -> bytes:
+        numbers = (*range(2, MAX_NUMBERED_NAMES + 1), self._state.index)
+        if free_name := self._renaming.free_name(who.user, name, numbers, partial(self._is_free, parent)):
+            return free_name
         raise Refuse(Code.CONFLICT, "no name is free for the file now; try again")
 
     def _record(self, job: Job, who: Principal, file: RemoteFile, where: tuple[int, bytes],

@@ -7,21 +7,22 @@ The state machine interprets only part of a rule's `spec`: mainly `on`, `enabled
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import cache, cached_property
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import ELEVENTH, SEVENTH, THIRTEENTH, Handlers
+from raftmft.core.fs.sent_names import SentNames
 from raftmft.core.identity.access.catalog import missing
-from raftmft.core.identity.access.patterns import name_fits
+from raftmft.core.identity.access.patterns import compiled
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.identity.credentials.key_restrictions import admits, parse_sources
 from raftmft.core.identity.session_protocols import protocol_of
 from raftmft.core.lookups import Key, Lookup, key_of, scope_of
-from raftmft.core.names import NAME_RULE, bytes_of, user_name_problem
+from raftmft.core.names import NAME_RULE, bytes_of, text_of, user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.core.rules.changes import audit_records
 from raftmft.core.rules.commands import RuleSet
@@ -46,13 +47,25 @@ COUNTS = ("waiting", "failed", "done", "missed", "loops")
 were not created because the rule itself had caused them.
 """
 Facts = dict[str, Any]
+SENT_AS = "sent_as"
+"""The fact with a file's sent names (fs/sent_names.py). Most files lack it."""
+
+
+def sent_names_of(facts: Facts) -> list[bytes]:
+    """Returns the sent names in the facts."""
+    return [bytes_of(name) for name in facts.get(SENT_AS, ())]
+
+
+def with_sent_names(facts: Facts, sent: Sequence[bytes]) -> Facts:
+    """Returns the facts with these sent names in place of their own."""
+    return {**facts, SENT_AS: [text_of(name) for name in sent]} if sent or SENT_AS in facts else facts
 
 
 class RuleRegistry:
     """Stores and matches the rules."""
 
     def __init__(self, state: State, settings: Settings, profiles: Profiles, audit: AuditWriter) -> None:
-        self._settings = settings
+        self._settings, self._sent_names = settings, SentNames(state, settings)
         self._state, self._profiles, self._rows, self._audit = state, profiles, profiles.catalog.rows, audit
         self.all = RuleStore(profiles.catalog)
         self.lookup = Lookup(state, settings, "rule", lambda: (
@@ -79,8 +92,9 @@ class RuleRegistry:
             file_name = None if any_name else bytes_of(facts["name"]).lower()
         senders = [("", ""), ("user", facts["user"]), *[("group", group)
                                                         for group in self._profiles.groups_of(facts["user"])]]
-        names = {name for sender in senders for folder in {"", facts["folder"]}
-                 for name in self.lookup.matching(scope_of(trigger, *sender, folder), file_name)}
+        file_names = [file_name, *(sent.lower() for sent in sent_names_of(facts))]
+        names = {name for sender in senders for folder in {"", facts["folder"]} for one in file_names
+                 for name in self.lookup.matching(scope_of(trigger, *sender, folder), one)}
         return [self.all[name] for name in sorted(names)]
 
     def marked(self, trigger: str, subject: str) -> list[Rule]:
@@ -101,7 +115,7 @@ class RuleRegistry:
             ("users", lambda names: facts["user"] in names),
             ("folders", lambda names: facts["folder"] in names),
             ("groups", lambda names: not set(names).isdisjoint(self._profiles.groups_of(facts["user"]))),
-            ("names", lambda text: facts["name"] and name_fits(text, bytes_of(facts["name"]))),
+            ("names", lambda _: facts["name"] and _has_name(spec, facts)),
             ("min_bytes", lambda least: facts["size"] >= least),
             ("max_bytes", lambda most: facts["size"] <= most),
             ("networks", lambda text: admits(tuple(text.split(",")), parse_host(facts["address"]))))
@@ -123,8 +137,9 @@ class RuleRegistry:
         if path and not file:
             profile = self._profiles.get(user)
             file = (profile and profile.view.label(tuple(bytes_of(path).split(b"/")[1:]))) or f"/{user}{path}"
-        return {"user": user, "address": address, "path": path, "file": file, "name": path.rpartition("/")[2],
-                "folder": file.split("/")[1][1:] if file.startswith("/:") else "", "size": size}
+        facts = {"user": user, "address": address, "path": path, "file": file, "name": path.rpartition("/")[2],
+                 "folder": file.split("/")[1][1:] if file.startswith("/:") else "", "size": size}
+        return with_sent_names(facts, self._sent_names.of_location(file))
 
     def protocol_facts(self, session: int | None, protocol: str | None = None) -> Facts:
         """Returns the fact "protocol" of a session, or with the given value. Below feature level 11, returns no facts,
@@ -218,6 +233,14 @@ class RuleRegistry:
         finished = " AND state = 'done'" if self._settings.level >= THIRTEENTH else ""
         self._rows(f"DELETE FROM events WHERE rule = ?{finished}", name)
         self.lookup.put(name)
+
+
+def _has_name(spec: dict[str, Any], facts: Facts) -> bool:
+    patterns, name = compiled(spec["names"]), bytes_of(facts["name"])
+    if SENT_AS not in facts:
+        return patterns.fits(name)
+    # Content under a matching name always needs a verdict, even if it was sent under a name that is exempt.
+    return patterns.fits_renamed(name, sent_names_of(facts)) or ("inspect" in spec["on"] and patterns.fits(name))
 
 
 def _keys(spec: dict[str, Any]) -> list[Key]:

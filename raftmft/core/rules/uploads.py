@@ -13,7 +13,7 @@ from raftmft.core.fs.moves import MAX_MOVED
 from raftmft.core.fs.namespace import DIRECTORY, FILE, Namespace
 from raftmft.core.names import bytes_of, text_of
 from raftmft.core.rules.events import Events
-from raftmft.core.rules.registry import Facts, Rule, RuleRegistry
+from raftmft.core.rules.registry import Facts, Rule, RuleRegistry, sent_names_of, with_sent_names
 from raftmft.core.state import Refuse, State
 
 UPLOAD, RENAME = "upload", "rename"
@@ -146,6 +146,7 @@ class UploadEvents:
         notified, source, files = set[str](), self._before(facts), []
         for _, file, below, size, digest in sorted(self.files_below(directory)):
             own = {"name": below.rpartition("/")[2], "size": size, "digest": digest}
+            own = with_sent_names(own, self._namespace.sent_names.of_location(facts["file"] + below))
             paths = {key: facts[key] + below for key in ("path", "file", "before")}
             files.append((facts | own | paths, source | own, file))
         for rule in rules:
@@ -181,4 +182,4 @@ class UploadEvents:
         return before | self._registry.protocol_facts(None, facts.get("protocol"))
 
     def _is_temporary(self, facts: Facts) -> bool:
-        return self._fresh.is_temporary(bytes_of(facts["name"]))
+        return any(map(self._fresh.is_temporary, sent_names_of(facts) or [bytes_of(facts["name"])]))

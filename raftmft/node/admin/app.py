@@ -93,7 +93,7 @@ def admin_api(node: NodeContext) -> tuple[list[Operation], list[Route]]:
         *ApiKeysApi(state, epoch).operations(),
         *UserOidcApi(state, epoch, node.vault).operations(),
         *SessionsApi(state, epoch).operations(),
-        *ShareLinksApi(state, epoch).operations(),
+        *ShareLinksApi(state, epoch, node.settings).operations(),
         *SharingApi(state, epoch).operations(),
         *DocumentsApi(state, epoch, node.vault).operations(),
         *UserCasApi(state, epoch).operations(),

@@ -18,12 +18,14 @@ from raftmft.node.admin.large_json import listing
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
 from raftmft.node.host.clock import now_ms
+from raftmft.node.host.settings import Settings
+from raftmft.node.share_links.warnings import warnings_of
 from raftmft.node.state import ReplicatedState
 
 MAX_LISTED = 1000
 LINK = {"id": int, "user": str, "kind": str, "path": str, "location": str, "type": str, "created": str, "expires": str,
         "has_password": bool, "emails": [str], "max_downloads": (int, None), "downloads": int, "uploads": int,
-        "last_used": (str, None), "problem": (str, None)}
+        "last_used": (str, None), "problem": (str, None), "warnings": [str]}
 LINK_ID = Field("id", "whole", "the link's id", required=True, low=1)
 
 
@@ -39,8 +41,8 @@ def visible_link(machine: Machine, number: int, actor: str) -> ShareLink:
 class ShareLinksApi:
     """The operations behind `raftmft link`. A manager sees only the links of the users in its groups."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
-        self._machine, self._epoch = state.machine, epoch
+    def __init__(self, state: ReplicatedState, epoch: Epoch, settings: Settings) -> None:
+        self._machine, self._epoch, self._settings = state.machine, epoch, settings
 
     def operations(self) -> list[Operation]:
         """Returns the operations."""
@@ -87,4 +89,5 @@ class ShareLinksApi:
                 "expires": iso(link.expires_ms), "has_password": bool(link.password_hash), "emails": list(link.emails),
                 "max_downloads": link.max_downloads or None, "downloads": link.downloads, "uploads": link.uploads,
                 "last_used": iso(link.used_ms) if link.used_ms else None,
-                "problem": self._machine.share_links.records.status(link, now_ms()) or None}
+                "problem": self._machine.share_links.records.status(link, now_ms()) or None,
+                "warnings": warnings_of(self._machine, self._settings, link)}

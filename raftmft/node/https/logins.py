@@ -8,11 +8,12 @@ kinds of credential are random secrets that a verifier looks up, and the holder 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, NamedTuple
 
 from raftmft.core import features
 from raftmft.core.command import ELEVENTH
-from raftmft.core.identity.commands import ProtocolLogin
+from raftmft.core.identity.commands import ProtocolLogin, VisitorLogin
 from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.identity.credentials.password_policy import MUST_CHANGE
 from raftmft.core.identity.sessions import MAX_CLIENT_CHARS
@@ -51,13 +52,14 @@ LINK_REFUSED = "this link cannot be used at the moment"
 
 class Verified(NamedTuple):
     """A valid credential. `source` is KIND:ID (see ProtocolLogin), and `until_ms` is when the credential must be
-    verified again, such as its expiry, or 0.
+    verified again, such as its expiry, or 0. `visitor` is that of a VisitorLogin.
     """
 
     user: str
     method: str
     source: str
     until_ms: int = 0
+    visitor: str = ""
 
 
 class WrongSecret(Rejected):
@@ -168,9 +170,9 @@ class HttpsLogins:
 
     async def _admit(self, request: LogInByCredential, verified: Verified, credential: int) -> dict[str, Any]:
         user, address = verified.user, request.address
-        command = ProtocolLogin(self._member, self._epoch.number, user, address, verified.method, credential,
-                                client=clipped(request.client, MAX_CLIENT_CHARS), protocol=HTTPS,
-                                source=verified.source)
+        login = partial(VisitorLogin, visitor=verified.visitor) if verified.visitor else ProtocolLogin
+        command = login(self._member, self._epoch.number, user, address, verified.method, credential,
+                        client=clipped(request.client, MAX_CLIENT_CHARS), protocol=HTTPS, source=verified.source)
         return await self._logins.protocol_login(command)
 
     def _refused(self, user: str, request: LogInByCredential, reason: str) -> None:

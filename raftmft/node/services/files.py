@@ -17,6 +17,7 @@ from typing import Any, TypeVar
 import trio
 
 from raftmft.core import commands as c
+from raftmft.core.command import THIRTEENTH
 from raftmft.core.identity.access.rights import READ
 from raftmft.core.inspection.commands import ScreenedPublish, ScreenedRename
 from raftmft.core.manifest import Manifest
@@ -177,6 +178,11 @@ class Files:
         command = c.ReserveSpace(own_session(worker, request.session), request.upload, request.size, request.unchanged,
                                  request.is_announced)
         reply.after_commit(self._epoch, command, lambda value: reply.send(value["allowed"]))
+
+    @handles
+    async def _note_sent_name(self, worker: Worker, request: uploads.NoteSentName) -> None:
+        if self._epoch.level >= THIRTEENTH:
+            await self._epoch.value(c.NoteSentName(own_session(worker, request.session), request.path, request.sent))
 
     @handles
     async def _checkpoint(self, worker: Worker, request: uploads.Checkpoint) -> None:

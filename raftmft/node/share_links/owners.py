@@ -16,10 +16,12 @@ from raftmft.core.outcome import Code
 from raftmft.node.epoch import Epoch
 from raftmft.node.errors import Rejected
 from raftmft.node.host.clock import now_ms
+from raftmft.node.host.settings import Settings
 from raftmft.node.services.files import own_session
 from raftmft.node.services.logins import hash_password, password_problem
 from raftmft.node.share_links.mailer import NO_SERVER, mail_action
 from raftmft.node.share_links.proofs import email_of, new_token, token_hash
+from raftmft.node.share_links.warnings import warnings_of
 from raftmft.node.workers.workers import Worker
 from raftmft.text.amounts import moment_of
 from raftmft.wire.worker import share_links as m
@@ -33,9 +35,9 @@ MAX_HASHING_OF_USER = 8
 class LinkOwners:
     """Creates, lists and revokes links. `threads` limits the threads that hash passwords."""
 
-    def __init__(self, machine: Machine, epoch: Epoch, threads: trio.CapacityLimiter) -> None:
+    def __init__(self, machine: Machine, epoch: Epoch, settings: Settings, threads: trio.CapacityLimiter) -> None:
         self._machine, self._epoch, self._threads = machine, epoch, threads
-        self._records = machine.share_links.records
+        self._records, self._settings = machine.share_links.records, settings
         self._hashing: Counter[str] = Counter()
 
     @handles
@@ -54,14 +56,15 @@ class LinkOwners:
             request.max_downloads))
         if (link := self._records.get(value["id"])) is None:
             raise Rejected(Code.CONFLICT, "the link has already expired or was revoked; create another")
-        return m.CreatedLink(self._shown(link), machine.options.get(PUBLIC_URL_KEY), token)
+        return m.CreatedLink(self._shown(link, request.origin), machine.options.get(PUBLIC_URL_KEY), token)
 
     @handles
     async def _list(self, worker: Worker, request: m.ListLinks) -> m.OwnLinks:
         user, records = worker.sessions[own_session(worker, request.session)], self._records
         await self._epoch.barrier()
-        return m.OwnLinks([self._shown(link) for link in list(records.active(now_ms(), user))], records.kinds_of(user),
-                          records.max_age_ms // DAY_MS, mail_action(self._machine) is not None)
+        links = [self._shown(link, request.origin) for link in list(records.active(now_ms(), user))]
+        return m.OwnLinks(links, records.kinds_of(user), records.max_age_ms // DAY_MS,
+                          mail_action(self._machine) is not None)
 
     @handles
     async def _revoke(self, worker: Worker, request: m.RevokeLink) -> None:
@@ -88,7 +91,8 @@ class LinkOwners:
         finally:
             self._hashing -= Counter([user])
 
-    def _shown(self, link: ShareLink) -> m.OwnLink:
+    def _shown(self, link: ShareLink, origin: str) -> m.OwnLink:
         return m.OwnLink(link.id, link.kind, link.path, bool(link.version), link.created_ms, link.expires_ms,
                          bool(link.password_hash), link.emails, link.max_downloads, link.downloads, link.uploads,
-                         link.used_ms, self._records.status(link, now_ms()))
+                         link.used_ms, self._records.status(link, now_ms()),
+                         warnings_of(self._machine, self._settings, link, origin))

@@ -13,6 +13,7 @@ import re
 import secrets
 from collections.abc import Callable
 
+from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.links.records import ShareLink
 
 TOKEN_BYTES = 24
@@ -45,6 +46,11 @@ def email_of(text: str) -> str:
     return text.strip().lower()
 
 
+def identity_of(link: ShareLink, cookie: str, email: str) -> str:
+    """Returns what the state stores in place of a visitor's cookie. It differs for each link and mail address."""
+    return hashlib.sha256(f"visitor {link.token_hash} {cookie} {email}".encode()).hexdigest()[:32]
+
+
 class Proofs:
     """Issues and verifies proofs. `cluster_key` returns the current cluster key, or raises KeyMissing."""
 
@@ -63,6 +69,12 @@ class Proofs:
         if match is None or not hmac.compare_digest(signature, self._signature(link, claim)):
             return None
         return base64.urlsafe_b64decode(match[2] + "==").decode() if now_ms < int(match[1]) else None
+
+    def cookie_for(self, link: ShareLink, address: str, software: str) -> str:
+        """Returns the cookie for a visitor who has sent none. A program that keeps no cookies gets the same one for
+        each request and on each node, and nobody at another address can compute it.
+        """
+        return self._signature(link, f"cookie {parse_host(address)} {software}")[:32]
 
     def _signature(self, link: ShareLink, claim: str) -> str:
         key = hmac.digest(self._cluster_key(), b"share link proofs", "sha256")

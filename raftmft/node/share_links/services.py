@@ -24,5 +24,5 @@ def add_share_links(https: HttpsServices, state: ReplicatedState, epoch: Epoch, 
     visitors = LinkVisitors(state.machine, epoch, member, Proofs(cluster_key), Vault(state, epoch, cluster_key),
                             settings, hashing)
     https.logins.verifiers[LINK] = visitors.verify
-    https.handlers += [visitors, LinkOwners(state.machine, epoch, hashing)]
+    https.handlers += [visitors, LinkOwners(state.machine, epoch, settings, hashing)]
     return visitors

@@ -7,17 +7,19 @@ refusals.
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from contextlib import suppress
 from typing import NamedTuple
 
 import trio
 
+from raftmft.core.identity.access.fields import SHARE
 from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.links import commands as c
 from raftmft.core.links.records import NO_DOWNLOADS_LEFT, UNAVAILABLE, USED_UP, ShareLink
 from raftmft.core.links.unlocking import TOO_MANY_GUESSES, has_attempt
-from raftmft.core.links.visitors import method_of, visitor_of
+from raftmft.core.links.visitors import keys_of, method_of
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
@@ -32,7 +34,7 @@ from raftmft.node.services.files import own_session
 from raftmft.node.services.logins import verify
 from raftmft.node.services.recent_passwords import RecentPasswords
 from raftmft.node.share_links.mailer import CodeMailer, CodeRequest
-from raftmft.node.share_links.proofs import Proofs, code_hash, email_of, token_hash
+from raftmft.node.share_links.proofs import Proofs, code_hash, email_of, identity_of, token_hash
 from raftmft.node.tenants.session_policy import denial_reason
 from raftmft.node.workers.workers import Worker
 from raftmft.wire.worker import share_links as m
@@ -43,6 +45,10 @@ MAX_WAITING, MAX_WAITING_OF_LINK = 96, 32
 REFUSAL_DELAY_S = 1.0
 MAX_REFUSALS = 20
 """Limits the records of refusals in each REFUSAL_DELAY_S."""
+CUT_WAIT_S, CUT_POLL_S, MAX_AWAITING_CUT = 2.0, 0.05, 32
+"""A client may retry before the cut of its first attempt is committed, so its request waits for that report."""
+MAX_TIME_LAG_S = 1.0
+"""A shared folder hides provisional files for a few seconds of the state's time, which stands still without entries."""
 MAX_EMAIL_CHARS = 254
 _PROOF_MS = 1000 * m.PROOF_LIFETIME_S
 
@@ -62,6 +68,8 @@ class LinkVisitors:
         self._mailer = CodeMailer(machine, epoch, member, vault, settings, self._refused)
         self._recent = RecentPasswords()
         self._waiting: Counter[int] = Counter()
+        self._awaiting_cut = trio.CapacityLimiter(MAX_AWAITING_CUT)
+        self._timed_s = -math.inf
         self._turns: dict[int, trio.Lock] = {}
         self._refusals: dict[tuple[int, str], _Refusal] = {}
         self._recorder: Batcher[None] = Batcher(self._record_refusals, delay_s=REFUSAL_DELAY_S, most_at_once=1,
@@ -75,11 +83,12 @@ class LinkVisitors:
 
     async def verify(self, _user: str, secret: str, address: str) -> Verified:
         """The verifier of the `secret` of an OpenedLink; see node/https/logins.py."""
-        token, _, proof = secret.partition(" ")
+        token, _, rest = secret.partition(" ")
+        proof, _, identity = rest.partition(" ")
         link = self._usable(token, address)
         if (email := self._proofs.verify(link, proof, now_ms())) is None:
             raise Rejected(Code.PERMISSION, "the link is locked; open it again")
-        return Verified(link.user, method_of(link.id, email), link.source, link.expires_ms)
+        return Verified(link.user, method_of(link.id, email), link.source, link.expires_ms, identity)
 
     @handles
     async def _open(self, _: Worker, request: m.OpenLink) -> m.OpenedLink:
@@ -88,17 +97,31 @@ class LinkVisitors:
         if email is None and request.password and not link.emails:
             await self._check_password(link, request.password, request.address)
             email = ""
-        secret = ""
+        secret = cookie = identity = ""
+        unfinished = []
         if email is not None:
-            if link.is_used_up and not self._links.visitors.may_continue(link, visitor_of(request.address, email)):
+            if self._links.identities.is_on:
+                cookie = request.cookie or self._proofs.cookie_for(link, request.address, request.software)
+                identity = identity_of(link, cookie, email)
+                if link.kind == SHARE and not link.version:
+                    await self._update_time()
+            unfinished = self._links.downloads.unfinished(link.id, keys_of(identity, request.address, email))
+            if link.is_used_up and not unfinished:
                 self._refused(link.id, request.address, NO_DOWNLOADS_LEFT)
                 raise Rejected(Code.LIMIT, USED_UP)
             # This proof never leaves the server. It changes only hourly, so that requests share a pooled session.
-            secret = f"{request.token} {self._proofs.issue(link, email, (now_ms() // _PROOF_MS + 2) * _PROOF_MS)}"
+            proof = self._proofs.issue(link, email, (now_ms() // _PROOF_MS + 2) * _PROOF_MS)
+            secret = f"{request.token} {proof} {identity}"
         content = self._machine.namespace.content(link.inode)
         return m.OpenedLink(link.kind, link.path, content[1].size if content else None, link.expires_ms,
                             link.max_downloads - link.downloads if link.max_downloads else None,
-                            bool(link.password_hash), bool(link.emails), secret)
+                            bool(link.password_hash), bool(link.emails),
+                            any(one.may_repeat(now_ms()) for one in unfinished), secret, cookie, identity)
+
+    async def _update_time(self) -> None:
+        if trio.current_time() - self._timed_s > MAX_TIME_LAG_S:
+            await self._epoch.barrier(timed=True)
+            self._timed_s = trio.current_time()
 
     @handles
     async def _send_code(self, _: Worker, request: m.SendCode) -> None:
@@ -127,18 +150,29 @@ class LinkVisitors:
         return self._proofs.issue(link, email, now_ms() + _PROOF_MS)
 
     @handles
-    async def _count(self, worker: Worker, request: m.CountDownload) -> int:
+    async def _count(self, worker: Worker, request: m.CountDownload) -> m.CountedDownload:
         session = own_session(worker, request.session)
         address, link = worker.addresses[session], self._links.visitors.link_of(session)
+        command = c.ShareLinkDownload(session, request.path, request.span)
+        await self._await_cut(command)
         try:
-            return int((await self._epoch.value(c.ShareLinkDownload(session, request.path, request.span)))["download"])
+            value = await self._epoch.value(command)
         except Rejected as refusal:
             self._refused(link, address, NO_DOWNLOADS_LEFT if str(refusal) == USED_UP else str(refusal))
             raise
+        return m.CountedDownload(value.get("id", value["download"]), bool(value["download"]), "id" in value)
+
+    async def _await_cut(self, command: c.ShareLinkDownload) -> None:
+        if self._awaiting_cut.available_tokens:
+            with trio.move_on_after(CUT_WAIT_S):
+                async with self._awaiting_cut:
+                    while self._links.downloads.may_follow_cut(command):
+                        await trio.sleep(CUT_POLL_S)
 
     @handles
     async def _delivered(self, _: Worker, request: m.ReportDelivery) -> None:
-        await self._epoch.value(c.ShareLinkDelivered(request.download, request.span))
+        report = c.ShareLinkDelivered if request.is_delivered else c.ShareLinkCut
+        await self._epoch.value(report(request.download, request.span))
 
     async def _current(self, token: str, address: str) -> ShareLink:
         await self._epoch.barrier()

@@ -20,6 +20,6 @@ export const Links = ({ query: { user, after } }) => html`
       expires: (time) => when(time),
       protection: (_, one) => T.links.protection(one),
       link_use: (_, one) => T.links.use(one),
-      problem: null,
+      problem: (problem, { warnings }) => problem ?? T.links.warnings(warnings),
       actions: (_, one) => buttons(["linkRevoke"], one, aboutLink(one)),
     }} />`;

@@ -3,9 +3,9 @@
 import { api, useAnswer } from "../api.js";
 import { Dialog, FormDialog } from "../dialog.js";
 import { Field, useAttempt } from "../fields.js";
-import { counted } from "../phrases.js";
+import { counted, sentence } from "../phrases.js";
 import { html, useEffect, useRef, useState } from "../preact.js";
-import { errorNotice, loading, when } from "../widgets.js";
+import { errorNotice, loading, text, when } from "../widgets.js";
 
 const DAYS = [1, 3, 7, 14, 30, 90, 180, 365];
 const DEFAULT_DAYS = 7;
@@ -17,6 +17,12 @@ const INTRODUCTIONS = {
 
 const periods = (maxDays) => [["1h", "1 hour"],
   ...[...DAYS.filter((days) => days < maxDays), maxDays].map((days) => [`${days}d`, counted(days, "day")])];
+
+export const warningNotice = (title, warnings) => warnings.length > 0 && html`
+  <div role="note" class="notice warn link-warnings">
+    <strong>${title}</strong>
+    <ul>${warnings.map((warning) => html`<li>${text(sentence(warning))}</li>`)}</ul>
+  </div>`;
 
 function Created({ link, onClose }) {
   const { error, attempt } = useAttempt();
@@ -37,6 +43,7 @@ function Created({ link, onClose }) {
         It works until ${when(link.expires)}.
         ${link.has_password && " Send the password separately, for example by phone."}
       </p>
+      ${warningNotice("This link may not work for its recipient", link.warnings)}
       ${errorNotice(error)}
       <div class="buttons">
         <button onClick=${() => onClose()}>Close</button>

@@ -8,6 +8,7 @@ import { normalized, parentOf } from "../paths.js";
 import { counted, sentence } from "../phrases.js";
 import { html, useState } from "../preact.js";
 import { emptyState, errorNotice, loading, text, toast, when } from "../widgets.js";
+import { warningNotice } from "./dialog.js";
 
 function useOf({ kind, uploads, downloads, max_downloads }) {
   if (kind === "request") return counted(uploads, "upload");
@@ -22,11 +23,19 @@ function folderOf({ href, type }) {
   return folderHref(type === "file" ? parentOf(path) : path);
 }
 
-const Row = ({ link, onRevoke }) => html`
+/** Returns the warnings that all working links have. The page shows them only once. */
+function commonWarnings(links = []) {
+  const working = links.filter(({ problem }) => !problem);
+  return working[0]?.warnings.filter((warning) => working.every(({ warnings }) => warnings.includes(warning))) ?? [];
+}
+
+const Row = ({ link, common, onRevoke }) => html`
   <tr>
     <th scope="row">
       <a href=${folderOf(link)}>${text(link.path)}</a>
       ${link.problem && html`<small class="link-problem">Not working. ${sentence(link.problem)}</small>`}
+      ${link.warnings.filter((warning) => !common.includes(warning)).map((warning) => html`
+        <small class="link-problem">${text(sentence(warning))}</small>`)}
     </th>
     <td data-label="Type" class="nowrap">${link.kind === "share" ? "Share" : "Request"}</td>
     <td data-label="Used" class="nowrap">${useOf(link)}</td>
@@ -38,6 +47,7 @@ const Row = ({ link, onRevoke }) => html`
 export function LinksPage() {
   const { value, error, reload } = useAnswer("/api/links");
   const [revoking, setRevoking] = useState();
+  const common = commonWarnings(value?.links);
   async function revoke() {
     await api("DELETE", `/api/links/${revoking.id}`).catch((error) => error.status === 404 || Promise.reject(error));
     toast("The link was revoked.");
@@ -47,6 +57,7 @@ export function LinksPage() {
     <div class="page-head"><h1 tabindex="-1">Links</h1></div>
     <p class="intro">Links let people without an account download your files, or send files to you.</p>
     ${errorNotice(error)}
+    ${warningNotice("Your links may not work for their recipients", common)}
     ${!value && !error && loading()}
     ${value?.links.length === 0 && emptyState("share", "You have no links",
       "To create one, open the menu of a file or folder on the Files page.")}
@@ -58,7 +69,7 @@ export function LinksPage() {
         </tr></thead>
         <tbody>
           ${[...value.links].reverse().map((link) => html`
-            <${Row} key=${link.id} link=${link} onRevoke=${() => setRevoking(link)} />`)}
+            <${Row} key=${link.id} link=${link} common=${common} onRevoke=${() => setRevoking(link)} />`)}
         </tbody>
       </table></div>`}
     ${revoking && html`

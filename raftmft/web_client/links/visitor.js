@@ -53,9 +53,11 @@ function Unlock({ base, link, onUnlocked }) {
     <//>`;
 }
 
-const terms = ({ expires, downloads_left }) => html`
+const terms = ({ expires, downloads_left, may_repeat }) => html`
   This link works until ${when(expires)}.
-  ${downloads_left !== null && ` It has ${counted(downloads_left, "download")} left.`}`;
+  ${downloads_left !== null && ` It has ${counted(downloads_left, "download")} left.`}
+  ${downloads_left === 0 && (may_repeat ? " Your last download did not finish, so you can start it again."
+                                        : " If your download is interrupted, reload this page to try again.")}`;
 
 function SharedFile({ base, link, reload, recount }) {
   const { error, attempt } = useAttempt();
@@ -69,7 +71,7 @@ function SharedFile({ base, link, reload, recount }) {
     <${Card} title="A file was shared with you">
       <div class="shared-file">${icon("file")}<p><strong>${text(link.name)}</strong><small>${size(link.size)}</small></p></div>
       ${errorNotice(error)}
-      <button class="primary" disabled=${link.downloads_left === 0} onClick=${attempt(save)}>
+      <button class="primary" disabled=${link.downloads_left === 0 && !link.may_repeat} onClick=${attempt(save)}>
         ${icon("download")}Download
       </button>
       <p class="note">${terms(link)}</p>
@@ -97,7 +99,7 @@ export function VisitorPage({ base }) {
     if ([404, 410].includes(error?.status)) uploads.release();
   }, [error]);
   useEffect(() => {
-    const timer = downloads && link?.downloads_left && setTimeout(reload, RECOUNT_MS);
+    const timer = downloads && (link?.downloads_left || link?.may_repeat) && setTimeout(reload, RECOUNT_MS);
     return () => clearTimeout(timer);
   }, [downloads]);
 

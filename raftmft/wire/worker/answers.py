@@ -80,17 +80,14 @@ class Answers:
         """Returns one page of a directory."""
         path, after = request.path, request.after
         limit = max(1, min(request.limit, MAX_NAMES_A_PAGE))  # SQLite treats a negative limit as unlimited
-        hidden: set[bytes] = set()
         try:
-            if self._principal_of and (who := self._principal_of(request.session)).is_visitor:
-                hidden = self._namespace.visitors.hidden_in(who, path)
+            who = self._principal_of(request.session) if self._principal_of else None
+            rows = (self._namespace.visitors.rows(who, path, after, limit + 1) if who and who.is_visitor
+                    else self._namespace.rows(user, path, after, limit + 1))
         except Refuse as refusal:
             return refusal.rejection
-        rows = self._namespace.rows(user, path, after, limit + 1 + len(hidden))
         if isinstance(rows, Rejection):
             return rows
-        if hidden:
-            rows = [row for row in rows if row[0] not in hidden]
         dots = self._namespace.dots(user, path) if after is None else []
         if isinstance(dots, Rejection):
             return dots

@@ -29,6 +29,7 @@ class OwnLink:
     uploads: int
     used_ms: int
     problem: str
+    warnings: list[str]
 
 
 @dataclass(slots=True)
@@ -55,7 +56,8 @@ class OpenedLink:
     """A link as a visitor finds it. `downloads_left` is None without a limit.
 
     `secret` logs the visitor in as a credential of the kind LINK. It is "" while the link is locked, and the worker
-    must then reveal only whether a password or a code is needed.
+    must then reveal only whether a password or a code is needed. `cookie` is the visitor's new or existing one, and
+    `identity` is derived from it. Both are "" below feature level 13.
     """
 
     kind: str
@@ -65,12 +67,24 @@ class OpenedLink:
     downloads_left: int | None
     needs_password: bool
     needs_code: bool
+    may_repeat: bool
     secret: str = field(repr=False)
+    cookie: str = field(repr=False)
+    identity: str = field(repr=False)
+
+
+@dataclass(slots=True)
+class CountedDownload:
+    """An admitted request for content, and which of its two possible ends must be reported."""
+
+    download: int
+    reports_delivery: bool
+    reports_cut: bool
 
 
 @message("share_links.create")
 class CreateLink(Request[CreatedLink]):
-    """`expires` is a time or a duration, or "" for the default."""
+    """`expires` is a time or a duration, or "" for the default. `origin` is the URL that the owner is using."""
 
     session: int
     kind: str
@@ -79,6 +93,7 @@ class CreateLink(Request[CreatedLink]):
     password: str = field(repr=False)
     emails: list[str]
     max_downloads: int
+    origin: str
 
 
 @message("share_links.list")
@@ -86,6 +101,7 @@ class ListLinks(Request[OwnLinks]):
     """Lists the unexpired links of the session's user."""
 
     session: int
+    origin: str
 
 
 @message("share_links.revoke")
@@ -98,12 +114,16 @@ class RevokeLink(Request[None]):
 
 @message("share_links.open")
 class OpenLink(Request[OpenedLink]):
-    """Looks up the link of a request. `proof` is the visitor's cookie, and `password` that of Basic authentication."""
+    """Looks up the link of a request. `proof` is the cookie that unlocks it, and `password` that of Basic
+    authentication. `cookie` is the one that identifies the visitor, or "", and `software` is the User-Agent.
+    """
 
     token: str = field(repr=False)
     address: str
     proof: str = field(repr=False)
     password: str = field(repr=False)
+    cookie: str = field(repr=False)
+    software: str
 
 
 @message("share_links.send_code")
@@ -128,8 +148,8 @@ class UnlockLink(Request[str]):
 
 
 @message("share_links.count")
-class CountDownload(Request[int]):
-    """Commits ShareLinkDownload, and returns the download's ID, or 0 if no report of its delivery is needed."""
+class CountDownload(Request[CountedDownload]):
+    """Commits ShareLinkDownload."""
 
     session: int
     path: Path
@@ -138,7 +158,8 @@ class CountDownload(Request[int]):
 
 @message("share_links.delivered")
 class ReportDelivery(Request[None]):
-    """Commits ShareLinkDelivered."""
+    """Commits ShareLinkDelivered or ShareLinkCut."""
 
     download: int
     span: tuple[int, int] | None
+    is_delivered: bool

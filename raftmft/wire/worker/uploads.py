@@ -73,6 +73,15 @@ class ReserveSpace(Request[int]):
     is_announced: bool
 
 
+@message("fs.note_sent_name")
+class NoteSentName(Request[None]):
+    """Commits NoteSentName. Below feature level 13, it does nothing."""
+
+    session: int
+    path: Path
+    sent: bytes
+
+
 @message("fs.checkpoint")
 class Checkpoint(Request[None]):
     """Commits a prefix of the upload. The worker must have synced its own copies of the chunks."""

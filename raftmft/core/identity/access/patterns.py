@@ -6,6 +6,7 @@ Most patterns are an exact name, a prefix or a suffix, and need no regular expre
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from fnmatch import fnmatchcase
 from functools import lru_cache
 
@@ -43,6 +44,11 @@ class Patterns:
         """Returns whether the name is allowed. Trailing dots and spaces are ignored, because Windows drops them."""
         text = _lowered(name.rstrip(b". "))
         return self._allowed.matches(text) and not self._denied.matches(text)
+
+    def fits_renamed(self, name: bytes, sent: Sequence[bytes]) -> bool:
+        """Like `fits`, for a file with sent names (fs/sent_names.py). A number does not lift an exclusion."""
+        return any(map(self.fits, sent)) or (
+            self.fits(name) and not any(self._denied.matches(_lowered(one.rstrip(b". "))) for one in sent))
 
     def work_ns(self, names: int, name_bytes: int) -> int:
         """Estimates the worst-case time that `fits` takes for `names` names with a total length of `name_bytes`."""

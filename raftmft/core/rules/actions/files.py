@@ -10,26 +10,28 @@ Below feature level 6, targets are not inspected, steps have no results, and mov
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any
 
 from raftmft.core.audit.kinds import GAVE_UP, SUCCEEDED, ActionResult
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers
 from raftmft.core.fs.namespace import FILE, FILE_MODE, Namespace
+from raftmft.core.fs.sent_names import derived
 from raftmft.core.fs.uploads import Uploads
 from raftmft.core.identity.access.permissions import Principal, charge
 from raftmft.core.inspection.scope import Case
 from raftmft.core.inspection.verdicts import Inspection, uninspected
-from raftmft.core.names import path_text
+from raftmft.core.names import bytes_of, path_text
 from raftmft.core.outcome import Code
 from raftmft.core.rules.actions.commands import EventAction, EventFile, EventFileAttempt
-from raftmft.core.rules.actions.targets import OVERWRITE, WAIT, Targets
+from raftmft.core.rules.actions.targets import NUMBER, OVERWRITE, WAIT, Targets
 from raftmft.core.rules.actions.tombstones import Tombstones
 from raftmft.core.rules.attempts import Attempts
 from raftmft.core.rules.commands import EventStep
 from raftmft.core.rules.events import Event, Events
-from raftmft.core.rules.registry import Facts, RuleRegistry
+from raftmft.core.rules.registry import Facts, RuleRegistry, sent_names_of, with_sent_names
 from raftmft.core.rules.restorable import AFTER_DOWNLOAD, period_ms
 from raftmft.core.rules.triggers import DOWNLOAD, UPLOAD, Triggers
 from raftmft.core.state import Refuse, State
@@ -120,16 +122,16 @@ class FileActions:
     def _copy(self, event: Event, command: EventAction, parent: int, name: bytes) -> Event:
         """Creates the target file, and returns the event with that file in place of its own."""
         copy = self._written(event, command)
-        name = self._choose(copy, parent, name, command.exists)
+        name, sent = self._choose(copy, parent, name, command.exists)
         self._targets.clear(parent, name, command.exists, self._protect_ms(event))
         tree = self._targets.charge(parent, copy.content)
         self._inspect(event, command)
         file = self._namespace.add_inode(FILE, FILE_MODE, tree, 0)
         self._state.db.execute("UPDATE inodes SET size=?, depth=?, ids=?, digest=?, version=id WHERE id=?",
                                (copy.size, copy.depth, copy.ids, copy.facts["digest"], file))
-        self._place(copy, parent, name, file)
+        self._place(copy, parent, name, file, sent)
         self._namespace.gate.set_author(file, self._uid(event))
-        facts = self._record(copy, "copy", event.facts["file"], self._targets.text(parent, name))
+        facts = self._record(copy, "copy", event.facts["file"], self._targets.text(parent, name), sent)
         self._triggers.fire(UPLOAD, facts, file)
         copy = copy._replace(file=file, file_version=file, facts=_for_later_actions(facts))
         if command.verb == "write" and self._fresh.is_on:
@@ -145,8 +147,8 @@ class FileActions:
             return
         if source == (parent, name):
             return
-        name = self._choose(event, parent, name, command.exists)
-        facts = self._record(event, "rename", targets.text(*source), targets.text(parent, name))
+        name, sent = self._choose(event, parent, name, command.exists)
+        facts = self._record(event, "rename", targets.text(*source), targets.text(parent, name), sent)
         targets.clear(parent, name, command.exists, self._protect_ms(event))
         self._detach(event, *source)
         namespace.drop_name(*source)  # first, while the retention policy of the source's tree still applies
@@ -160,7 +162,7 @@ class FileActions:
                                    (targets.charge(parent, event.content), event.file))
         self._inspect(event, command)
         namespace.changed(source[0])
-        self._place(event, parent, name, event.file)
+        self._place(event, parent, name, event.file, sent)
         self._events.set_file(event._replace(facts=_for_later_actions(facts)), command.result)
         self._triggers.fire(UPLOAD if leaves else "rename", facts, event.file)
 
@@ -190,17 +192,19 @@ class FileActions:
             if self._namespace.count_names(event.file) == 1:
                 self._uploads.detach(event.file, parent, name)
 
-    def _choose(self, event: Event, parent: int, name: bytes, exists: str) -> bytes:
-        """Returns the name for the delivered file. Regardless of `exists`, a non-empty file replaces an empty
-        placeholder that a rule has recently delivered for the same user.
+    def _choose(self, event: Event, parent: int, name: bytes, exists: str) -> tuple[bytes, list[bytes]]:
+        """Returns the name and the sent names of the delivered file. Regardless of `exists`, a non-empty file replaces
+        an empty placeholder that a rule has recently delivered for the same user.
         """
         found = self._namespace.lookup(parent, name) if self._fresh.is_on and event.size else None
         if found is not None and self._fresh.is_placeholder(found[0], uid := self._uid(event)):
             self._namespace.unlink(parent, name, found[0], finisher=uid)
-        return self._targets.choose(parent, name, exists)
+        chosen, sent = self._targets.choose(parent, name, exists), _inherited(event, name)
+        return chosen, [*sent, name] if chosen != name and self._namespace.sent_names.is_on else sent
 
-    def _place(self, event: Event, parent: int, name: bytes, file: int) -> None:
+    def _place(self, event: Event, parent: int, name: bytes, file: int, sent: Sequence[bytes]) -> None:
         self._targets.add_name(parent, name, file, FILE)
+        self._namespace.sent_names.put(parent, name, sent)
         if self._fresh.is_on and not event.size and (uid := self._uid(event)):
             self._fresh.delivered_empty(file, uid)
 
@@ -219,6 +223,9 @@ class FileActions:
     def _case(self, event: Event, command: EventAction) -> Case:
         content = command.content or event.content
         facts = self._facts_at(event._replace(size=content.size), command.target)
+        if self._namespace.sent_names.is_on and command.exists == NUMBER and (
+                where := self._namespace.sent_names.locate(command.target)):  # the numbered name may match more rules
+            facts = with_sent_names(facts, [*sent_names_of(facts), self._targets.choose(*where, NUMBER)])
         if command.content is not None:
             return self._inspection.scope.of_delivery({**facts, "digest": command.digest}, content)
         return self._inspection.scope.of_delivery(facts, content, event.facts, event.file_version)
@@ -232,17 +239,27 @@ class FileActions:
                 raise uninspected()
             self._inspection.accept(_actor(event), case)
 
-    def _facts_at(self, event: Event, file: str) -> Facts:
-        return {**event.facts, **self._registry.facts(user=event.facts["user"], address=event.facts["address"],
-                                                      size=event.size, path="/" + file.split("/", 2)[-1], file=file)}
+    def _facts_at(self, event: Event, file: str, sent: Sequence[bytes] = ()) -> Facts:
+        facts = self._registry.facts(user=event.facts["user"], address=event.facts["address"], size=event.size,
+                                     path="/" + file.split("/", 2)[-1], file=file)
+        with suppress(ValueError):  # `Targets.reach` refuses such a name
+            sent = sent or _inherited(event, bytes_of(facts["name"]))
+        return with_sent_names(event.facts | facts, sent)
 
-    def _record(self, event: Event, kind: str, file: str, target: str | None = None) -> Facts:
+    def _record(self, event: Event, kind: str, file: str, target: str | None = None,
+                sent: Sequence[bytes] = ()) -> Facts:
         """Audits the action, and returns the facts of the event that it causes."""
         self._audit.record(kind, user=f"rule:{event.rule}", path=file, target=target, member=event.member,
                            size=event.size, digest=event.facts["digest"])
-        return {**self._facts_at(event, target or file), "before": file if target else "",
+        return {**self._facts_at(event, target or file, sent), "before": file if target else "",
                 **({AFTER_DOWNLOAD: True} if self._follows_download(event) else {}),
                 "chain": [*event.facts.get("chain", ()), event.rule]}
+
+
+def _inherited(event: Event, name: bytes) -> list[bytes]:
+    """Returns the sent names that the event's file passes on to a target with this name."""
+    sent = sent_names_of(event.facts)
+    return derived(bytes_of(event.facts["name"]), sent, name) if sent else []
 
 
 def _for_later_actions(facts: Facts) -> Facts:

@@ -31,6 +31,8 @@ class Scope:
     The second argument is the range of bytes that was requested, or None for everything.
     It may refuse the download by raising an error. It is not called for HEAD, or for a reply without content.
     """
+    visitor: str = ""
+    """The identity of a link's visitor, which no other visitor can guess."""
 
     def path(self, seen: bytes) -> bytes:
         """Returns the path in the session's view for a client's path, which must not contain ".."."""

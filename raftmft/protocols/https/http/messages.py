@@ -53,6 +53,8 @@ class Request:
         self.reply: Reply | None = None
         self.status = 0
         """The status of the response, once it has begun."""
+        self.reply_headers: dict[str, str] = {}
+        """Added to the response, whichever handler sends it."""
         self.is_last = head.is_http_1_0 or "close" in head.headers.get("connection", "").lower()
         """Whether the connection ends after the response."""
         self._awaits_continue = head.headers.get("expect", "").lower() == "100-continue" and not head.is_http_1_0
@@ -198,6 +200,7 @@ class Request:
         framing = ["connection: close"] if self.is_last else []
         if has_body(status) and (is_chunked or length is not None):
             framing.append("transfer-encoding: chunked" if is_chunked else f"content-length: {length}")
+        headers = {**self.reply_headers, **headers}
         self.reply = Reply(self._input, encode_head(status, headers, framing), length, is_chunked=is_chunked,
                            has_body=has_body(status) and self._head.method != "HEAD",
                            is_for_browser="sec-fetch-dest" in self.headers, is_last=self.is_last,

@@ -47,7 +47,7 @@ def unlock(body: type) -> Json:
 
 _INFO = object_of(locked=BOOLEAN, needs_password=BOOLEAN, needs_code=BOOLEAN)
 _INFO["properties"] |= {"kind": TEXT, "name": TEXT, "type": TEXT, "size": nullable(INTEGER), "expires": TIME,
-                        "downloads_left": nullable(INTEGER)}
+                        "downloads_left": nullable(INTEGER), "may_repeat": BOOLEAN}
 INFO = _operation("Describe a link", {200: answer("A locked link has only the required properties.", _INFO)})
 GET = _operation(
     "Download a shared file, or list a shared folder",

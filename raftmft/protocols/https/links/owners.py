@@ -24,7 +24,8 @@ _KIND = {**TEXT, "enum": [SHARE, REQUEST]}
 _LINK = {"id": INTEGER, "kind": _KIND, "path": TEXT, "href": TEXT, "type": {**TEXT, "enum": ["file", "directory"]},
          "created": TIME, "expires": TIME, "has_password": BOOLEAN, "emails": array_of(TEXT),
          "max_downloads": nullable(INTEGER), "downloads": INTEGER, "uploads": INTEGER, "last_used": nullable(TIME),
-         "problem": {**nullable(TEXT), "description": "Why the link does not work at the moment."}}
+         "problem": {**nullable(TEXT), "description": "Why the link does not work at the moment."},
+         "warnings": {**array_of(TEXT), "description": "Why the link may not work for a visitor from outside."}}
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +47,7 @@ def routes(site: Site) -> list[Route]:
         return await site.access.serve(request, partial(_create, site, request))
 
     async def show(request: Request) -> Response:
-        return await site.access.serve(request, partial(_list, site))
+        return await site.access.serve(request, partial(_list, site, request))
 
     async def revoke(request: Request) -> Response:
         return await site.access.serve(request, partial(_revoke, site, request.params["id"]))
@@ -80,13 +81,13 @@ async def _create(site: Site, request: Request, files: FileSession) -> Response:
         raise HttpError(400, "the password is empty; omit it for a link without one", "invalid")
     created = await site.ask(CreateLink(
         files.user.id, body.kind, await files.resolve(_path_of(body)), body.expires or "", body.password or "",
-        body.emails or [], body.max_downloads or 0))
+        body.emails or [], body.max_downloads or 0, request.origin))
     url = f"{created.public_url or request.origin}/s/{created.token}"
     return json_response({**_shown(created.link), "url": url, "token": created.token}, 201)
 
 
-async def _list(site: Site, files: FileSession) -> Response:
-    own = await site.ask(ListLinks(files.user.id))
+async def _list(site: Site, request: Request, files: FileSession) -> Response:
+    own = await site.ask(ListLinks(files.user.id, request.origin))
     return json_response({"links": [_shown(link) for link in own.links], "kinds": own.kinds, "max_days": own.max_days,
                           "can_send_codes": own.can_send_codes})
 
@@ -112,4 +113,5 @@ def _shown(link: OwnLink) -> dict[str, Any]:
             "type": "file" if link.is_file else "directory", "created": iso(link.created_ms),
             "expires": iso(link.expires_ms), "has_password": link.has_password, "emails": list(link.emails),
             "max_downloads": link.max_downloads or None, "downloads": link.downloads, "uploads": link.uploads,
-            "last_used": iso(link.used_ms) if link.used_ms else None, "problem": link.problem or None}
+            "last_used": iso(link.used_ms) if link.used_ms else None, "problem": link.problem or None,
+            "warnings": link.warnings}

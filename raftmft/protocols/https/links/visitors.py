@@ -3,11 +3,15 @@
 The page is the same for every token. Every other request first asks the node for the link. If that is unlocked, the
 handlers of files, zips and tus serve the request in a session that the state machine confines to the link
 (core/links/visitors.py), so nothing here is a security boundary except for the download count.
+
+A cookie tells visitors apart. The page gives each browser a random one. Any other request without a cookie gets one
+that the node derives from its address and User-Agent, so a program is recognized whether or not it keeps cookies.
 """
 
 from __future__ import annotations
 
 import re
+import secrets
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
@@ -38,6 +42,9 @@ from raftmft.wire.worker import share_links as m
 
 PREFIX = "/s/{token}"
 PROOF_COOKIE = "__Secure-raftmft-link"
+VISITOR_COOKIE = "__Secure-raftmft-visitor"
+VISITOR_COOKIE_BYTES, VISITOR_COOKIE_LIFETIME_S = 16, 7 * 86_400
+_HEXADECIMAL = re.compile("[0-9a-f]{32,64}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +69,7 @@ def routes(site: Site) -> list[Route]:
     visitors = _Visitors(site)
     get, get_zip = (partial(visitors.serve, SHARE, handler=handler) for handler in (downloads.get, zips.get_zip))
     return [
-        Route("GET", PREFIX, pages.page), Route("GET", f"{PREFIX}/", pages.page),
+        Route("GET", PREFIX, _page), Route("GET", f"{PREFIX}/", _page),
         Route("GET", f"{PREFIX}/info", visitors.describe, operations.INFO),
         Route("POST", f"{PREFIX}/code", visitors.send_code, operations.send_code(CodeWanted)),
         Route("POST", f"{PREFIX}/unlock", visitors.unlock, operations.unlock(Unlocking)),
@@ -89,7 +96,7 @@ class _Visitors:
         return json_response({
             **about, "kind": link.kind, "name": text_of(link.path[-1]) if link.path else "",
             "type": "directory" if link.file_size is None else "file", "size": link.file_size,
-            "expires": iso(link.expires_ms), "downloads_left": link.downloads_left})
+            "expires": iso(link.expires_ms), "downloads_left": link.downloads_left, "may_repeat": link.may_repeat})
 
     async def send_code(self, request: Request) -> Response:
         """Asks for a code. The answer is the same for every address."""
@@ -128,30 +135,54 @@ class _Visitors:
 
     async def _run(self, request: Request, link: m.OpenedLink, handler: ScopedHandler,
                    files: FileSession) -> Response | None:
-        counted: m.ReportDelivery | None = None
+        admitted: list[tuple[m.CountedDownload, tuple[int, int] | None]] = []
 
         async def count(path: bytes, span: tuple[int, int] | None) -> None:
-            nonlocal counted
-            if download := await self._site.ask(m.CountDownload(files.user.id, await files.resolve(path), span)):
-                counted = m.ReportDelivery(download, span)
+            counted = await self._site.ask(m.CountDownload(files.user.id, await files.resolve(path), span))
+            admitted.append((counted, span))
 
-        response = await handler(request, Scope(files, path_bytes(link.path), f"/s/{request.params['token']}", count))
-        if counted is not None and request.reply is not None and request.reply.was_delivered:
-            with suppress(RaftmftError):  # the download then looks interrupted, and can be continued
-                await self._site.ask(counted)
-        return response
+        try:
+            return await handler(request, Scope(files, path_bytes(link.path), f"/s/{request.params['token']}", count,
+                                                link.identity))
+        finally:
+            is_delivered = request.reply is not None and request.reply.was_delivered
+            for counted, span in admitted:
+                if counted.reports_delivery if is_delivered else counted.reports_cut:
+                    with suppress(RaftmftError):  # the request then counts as cut when its session has ended
+                        await self._site.ask(m.ReportDelivery(counted.download, span, is_delivered))
 
     async def _open(self, request: Request) -> m.OpenedLink:
         header = request.headers.get("authorization", "")
         basic = parse_authorization(header) if header.lower().startswith("basic ") else None
         try:
             with _for_visitor():
-                return await self._site.ask(m.OpenLink(request.params["token"], request.client.address,
-                                                       request.cookie(PROOF_COOKIE), basic.secret if basic else ""))
+                link = await self._site.ask(m.OpenLink(
+                    request.params["token"], request.client.address, request.cookie(PROOF_COOKIE),
+                    basic.secret if basic else "", _visitor_cookie(request), request.client.software))
         except HttpError as error:
             if error.code != m.WRONG_GUESS:
                 raise
             raise _locked(request, str(error), offers_basic=True) from None
+        _set_visitor_cookie(request, link.cookie)
+        return link
+
+
+async def _page(request: Request) -> Response:
+    _set_visitor_cookie(request, _visitor_cookie(request) or secrets.token_hex(VISITOR_COOKIE_BYTES))
+    return await pages.page(request)
+
+
+def _visitor_cookie(request: Request) -> str:
+    cookie = request.cookie(VISITOR_COOKIE)
+    return cookie if _HEXADECIMAL.fullmatch(cookie) else ""
+
+
+def _set_visitor_cookie(request: Request, cookie: str) -> None:
+    """With SameSite=Strict, a visitor who follows the link from webmail a second time would become a new one."""
+    token = request.params["token"]
+    if cookie and _HEXADECIMAL.fullmatch(token):
+        request.reply_headers["set-cookie"] = (f"{VISITOR_COOKIE}={cookie}; Path=/s/{token}; Secure; HttpOnly; "
+                                               f"SameSite=Lax; Max-Age={VISITOR_COOKIE_LIFETIME_S}")
 
 
 async def _put(request: Request, scope: Scope) -> Response:

@@ -2,7 +2,8 @@
 
 An upload's ID is random, and only its hash reaches the node. If the metadata has an "idempotency_key", the ID is
 derived from it instead. A client that has missed the reply to its POST then gets the same upload by repeating it. That
-matters for a POST that contains the whole file, which would otherwise be published twice.
+matters for a POST that contains the whole file, which would otherwise be published twice. The ID also depends
+on the visitor of a link, so that two visitors with the same key do not share an upload.
 """
 
 from __future__ import annotations
@@ -46,7 +47,8 @@ async def create(request: Request, scope: Scope) -> Response:
         raise
     upload_id = secrets.token_hex(ID_BYTES)
     if target.idempotency_key:
-        upload_id = hashlib.blake2b(f"{length} {metadata}".encode(), digest_size=ID_BYTES).hexdigest()
+        upload_id = hashlib.blake2b(f"{length} {metadata}".encode(), key=scope.visitor.encode(),
+                                    digest_size=ID_BYTES).hexdigest()
     spec = ResumableSpec(_key_of(upload_id), await scope.files.resolve(scope.path(target.path)), length,
                          target.overwrite, target.mtime, metadata)
     uploads, received = _uploads(scope), bytearray()
