@@ -23,7 +23,7 @@ from blake3 import blake3
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, InvalidTag
 from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
@@ -329,8 +329,9 @@ def common_name(text: str) -> x509.Name:
     return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, text)])
 
 
-def certificate_builder(subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePublicKey, begin: datetime,
-                        days: float, signer: ec.EllipticCurvePublicKey, serial: int = 0) -> x509.CertificateBuilder:
+def certificate_builder(subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePublicKey | rsa.RSAPublicKey,
+                        begin: datetime, days: float, signer: ec.EllipticCurvePublicKey,
+                        serial: int = 0) -> x509.CertificateBuilder:
     """Returns a builder with the fields that all certificates have. The serial number is random by default."""
     return (
         x509.CertificateBuilder()
@@ -345,10 +346,10 @@ def certificate_builder(subject: x509.Name, issuer: x509.Name, key: ec.EllipticC
     )
 
 
-def key_usage(*, signs_certificates: bool) -> x509.KeyUsage:
+def key_usage(*, signs_certificates: bool, enciphers_keys: bool = False) -> x509.KeyUsage:
     """Returns the key usage of a CA, or that of a TLS endpoint."""
     return x509.KeyUsage(
-        digital_signature=not signs_certificates, content_commitment=False, key_encipherment=False,
+        digital_signature=not signs_certificates, content_commitment=False, key_encipherment=enciphers_keys,
         data_encipherment=False, key_agreement=False, key_cert_sign=signs_certificates, crl_sign=signs_certificates,
         encipher_only=False, decipher_only=False)
 
@@ -358,7 +359,7 @@ def certificate_pem(certificate: x509.Certificate) -> bytes:
     return certificate.public_bytes(serialization.Encoding.PEM)
 
 
-def key_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
+def key_pem(key: ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey) -> bytes:
     """Returns a private key in PEM format, without a passphrase."""
     return key.private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())

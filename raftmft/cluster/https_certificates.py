@@ -12,11 +12,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
+from functools import lru_cache
 
 from blake3 import blake3
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from raftmft.cluster.certificates import (
@@ -30,6 +31,7 @@ from raftmft.cluster.certificates import (
     key_usage,
     load_key,
 )
+from raftmft.cluster.derived_rsa import derive_rsa_key
 
 PERIOD = timedelta(days=30)
 _EPOCH = datetime.fromtimestamp(0, UTC)
@@ -60,21 +62,27 @@ def period_start(now: datetime) -> datetime:
     return now - (now - _EPOCH) % PERIOD
 
 
-def issue_https(authority: Issued, names: Sequence[x509.GeneralName], now: datetime) -> Issued:
+def issue_https(authority: Issued, names: Sequence[x509.GeneralName], now: datetime, *, is_rsa: bool = False) -> Issued:
     """Returns the certificate for these names, which is valid for NODE_DAYS from the start of the current period."""
     begin, signer = period_start(now), load_key(authority.key)
-    key = _derive(authority.key, f"server {int(begin.timestamp())}".encode())
+    seed = _derive(authority.key, f"{'RSA ' * is_rsa}server {int(begin.timestamp())}".encode())
+    key = _rsa_key(seed.private_numbers().private_value) if is_rsa else seed
     issuer = x509.load_pem_x509_certificate(authority.certificate).subject
     certificate = (
         certificate_builder(common_name("raftmft HTTPS port"), issuer, key.public_key(), begin - BACKDATED,
-                            NODE_DAYS + BACKDATED.days, signer.public_key(), _serial(key, names))
+                            NODE_DAYS + BACKDATED.days, signer.public_key(), _serial(seed, names))
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
-        .add_extension(key_usage(signs_certificates=False), critical=True)
+        .add_extension(key_usage(signs_certificates=False, enciphers_keys=is_rsa), critical=True)
         .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
         .add_extension(x509.SubjectAlternativeName(names), critical=False)
         .sign(signer, hashes.SHA256(), ecdsa_deterministic=True)
     )
     return Issued(certificate_pem(certificate), key_pem(key))
+
+
+@lru_cache(1)
+def _rsa_key(secret: int) -> rsa.RSAPrivateKey:
+    return derive_rsa_key(secret.to_bytes(32))
 
 
 def _derive(parent_key: bytes, purpose: bytes) -> ec.EllipticCurvePrivateKey:

@@ -216,6 +216,7 @@ FTP_CAS_KEY, FTP_CERTIFICATES_KEY = "ftp.client_cas", "ftp.require_client_certif
 FTP_ADDRESS_KEY, FTP_NUL_KEY = "ftp.public_address", "ftp.ascii_allows_nul"
 FTP_ROUTING_KEY = "ftp.routing"
 FTP_UPLOAD_WAIT_KEY, FTP_BLOCK_WAIT_KEY, MAX_FTP_WAIT_S = "ftp.upload_wait_s", "ftp.block_wait_s", 900
+TLS_CIPHERS_KEY = "tls.ciphers"
 
 OPTIONS: dict[str, Option] = {option.key: option for option in (
     Option("replicas", "int", "", f"a whole number, 1 to {MAX_REPLICAS}",
@@ -350,6 +351,9 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
     Option(FTP_ADDRESS_KEY, "hosts", "", "HOST or HOST:PORT with commas between, or nothing",
            "the address for explicit FTPS that connection sheets give to partners, such as that of a load balancer; "
            "the default port is 21; the cluster's own certificate includes its hosts", hosts_of, ",".join, TWELFTH),
+    Option(TLS_CIPHERS_KEY, "word", "modern", "modern or compat",
+           "TLS 1.2 ciphers of HTTPS and FTPS; compat adds AES-CBC, and RSA key exchange without forward secrecy, for "
+           "clients that support nothing better", _one_of("modern", "compat"), level=THIRTEENTH),
     Option(FTP_PLAIN_KEY, "networks", "", f"networks like 10.0.0.0/8,fd00::/8 (at most {MAX_NETWORKS}), or nothing",
            "client networks that may use FTP without TLS, which sends passwords and files unencrypted", _networks,
            lambda networks: ",".join(map(str, networks)), TWELFTH),

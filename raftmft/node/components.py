@@ -106,6 +106,7 @@ from raftmft.node.keys.clusterkeys import ClusterKeys
 from raftmft.node.keys.hostkeys import HostKeys
 from raftmft.node.keys.retired import RetiredKeys
 from raftmft.node.keys.vault import Vault
+from raftmft.node.listener.https_certificate import RsaRequests
 from raftmft.node.listener.ports import ClientPorts
 from raftmft.node.listener.relays import Relays
 from raftmft.node.members.address import Address
@@ -377,7 +378,7 @@ class Components:
                                  self._greet, lambda: self.worker_settings.settled(), self.local_opens, inline_uploads,
                                  self.failures,
                                  [*self.https_services.handlers, self.relays, self.ftp_logins, self.outgoing, incoming,
-                                  self.place_cache])
+                                  self.place_cache, RsaRequests(lambda: self.ports.certificates)])
         self.board = self.replica.lease.host = Board(self.state, self._wants_lease)
         self.workers = Workers(self.settings.worker_count, self.dispatch.handle, self._worker_gone,
                                lambda start: f"worker{self.run_name}x{start}",

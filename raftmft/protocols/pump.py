@@ -37,8 +37,8 @@ COPY_BYTES = 128 << 10
 MAX_UNSENT_BYTES = 1 << 20
 """Limits what the kernel queues for a slow receiver, in addition to the data in flight."""
 MAX_EVENTS_A_TURN = 64
-MAX_CLOSE_NOTIFY_BYTES = 31
-"""The size of the record with which a TLS client closes: 24 bytes in TLS 1.3, and 23 or 31 in TLS 1.2."""
+MAX_CLOSE_NOTIFY_BYTES = 85
+"""The size of the record with which a TLS client closes: 24 bytes in TLS 1.3, and 23 to 85 in TLS 1.2."""
 TARGET_RESET_S = 2.0
 """How long a client may leave unread what the target has sent before its reset."""
 FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.005, 0.5

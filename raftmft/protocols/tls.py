@@ -11,15 +11,17 @@ from __future__ import annotations
 
 import asyncio
 import fcntl
+import hashlib
 import socket
 import ssl
 import sys
 import termios
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import cast
 
+from raftmft.protocols import tls_tickets
 from raftmft.protocols.tls_records import RecordBoundaries
 
 RECORD_BYTES = 16 << 10
@@ -31,7 +33,12 @@ YIELD_EVERY_BYTES = 1 << 20
 """Sending lets other tasks run at least this often, even if it never has to wait."""
 ACKNOWLEDGED_POLL_S, SLOWEST_POLL_S = 0.05, 1.0
 """A long wait polls less often, so that many stalled clients cost little CPU time."""
-_TLS_HANDSHAKE, _TCP_CLOSE = 0x16, 7
+MAX_HELLO_BYTES = 128 << 10
+NOTHING_IN_COMMON = ("NO_SHARED_CIPHER", "NO_SUITABLE_SIGNATURE_ALGORITHM", "NO_SHARED_SIGNATURE_ALGORITHMS",
+                     "NO_SUITABLE_KEY_SHARE", "NO_SHARED_GROUPS", "WRONG_SIGNATURE_TYPE")
+TLS_HANDSHAKE, _TCP_CLOSE = 0x16, 7
+_HELLO_RETRY = hashlib.sha256(b"HelloRetryRequest").digest()
+"""Marks the TLS 1.3 answer that asks for another hello, and so does not show yet whether a session is resumed."""
 _CLOSING_BYTES = 128
 """More than `close_notify` and a FIN, for which a client that has all the content need not wait."""
 _RECEIVED = memoryview(bytearray(BULK_BYTES))
@@ -50,6 +57,15 @@ class NotTls(ConnectionLost):
     """The client began with something other than a TLS handshake. The connection is still open."""
 
 
+class HandshakeFailed(ConnectionLost):
+    """OpenSSL has refused a handshake, or received an alert. `hello` is the client's first message."""
+
+    def __init__(self, error: OSError, hello: bytes) -> None:
+        self.reason, self.hello = str(getattr(error, "reason", None) or error.strerror), hello
+        self.detail: str = getattr(error, "verify_message", None) or self.reason.lower().replace("_", " ")
+        super().__init__(f"the TLS handshake failed: {self.reason}")
+
+
 class TlsStream(asyncio.BufferedProtocol):
     """One connection. Deadlines are times of `time.monotonic`. `on_lost` is called once, when the socket closes.
 
@@ -65,12 +81,12 @@ class TlsStream(asyncio.BufferedProtocol):
         self._records = RecordBoundaries() if reads_after_reset else None
         self._transport: asyncio.Transport
         self._waiter: asyncio.Future[None] | None = None
-        self._first_byte: int | None = None
+        self.first_byte: int | None = None
         self._is_reading = self._may_write = True
         self._is_discarding = self._has_fin = self._has_close_notify = self._is_shut_down = False
         self._sent_since_yield = 0
         self._deferred_tickets = b""
-        self.has_skipped_handshake = False
+        self.has_skipped_handshake = self._has_ended_tls = False
         self.has_closed_early = False
         """Whether the peer's FIN arrived while content was unacknowledged or still unwritten."""
         self.is_bulk = self.is_lost = False
@@ -82,7 +98,7 @@ class TlsStream(asyncio.BufferedProtocol):
         """Treats all further input and output as TLS. `handshake` must follow, and `has_input` must be false."""
         assert self._tls is None and not self.has_input
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
-        self._first_byte = None
+        self.first_byte = None
 
     @property
     def is_tls(self) -> bool:
@@ -127,8 +143,8 @@ class TlsStream(asyncio.BufferedProtocol):
     def buffer_updated(self, nbytes: int) -> None:
         if self._is_discarding:
             return
-        if self._first_byte is None:
-            self._first_byte = _RECEIVED[0]
+        if self.first_byte is None:
+            self.first_byte = _RECEIVED[0]
         self._incoming.write(_RECEIVED[:nbytes])
         if self._records is not None:
             self._records.feed(_RECEIVED[:nbytes])
@@ -155,39 +171,77 @@ class TlsStream(asyncio.BufferedProtocol):
         self._wake()
 
     # --- receiving -----------------------------------------------------------------------------------------------
-    async def handshake(self, deadline: float, *, defers_tickets: bool = False) -> None:
+    async def handshake(self, deadline: float, *, defers_tickets: bool = False,
+                        on_mismatch: Callable[[], Awaitable[ssl.SSLContext]] | None = None,
+                        on_new_session: Callable[[], ssl.SSLContext] | None = None) -> None:
         """Performs the TLS handshake. Raises ConnectionLost.
 
         With `defers_tickets`, TLS 1.3 tickets are sent only with the next output. A client that uploads never reads. If
         it closes with a ticket unread, its kernel resets the connection and discards the end of the file.
+
+        The callbacks return another context, which answers the client's hello instead: `on_mismatch` if the client has
+        no algorithms in common with the first one, and `on_new_session` if it resumes none of its sessions.
         """
-        assert self._tls is not None
-        while self._first_byte is None:
+        while self.first_byte is None:
             await self._await_input(deadline)
-        if self._first_byte != _TLS_HANDSHAKE:
+        if self.first_byte != TLS_HANDSHAKE:
             raise NotTls("the client does not speak TLS")
-        while True:
+        hello = bytearray()
+        try:
             try:
-                self._tls.do_handshake()
-                if defers_tickets and self._tls.version() == "TLSv1.3":
-                    self._deferred_tickets = self._outgoing.read()
-                return
-            except ssl.SSLWantReadError:
-                pass
+                await self._read_hello(hello, deadline)
             except ssl.SSLError as error:
-                raise ConnectionLost(f"the TLS handshake failed: {error.reason}") from None
-            finally:
+                if on_mismatch is None or error.reason not in NOTHING_IN_COMMON:
+                    raise
+                self._incoming.read()
+                self._outgoing.read()
+                self._restart(await on_mismatch(), hello)
+            if on_new_session is not None and not self.is_resumed and _HELLO_RETRY not in _peek(self._outgoing):
+                self._incoming.read()
+                self._restart(on_new_session(), hello)
+            while not self._continue_handshake():
                 self.flush()
                 self._acknowledge_promptly()
-            try:
-                await self._await_input(deadline)
-            except ConnectionLost:
-                if not (self.is_lost and self._incoming.pending):  # the client's last message may precede its reset
-                    raise
+                try:
+                    await self._await_input(deadline)
+                except ConnectionLost:
+                    if not (self.is_lost and self._incoming.pending):  # an alert may precede the client's reset
+                        raise
+            if defers_tickets and self._tls is not None and self._tls.version() == "TLSv1.3":
+                self._deferred_tickets = self._outgoing.read()
+        except OSError as error:
+            raise HandshakeFailed(error, bytes(hello)) from None
+        finally:
+            self.flush()
+            self._acknowledge_promptly()
+
+    async def _read_hello(self, hello: bytearray, deadline: float) -> None:
+        """Copies input to `hello` until OpenSSL has an answer, which is not sent yet."""
+        while len(hello) < MAX_HELLO_BYTES:
+            hello += _peek(self._incoming)
+            self._continue_handshake()
+            if self._outgoing.pending:
+                return
+            self._acknowledge_promptly()
+            await self._await_input(deadline)
+        raise OSError(0, "HELLO_TOO_LONG")
+
+    def _restart(self, context: ssl.SSLContext, hello: bytearray) -> None:
+        self._outgoing.read()
+        self._incoming.write(hello + self._incoming.read())
+        self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
+
+    def _continue_handshake(self) -> bool:
+        assert self._tls is not None
+        try:
+            self._tls.do_handshake()
+        except ssl.SSLWantReadError:
+            return False
+        return True
 
     def skip_handshake(self) -> bool:
         """Returns whether the client has sent nothing but a FIN. The stream is then empty, and cannot be written."""
-        if self._first_byte is None and self._has_fin and not self.is_lost:
+        if self.first_byte is None and self._has_fin and not self.is_lost:
             self.has_skipped_handshake = self._has_close_notify = True
         return self.has_skipped_handshake
 
@@ -276,6 +330,11 @@ class TlsStream(asyncio.BufferedProtocol):
         except ssl.SSLError as error:
             raise ConnectionLost(f"the TLS connection has failed: {error.reason}") from None
 
+    def add_ticket(self) -> None:
+        """With TLS 1.3, gives the client a new ticket as part of the next `write`."""
+        if self._tls is not None:
+            tls_tickets.add_ticket(self._tls)
+
     async def drain(self, patience_s: float, least_bytes: int) -> None:
         """Sends what was written, and waits while much is unsent. Raises ConnectionLost.
 
@@ -358,10 +417,22 @@ class TlsStream(asyncio.BufferedProtocol):
 
     def notify_close(self) -> None:
         """Sends what was written and `close_notify`, but no FIN. Further input wakes `wait_for_input`."""
-        if self._tls is not None and not self.is_lost:
-            with suppress(ssl.SSLError):
-                self._tls.unwrap()
+        if not self.is_lost:
+            self._end_tls()
         self.flush()
+
+    def _end_tls(self) -> None:
+        """Discards unread input, and produces `close_notify`.
+
+        OpenSSL forgets the session of a connection that ends in another way, but FTP's next transfer must resume it.
+        """
+        if self._tls is not None and not self._has_ended_tls:
+            self._has_ended_tls = True
+            self._incoming.read()
+            with suppress(ssl.SSLError):
+                if unread := self._tls.pending():
+                    self._tls.read(unread)
+                self._tls.unwrap()
 
     def shut_down(self) -> None:
         """Sends what was written, `close_notify` and a FIN. Further input is discarded."""
@@ -381,6 +452,7 @@ class TlsStream(asyncio.BufferedProtocol):
         if not self.is_lost:
             self._transport.abort()
             self._set_lost()
+        self._end_tls()  # nothing is sent anymore
 
     def _set_lost(self) -> None:
         if not self.is_lost:
@@ -409,6 +481,11 @@ class TlsStream(asyncio.BufferedProtocol):
     def _wake(self) -> None:
         if self._waiter is not None and not self._waiter.done():
             self._waiter.set_result(None)
+
+
+def _peek(bio: ssl.MemoryBIO) -> bytes:
+    bio.write(data := bio.read())
+    return data
 
 
 def _is_closed(connection: socket.socket) -> bool:

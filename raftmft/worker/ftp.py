@@ -11,11 +11,12 @@ from dataclasses import replace
 from raftmft.files.node_link import NodeLink
 from raftmft.logs.lines import fields
 from raftmft.logs.rate_limit import LimitedLog
-from raftmft.protocols.ftp.contexts import server_context
+from raftmft.protocols.ftp.contexts import SessionTls
 from raftmft.protocols.ftp.relayed_ports import RelayedPorts
 from raftmft.protocols.ftp.server import FtpServer
 from raftmft.protocols.ftp.settings import FtpSettings
 from raftmft.protocols.host import Client
+from raftmft.protocols.tls_contexts import Offers
 from raftmft.wire.worker.ftp import DataProblems, FtpConfig
 from raftmft.worker.connections import Connections
 from raftmft.worker.login import NodeAuthenticator
@@ -42,12 +43,12 @@ class FtpService:
             self._config, self._settings = config, FtpSettings.of(config, self._count)
         return self._settings
 
-    def begin(self, connection: socket.socket, client: Client, config: FtpConfig, certificate: bytes, *,
+    def begin(self, connection: socket.socket, client: Client, config: FtpConfig, offers: Offers, *,
               is_implicit: bool, session: bytes) -> None:
         """Begins to serve a control connection. `session` identifies a relayed one, and is otherwise empty."""
         settings, entry = self.settings(config), None
         try:
-            context = server_context(certificate, config.client_cas)
+            tls = SessionTls(offers, config.client_cas, client.address)
         except OSError as error:
             self._no_context.say("cannot serve the FTP connection from %s: %s; run raftmft doctor", client.address,
                                  error, extra=fields(address=client.address))
@@ -58,7 +59,7 @@ class FtpService:
             settings = replace(settings, plain_networks=())  # the other member may not know of a new network yet
             entry = self._relayed[session] = RelayedPorts()
         task = self._connections.spawn(
-            self._server.serve(connection, client, settings, context, is_implicit=is_implicit, entry=entry))
+            self._server.serve(connection, client, settings, tls, is_implicit=is_implicit, entry=entry))
         if session:
             task.add_done_callback(lambda _: self._relayed.pop(session).close())
 

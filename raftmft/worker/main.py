@@ -44,6 +44,7 @@ from raftmft.protocols.host import Client
 from raftmft.protocols.ssh.options import ServerOptions, server_options
 from raftmft.protocols.ssh.passwords import take_passwords_as_sent
 from raftmft.protocols.ssh.server import Connection, Server, assert_patched_names
+from raftmft.protocols.tls_contexts import Offers
 from raftmft.store import descriptors
 from raftmft.store.contentkeys import ContentKeys
 from raftmft.store.shared_places import SharedPlaces
@@ -53,7 +54,7 @@ from raftmft.wire.frames import FrameError
 from raftmft.wire.refusal import refusal
 from raftmft.wire.worker import handover
 from raftmft.wire.worker.chunks import TidySegment
-from raftmft.wire.worker.control import EXIT_DISK_FAILED, Drain, Hello, Settings
+from raftmft.wire.worker.control import EXIT_DISK_FAILED, Drain, GetRsaCertificate, Hello, Settings
 from raftmft.wire.worker.copies import COPIES, ReadHeldChunk, ReleaseChunk, SendChunk
 from raftmft.wire.worker.ftp import FtpConfig
 from raftmft.wire.worker.logins import ConnectionEnded, KillConnections, KillSession
@@ -103,7 +104,7 @@ class Worker:
         self._receiver: CopyReceiver | None = None
         self._local_reads: LocalReads | None = None
         self._keys = ContentKeys()
-        self._banner, self._https_certificate = "", b""
+        self._banner, self._tls_offers = "", Offers(b"")
         self._ftp_config: FtpConfig | None = None
         self._https_proxies: list[Network] = []
         self._options: ServerOptions | None = None
@@ -165,7 +166,8 @@ class Worker:
         self._receiver.deduplicates = settings.deduplicates_copies
         self._keys.go_by(settings.content_keys, encrypts=settings.encrypts)
         connections.inline.is_on = settings.has_inline_uploads
-        self._https_certificate = settings.https_certificate
+        self._tls_offers = Offers(settings.https_certificate, lambda: self._link.request(GetRsaCertificate()),
+                                  allows_old_ciphers=settings.allows_old_tls_ciphers)
         self._ftp_config = settings.ftp
         self._https_proxies = [parse_network(network) for network in settings.https_proxies]
         authenticator = NodeAuthenticator(self._link, connections)
@@ -276,7 +278,7 @@ class Worker:
             self._connections.ended_without_login(client)
         elif message.protocol == HTTPS:
             connection.setblocking(False)
-            self._connections.spawn(self._https.serve(connection, client, self._https_certificate))
+            self._connections.spawn(self._https.serve(connection, client, self._tls_offers))
         elif self._connections.has_capacity():
             self._connections.spawn(self._serve(connection, client))
         else:
@@ -301,7 +303,7 @@ class Worker:
         connection.setblocking(False)
         with suppress(OSError):  # the server will notice that the connection is lost
             connection.send(message.acknowledgment)
-        self._ftp.begin(connection, client, self._ftp_config, self._https_certificate, is_implicit=message.is_implicit,
+        self._ftp.begin(connection, client, self._ftp_config, self._tls_offers, is_implicit=message.is_implicit,
                         session=message.session)
 
     def _arrived_from_job(self, stream: socket.socket, message: handover.NewPull) -> None:

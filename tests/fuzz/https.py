@@ -71,7 +71,7 @@ async def _requests_in(pieces):
                      Route("POST", "/s/{token}/form", form)])
     stream = Stream(pieces)
     await Connection(stream, Client("192.0.2.1:1", 1, 10), lambda request: router.handler_of(request)(request),
-                     lambda: None).serve()
+                     lambda: None).serve(stream.handshake)
     assert b"HTTP/1.1 500" not in stream.sent
     return seen
 

@@ -13,6 +13,7 @@ import uvloop
 
 from raftmft.protocols.host import Client
 from raftmft.protocols.https.server import HttpsServer
+from raftmft.protocols.tls_contexts import Offers
 
 
 @functools.cache
@@ -36,13 +37,14 @@ class Served:
         self.port = self.listener.getsockname()[1]
         self.loop = uvloop.new_event_loop()
         self.tasks = []
+        self.offers = Offers(certificates()[1])
 
     def accept(self):
         connection, (host, port) = self.listener.accept()
         connection.setblocking(False)
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         client = Client(f"{self.proxied_host or host}:{port}", len(self.tasks), 120.0)
-        self.tasks.append(self.loop.create_task(self.server.serve(connection, client, certificates()[1])))
+        self.tasks.append(self.loop.create_task(self.server.serve(connection, client, self.offers)))
 
     def connect_plain(self):
         connection = socket.create_connection(("127.0.0.1", self.port))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ssl
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace
@@ -13,6 +14,7 @@ from cryptography.hazmat.primitives import hashes
 
 from raftmft.cluster import certificates
 from raftmft.cluster.certificates import Issued, is_signed_by, load_key, make_authority, make_key, sign
+from raftmft.cluster.derived_rsa import derive_rsa_key
 from raftmft.cluster.https_certificates import PERIOD, https_authority, issue_https
 from raftmft.errors import ConfigError
 from raftmft.node.doctor.https import examine
@@ -138,6 +140,33 @@ def test_unusable_files_leave_the_current_certificate_and_are_reported(tmp_path:
     expired = issue(None, "a", "a.example", days=-1)
     assert findings(expired.certificate, expired.key) == {"HTTPS certificate": "problem"}
     assert not source.current.is_valid
+
+
+def test_an_rsa_certificate_is_derived_on_demand_or_installed(tmp_path: Path, monkeypatch) -> None:
+    key, secrets = derive_rsa_key(b"secret 9"), []  # its primes are found quickly
+    assert key.public_key().public_numbers().n % 10**12 == 292601331581, "every version must derive the same key"
+    monkeypatch.setattr("raftmft.cluster.https_certificates._rsa_key", lambda secret: secrets.append(secret) or key)
+    source, other = source_in(tmp_path / "a"), source_in(tmp_path / "b")
+    source.refresh(HOSTS, CLUSTER)
+    other.refresh(HOSTS, CLUSTER)
+    assert not secrets
+    rsa = source.rsa_chain_and_key()
+    assert other.rsa_chain_and_key() == rsa and secrets[0] == secrets[1]
+    handshake(replace(source.current, chain_and_key=rsa), https_authority(CLUSTER).certificate, "a.example")
+    site = source_in(tmp_path, https_certificate="site.pem", https_rsa_certificate="rsa.pem")
+
+    def install(name: str, content: bytes) -> Certificate:
+        (tmp_path / name).write_bytes(content)
+        site.refresh(HOSTS, CLUSTER)
+        return site.current
+
+    main, renewed = (one.certificate + one.key for one in (issue(None, "a", "a.example") for _ in range(2)))
+    alone = install("site.pem", main)
+    assert "rsa.pem cannot be read" in site.problem and site.rsa_chain_and_key() == b""
+    both = install("rsa.pem", rsa)
+    assert not site.problem and both.audience != alone.audience and both.short_fingerprint != alone.short_fingerprint
+    assert install("rsa.pem", main) == both and "must have an RSA key" in site.problem
+    assert install("site.pem", renewed).chain_and_key == renewed and site.rsa_chain_and_key() == rsa
 
 
 def test_the_port_is_off_by_default_and_conflicts_are_refused() -> None:

@@ -21,6 +21,12 @@ def examine(ports: ClientPorts) -> list[Finding]:
     findings.append(host.expiry(f"{ports.certificate_protocol} certificate",
                                 datetime.fromtimestamp(certificate.end_s, UTC),
                                 "renew the certificate that https_certificate names"))
+    if certificate.rsa is not None:
+        findings.append(host.expiry("RSA certificate", datetime.fromtimestamp(certificate.rsa.end_s, UTC),
+                                    "renew the certificate that https_rsa_certificate names"))
+        if missing := [name for name in certificate.names if not certificate.rsa.covers(name)]:
+            findings.append(Finding("RSA certificate names", WARNING, f"it is not valid for {', '.join(missing)}",
+                                    "get one with the names of https_certificate"))
     if certificate.is_from_site and (public := urlsplit(ports.public_url).hostname):
         is_covered = certificate.covers(public)
         findings.append(judged("HTTPS name", f"the certificate is {'' if is_covered else 'not '}valid for {public}",

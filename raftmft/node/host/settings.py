@@ -140,6 +140,10 @@ class Settings:
     https_key: str = _setting(
         "A PEM or DER file with the private key of `https_certificate`. A relative path starts at the data directory. "
         "If empty, the key is read from the certificate file.", "")
+    https_rsa_certificate: str = _setting(
+        "Like `https_certificate`, a second certificate with an RSA key and the same names. Only clients that cannot "
+        "use the first one get it.", "")
+    https_rsa_key: str = _setting("Like `https_key`, for `https_rsa_certificate`.", "")
     ftp_port: int = _integer(
         "The TCP port for FTPS with explicit TLS (`AUTH TLS`), usually 21. With 0, it is off.", 0, 0, MAX_PORT)
     ftp_implicit_port: int = _integer(
@@ -182,7 +186,7 @@ class Settings:
 
 _LATER = ("zone", "heal", "admin_url", "admin_certificate", "admin_key", "traces_endpoint", "stop_notice_s",
           "commands", "command_user", "https_port", "https_certificate", "https_key", "ftp_port", "ftp_implicit_port",
-          "ftp_passive_ports", "ftp_advertise")
+          "ftp_passive_ports", "ftp_advertise", "https_rsa_certificate", "https_rsa_key")
 """These keys are omitted from the file while they have their defaults, because the first release rejects unknown keys.
 """
 
@@ -216,6 +220,10 @@ def _model() -> type[Resource]:
 def _check_together(settings: Settings) -> None:
     if settings.admin_key and not settings.admin_certificate:
         raise ValueError('admin_key is set without a certificate; add admin_certificate = "..."')
+    if settings.https_rsa_key and not settings.https_rsa_certificate:
+        raise ValueError('https_rsa_key is set without a certificate; add https_rsa_certificate = "..."')
+    if settings.https_rsa_certificate and not settings.https_certificate:
+        raise ValueError("https_rsa_certificate is for a second certificate; set https_certificate for the first one")
     if settings.https_key and not settings.https_certificate:
         raise ValueError('https_key is set without a certificate; add https_certificate = "..."')
     taken: dict[int, str] = {}

@@ -13,11 +13,14 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
+from functools import cache, partial
 
+import trio
 from blake3 import blake3
 from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey
 from cryptography.hazmat.primitives.hashes import SHA256
 
 from raftmft.cluster.certificates import Issued
@@ -26,6 +29,8 @@ from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
 from raftmft.node.host.tls_files import UNUSABLE, alternative_names, as_pem, read_pair, server_context
+from raftmft.wire.worker.control import GetRsaCertificate
+from raftmft.wire.worker.routing import handles
 
 log = logging.getLogger(__name__)
 
@@ -44,6 +49,8 @@ class Certificate:
     end_s: float
     is_from_site: bool
     short_fingerprint: int
+    rsa: Certificate | None = None
+    """The site's second certificate. `audience` and `short_fingerprint` then stand for both."""
 
     def __repr__(self) -> str:
         return f"Certificate(names={self.names})"
@@ -65,7 +72,8 @@ class CertificateSource:
         self._settings, self._data_dir = settings, data_dir
         self.current: Certificate | None = None
         self.problem = ""
-        self._files: Issued | None = None
+        self._loaded: dict[str, tuple[Issued, Certificate]] = {}
+        self._issue_rsa: Callable[[], Issued] | None = None
         self._issued_for: tuple[list[str], datetime, bytes] | None = None
 
     def refresh(self, hosts: Iterable[str], cluster_authority: Issued | None) -> None:
@@ -76,6 +84,9 @@ class CertificateSource:
         problem = ""
         if self._settings.https_certificate:
             problem = _attempt("https_certificate or https_key", self._load)
+        if self._settings.https_rsa_certificate and self.current and self.current.is_from_site:
+            failure = _attempt("https_rsa_certificate or https_rsa_key", self._load_rsa)
+            problem = problem or failure
         if cluster_authority is not None and not (self.current and self.current.is_from_site):
             failure = _attempt("cannot issue a certificate", lambda: self._issue(hosts, cluster_authority))
             problem = problem or failure
@@ -84,19 +95,66 @@ class CertificateSource:
                         "HTTPS" if self._settings.https_port else "FTPS", problem)
         self.problem = problem
 
-    def _load(self) -> None:
-        files = read_pair(self._data_dir.path, self._settings.https_certificate, self._settings.https_key)
-        if files != self._files:
+    def rsa_chain_and_key(self) -> bytes:
+        """Returns the RSA counterpart of `current`, or b"". Deriving the cluster's takes long, so use a thread."""
+        if (current := self.current) is not None and current.is_from_site:
+            return current.rsa.chain_and_key if current.rsa else b""
+        if self._issue_rsa is None:
+            return b""
+        issued = self._issue_rsa()
+        return issued.certificate + issued.key
+
+    def _read(self, certificate: str, key: str) -> Certificate:
+        files = read_pair(self._data_dir.path, certificate, key)
+        if certificate not in self._loaded or files != self._loaded[certificate][0]:
             chain_and_key = as_pem(files)
             server_context(chain_and_key)  # so that workers never get a certificate that OpenSSL rejects
-            self.current, self._files = _describe(chain_and_key, is_from_site=True), files
+            self._loaded[certificate] = files, _describe(chain_and_key, is_from_site=True)
+        return self._loaded[certificate][1]
+
+    def _load(self) -> None:
+        main = self._read(self._settings.https_certificate, self._settings.https_key)
+        self.current = _paired(main, self.current.rsa) if self.current and self.current.rsa else main
+
+    def _load_rsa(self) -> None:
+        _, main = self._loaded[self._settings.https_certificate]
+        rsa = self._read(self._settings.https_rsa_certificate, self._settings.https_rsa_key)
+        if not _has_rsa_key(rsa) or _has_rsa_key(main):
+            raise ConfigError("it must have an RSA key, and https_certificate another type, such as ECDSA")
+        self.current = _paired(main, rsa)
 
     def _issue(self, hosts: Iterable[str], cluster_authority: Issued) -> None:
         names, now = sorted({host.lower().rstrip(".") for host in (*hosts, *LOOPBACK)}), datetime.now(UTC)
         if (names, period_start(now), cluster_authority.certificate) != self._issued_for:
-            issued = issue_https(https_authority(cluster_authority), alternative_names(names), now)
+            issue = partial(issue_https, https_authority(cluster_authority), alternative_names(names), now)
+            issued = issue()
+            self._issue_rsa = cache(partial(issue, is_rsa=True))
             self.current = _describe(issued.certificate + issued.key, is_from_site=False)
             self._issued_for = names, period_start(now), cluster_authority.certificate
+
+
+class RsaRequests:
+    """Gives a worker the RSA certificate when a client first needs it."""
+
+    def __init__(self, source: Callable[[], CertificateSource]) -> None:
+        self._source, self._one_at_a_time = source, trio.CapacityLimiter(1)
+
+    @handles
+    async def _get(self, _: object, __: GetRsaCertificate) -> bytes:
+        return await trio.to_thread.run_sync(self._source().rsa_chain_and_key, abandon_on_cancel=True,
+                                             limiter=self._one_at_a_time)
+
+
+def _has_rsa_key(certificate: Certificate) -> bool:
+    return isinstance(x509.load_pem_x509_certificate(certificate.chain_and_key).public_key(), RSAPublicKey)
+
+
+def _paired(main: Certificate, rsa: Certificate) -> Certificate:
+    def combined(*numbers: int) -> int:
+        return int.from_bytes(blake3(repr(numbers).encode()).digest(AUDIENCE_BYTES)) or 1
+
+    return replace(main, rsa=rsa, audience=combined(main.audience, rsa.audience),
+                   short_fingerprint=combined(main.short_fingerprint, rsa.short_fingerprint))
 
 
 def _attempt(what: str, action: Callable[[], None]) -> str:

@@ -93,8 +93,9 @@ class ClientPorts:
 
     @property
     def certificate_end_s(self) -> float:
-        """The Unix time at which the certificate expires, or 0 if there is none."""
-        return self.certificate.end_s if self.certificate is not None else 0.0
+        """The Unix time at which the first of the certificates expires, or 0 if there is none."""
+        main = self.certificate
+        return min(main.end_s, (main.rsa or main).end_s) if main is not None else 0.0
 
     @property
     def certificate_protocol(self) -> str:

@@ -15,7 +15,7 @@ from raftmft.core.commands import Bootstrap, ConfigSet, FeatureRaise, HostKeyCha
 from raftmft.core.identity.commands import Arrange, PlanStep
 from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY, NEXT
 from raftmft.core.machine.state_machine import Entry
-from raftmft.core.options import ENCRYPTION_KEY, HTTPS_PROXIES_KEY, KEEPALIVE_KEY, ON
+from raftmft.core.options import ENCRYPTION_KEY, HTTPS_PROXIES_KEY, KEEPALIVE_KEY, ON, TLS_CIPHERS_KEY
 from raftmft.core.outcome import Outcome
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
@@ -117,6 +117,7 @@ class WorkerSettings:
             encrypts=machine.options.get(ENCRYPTION_KEY) == ON, has_inline_uploads=machine.options.uploads_are_inline,
             https_certificate=self._https_certificate, ftp=self.ftp_config(),
             https_proxies=[str(network) for network in machine.options.get(HTTPS_PROXIES_KEY)],
+            allows_old_tls_ciphers=machine.options.get(TLS_CIPHERS_KEY) == "compat",
             deduplicates_copies=machine.options.get("dedup.scope") == "cluster")
         self._read = self._version
 

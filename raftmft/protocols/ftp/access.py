@@ -24,7 +24,7 @@ async def authenticate(session: Session, argument: bytes) -> None:
     session.user_name = None
     session.protects_data = mechanism in ("TLS-P", "SSL")  # clients from before RFC 4217 send no PROT
     control.reply_now(Reply(234, "Begin the TLS handshake"))
-    await control.start_tls(session.context)
+    await control.start_tls(session.tls)
 
 
 async def buffer_size(session: Session, argument: bytes) -> Reply:
@@ -65,6 +65,7 @@ async def user(session: Session, argument: bytes) -> Reply:
     if session.user is not None:
         raise CommandFailed(530, "The user cannot be changed; connect again")
     if not session.control.stream.is_tls and not session.settings.allows_plain(session.client):
+        session.tls.log("plain_login", "the client tried to log in without one; set it to FTP over explicit TLS")
         raise CommandFailed(530, "This server requires encryption; use FTP over explicit TLS (AUTH TLS)")
     if not argument:
         raise CommandFailed(501, "USER needs a name")

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from raftmft.protocols.ftp import limits
+from raftmft.protocols.ftp.contexts import SessionTls
 from raftmft.protocols.ftp.parser import Command, CommandParser, LineTooLong
 from raftmft.protocols.ftp.replies import CommandFailed, Reply
 from raftmft.protocols.tls import RECORD_BYTES, ConnectionLost, NotTls, TlsStream
@@ -70,17 +71,17 @@ class Control:
         """Whether a QUIT waits for the end of the transfer."""
         return bool(self._queued) and self._queued[-1].verb == "QUIT"
 
-    async def start_tls(self, context: ssl.SSLContext) -> None:
+    async def start_tls(self, tls: SessionTls) -> None:
         """Continues with TLS. It must be called before the client can have begun its handshake."""
         with suppress(OSError):  # an urgent byte is not part of a TLS record
             self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_OOBINLINE, 0)
-        self.stream.start_tls(context)
-        await self.handshake()
+        self.stream.start_tls(tls.context)
+        await self.handshake(tls)
 
-    async def handshake(self) -> None:
+    async def handshake(self, tls: SessionTls) -> None:
         """Performs the TLS handshake. The connection is closed if that fails."""
         try:
-            await self.stream.handshake(self.deadline)
+            await tls.handshake(self.stream, self.deadline)
         except ConnectionLost as error:
             if isinstance(error, NotTls):
                 self.stream.write_plain(Reply(421, "A TLS handshake was expected").encode())

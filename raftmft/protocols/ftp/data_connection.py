@@ -11,13 +11,16 @@ import asyncio
 import socket
 import time
 
+from raftmft.protocols import tls_failures
 from raftmft.protocols.ftp import data_ports, limits
 from raftmft.protocols.ftp.data_links import DOWNLOAD, UPLOAD
 from raftmft.protocols.ftp.data_ports import DataPortError, PassivePort
 from raftmft.protocols.ftp.relayed_ports import NO_ENTRY, TRANSFER_LIMIT_S, RelayedPort
 from raftmft.protocols.ftp.replies import CommandFailed
 from raftmft.protocols.ftp.session import Session
-from raftmft.protocols.tls import ConnectionLost, TlsStream
+from raftmft.protocols.tls import ConnectionLost, HandshakeFailed, TlsStream
+
+_NOT_BEGUN = "not_begun", "the connection was silent or cut; check the client's TLS settings, and firewalls on the way"
 
 
 class DataConnection:
@@ -33,6 +36,8 @@ class DataConnection:
         self._entry_timeout: asyncio.Timeout | None = None
         self._opening = asyncio.create_task(self._open())
         self._opening.add_done_callback(lambda task: task.cancelled() or task.exception())  # it may never be taken
+        if session.settings.requires_session_reuse or session.tls.is_resuming:
+            session.control.stream.add_ticket()  # some clients use each ticket only once
 
     async def take(self, *, is_upload: bool) -> TlsStream:
         """Returns the connection, which the caller then owns. Raises CommandFailed. `close` must follow in any case."""
@@ -68,7 +73,7 @@ class DataConnection:
         session, connection = self._session, await self._socket()
         try:
             await self._await_beginning(connection)
-            stream = TlsStream(session.context if session.protects_data else None, max_unsent_bytes=0,
+            stream = TlsStream(session.tls.context if session.protects_data else None, max_unsent_bytes=0,
                                reads_after_reset=session.protects_data)
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         except BaseException:
@@ -130,16 +135,34 @@ class DataConnection:
     async def _secure(self, stream: TlsStream) -> None:
         # Go begins the handshake of an upload only when its source has produced the first byte.
         limit_s = limits.STALL_LIMIT_S if self._direction == UPLOAD else limits.HANDSHAKE_LIMIT_S
-        try:
-            await stream.handshake(time.monotonic() + limit_s, defers_tickets=True)
-        except ConnectionLost:
-            if self._has_begun_early or not stream.skip_handshake():
-                stream.abort()
-                raise
+        tls, must_resume = self._session.tls, self._session.settings.requires_session_reuse
+        try:  # A connection that will be refused must not obtain a session with which the next one is accepted.
+            await stream.handshake(time.monotonic() + limit_s, defers_tickets=True,
+                                   on_new_session=tls.new_context if must_resume else None)
+        except ConnectionLost as error:
+            if not self._has_begun_early and stream.skip_handshake():
+                return
+            cause = tls_failures.cause_of(tls_failures.DATA, stream, error, tls.offer) or _NOT_BEGUN
+            stream.abort()
+            if not isinstance(error, HandshakeFailed):  # clients drop the connection when their command is refused
+                await self._has_transfer.wait()
+            self._record(*cause)
+            raise
+        tls.is_resuming |= stream.is_resumed
 
     def _check_identity(self, stream: TlsStream) -> None:
         session = self._session
         if session.settings.requires_session_reuse and not stream.is_resumed:
+            if session.tls.has_expired:
+                raise CommandFailed(421, "The TLS session has expired; connect again")
+            self._record("not_resumed", "the client did not resume the session of its control connection; enable that "
+                                        "in the client, or run: raftmft config set ftp.require_session_reuse off")
             raise CommandFailed(522, "The data connection must reuse the TLS session of the control connection")
         if stream.peer_certificate != session.control.stream.peer_certificate:
+            self._record("client_certificate", "the client must present the certificate of its control connection")
             raise CommandFailed(522, "The data connection must have the client certificate of the control connection")
+
+    def _record(self, reason: str, text: str) -> None:
+        session = self._session
+        assert session.user is not None
+        tls_failures.log_failure(tls_failures.DATA, session.client.address, reason, text, session.user.user)

@@ -17,6 +17,10 @@ MAX_ALTERNATIVES = 32
 
 HANDSHAKE_LIMIT_S = 30.0
 """For the TLS handshake of a data connection. That of the control connection counts toward the time to log in."""
+HEALTH_CHECK_S = 10.0
+"""A connection that ends without having sent anything is logged only if it has lasted this long."""
+TLS_SESSION_S = 7 * 86400
+"""How long data connections can resume a TLS session. It is the most that TLS 1.3 allows for a ticket."""
 REPLY_LIMIT_S = 60.0
 """How long a client may leave replies unread once the kernel's buffers are full."""
 STALL_LIMIT_S = 300.0

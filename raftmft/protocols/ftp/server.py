@@ -5,19 +5,19 @@ from __future__ import annotations
 import asyncio
 import logging
 import socket
-import ssl
 import time
 
 from raftmft.files.user_session import UserSession
 from raftmft.logs.lines import fields
 from raftmft.protocols.ftp import commands, limits
+from raftmft.protocols.ftp.contexts import SessionTls
 from raftmft.protocols.ftp.control import Control
 from raftmft.protocols.ftp.relayed_ports import RelayedPorts
 from raftmft.protocols.ftp.replies import CommandFailed, Reply
 from raftmft.protocols.ftp.session import Session
 from raftmft.protocols.ftp.settings import FtpSettings
 from raftmft.protocols.host import Authenticator, Client, Host
-from raftmft.protocols.tls import ConnectionLost, TooSlow
+from raftmft.protocols.tls import TLS_HANDSHAKE, ConnectionLost, TooSlow
 
 log = logging.getLogger(__name__)
 
@@ -31,19 +31,19 @@ class FtpServer:
     def __init__(self, host: Host, authenticator: Authenticator) -> None:
         self._host, self._authenticator = host, authenticator
 
-    async def serve(self, accepted: socket.socket, client: Client, settings: FtpSettings, context: ssl.SSLContext, *,
+    async def serve(self, accepted: socket.socket, client: Client, settings: FtpSettings, tls: SessionTls, *,
                     is_implicit: bool, entry: RelayedPorts | None = None) -> None:
-        """Serves a connection until it ends. `context` must be its own, since it ties data connections to the login."""
+        """Serves a connection until it ends. `tls` must be its own, since it ties data connections to the login."""
         try:
             control = await Control.open(accepted, client.limit_s, settings.keepalive_s,
-                                         context if is_implicit else None)
+                                         tls.context if is_implicit else None)
         except OSError as error:
             log.debug("a connection from %s was lost before it could be served: %s", client.address, error,
                       extra=fields(address=client.address))
             accepted.close()
             self._host.ended_without_login(client)
             return
-        await Connection(Session(self._host, self._authenticator, settings, context, control, client, entry,
+        await Connection(Session(self._host, self._authenticator, settings, tls, control, client, entry,
                                  protects_data=is_implicit)).serve()
 
 
@@ -96,7 +96,7 @@ class Connection:
     async def _execute_commands(self) -> None:
         control, count = self._control, 0
         if control.stream.is_tls:
-            await control.handshake()
+            await control.handshake(self._state.tls)
         await control.reply(Reply(220, "raftmft is ready"))
         while True:
             command = await control.next_command()
@@ -115,6 +115,9 @@ class Connection:
     async def _end(self) -> None:
         self._state.set_data_port(None)
         if self.session is None:  # it counts as waiting for a login for as long as it is open
+            if not self._control.stream.is_tls and self._control.stream.first_byte == TLS_HANDSHAKE:
+                self._state.tls.log("implicit", "the client uses implicit TLS on the port for explicit TLS; set it to "
+                                                "explicit TLS, or let it dial ftp_implicit_port")
             await self._control.stream.close(limits.LINGER_S)
             self._host.ended_without_login(self.client)
             self._host.disconnected(self, [])

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import ssl
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import Protocol
@@ -12,6 +11,7 @@ from raftmft.files.session import FileSession
 from raftmft.files.stream_upload import Progress
 from raftmft.files.user_session import UserSession
 from raftmft.protocols.ftp import name_encoding
+from raftmft.protocols.ftp.contexts import SessionTls
 from raftmft.protocols.ftp.control import Control
 from raftmft.protocols.ftp.listing_formats import FACTS
 from raftmft.protocols.ftp.relayed_ports import RelayedPorts
@@ -38,7 +38,7 @@ class Session:
     host: Host
     authenticator: Authenticator
     settings: FtpSettings
-    context: ssl.SSLContext
+    tls: SessionTls
     control: Control
     client: Client
     entry: RelayedPorts | None = None

@@ -56,7 +56,11 @@ async def _upload(session: Session, path: bytes, how: WriteMode, announcement: s
             raise CommandFailed(555, NO_ASCII_RESTART)
         async with StreamUpload(transfer.files, path, CONTINUE if offset else how, offset=offset, seen=seen,
                                 is_resumable=not session.is_ascii) as upload:
-            stream = await transfer.connect(announcement)
+            try:
+                stream = await transfer.connect(announcement)
+            except CommandFailed as failure:
+                upload.explain_interruption(str(failure))
+                raise
             began_s = time.monotonic()
             text = FromNetwork(allows_nul=session.settings.ascii_allows_nul) if session.is_ascii else None
             detector = (None if session.has_sent_type

@@ -10,18 +10,19 @@ import socket
 import ssl
 from collections import Counter
 from contextlib import suppress
-from functools import partial
+from functools import lru_cache, partial
 
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.logs.rate_limit import LimitedLog
+from raftmft.protocols import tls_failures
 from raftmft.protocols.host import Client, Host
 from raftmft.protocols.https.http import limits
 from raftmft.protocols.https.http.connection import Connection
 from raftmft.protocols.https.http.messages import Request
 from raftmft.protocols.https.http.routing import Handler
-from raftmft.protocols.tls import TlsStream
-from raftmft.protocols.tls_contexts import base_context
+from raftmft.protocols.tls import ConnectionLost, TlsStream
+from raftmft.protocols.tls_contexts import Offer, Offers, base_context
 from raftmft.wire.worker.https_clients import ReportUnreadChallenge
 
 log = logging.getLogger(__name__)
@@ -36,8 +37,7 @@ class HttpsServer:
 
     def __init__(self, host: Host, handle: Handler) -> None:
         self._host, self._handle = host, handle
-        self._certificate = b""
-        self._context: ssl.SSLContext | None = None
+        self._context_for = lru_cache(2)(server_context)
         self._connections: set[Connection] = set()
         self._is_draining = False
         self._full, self._unread = LimitedLog(log), LimitedLog(log)
@@ -49,12 +49,12 @@ class HttpsServer:
         """The number of connections that are serving a request."""
         return sum(connection.idle_since is None for connection in self._connections)
 
-    async def serve(self, accepted: socket.socket, client: Client, certificate: bytes) -> None:
-        """Serves a connection until it ends. `certificate` is the current chain with its key, in PEM format."""
+    async def serve(self, accepted: socket.socket, client: Client, offers: Offers) -> None:
+        """Serves a connection until it ends."""
         try:
             if not self._make_space(client):
                 raise ConnectionRefusedError("this worker has too many connections")
-            stream = TlsStream(self._context_for(certificate))
+            stream = TlsStream(self._context_for(offers.usual))
             await asyncio.get_running_loop().connect_accepted_socket(lambda: stream, accepted)
         except OSError as error:
             log.debug("an HTTPS connection from %s was not served: %s", client.address, error,
@@ -68,7 +68,7 @@ class HttpsServer:
             connection.close_when_idle()
         self._connections.add(connection)
         try:
-            await connection.serve()
+            await connection.serve(partial(self._handshake, stream, client, offers))
         finally:
             self._connections.discard(connection)
 
@@ -118,14 +118,19 @@ class HttpsServer:
         chosen.abort()
         return True
 
-    def _context_for(self, certificate: bytes) -> ssl.SSLContext:
-        if self._context is None or certificate != self._certificate:
-            self._context, self._certificate = server_context(certificate), certificate
-        return self._context
+    async def _handshake(self, stream: TlsStream, client: Client, offers: Offers, deadline: float) -> None:
+        async def widen() -> ssl.SSLContext:
+            return self._context_for(await offers.widen())
+
+        try:
+            await stream.handshake(deadline, on_mismatch=widen)
+        except ConnectionLost as error:
+            tls_failures.log_handshake(tls_failures.HTTPS, client.address, stream, error, offers.widest)
+            raise
 
 
-def server_context(certificate: bytes) -> ssl.SSLContext:
-    """Returns a context for a chain and key in PEM format."""
-    context = base_context(certificate)
+def server_context(offer: Offer) -> ssl.SSLContext:
+    """Returns a new context for HTTP/1.1. Raises OSError."""
+    context = base_context(offer)
     context.set_alpn_protocols(["http/1.1"])
     return context

@@ -35,6 +35,12 @@ class Settings(Request[None]):
     """Whether `dedup.scope` is cluster."""
     https_proxies: list[str] = field(default_factory=list)
     """The networks of `https.trusted_proxies`. They also apply to the next request of an existing connection."""
+    allows_old_tls_ciphers: bool = False
+
+
+@message("tls.rsa_certificate")
+class GetRsaCertificate(Request[bytes]):
+    """Returns the RSA counterpart of `Settings.https_certificate`, or b"". It is valid until the next `Settings`."""
 
 
 @dataclass(slots=True)

@@ -6,7 +6,7 @@ import asyncio
 import logging
 import time
 import traceback
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
 from raftmft.logs.lines import fields
@@ -55,11 +55,11 @@ class Connection:
         """Whether it is serving a request whose credential was accepted."""
         return self._request is not None and self._request.is_authenticated
 
-    async def serve(self) -> None:
-        """Serves requests until the connection has ended."""
+    async def serve(self, handshake: Callable[[float], Awaitable[None]]) -> None:
+        """Serves requests until the connection has ended. `handshake` performs the TLS handshake by a deadline."""
         try:
             try:
-                await self._serve_requests()
+                await self._serve_requests(handshake)
             except NotTls:
                 self._stream.write_plain(_last_response(_USE_TLS.response()))
             except HttpError as error:
@@ -86,9 +86,9 @@ class Connection:
         """Ends the connection now."""
         self._stream.abort()
 
-    async def _serve_requests(self) -> None:
+    async def _serve_requests(self, handshake: Callable[[float], Awaitable[None]]) -> None:
         deadline = time.monotonic() + min(self.client.limit_s, limits.HEAD_LIMIT_S)
-        await self._stream.handshake(deadline)
+        await handshake(deadline)
         while True:
             request = Request(self._input, parse_head(await self._input.read_head(deadline)), self.client)
             request.is_last |= self._is_closing
