@@ -59,7 +59,7 @@ KINDS: dict[str, tuple[str, Callable[[], Rounds]]] = {
     "mutants": ("each rule of the consensus broken: some seed must fail", lambda: repeat(["tests.sim.mutate"])),
     "clients": ("every client through every scenario; the second round is the long form",
                 lambda: chain([["tests.e2e.clients.table"]], repeat(["tests.e2e.clients.table", "--long"]))),
-    "workflows": ("every client uploads into a drop box with a move rule, a write-once folder and inspected folders",
+    "workflows": ("every client uploads into folders with rules, over existing files, through proxies and with cuts",
                   lambda: repeat(["tests.e2e.clients.workflow_table"])),
 }
 
