@@ -150,7 +150,7 @@ def check_counts(w):
     assert not rows(w, "SELECT rule FROM events WHERE state = 'waiting' GROUP BY session, rule HAVING sum(1 - blocked) "
                        "NOT BETWEEN NOT EXISTS (SELECT 1 FROM held) AND 1"), "one event of a session runs at a time"
     for state in ("waiting", "failed"):
-        assert w.machine.rules.counts()[state] == len(w.machine.events.page(state=state, limit=10_000))
+        assert [(w.machine.rules.counts()[state],)] == rows(w, f"SELECT count(*) FROM events WHERE state = '{state}'")
 
 
 @pytest.mark.parametrize("seed", scaled([0, 3, 5], range(8)))
