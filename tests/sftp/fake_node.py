@@ -498,6 +498,9 @@ class FakeNode:
         return Opened(self._next(), file.id, file.version, file.entry(), file.manifest, self._places(file.manifest),
                       file.digest, self.digests.get((file.id, file.version), {}))
 
+    def _fs_note_sent_name(self, session: int, path: Key, sent: bytes) -> None:
+        pass
+
     def _fs_begin(self, session: int, path: Key, create: bool, truncate: bool, exclusive: bool, append: bool,
                   mode: int | None) -> Any:
         user, key = self.sessions[session], self._led(session, path)

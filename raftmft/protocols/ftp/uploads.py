@@ -5,6 +5,7 @@ from __future__ import annotations
 import secrets
 import time
 
+from raftmft.files.sent_names import note_sent_name
 from raftmft.files.errors import FILE_ERRORS, FileError, Reason
 from raftmft.files.handles import REPLACE, WriteMode
 from raftmft.files.limits import MAX_DATA
@@ -42,10 +43,12 @@ async def store_unique(session: Session, argument: bytes) -> Reply:
     stem, extension = arguments.stem_and_extension(argument)
     name = b"%s.%s%s" % (stem, secrets.token_hex(6).encode(), extension)
     session.restart_offset = 0
-    return await _upload(session, session.path(name), CREATE, b"FILE: " + session.shown(name))
+    return await _upload(session, session.path(name), CREATE, b"FILE: " + session.shown(name),
+                         sent_name=argument.rpartition(b"/")[2])
 
 
-async def _upload(session: Session, path: bytes, how: WriteMode, announcement: str | bytes) -> Reply:
+async def _upload(session: Session, path: bytes, how: WriteMode, announcement: str | bytes, *,
+                  sent_name: bytes = b"") -> Reply:
     offset, session.restart_offset = session.restart_offset, 0
     last_size, session.last_size = session.last_size, None
     seen = last_size[1] if last_size is not None and last_size[0] == path else None
@@ -54,6 +57,8 @@ async def _upload(session: Session, path: bytes, how: WriteMode, announcement: s
         if offset and session.is_ascii:
             await transfer.files.report_refused_upload(path, FileError(Reason.INVALID, NO_ASCII_RESTART))
             raise CommandFailed(555, NO_ASCII_RESTART)
+        if sent_name not in (b"", b".", b".."):
+            await note_sent_name(transfer.files, path, sent_name)
         async with StreamUpload(transfer.files, path, CONTINUE if offset else how, offset=offset, seen=seen,
                                 is_resumable=not session.is_ascii) as upload:
             try:
