@@ -5,7 +5,7 @@ import json
 import os
 import re
 import zipfile
-from urllib.parse import parse_qs, urlsplit
+from urllib.parse import parse_qs, quote, urlsplit
 
 import pytest
 from playwright.sync_api import expect
@@ -25,6 +25,7 @@ from tests.panel.client_steps import (
     upload_rows,
 )
 from tests.panel.steps import picture
+from tests.panel.test_for_everybody import faults
 
 LOGO = b"""<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 32 32" onload="localStorage.ran = 1">
 <circle cx="16" cy="16" r="16" fill="#0b7a75"/><path d="M16 6l7 19-7-4-7 4z" fill="#fff"/></svg>"""
@@ -278,3 +279,51 @@ def test_a_drop_box_shows_what_was_sent_and_buttons_follow_the_rights(browser, n
         check_accessibility(page, "drop box", "desktop")
         picture(page, "web-client-drop-box")
     assert b"order-1042.csv" in node.run("file", "list", "/:inbox").stdout
+
+
+def create_link(page, name, action, fields):
+    dialog = act(page, name, action)
+    for label, value in fields.items():
+        dialog.get_by_label(label).fill(value)
+    button(dialog, "Create link").click()
+    url = dialog.get_by_label("Link", exact=True).input_value()
+    expect(dialog.get_by_role("note")).to_contain_text("cannot be reached from the internet")
+    button(dialog, "Close").click()
+    return url
+
+
+def test_a_share_link_and_a_request_link(browser, tab, api, tmp_path):
+    sent = tmp_path / "offer.txt"
+    sent.write_bytes(b"from the visitor")
+    owner = open_folder(tab, api, "/links", dict.fromkeys((quote(MARKUP), "inbox/offer.txt"), b"from the owner"))
+    with client_tab(browser, api.url) as visitor:
+        visitor.goto(create_link(owner, MARKUP, "Share", {"Password": "sesame", "Maximum downloads": "1"}))
+        visitor.get_by_label("Password").fill("guess")
+        button(visitor, "Open").click()
+        expect(visitor.get_by_role("alert")).to_have_text("The password is wrong.")
+        assert not faults(visitor)
+        visitor.get_by_label("Password").fill("sesame")
+        button(visitor, "Open").click()
+        expect(visitor.get_by_text(MARKUP)).to_be_visible()
+        assert not faults(visitor)
+        with visitor.expect_download() as download:
+            button(visitor, "Download").click()
+        assert download.value.path().read_bytes() == b"from the owner"
+        visitor.reload()
+        expect(visitor.get_by_text("maximum number of downloads")).to_be_visible()
+
+        visitor.goto(create_link(owner, "inbox", "Request files", {}))
+        choose(visitor, sent, label="Choose files")
+        expect(upload_rows(visitor, "done")).to_have_count(1)
+        assert not faults(visitor)
+        assert api.get("/files/links/inbox/offer (2).txt").content == b"from the visitor"
+
+        visitor.goto(create_link(owner, "inbox", "Share", {}))
+        expect(names(visitor)).to_have_text(["offer (2).txt", "offer.txt"])
+        owner.get_by_role("link", name="Links", exact=True).click()
+        expect(owner.locator("tbody tr")).to_contain_text(["0 downloads", "1 upload", "1 of 1 download"])
+        check_accessibility(owner, "links")
+        button(owner, "Revoke the link to /links/inbox").first.click()
+        confirm(owner, "Revoke")
+        visitor.reload()
+        expect(visitor.get_by_role("heading")).to_have_text("This link is not available")
