@@ -142,6 +142,20 @@ def test_a_share_hides_files_until_their_senders_have_finished(w, monkeypatch):
     assert w.lists(visitor, "out") == [b".maybe", b"a", b"b", b"empty", b"open", b"sub"]
 
 
+def test_a_share_hides_small_uploads_that_may_still_grow(w):
+    visitor = w.visit(w.link("out"))
+    ftp = w.ok(c.FtpLogin("id-n1", w.machine.members.epoch("id-n1"), "ann", HERE, "password",
+                          w.machine.users.get("ann").credential, protocol="ftps", is_tls=True))["session"]
+    for session, name in ((w.ann, "synced"), (ftp, "cut"), (ftp, "whole")):
+        target = c.UploadTarget(w.stat("out/sub")["id"], name.encode(), 0, 0, 0o644, f"/out/sub/{name}", None)
+        w.ok(c.PutFile(session, target, content(1), b"x", "", c.Attrs(), goes_on=name == "synced"))
+        if name == "cut":
+            w.begin(ftp, "out/sub/cut", append=True)
+    assert w.lists(visitor, "out/sub") == [b"b"]
+    w.ok(c.Logout(ftp, "closed"))
+    assert w.lists(visitor, "out/sub") == [b"b", b"whole"]
+
+
 # --- warnings ------------------------------------------------------------------------------------------------------
 def test_the_owner_is_warned_of_what_keeps_outsiders_away(w, monkeypatch):
     monkeypatch.setattr(warnings, "now_ms", lambda: w.now_ms)

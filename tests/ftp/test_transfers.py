@@ -292,6 +292,6 @@ def test_directories_and_unique_names(node, ftp):
         name = ftp.ask("STOU a.csv").removeprefix("150 FILE: ")
         ftp.secure(data).unwrap().close()
     assert ftp.reply().startswith("226") and ftp.nlst("a.*.csv") == [name]
-    assert node.ops("fs.note_sent_name")[-1]["sent"] == b"a.csv"
+    assert node.ops("fs.note_sent_name")[-1].sent == b"a.csv"
     assert ftp.codes("RMD .", f"DELE {name}", "RMD .", "CDUP", "CDUP") == [550, 250, 250, 250, 250]
     assert ftp.pwd() == "/"

@@ -82,6 +82,8 @@ class Blocks:
         self.on_change: Callable[[Sent], None] = lambda sent: None
         self.on_superseded: Callable[[Sent], None] = lambda sent: None
         self.is_observed: Callable[[], bool] = lambda: False
+        self.is_shared: Callable[[int], bool] = lambda directory: False
+        """Returns whether a share link shows a directory, and must therefore know which of its files are finished."""
 
     @property
     def may_exist(self) -> bool:
@@ -146,6 +148,8 @@ class Blocks:
     def published(self, principal: Principal, opening: Opening, where: tuple[int, bytes], file: int, size: int, *,
                   is_fresh: bool) -> None:
         """Handles content that was published, or left pending, by any protocol. `where` is (parent, name)."""
+        if not is_fresh and self._state.cache.may_have_rows["share_links"] and self._settings.level >= THIRTEENTH:
+            is_fresh = self.is_ftp(principal.session) and self.is_shared(where[0])
         if not (is_fresh or self.may_exist or self.is_observed()) or self._settings.level < THIRTEENTH:
             return
         before, now_ms, version = self.at(*where), self._state.stamp_ms, self._state.index

@@ -134,7 +134,7 @@ class NewFiles:
                session=session, size=manifest.size, digest=command.digest)
         self._namespace.fresh.created(principal, file, target.name, place.rights)
         blocks = self._namespace.fresh.blocks
-        if place.rights != ALL or blocks.may_exist:
+        if place.rights != ALL or blocks.may_exist or self._state.cache.may_have_rows["share_links"]:
             blocks.published(principal, Opening(file), (target.parent, target.name), file, manifest.size,
                              is_fresh=place.rights != ALL)
         self._inodes.append((

@@ -107,7 +107,8 @@ class InlineUploads:
         """
         check_length(command)
         upload = self._opened(command.session, command.target)
-        stays_live = command.goes_on and (self._is_watched(upload.file or upload.parent) or self._is_observed())
+        stays_live = command.goes_on and (self._is_watched(upload.file or upload.parent) or self._is_observed()
+                                          or self._namespace.fresh.blocks.is_shared(upload.parent))
         publish = Publish(command.session, upload.id, command.manifest, self._settings.placement, command.digest,
                           command.attrs, goes_on=stays_live)
         try:

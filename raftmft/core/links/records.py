@@ -117,6 +117,15 @@ class ShareLinkRecords:
                 fields[11] = tuple(row[11].split())
                 yield ShareLink(*fields)
 
+    def shares(self, directory: int) -> bool:
+        """Returns whether a share link names the directory or one above it. It is False below feature level 13."""
+        if not self._state.cache.may_have_rows["share_links"] or self._settings.level < THIRTEENTH:
+            return False
+        return self._state.db.execute(
+            "WITH RECURSIVE above(id) AS (SELECT ? UNION SELECT parent FROM above JOIN dentries ON inode = above.id) "
+            "SELECT 1 FROM above CROSS JOIN share_links ON inode = above.id AND kind = ? LIMIT 1",
+            (directory, SHARE)).fetchone() is not None
+
     def kinds_of(self, user: str) -> list[str]:
         """Returns the kinds of links that the user or any of their groups is allowed."""
         profile = self._namespace.profiles.get(user)

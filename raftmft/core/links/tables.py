@@ -30,6 +30,7 @@ _LEVEL_11 = (
 )
 
 _LEVEL_13 = (
+    "CREATE INDEX share_links_by_inode ON share_links (inode, kind)",
     # See repeats.py.
     *(f"ALTER TABLE share_link_downloads ADD COLUMN {column} INTEGER NOT NULL DEFAULT 0"
       for column in ("inode", "session", "running", "ended_ms", "repeats", "is_finished")),

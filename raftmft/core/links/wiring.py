@@ -28,6 +28,7 @@ class ShareLinksDomain:
         self.downloads = DownloadCounter(context, self.records, namespace, self.visitors)
         self.handlers = combine(self.registry, self.identities, self.visitors, self.unlocking, self.downloads)
         fs.opens.downloads.visitor_of = self.identities.of_session
+        namespace.fresh.blocks.is_shared = self.records.shares
         namespace.visitors = self.visitors
         identity.sessions.source_checks[SOURCE] = self.visitors.check_login
         self._on_remove, identity.users.on_remove = identity.users.on_remove, self._removing_user

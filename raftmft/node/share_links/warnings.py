@@ -13,7 +13,7 @@ from raftmft.core.identity.access.permissions import Principal
 from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.links.records import ShareLink
 from raftmft.core.machine.state_machine import Machine
-from raftmft.core.options import PUBLIC_URL_KEY
+from raftmft.core.options import HTTPS_PROXIES_KEY, PUBLIC_URL_KEY
 from raftmft.core.state import Refuse
 from raftmft.node.host.clock import now_ms
 from raftmft.node.host.settings import Settings
@@ -57,7 +57,7 @@ def _of_server(machine: Machine, settings: Settings, origin: str) -> Iterator[st
     elif host := _internal_host(url):
         yield (f"the address {clipped(host)} cannot be reached from the internet; an administrator can set a public "
                f"one in the option {PUBLIC_URL_KEY}")
-    elif settings.https_port and not settings.https_certificate:
+    elif settings.https_port and not settings.https_certificate and not machine.options.get(HTTPS_PROXIES_KEY):
         yield ("the server uses the cluster's own certificate, which visitors' browsers do not trust; an administrator "
                "can set https_certificate")
 
