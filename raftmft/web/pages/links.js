@@ -2,7 +2,7 @@
 
 import { html } from "../preact.js";
 import { T } from "../texts.js";
-import { buttons, emptyState, Filter, href, Input, link, List, when } from "../widgets.js";
+import { buttons, emptyState, Filter, href, Input, link, List, text, when } from "../widgets.js";
 
 const aboutLink = ({ id, path }) => `${path} (${id})`;
 
@@ -20,6 +20,10 @@ export const Links = ({ query: { user, after } }) => html`
       expires: (time) => when(time),
       protection: (_, one) => T.links.protection(one),
       link_use: (_, one) => T.links.use(one),
-      problem: (problem, { warnings }) => problem ?? T.links.warnings(warnings),
+      problem: (problem, { warnings }) => (problem ? text(problem) : warnings.length > 0 && html`
+        <details>
+          <summary>${T.links.warnings(warnings)}</summary>
+          ${warnings.map((warning) => html`<p>${text(warning)}</p>`)}
+        </details>`),
       actions: (_, one) => buttons(["linkRevoke"], one, aboutLink(one)),
     }} />`;

@@ -1,7 +1,7 @@
 // The text of the Links page.
 
 import { number } from "../format.js";
-import { action, counted, sentence } from "../phrases.js";
+import { action, counted } from "../phrases.js";
 
 export const LINK_TEXTS = {
   pages: { links: "Links" },
@@ -17,7 +17,7 @@ export const LINK_TEXTS = {
   },
   links: {
     findUser: "User",
-    warnings: (warnings) => warnings.map(sentence).join(" "),
+    warnings: (warnings) => counted(warnings.length, "warning"),
     visitorOf: (id, user) => `${user} (link ${id})`,
     protection: ({ has_password, emails }) =>
       [has_password && "password", emails.length && `code to ${emails.join(", ")}`].filter(Boolean).join(", ") || "none",
