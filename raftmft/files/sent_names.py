@@ -1,4 +1,4 @@
-"""For protocols that choose the name of an upload themselves, as FTP does for STOU."""
+"""For uploads whose names are generated outside the state machine: by STOU, or by "Keep both" in the web client."""
 
 from __future__ import annotations
 

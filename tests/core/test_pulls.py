@@ -43,7 +43,9 @@ def test_a_file_and_its_record_are_one_entry_that_cannot_be_repeated(w):
     assert w.events() == ["upload /:f/a.csv 10", "upload /:f/small 3", "upload /:f/empty 0"]
     assert (w.job.taken_files, w.job.taken_bytes, w.job.records, w.machine.pulls.run(w.run).taken) == (3, 13, 3, 3)
 
+    w.rule("exact", names="a.csv")
     w.take(A._replace(mtime=1001))
+    assert w.events("exact") == ["upload /:f/a (2).csv 10"]
     assert w.sizes("f") == {"a.csv": 10, "a (2).csv": 10, "small": 3, "empty": 0}, "a changed file is a new file"
 
 

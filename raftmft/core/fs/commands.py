@@ -127,7 +127,7 @@ class BeginUpload(Command):
 
 @command(492, THIRTEENTH)
 class NoteSentName(Command):
-    """Precedes an upload to a free `path` whose name the server has chosen in place of `sent`. Value: {}."""
+    """Precedes an upload to a free `path` whose name was generated from `sent`. Value: {}."""
 
     session: int
     path: Path

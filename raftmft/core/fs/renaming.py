@@ -69,9 +69,10 @@ class Renaming:
 
     def _note(self, command: NoteSentName) -> dict[str, Any]:
         check_path((command.sent,))
-        self._namespace.profiles.of(writer(self._state, command.session).user).check_name(command.sent)
-        _, resolved, _ = self._uploads.check_open(BeginUpload(command.session, command.path, exclusive=True))
-        if resolved.kind is not None:
-            raise Refuse(Code.EXISTS, f"{text_of(resolved.name)} exists")
-        self._sent_names.put(resolved.parent, resolved.name, [command.sent])
+        user = writer(self._state, command.session).user
+        self._namespace.profiles.of(user).check_name(command.sent)
+        with suppress(Refuse):  # the upload itself gets that refusal, unless it only repeats a finished request
+            _, resolved, _ = self._uploads.check_open(BeginUpload(command.session, command.path, exclusive=True))
+            if resolved.kind is None:
+                self._sent_names.put(resolved.parent, resolved.name, [command.sent])
         return {}

@@ -27,8 +27,9 @@ const noConnection = () => Object.assign(new Error("The server cannot be reached
 const uploadUrl = ({ base }, id) => `${base}/uploads/${id}`;
 
 /** The library would encode the path as UTF-8, but the name of a folder may contain any bytes. */
-function metadataOf({ path, replaces, idempotencyKey }) {
+function metadataOf({ path, replaces, idempotencyKey, copyNumber }) {
   const values = { path: bytesOf(path), overwrite: String(replaces), idempotency_key: idempotencyKey };
+  if (copyNumber > 1) values.numbered = "true"; // rules then also match the name without its number
   return Object.entries(values).map(([key, value]) => `${key} ${btoa(value)}`).join(",");
 }
 

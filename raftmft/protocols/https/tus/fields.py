@@ -17,16 +17,21 @@ MAX_MTIME_S = (1 << 32) - 1
 LEAST_KEY_BYTES = 16
 _PAIR = re.compile(r"([!-+\--~]+)(?: ([A-Za-z0-9+/]*={0,2}))?")
 _NUMBER = re.compile(r"[0-9]{1,18}")
+_NUMBERED = re.compile(rb"(.+) \([0-9]{1,9}\)(.*)", re.DOTALL)
 _TIME = re.compile(rb"([0-9]{1,10})(?:\.[0-9]{1,9})?")
 
 
 class Target(NamedTuple):
-    """What the metadata says about the file. `path` is as the client sees it, and `idempotency_key` may be empty."""
+    """What the metadata says about the file. `path` is as the client sees it, and `idempotency_key` may be empty.
+
+    `sent_name` is the name before the client has numbered it, or b"".
+    """
 
     path: bytes
     overwrite: bool
     mtime: int | None
     idempotency_key: bytes
+    sent_name: bytes = b""
 
 
 def parse_metadata(header: str) -> dict[str, bytes]:
@@ -61,7 +66,8 @@ def parse_target(header: str) -> Target:
     key = values.get("idempotency_key", b"")
     if 0 < len(key) < LEAST_KEY_BYTES:
         raise _invalid(f'"idempotency_key" in Upload-Metadata must be at least {LEAST_KEY_BYTES} random characters')
-    return Target(checked_path(path), overwrite == b"true", mtime, key)
+    parts = _NUMBERED.fullmatch(path.rpartition(b"/")[2]) if values.get("numbered") == b"true" else None
+    return Target(checked_path(path), overwrite == b"true", mtime, key, parts[1] + parts[2] if parts else b"")
 
 
 def number(headers: Mapping[str, str], name: str) -> int | None:

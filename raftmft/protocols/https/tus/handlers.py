@@ -19,6 +19,7 @@ from raftmft.core.fs.resumable import KEY_BYTES
 from raftmft.files.checksums import Checksum, Hashes, Mismatch
 from raftmft.files.errors import FILE_ERRORS, FileError, Reason
 from raftmft.files.resumable import Resumables, Writer
+from raftmft.files.sent_names import note_sent_name
 from raftmft.protocols.https.common.scope import Scope
 from raftmft.protocols.https.content import intent
 from raftmft.protocols.https.content.digests import HashedBody, is_of_file
@@ -51,6 +52,8 @@ async def create(request: Request, scope: Scope) -> Response:
                                     digest_size=ID_BYTES).hexdigest()
     spec = ResumableSpec(_key_of(upload_id), await scope.files.resolve(scope.path(target.path)), length,
                          target.overwrite, target.mtime, metadata)
+    if target.sent_name and not scope.base:  # a link numbers its files itself
+        await note_sent_name(scope.files, scope.path(target.path), target.sent_name)
     uploads, received = _uploads(scope), bytearray()
     result: Progress | Writer | None = None
     if length is not None and length == request.content_length and uploads.may_put(length):

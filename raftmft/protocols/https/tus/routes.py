@@ -129,7 +129,7 @@ def _operations() -> dict[tuple[str, str], openapi.Json]:
                        schema={**openapi.TEXT, "enum": ["1"]}),
                 header("Upload-Metadata", is_required=True, schema={**openapi.TEXT, "examples": ["path L2EudHh0"]},
                        description="Keys with values in Base64: path or filename, and optionally overwrite, mtime, "
-                                   "checksum and idempotency_key.")]),
+                                   "checksum, numbered and idempotency_key.")]),
         ("HEAD", "/uploads/{id}"): operation(
             "Get the offset from which to continue", parameters=upload,
             responses={200: "See Upload-Offset. It equals Upload-Length only if the upload is complete.",
