@@ -171,5 +171,6 @@ def test_names_holds_and_counts_stay_right_and_a_replay_gives_the_same(seed):
                 assert file in (None, held.get(one, file)), f"{move.__name__} took a held file's name"
             assert move is Play.hold or protected <= under_holds(w), f"{move.__name__} changed a file under a hold"
             check_counts(w)
-        other.apply_batch(w.entries)
+        for start in range(0, len(w.entries), 25):  # one large batch is several times slower
+            other.apply_batch(w.entries[start : start + 25])
         assert other.digest() == w.machine.digest()
