@@ -63,6 +63,8 @@ DESTINATIONS = (
     Destination("drop-box", is_drop_box=True), Destination("drop-box-again", is_drop_box=True, earlier_size=SIZE),
     Destination("existing-smaller", earlier_size=MIB // 2), Destination("existing-equal", earlier_size=SIZE),
     Destination("existing-larger", earlier_size=SIZE + MIB // 2))
+BEHIND_PROXIES = ("home", "home-empty-file", "drop-box-again", "existing-smaller")
+"""A proxy changes how connections end, but not what a client sees of names and sizes, so one of each kind is enough."""
 
 
 @dataclass(frozen=True)
@@ -78,7 +80,7 @@ class Cell:
 
     @property
     def is_meaningful(self) -> bool:
-        if self.client.protocol == SFTP and self.has_proxy:
+        if self.has_proxy and (self.client.protocol == SFTP or self.destination.name not in BEHIND_PROXIES):
             return False
         if self.client.refusal:
             return self.destination.size > 0 and not self.is_cut
@@ -107,7 +109,8 @@ class Site:
         for address in addresses:
             self._free_addresses.put(address)
         authority = trustme.CA()
-        issued = authority.issue_cert("127.0.0.1", *addresses, *(host for host, _ in self.proxies.values()))
+        issued = authority.issue_cert("127.0.0.1", "files.example", *addresses,
+                                      *(host for host, _ in self.proxies.values()))
         authority.cert_pem.write_to_path(self.folder / "ca.crt")
         issued.cert_chain_pems[0].write_to_path(self.folder / "server.crt")
         issued.private_key_and_cert_chain_pem.write_to_path(certificate := str(self.folder / "server.pem"))
@@ -138,7 +141,7 @@ class Site:
                 "--do", action + " to=/:delivered/{{user}}/{{key}}/{{name}}")
         run("group", "set", "unclean", "--ftp-allow-unclean-close")
         run("config", "set", "proxy.trusted", self.proxies[FTPS][0])
-        run("config", "set", "https.trusted_proxies", self.proxies[HTTPS][0], check=False)
+        run("config", "set", "https.trusted_proxies", self.proxies[HTTPS][0])
         self.cluster.settle()
 
     def entrances(self, cell: Cell) -> tuple[str, list[int]]:
@@ -225,15 +228,17 @@ class Trial:
         report = f"{'resume' if resume else 'upload'} {'succeeded' if has_succeeded else 'failed'}"
         self.outputs.append(f"--- {self._user}: {report}\n{output}")
 
-        self._wait_for_rules()
+        errors = self._wait_for_rules()
         expected = [f"{NAME}: old"] * ("old" in self._versions) + [f"{NAME}: new"] * has_succeeded
         delivered, stored = self._delivered(), self._stored()
         expected_stored = [] if self._cell.destination.is_drop_box else expected[-1:]
         is_right = sorted(delivered) == sorted(expected) and stored == expected_stored
         assert is_right, f"{report}; stored: {stored}; delivered: {delivered}"
+        assert not errors, f"{report}, and a rule failed: {errors}"
         return has_succeeded
 
-    def _wait_for_rules(self) -> None:
+    def _wait_for_rules(self) -> list[str]:
+        """Returns the errors of the user's failed events."""
         def events(state: str) -> list[dict[str, Any]]:
             return [event for event in api(self._cluster, "events", state=state, limit=MAX_EVENTS)["events"]
                     if event["facts"]["user"] == self._user]
@@ -241,8 +246,7 @@ class Trial:
         wait_for("the end of the sessions", lambda: all(  # those of HTTPS outlive their connections
             session["protocol"] == "https" for session in api(self._cluster, "sessions", user=self._user)["sessions"]))
         wait_for("the events", lambda: not events("waiting"))
-        errors = [event["error"] for event in events("failed")]
-        assert not errors, f"a rule failed: {errors}"
+        return [event["error"] for event in events("failed")]
 
     def _session(self, user: str) -> Session:
         return Session(self._cluster, "n3", (user, demo_login(self._cluster)[1]))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import shutil
 import socket
 import struct
@@ -13,6 +14,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from tests.docs.fences import blocks
 from tests.e2e.harness import Cluster, wait_for
 
 NGINX = shutil.which("nginx", path=f"{sys.prefix}/nginx/usr/sbin:/usr/sbin")
@@ -97,27 +99,17 @@ def is_listening(host: str, port: int) -> bool:
 
 @contextmanager
 def nginx(cluster: Cluster, address: str, certificate: Path) -> Iterator[None]:
-    """Runs a reverse proxy for all nodes, which terminates TLS at `address` and also connects from it."""
+    """Runs the configuration of the manual, which terminates TLS. nginx listens at `address` and connects from it."""
+    (site,) = [block.text for block in blocks("docs/operations/reverse-proxy.md") if "proxy_pass" in block.text]
+    nodes = (cluster.https_url(name).removeprefix("https://") for name in cluster.names)
+    site = re.sub(r"server [\d.]+:\d+", lambda _: f"server {next(nodes)}", site)
+    site = re.sub(r"listen \d+", f"listen {address}:{NGINX_PORT}", site)
+    site = re.sub(r"/etc/nginx/\w+\.pem", str(certificate), site).replace("/etc/nginx/https-ca.crt", cluster.ca)
+    temporary = " ".join(f"{kind}_temp_path {kind};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
     folder = cluster.folder / "nginx"
     folder.mkdir()
-    servers = " ".join(f"server {cluster.https_url(name).removeprefix('https://')};" for name in cluster.names)
-    temporary = " ".join(f"{kind}_temp_path {kind};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
-    (folder / "nginx.conf").write_text(f"""
-        daemon off; master_process off; pid nginx.pid; events {{}}
-        http {{
-            access_log access.log; {temporary}
-            upstream raftmft {{ {servers} }}
-            server {{
-                listen {address}:{NGINX_PORT} ssl;
-                ssl_certificate {certificate}; ssl_certificate_key {certificate};
-                client_max_body_size 0;
-                location / {{
-                    proxy_pass https://raftmft; proxy_bind {address}; proxy_http_version 1.1;
-                    proxy_request_buffering off;
-                    proxy_set_header Host $http_host; proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for;
-                }}
-            }}
-        }}""")
+    (folder / "nginx.conf").write_text("daemon off; master_process off; pid nginx.pid; events {}\n"
+                                       f"http {{ access_log off; proxy_bind {address}; {temporary}\n{site}\n}}")
     with subprocess.Popen([NGINX, "-p", folder, "-e", "error.log", "-c", "nginx.conf"]) as process:
         try:
             wait_for("nginx", lambda: is_listening(address, NGINX_PORT))
