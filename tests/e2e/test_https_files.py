@@ -135,7 +135,10 @@ def test_of_racing_conditional_uploads_exactly_one_wins(cluster, one):
 def test_a_cut_or_refused_upload_leaves_nothing_and_is_audited(cluster, one):
     one.put("/files/small/old", data=b"old")
     free = one.get("/api/space?path=/small").json()["free"]
-    for path, size in (("/small/old", 800_000), ("/small/new", 800_000), ("/long", MAX_BEHIND_BYTES + 1)):
+    with start_request(cluster, "PUT /files/small/endless", "Transfer-Encoding: chunked") as connection:
+        connection.sendall(b"%x\r\n%b\r\n" % (1_200_000, BIG[:1_200_000]))
+        assert status_of(connection) == 507, "it is refused although it has not ended"
+    for path, size in (("/small/old", 500_000), ("/small/new", 500_000), ("/long", MAX_BEHIND_BYTES + 1)):
         connection = start_request(cluster, f"PUT /files{path}", f"Content-Length: {size + 1}", "Expect: 100-continue")
         assert status_of(connection) == 100
         connection.sendall(bytes(size))
@@ -144,15 +147,20 @@ def test_a_cut_or_refused_upload_leaves_nothing_and_is_audited(cluster, one):
                                  (400, "/part", "Content-Length: 1\r\nContent-Range: bytes 0-0/2")]:
         with start_request(cluster, f"PUT /files{path}", header, "Expect: 100-continue") as connection:
             assert status_of(connection) == status, "it is refused before the body"
-    with start_request(cluster, "PUT /files/small/endless", "Transfer-Encoding: chunked") as connection:
-        connection.sendall(b"%x\r\n%b\r\n" % (1_200_000, BIG[:1_200_000]))
-        assert status_of(connection) == 507, "it is refused although it has not ended"
     expected = {"/small/old": "connection lost", "/small/new": "connection lost", "/small/full": "quota",
                 "/no/a": "not found", "/part": "invalid", "/small/endless": "quota", "/long": "connection lost"}
     wait_for("the audit records", lambda: expected.items() <= {
         record["path"]: record["outcome"].partition(":")[0] for record in cluster.audit("--kind", "upload_failed")
     }.items())
     assert (names(one, "/small"), one.get("/files/small/old").content) == (["old"], b"old")
+
+    with start_request(cluster, "PUT /files/small/slow", "Content-Length: 900000") as connection:
+        connection.sendall(b"a")
+        (slow,) = wait_for("the reservation", lambda: json.loads(
+            cluster.run("file", "unfinished", "/:small", "-o", "json").stdout))
+        assert "unfinished uploads hold 900000 bytes" in one.put("/files/small/late", BIG[:200_000]).text
+        assert str(slow["id"]) in [item["id"] for item in one.get("/api/unfinished").json()["items"]]
+        assert [one.delete(f"/api/unfinished/{slow['id']}").status_code for _ in range(2)] == [204, 404]
     assert one.get("/api/space?path=/small").json()["free"] == free == 2**20 - 3
     assert not cluster.audit("--kind", "partial"), "over SFTP, the long upload would have had a checkpoint"
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import re
@@ -12,7 +13,11 @@ import pytest
 
 from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.stored_copies import assert_added, stored
+from tests.e2e.test_real_clients import connect
 from tests.e2e.timeouts import STEADY_COPIES
+from tests.sftp.raw_client import PUT, RESUME, Status
+
+MIB = 1 << 20
 
 
 @pytest.fixture(scope="module")
@@ -113,6 +118,50 @@ def test_df_tells_of_the_quota_and_else_of_the_cluster(shared_cluster: Cluster, 
     done = shared_cluster.sftp(three, "cp x z1\ncp x z2\ncp x z3\ncp x z4\n", user="small", check=False)
     assert done.returncode == 1 and b"z4" in done.stderr, "a copy counts, though its chunks are stored once"
     assert shared_cluster.sftp(one, "ls -1\n", user="small").stdout.split()[-5:] == [b"x", b"y", b"z1", b"z2", b"z3"]
+
+
+def test_an_upload_over_the_quota_leaves_no_partial(shared_cluster: Cluster) -> None:
+    """Over the quota a WRITE fails, as do later ones and the CLOSE. Its space is free before that CLOSE."""
+    cluster = shared_cluster
+    one, two, _ = cluster.names
+    key = cluster.about["users"][0]["key"]
+    cluster.run("user", "add", "tight", "--quota", "10MiB", "--key", f"{key}.pub")
+    cluster.settle()
+    data = os.urandom(14 * MIB)
+
+    def used() -> int:
+        return int(json.loads(cluster.run("user", "show", "tight", "-o", "json").stdout)["used_bytes"])
+
+    async def run() -> None:
+        sftp = await connect(cluster, one, "tight")
+        handle = await sftp.open_file("poisoned", PUT)
+        await sftp.write(handle, 0, data[: 9 * MIB])
+        await sftp.checkpoint("poisoned")
+        assert used() == 9 * MIB
+        await sftp.write(handle, 9 * MIB, data[9 * MIB : 10 * MIB])
+        with pytest.raises(Status, match="quota"):
+            await sftp.write(handle, 10 * MIB, b"x")
+        assert used() == 0
+        for work in (sftp.write(handle, 0, b"x"), sftp.fsync(handle), sftp.close_handle(handle)):
+            with pytest.raises(Status, match="quota"):
+                await work
+        other = await connect(cluster, two, "tight")
+        with pytest.raises(Status, match="No such file"):
+            await other.stat("poisoned")
+        cluster.run("user", "set", "tight", "--quota", "20MiB")
+        cluster.settle()
+        await other.put("poisoned", data, RESUME)
+        assert await other.read_all("poisoned") == data and used() == len(data)
+        for each in (sftp, other):
+            await each.close()
+    asyncio.run(run())
+    wait_for("the end of the read", lambda: cluster.audit("--kind", "read_end", "--path", "/poisoned"))
+    (failure,) = wait_for("the failure", lambda: cluster.audit("--kind", "upload_failed", "--path", "/poisoned"))
+    assert failure["outcome"].startswith("quota: ")
+    # `checkpoint` works through a refused fsync, which is recorded too. Records of failures have no fixed position.
+    kinds = [record["kind"] for record in cluster.audit("--user", "tight", "--path", "/poisoned")
+             if record != failure and ": fsync: " not in record["outcome"]]
+    assert kinds == ["open", "partial", "open", "publish", "open", "read_end"], kinds
 
 
 def test_scp_with_the_home_spelled_out(shared_cluster: Cluster, source: Path, tmp_path: Path) -> None:

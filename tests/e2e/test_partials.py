@@ -5,7 +5,6 @@ and stopped.
 from __future__ import annotations
 
 import asyncio
-import json
 import os
 import signal
 from contextlib import suppress
@@ -123,46 +122,3 @@ async def goes_on(sftp: RawSftp, name: str) -> bytes:
                 return await sftp.open_file(name, RESUME)
             except Status as refusal:
                 assert "no quorum" in refusal.text, refusal
-
-
-def test_an_upload_over_the_quota_leaves_no_partial(cluster: Cluster) -> None:
-    """Over the quota a checkpoint fails, as do later WRITEs and the CLOSE. Its space is free before that CLOSE."""
-    one, two, _ = cluster.names
-    key = cluster.about["users"][0]["key"]
-    cluster.run("user", "add", "tight", "--quota", "10MiB", "--key", f"{key}.pub")
-    cluster.settle()
-    data = os.urandom(14 * MIB)
-
-    def used() -> int:
-        return int(json.loads(cluster.run("user", "show", "tight", "-o", "json").stdout)["used_bytes"])
-
-    async def run() -> None:
-        sftp = await connect(cluster, one, "tight")
-        handle = await sftp.open_file("poisoned", PUT)
-        await sftp.write(handle, 0, data[: 9 * MIB])
-        await sftp.checkpoint("poisoned")
-        assert used() == 9 * MIB
-        with pytest.raises(Status, match="quota"):
-            await sftp.write(handle, 9 * MIB, data[9 * MIB :])
-            await sftp.checkpoint("poisoned")
-        assert used() == 0
-        for work in (sftp.write(handle, 0, b"x"), sftp.fsync(handle), sftp.close_handle(handle)):
-            with pytest.raises(Status, match="quota"):
-                await work
-        other = await connect(cluster, two, "tight")
-        with pytest.raises(Status, match="No such file"):
-            await other.stat("poisoned")
-        cluster.run("user", "set", "tight", "--quota", "20MiB")
-        cluster.settle()
-        await other.put("poisoned", data, RESUME)
-        assert await other.read_all("poisoned") == data and used() == len(data)
-        for each in (sftp, other):
-            await each.close()
-    asyncio.run(run())
-    wait_for("the end of the read", lambda: cluster.audit("--kind", "read_end", "--path", "/poisoned"))
-    (failure,) = wait_for("the failure", lambda: cluster.audit("--kind", "upload_failed", "--path", "/poisoned"))
-    assert failure["outcome"].startswith("quota: ")
-    # `checkpoint` works through a refused fsync, which is recorded too. Records of failures have no fixed position.
-    kinds = [record["kind"] for record in cluster.audit("--user", "tight", "--path", "/poisoned")
-             if record != failure and ": fsync: " not in record["outcome"]]
-    assert kinds == ["open", "partial", "open", "publish", "open", "read_end"], kinds

@@ -58,6 +58,9 @@ def check_that_partials_are_shown(page, cluster, ann):
         expect(page.get_by_role("main")).to_contain_text(f"({kib} KiB partial)")
     visit(page, "files?path=/:inbox")
     expect(row(page, "/:inbox/big.iso")).to_contain_text(re.compile(r"demo2\sKiB"))
+    row(page, "/:inbox/big.iso").get_by_role("button", name="Discard").click()
+    page.get_by_role("dialog").get_by_role("button", name="Discard").click()
+    expect(row(page, "/:inbox/big.iso")).to_have_count(0)
 
 
 def test_a_folder_is_shared_with_a_group_and_taken_back(page, cluster, ann):
