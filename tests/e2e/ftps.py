@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import subprocess
+from functools import cache
 from pathlib import Path
 
 from raftmft.cli.client import Client as AdminClient
@@ -51,10 +52,14 @@ def lftp(cluster: Cluster, node: str, folder: Path, script: str) -> bytes:
 def rclone(cluster: Cluster, node: str, *words: str | Path) -> bytes:
     """The remote is ":ftp:"."""
     user, password = demo_login(cluster)
-    obscured = _run(["rclone", "--config", os.devnull, "obscure", password]).decode().strip()
     return _run(["rclone", "--config", os.devnull, "--retries", "1", "--low-level-retries", "1",
                  "--ftp-host", HOST, "--ftp-port", str(cluster.ftp_port(node)), "--ftp-explicit-tls",
-                 "--ftp-user", user, "--ftp-pass", obscured, *map(str, words)], SSL_CERT_FILE=cluster.ca)
+                 "--ftp-user", user, "--ftp-pass", _obscured(password), *map(str, words)], SSL_CERT_FILE=cluster.ca)
+
+
+@cache
+def _obscured(password: str) -> str:
+    return _run(["rclone", "--config", os.devnull, "obscure", password]).decode().strip()
 
 
 def _run(command: list[str], **variables: str) -> bytes:

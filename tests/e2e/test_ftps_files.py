@@ -9,6 +9,7 @@ import signal
 import socket
 import subprocess
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 from socketserver import ThreadingTCPServer
@@ -154,15 +155,18 @@ def test_refusals_name_their_cause_and_are_audited(cluster, ftp):
     wait_for("the audit records", lambda: expected.items() <= failures(cluster).items())
 
 
-@pytest.mark.parametrize("version", ["1.2", "1.3"])
-def test_real_clients_reuse_their_tls_session(cluster, tree, tmp_path, version):
-    cluster.run("config", "set", "ftp.require_session_reuse", "on")
-    try:
-        cluster.settle()
+def test_real_clients_reuse_their_tls_session(cluster, tree, tmp_path):
+    def transfer(version):
         curl(cluster, "n1", f"/{version}/", "--tls-max", version, "--ftp-create-dirs", "-T", tree / "big")
         lftp(cluster, "n2", tmp_path, f"set ssl:priority NORMAL:-VERS-ALL:+VERS-TLS{version}; mirror -R tree {version}")
         # Before 1.64, rclone confuses the sessions of its connections, so it gets only one.
         assert rclone(cluster, "n3", f"--ftp-disable-tls13={version == '1.2'}", "cat", f":ftp:{version}/big") == BIG
+
+    cluster.run("config", "set", "ftp.require_session_reuse", "on")
+    try:
+        cluster.settle()
+        with ThreadPoolExecutor() as pool:  # the clients mostly wait
+            list(pool.map(transfer, ("1.2", "1.3")))
     finally:
         cluster.run("config", "set", "ftp.require_session_reuse", "off")
         cluster.settle()
