@@ -27,6 +27,7 @@ from typing import Any
 import pytest
 import trustme
 
+from raftmft.cli.client import NotFound
 from tests.e2e.clients.network import NGINX, NGINX_PORT, FailingNetwork, is_listening, nginx
 from tests.e2e.clients.uploaders import FTPS, HTTPS, SFTP, UPLOADERS, Job, Uploader
 from tests.e2e.fixtures import Clusters
@@ -177,6 +178,7 @@ class Trial:
         self._random = random.Random(str(cell))
         self._turn = self._random.randrange(len(self._cluster.names))
         self._versions: dict[str, bytes] = {}
+        self._violations: list[str] = []
         self.outputs: list[str] = []
 
     def run(self) -> str:
@@ -191,7 +193,9 @@ class Trial:
                 with self._session(self._user) as web:
                     web.put(f"/files{self._remote}?mtime={THEN}", data=self._versions["old"]).raise_for_status()
                 self._wait_for_rules()
-            return self._run_cut() if self._cell.is_cut else self._run_intact()
+            result = self._run_cut() if self._cell.is_cut else self._run_intact()
+            assert not self._violations, ". Then: ".join(self._violations)
+            return result
         finally:
             self._versions.clear()
             self._local.unlink()
@@ -217,13 +221,13 @@ class Trial:
             return FAILS
 
     def _attempt(self, host: str, resume: bool) -> bool:
-        """Runs the client through the next node, checks the property, and returns whether it reported success."""
+        """Runs the client through the next node, notes any violation, and returns whether it reported success."""
         site, client = self._site, self._cell.client
         _, ports = site.entrances(self._cell)
         self._turn += 1
         door = replace(doors(self._cluster, self._local.parent)[0], user=self._user, host=host,
                        port=ports[self._turn % len(ports)], known_hosts=site.folder / "known_hosts")
-        job = Job(client.protocol, door, self._local, self._remote, site.folder, resume)
+        job = Job(client.protocol, door, self._local, self._remote, site.folder, resume, self._cell.is_cut)
         has_succeeded, output = client.upload(job)
         report = f"{'resume' if resume else 'upload'} {'succeeded' if has_succeeded else 'failed'}"
         self.outputs.append(f"--- {self._user}: {report}\n{output}")
@@ -232,9 +236,9 @@ class Trial:
         expected = [f"{NAME}: old"] * ("old" in self._versions) + [f"{NAME}: new"] * has_succeeded
         delivered, stored = self._delivered(), self._stored()
         expected_stored = [] if self._cell.destination.is_drop_box else expected[-1:]
-        is_right = sorted(delivered) == sorted(expected) and stored == expected_stored
-        assert is_right, f"{report}; stored: {stored}; delivered: {delivered}"
-        assert not errors, f"{report}, and a rule failed: {errors}"
+        if sorted(delivered) != sorted(expected) or stored != expected_stored or errors:
+            self._violations.append(f"{report}; stored: {stored}; delivered: {delivered}; failed events: {len(errors)}")
+            self.outputs += [self._violations[-1], *errors]
         return has_succeeded
 
     def _wait_for_rules(self) -> list[str]:
@@ -265,7 +269,10 @@ class Trial:
         """The published files at the destination. An administrator lists them, since the sender has its own view."""
         is_drop_box = self._cell.destination.is_drop_box
         directory = f"/:inbox/{self._user}" if is_drop_box else f"/{self._user}"
-        names = [entry["name"] for entry in api(self._cluster, "files", path=directory)["files"]]
+        try:
+            names = [entry["name"] for entry in api(self._cluster, "files", path=directory)["files"]]
+        except NotFound:  # the first login creates the directory
+            return []
         if is_drop_box:
             return names
         with self._session(self._user) as web:

@@ -40,7 +40,8 @@ class Job:
     local: Path
     remote: str
     shared: Path
-    resume: bool = False
+    resume: bool
+    has_cut: bool
 
     @property
     def server(self) -> str:
@@ -115,7 +116,10 @@ def _wget(job: Job) -> list[object]:
 
 
 def _lftp(job: Job) -> list[object]:
+    # lftp abandons a challenged request at a random point. The cut must hit the request that the server accepts.
+    skip_challenge = [f"set http:authorization {job.door.user}:{job.door.password}"] if job.has_cut else []
     return ["lftp", "--norc", "-c", "; ".join([
+        *skip_challenge,
         "debug 9", f"set ssl:ca-file {job.ca}", "set net:reconnect-interval-base 1", "set net:max-retries 4",
         "set net:timeout 30",  # it sometimes misses the end of its ssh process, and would wait for five minutes
         f"set sftp:connect-program 'ssh -a -x {' '.join(job.door.ssh_options())}'",
