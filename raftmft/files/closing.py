@@ -29,6 +29,8 @@ MAX_REBASES = 32
 async def publish(lookup: Lookup, session: UserSession, upload: Upload) -> None:
     """Publishes the upload if it has changed, and ends it. On an error, keeps a partial upload and raises the error."""
     try:
+        if upload.guard is not None:
+            upload.guard.check_unwritten(upload.size, is_published=bool(upload.file))
         if not upload.is_changed and upload.saves.failure is None:
             if upload.reports_close and not upload.is_removed:
                 await upload.commit_end(keep=False)
@@ -40,8 +42,8 @@ async def publish(lookup: Lookup, session: UserSession, upload: Upload) -> None:
         published = await _publish(lookup, upload)
         if published is not upload:
             published.close()
-    except RaftmftError:
-        await upload.end(keep=True)
+    except RaftmftError as error:
+        await upload.end(keep=not (upload.file and isinstance(error, Refused)))
         raise
     finally:
         session.closed(upload)

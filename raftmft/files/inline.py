@@ -35,9 +35,10 @@ from raftmft.files.handles import InlineHandle, OpenHandles, WriteHandle, WriteM
 from raftmft.files.lookup import Lookup
 from raftmft.files.paths import Path
 from raftmft.files.user_session import UserSession
+from raftmft.files.write.resume_guard import OverwriteRecord, ResumeGuard
 from raftmft.files.write.upload import Upload
 from raftmft.wire.worker.names import Found
-from raftmft.wire.worker.uploads import Base, Begun, PrepareUpload, PutFile, RegisterUpload
+from raftmft.wire.worker.uploads import Base, Begun, NoteOverwrite, Overwritten, PrepareUpload, PutFile, RegisterUpload
 
 MAX_AGE_S = 0.6
 """With the interval of `tick` and the commit, the total stays below one second."""
@@ -75,7 +76,10 @@ class InlineUploads:
         self._handles, self._new_upload = handles, new_upload
 
     async def open(self, path: Path, how: WriteMode, mode: int | None) -> InlineHandle | None:
-        """Returns a handle, or None if the open needs an ordinary upload. Raises the errors of a read barrier."""
+        """Returns a handle, or None if the open needs an ordinary upload. Raises RaftmftError.
+
+        An overwrite is recorded first, so that a resume cannot continue the old file even if this node dies.
+        """
         registry, user = self._registry, self._user
         if not (registry.is_on and how.write and how.create) or how.exclusive or how.append:
             return None
@@ -85,6 +89,9 @@ class InlineUploads:
             return None
         prepared = await self._lookup.ask(PrepareUpload(user.id, path, how.truncate, mode))
         if prepared is None:
+            return None
+        if prepared.target.file and not await self._lookup.ask(
+                NoteOverwrite(user.id, Overwritten.of(prepared.target), hides_size=True, fingerprint=b"")):
             return None
         handle = InlineHandle(prepared.target, path, prepared.max_size, readable=how.read)
         registry.by_session.setdefault(user.upload_group, {})[handle] = self
@@ -235,6 +242,8 @@ class InlineUploads:
         begun = Begun(number, file, S_IFREG | handle.target.mode, Base(handle.target.base, EMPTY, []),
                       max_size=handle.max_size, reports_close=reports_close, has_quota=has_quota)
         upload = self._new_upload(begun, handle.path)
+        if file and not handle.is_synced:
+            upload.guard = ResumeGuard(OverwriteRecord(upload.link, upload.session, Overwritten.of(handle.target)))
         try:
             await upload.write(0, memoryview(bytes(handle.data)))
         except RaftmftError as error:

@@ -19,7 +19,7 @@ from raftmft.files.paths import BadPath, Path, parse_path
 from raftmft.files.user_session import UserSession
 from raftmft.files.write.upload import Upload
 from raftmft.wire.worker.message import Request
-from raftmft.wire.worker.names import Found, ListDirectory, Stat, StatSpace
+from raftmft.wire.worker.names import HIDDEN_SIZE, Found, ListDirectory, Stat, StatSpace
 
 PAGE_NAMES = 500
 MAX_TURNS = 40
@@ -118,6 +118,7 @@ class Lookup:
     async def open_directory(self, path: Path) -> Directory:
         """Opens a directory and fetches its first page."""
         page = await self.ask(ListDirectory(self._session.id, path, None, PAGE_NAMES, bool(self._session.uploads())))
+        self._session.has_listed = True
         directory = Directory(path, page)
         directory.apply_budget(self._session.budget)
         return directory
@@ -132,7 +133,10 @@ class Lookup:
         for row in directory.entries:
             name = row[0]
             upload = self._session.upload(own[name]) if name in own else None
-            if not accept(name, FileAttrs(*row[1:]) if upload is None else upload.present_attrs(self._session.uid)):
+            attrs = FileAttrs(*row[1:]) if upload is None else upload.present_attrs(self._session.uid)
+            if attrs.size == HIDDEN_SIZE:
+                attrs.size = None
+            if not accept(name, attrs):
                 break
             own.pop(name, None)
             taken += 1

@@ -23,7 +23,6 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from raftmft.core.fs import downloads
-from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.files import closing, copying, operation_ids, sharing
 from raftmft.files.attrs import MODE_BITS, DiskSpace, FileAttrs
@@ -49,9 +48,11 @@ from raftmft.files.inline import InlineRegistry, InlineUploads
 from raftmft.files.limits import MAX_DATA
 from raftmft.files.lookup import Lookup, Slash
 from raftmft.files.node_link import NodeLink
+from raftmft.files.opening import Opener
 from raftmft.files.pacing import Pace, Pacer
 from raftmft.files.paths import Path
 from raftmft.files.read.content import ChunkReader
+from raftmft.files.sender_view import Query, SenderView
 from raftmft.files.session_parts import SessionParts
 from raftmft.files.traffic import Traffic
 from raftmft.files.user_session import UserSession
@@ -62,7 +63,7 @@ from raftmft.wire.link import FAILED, INTERRUPTED, OK, REFUSED
 from raftmft.wire.worker.failures import DOWNLOAD, MKDIR, UPLOAD
 from raftmft.wire.worker.names import HardLink, MakeDirectory, Remove, RemoveDirectory, Rename, Symlink
 from raftmft.wire.worker.reads import OpenFile
-from raftmft.wire.worker.uploads import BeginUpload, Begun
+from raftmft.wire.worker.uploads import Begun
 
 ENTRIES_PER_BATCH = 100
 """How many names `entries` takes from a directory at a time."""
@@ -114,21 +115,30 @@ class FileSession:
         self._up, self._down = services.pacer.paces(user.id)
         self._handles = OpenHandles(user)
         self._lookup = Lookup(services.link, user)
+        self._view = SenderView(self._lookup, user)
         self._ask = self._lookup.ask
         self._inline = InlineUploads(services.inline, self._lookup, user, self._handles, self._new_upload)
+        self._opener = Opener(services.link, services.reader, self._lookup, self._view, user, self._handles,
+                              self._inline, self._new_upload)
         self._attrs = AttrSetter(self._lookup, user, self._new_upload)
         self._ids = operation_ids.OperationIds()
         self._failures = FailureReporter(services.link, user)
 
     # --- names ---------------------------------------------------------------------------------------------------
-    async def stat(self, path: bytes, *, follow: bool = True) -> FileAttrs:
-        """Returns the attributes at a path: those of the login's own upload there, or else of what is published."""
+    async def stat(self, path: bytes, *, follow: bool = True, query: Query = Query.NO_SIZE) -> FileAttrs:
+        """Returns the attributes at a path: those of the login's own upload there, or else of what is published.
+
+        A protocol that passes the size on to its client must say so with `query`.
+        """
         self._begin()
         resolved = await self._lookup.resolve(path)
         if not self._inline.of_login():
-            return self._lookup.attrs_in(await self._lookup.look(resolved, follow=follow))
-        found, own = await self._inline.look(resolved, follow=follow)
-        return self._lookup.attrs_in(found) if own is None else own.present_attrs(self.user.uid)
+            found, own = await self._lookup.look(resolved, follow=follow), None
+        else:
+            found, own = await self._inline.look(resolved, follow=follow)
+        if own is not None:
+            return own.present_attrs(self.user.uid)
+        return self._lookup.attrs_in(await self._view.report(resolved, found, query))
 
     async def resolve(self, path: bytes) -> Path:
         """Returns the names of a path from the home, without "." and ".."."""
@@ -167,6 +177,7 @@ class FileSession:
     async def remove(self, path: bytes) -> None:
         """Removes a file or link. The login's uploads to that name continue without a name."""
         self._begin()
+        self.user.reported_sizes.clear()
         async with self._failures.of("remove", path):
             self.user.removed(await self._ask(Remove(self.user.id, await self._resolve(path, Slash.ITSELF))))
 
@@ -175,6 +186,7 @@ class FileSession:
         self._begin()
         if target.endswith(b"/"):  # this requires the source to be a directory
             source += b"/"
+        self.user.reported_sizes.clear()
         async with self._failures.of("rename", source, target):
             await self._ask(Rename(self.user.id, await self._resolve(source, Slash.ITSELF),
                                    await self._resolve(target, Slash.IGNORED), replace))
@@ -252,11 +264,11 @@ class FileSession:
     # --- opening -------------------------------------------------------------------------------------------------
     async def open_read(self, path: bytes) -> Handle:
         """Opens one version of a file, the login's own upload to that name, or a directory."""
-        return await self._open(self._open_read(path), path, is_upload=False)
+        return await self._open(self._opener.read(path), path, is_upload=False)
 
     async def open_write(self, path: bytes, how: WriteMode = REPLACE, mode: int | None = None) -> Handle:
         """Begins an upload, or joins the one that this session has open at the path. `mode` is that of a new file."""
-        return await self._open(self._open_write(path, how, mode), path, is_upload=True)
+        return await self._open(self._opener.write(path, how, _permissions(mode)), path, is_upload=True)
 
     async def report_refused_upload(self, path: bytes, error: FileError) -> None:
         """Reports an upload that the protocol has refused without opening it, for the audit log."""
@@ -272,41 +284,6 @@ class FileSession:
                 self._traffic.ended(is_upload, REFUSED if isinstance(error, Refused) else FAILED, began_s)
             await self._failures.report(UPLOAD if is_upload else DOWNLOAD, path, error)
             raise
-
-    async def _open_read(self, raw: bytes) -> Handle:
-        path = await self._resolve(raw)
-        self._handles.check_limit()
-        if (own := await self._lookup.own_at(path)) is not None:
-            own.reader_came()
-            return WriteHandle(own, readable=True, writable=False, is_owner=False)
-        try:
-            opened = await self._ask(OpenFile(self.user.id, path))
-        except Refused as refusal:
-            if refusal.code != Code.IS_A_DIRECTORY:
-                raise
-            return await self._lookup.open_directory(path)
-        return ReadFile(self._services.link, self._services.reader, self.user.id, opened, path)
-
-    async def _open_write(self, raw: bytes, how: WriteMode, mode: int | None) -> WriteHandle | InlineHandle:
-        path = await self._lookup.resolve(raw)
-        self._handles.check_limit()
-        if (inline := await self._inline.open(path, how, _permissions(mode))) is not None:
-            return inline
-        await self._inline.register_all()
-        if (own := await self._lookup.own_at(path)) is not None:
-            if joined := await sharing.join(self._lookup, self._handles.uploads(), own, path, how):
-                return joined
-            if not how.truncate:
-                # The new upload continues from the old one's checkpoint, which should include the latest bytes.
-                with suppress(RaftmftError):
-                    await own.checkpoints.now()
-        begun = await self._ask(BeginUpload(
-            self.user.id, path, create=how.create, truncate=how.truncate, exclusive=how.create and how.exclusive,
-            append=how.append, mode=_permissions(mode)))
-        upload = self._new_upload(begun, path, is_append=how.append, is_truncated=how.truncate)
-        handle = WriteHandle(upload, readable=how.read or not how.write, writable=how.write, is_owner=True)
-        handle.written = 0 if upload.is_changed else -1
-        return handle
 
     def _new_upload(self, begun: Begun, path: Path, *, is_append: bool = False, is_truncated: bool = False) -> Upload:
         services = self._services
@@ -408,7 +385,12 @@ class FileSession:
         """Returns the attributes of an open file or directory."""
         if isinstance(handle, InlineHandle):
             return handle.present_attrs(self.user.uid)
-        return handle.upload.present_attrs(self.user.uid) if isinstance(handle, WriteHandle) else handle.attrs
+        if not isinstance(handle, WriteHandle):
+            return handle.attrs
+        attrs, guard = handle.upload.present_attrs(self.user.uid), handle.upload.guard
+        if guard is not None and handle.is_owner:
+            attrs.size = guard.size_of_handle(handle.upload.size)
+        return attrs
 
     async def set_attrs_of(self, handle: Handle, attrs: FileAttrs) -> None:
         """Sets attributes of an open file or directory. Those of an upload are published with it."""

@@ -1,12 +1,8 @@
 """Uploads that arrive as one stream of unknown length, and that the client resumes by name and size, as in FTP.
 
-Such a client asks for the size of a name, skips that many bytes of its own file, and sends the rest. Three things could
-then join bytes that do not belong together:
-
-- An interrupted overwrite leaves the old file, whose size says nothing about the upload. The cluster remembers that the
-  user has begun to replace it, and until the file changes, that user can neither get its size nor continue it.
-- The partial upload may have grown since the client asked, because its writer had not ended yet. It is cut back.
-- It may have expired, or been removed or published. The upload is then refused.
+sender_view.py decides which size such a client is told. An append has no offset here, so it continues a partial upload
+at that size. The partial upload may have grown since, because its writer had not ended yet, and is then cut back. If it
+has expired, or was removed or published, the upload is refused.
 
 A client that is told the size of its whole file sends nothing, and reports success. The last byte that has arrived is
 therefore stored only by `commit`, so that a partial upload is always shorter than the file.
@@ -16,79 +12,68 @@ from __future__ import annotations
 
 from contextlib import AsyncExitStack, suppress
 from types import TracebackType
-from typing import NamedTuple
 
 from raftmft.core.outcome import Code
 from raftmft.files.attrs import FileAttrs
 from raftmft.files.errors import FILE_ERRORS, FileError, Reason, Refused
-from raftmft.files.handles import REPLACE, Directory, Handle, InlineHandle, WriteMode
+from raftmft.files.handles import REPLACE, Handle, WriteMode
+from raftmft.files.paths import Path
+from raftmft.files.sender_view import Query, SenderView
 from raftmft.files.session import FileSession
 from raftmft.files.whole_upload import WholeUpload
+from raftmft.files.write.resume_guard import REPLACED, UNFINISHED, CannotResume
 from raftmft.wire.worker.failures import UPLOAD
-from raftmft.wire.worker.names import FindRestartPoint, ListOverwrites, RestartPoint, Stat
+from raftmft.wire.worker.names import OLD_VERSION, PARTIAL, TAKEN, Found, Stat
 
 APPEND = WriteMode(create=True, append=True)
 CONTINUE = WriteMode()
 CREATE = WriteMode(create=True, exclusive=True)
 
 
-class CannotResume(Refused):
-    """What the server has does not match what the client wants to continue."""
+async def progress_at(files: FileSession, path: bytes, query: Query = Query.SIZE) -> int:
+    """Answers a size query, in bytes (`SenderView.report`). Raises one of FILE_ERRORS.
 
-    def __init__(self, cause: str) -> None:
-        super().__init__(Code.CONFLICT, f"{cause}; upload the whole file again")
-
-
-class Progress(NamedTuple):
-    """The size in bytes of a file, or of the user's partial upload."""
-
-    size: int
-    is_partial: bool
-
-
-async def progress_at(files: FileSession, path: bytes) -> Progress:
-    """Returns what an upload to the path would continue. Raises one of FILE_ERRORS, which include CannotResume."""
-    point = await _restart_point(files, path)
-    if point.entry is None:
+    A hidden size raises CannotResume instead of being 0, because FTP clients limit a download to the size.
+    """
+    view, resolved, found = await _look(files, path)
+    found = await view.report(resolved, found, query)
+    if found.entry is None:
         raise FileError(Reason.NOT_FOUND)
-    if point.entry.kind != "file":
+    if found.entry.kind != "file":
         raise Refused(Code.IS_A_DIRECTORY, "this is a directory")
-    return Progress(point.entry.size, is_partial=not point.entry.id)
+    return found.entry.size
 
 
-async def unfinished_overwrites(files: FileSession, directory: Directory) -> set[bytes]:
-    """Returns the names whose sizes the user must not take for the progress of an upload. Raises RaftmftError."""
-    return set(await files.parts().lookup.ask(ListOverwrites(files.user.id, directory.path)))
-
-
-async def _restart_point(files: FileSession, path: bytes) -> RestartPoint:
+async def _look(files: FileSession, path: bytes) -> tuple[SenderView, Path, Found]:
     parts = files.parts()
     parts.begin()
-    point = await parts.lookup.ask(FindRestartPoint(files.user.id, await parts.lookup.resolve(path)))
-    if point.has_unfinished_overwrite:
-        raise CannotResume("an upload that replaces this file has not finished, and the old version is still in place")
-    return point
+    view, resolved = SenderView(parts.lookup, files.user), await parts.lookup.resolve(path)
+    found = await view.settled(resolved, await parts.lookup.look(resolved))
+    if found.caveat is not None and found.caveat.kind == OLD_VERSION and not found.caveat.progress:
+        raise CannotResume(UNFINISHED)
+    return view, resolved, found
 
 
 class StreamUpload:
     """An asynchronous context manager. Leaving it without a successful `commit` suspends the upload.
 
-    `how` is REPLACE, CREATE, APPEND, or CONTINUE with an `offset`. With APPEND, `seen` is what the client was last told
-    about the path. An upload that is not `is_resumable` neither continues a partial upload nor leaves one. All methods
-    raise one of FILE_ERRORS, and report it for the audit log.
+    `how` is REPLACE, CREATE, APPEND, or CONTINUE with an `offset`. An upload that is not `is_resumable` neither
+    continues a partial upload nor leaves one. All methods raise one of FILE_ERRORS, and report it for the audit log.
     """
 
     _handle: Handle
 
     def __init__(self, files: FileSession, path: bytes, how: WriteMode = REPLACE, *, offset: int = 0,
-                 seen: Progress | None = None, is_resumable: bool = True) -> None:
-        self._files, self._path, self._how, self._offset, self._seen = files, path, how, offset, seen
+                 is_resumable: bool = True) -> None:
+        self._files, self._path, self._how, self._offset = files, path, how, offset
         self._whole = None if is_resumable else WholeUpload(files, path, None, how=how)
         self._endings = AsyncExitStack()
         self._is_open = False
         self._last_byte = b""
         self.leaves_partial = True
         """Set it to False if what was written must not be resumed."""
+        self.resumed_bytes = offset
+        """How much of its own file the client has skipped, as far as that is known."""
 
     async def __aenter__(self) -> StreamUpload:
         is_continued = self._how in (APPEND, CONTINUE)
@@ -103,8 +88,6 @@ class StreamUpload:
         try:
             if is_continued:
                 await self._find_offset()
-            elif isinstance(self._handle, InlineHandle) and self._handle.target.file:
-                await self._files.upload_of(self._handle)  # the cluster must know of the overwrite if this node dies
         except FILE_ERRORS as error:
             await self.__aexit__(type(error), error, None)
             raise
@@ -162,7 +145,11 @@ class StreamUpload:
 
     async def _check_before_opening(self) -> None:
         try:
-            entry = (await _restart_point(self._files, self._path)).entry
+            _, path, found = await _look(self._files, self._path)
+            entry, caveat = found.entry, found.caveat
+            if (entry and caveat and caveat.kind == PARTIAL and caveat.progress != entry.size and self._how == APPEND
+                    and path not in self._files.user.reported_sizes):
+                raise CannotResume("an upload of another protocol can be continued only after SIZE or REST")
             if entry is None and self._how == CONTINUE:
                 raise CannotResume("there is nothing to resume")
             if entry is not None and not entry.id and self._whole is not None:
@@ -175,11 +162,15 @@ class StreamUpload:
 
     async def _find_offset(self) -> None:
         upload = await self._files.upload_of(self._handle)
-        is_published, seen = bool(upload.file), self._seen
+        is_published, guard, upload.guard = bool(upload.file), upload.guard, None  # there is no first write to wait for
+        seen = guard.reported if guard is not None else None
+        if guard is not None and guard.overwrite is not None and (self._offset or seen or guard.has_listed):
+            raise CannotResume(UNFINISHED)
+        if seen is not None and is_published and (seen.kind in (PARTIAL, TAKEN) or seen.size > upload.size):
+            raise CannotResume(REPLACED)
         if self._how == APPEND:
-            if seen is not None and is_published and (seen.is_partial or seen.size > upload.size):
-                raise CannotResume("the file has been replaced since its size was requested")
             self._offset = upload.size if seen is None or is_published else seen.size
+            self.resumed_bytes = seen.size if seen is not None and seen.kind == PARTIAL else 0
         if self._offset > upload.size:
             raise CannotResume(f"cannot resume at byte {self._offset}, because the server has {upload.size} bytes")
         if self._offset < upload.size and not is_published:

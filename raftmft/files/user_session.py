@@ -12,10 +12,12 @@ from __future__ import annotations
 import asyncio
 import itertools
 import re
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from typing import TypedDict
 
+from raftmft.files.paths import Path
 from raftmft.files.write.buffers import Budget
+from raftmft.files.write.resume_guard import Reported
 from raftmft.files.write.upload import Upload
 
 
@@ -44,6 +46,11 @@ class UserSession:
         """Why this server is ending the session, or "" if it is not."""
         self.failures = 0
         """The number of failed operations that were reported to the node."""
+        self.reported_sizes: dict[Path, Reported] = {}
+        self.has_listed = False
+        """With `reported_sizes`, what the client may know about the sizes of files (sender_view.py)."""
+        self.ping: Callable[[], Awaitable[None]] | None = None
+        """Returns once the client has answered a request, if the protocol lets a server send one."""
 
     @property
     def login(self) -> UserSession:

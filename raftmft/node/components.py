@@ -147,6 +147,7 @@ from raftmft.node.services.open_journals import JournalService
 from raftmft.node.services.reads import Reads
 from raftmft.node.services.resumable import ResumableUploads
 from raftmft.node.services.whole_files import WholeFiles
+from raftmft.node.services.writer_probes import WriterProbes
 from raftmft.node.share_links.services import add_share_links
 from raftmft.node.state import ReplicatedState
 from raftmft.node.tenants.session_limits import SessionLimitWaiter
@@ -374,11 +375,12 @@ class Components:
         self.ftp_logins = FtpLogins(self.state, self.epoch, self.logins, self.bandwidth)
         self.logouts = Logouts(self.state.machine, self.epoch, self.me, self.files, self.failures,
                                lambda: self.workers.live.values())
+        probes = WriterProbes(self.state, self.me, self.links, lambda: self.workers.live.values())
         self.dispatch = Dispatch(self.epoch, self.logins, self.logouts, self.files, self.chunks, self.bandwidth,
                                  self._greet, lambda: self.worker_settings.settled(), self.local_opens, inline_uploads,
                                  self.failures,
                                  [*self.https_services.handlers, self.relays, self.ftp_logins, self.outgoing, incoming,
-                                  self.place_cache, RsaRequests(lambda: self.ports.certificates)])
+                                  self.place_cache, probes, RsaRequests(lambda: self.ports.certificates)])
         self.board = self.replica.lease.host = Board(self.state, self._wants_lease)
         self.workers = Workers(self.settings.worker_count, self.dispatch.handle, self._worker_gone,
                                lambda start: f"worker{self.run_name}x{start}",

@@ -30,6 +30,7 @@ from raftmft.logs.lines import fields
 from raftmft.protocols.host import Client, ClientConnection
 from raftmft.wire.worker.logins import ConnectionEnded, EndSession
 from raftmft.wire.worker.message import Request
+from raftmft.wire.worker.uploads import PING_LIMIT_S
 from raftmft.worker.pressure import WorkerPressure
 
 log = logging.getLogger(__name__)
@@ -113,6 +114,18 @@ class Connections:
         connection.session.end_reason = reason or "killed"
         connection.disconnect(reason or "the session was ended by an administrator")
         await self._ends([connection.session], KILL_LIMIT_S)
+
+    async def ping(self, number: int) -> bool:
+        """Returns whether a session's client is connected. If its protocol can ask, it must reply in PING_LIMIT_S."""
+        connection = self._sessions.get(number)
+        if connection is None or connection.session is None:
+            return False
+        if connection.session.ping is not None:
+            try:
+                await asyncio.wait_for(connection.session.ping(), PING_LIMIT_S)
+            except TimeoutError:
+                return False
+        return connection in self._connections
 
     def revoked(self, number: int, *, is_discarded: bool = False) -> None:
         """Fails an upload that was taken over or discarded. Its session then sees the name as others do."""

@@ -63,7 +63,7 @@ from raftmft.wire.worker.message import Message
 from raftmft.wire.worker.relays import CutRelay
 from raftmft.wire.worker.reports import ConfirmReports
 from raftmft.wire.worker.routing import Routes, handles
-from raftmft.wire.worker.uploads import RevokeUpload
+from raftmft.wire.worker.uploads import PingClient, RevokeUpload
 from raftmft.worker.connections import Connections
 from raftmft.worker.copy_receiver import CopyReceiver
 from raftmft.worker.copy_sender import CopySender
@@ -375,6 +375,10 @@ class Worker:
         connections.kill_half_open(request.connections, request.reason)
         if "_https" in vars(self):
             self._https.kill_half_open(request.connections)
+
+    @handles
+    async def _ping_client(self, connections: Connections, request: PingClient) -> bool:
+        return await connections.ping(request.session)
 
     @handles
     async def _revoke_upload(self, connections: Connections, request: RevokeUpload) -> None:

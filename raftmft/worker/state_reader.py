@@ -121,7 +121,7 @@ class _Questions:
         """Whether an answer depends neither on the time, nor on the session's uploads, nor on following links."""
         may_have_rows = self.view.state.cache.may_have_rows
         return (found.entry is not None and found.entry.kind == "file" and found.path == request.path
-                and not (request.own or may_have_rows["held"] or may_have_rows["tombstones"]))
+                and not (request.own or found.caveat or may_have_rows["held"] or may_have_rows["tombstones"]))
 
     def _stat(self, request: Stat, record: Record) -> Found | Rejection | None:
         user, path = reader(self.view.state, request.session).user, request.path
@@ -143,7 +143,7 @@ class _Questions:
     def _list(self, request: ListDirectory, record: Record) -> Page | Rejection | None:
         if record.uploads and request.after is None:  # later pages need not be newer than the first
             return None
-        return self._answers.page(reader(self.view.state, request.session).user, request)
+        return self._answers.page(reader(self.view.state, request.session).user, request, time.time_ns() // 1_000_000)
 
     def _prepare(self, request: PrepareUpload, record: Record) -> Prepared | None:
         prepared = answers.prepared(self.view.inline_uploads, request)

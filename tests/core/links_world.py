@@ -61,7 +61,7 @@ class Linking(Ruled):
         return found.code if isinstance(found, Rejection) else found.entry
 
     def lists(self, session, name, limit=100):
-        page = self.answers.page("ann", names.ListDirectory(session, path(name), b"", limit))
+        page = self.answers.page("ann", names.ListDirectory(session, path(name), b"", limit), 0)
         return page.code if isinstance(page, Rejection) else [row[0] for row in page.rows]
 
     def reads(self, session, name):

@@ -1,10 +1,11 @@
-"""The state remembers who has begun to replace a file by FTP, for as long as the old version is in place."""
+"""The state remembers who has begun to replace a file, until that user has finished."""
 
 import pytest
-from machine_world import path
-from tenant_world import Tenants
+from machine_world import World, path
+from tenant_world import Tenants, change
 
 from raftmft.core import commands as c
+from raftmft.core.fs.overwrites import GUARD_MS
 
 
 @pytest.fixture
@@ -30,20 +31,49 @@ def rows(w):
     return w.machine._db.execute("SELECT count(*) FROM overwrites").fetchone()[0]
 
 
-def test_there_is_one_row_for_each_file_and_user_which_follows_a_rename(w):
-    file, uploads = w.stat("a")["id"], w.machine.uploads
-    assert (rows(w), uploads.has_unfinished_overwrite("ann", file), uploads.has_unfinished_overwrite("bob", file)) == (
-        1, True, False)
+def overwrite(w, name="a", after_ms=0):
+    namespace = w.machine.namespace
+    found = namespace.find("ann", path(name))
+    return w.machine.uploads.overwrites.get(namespace.view("ann").uid, found.inode, found.parent, found.name,
+                                            w.machine._state.stamp_ms + after_ms)
+
+
+def test_there_is_one_row_for_each_file_and_user_which_applies_only_to_the_name_of_the_upload(w):
+    assert rows(w) == 1 and overwrite(w, after_ms=9 * GUARD_MS).hides_size
     w.ok(c.Rename(w.login(), path("a"), path("b")))
-    assert uploads.unfinished_overwrites_in("ann", ()) == [b"b"]
+    assert overwrite(w, "b") is None
 
 
-def test_other_protocols_new_names_and_appends_leave_no_row(w):
+def test_new_names_and_appends_leave_no_row(w):
     w.put(w.login(), "b")
-    w.begin(w.login(), "b", truncate=True)
     w.begin(ftp_login(w), "b", truncate=False, append=True)
     w.begin(ftp_login(w), "new", truncate=True)
     assert rows(w) == 1
+
+
+def test_a_refused_overwrite_shows_the_size_and_is_guarded_for_a_day(w):
+    w.ok(c.EndUpload(session := w.login(), w.begin(session, "a", truncate=True)["upload"], keep=False))
+    assert overwrite(w) == (0, False, b"") and overwrite(w, after_ms=GUARD_MS) is None
+
+
+def test_a_note_that_arrives_after_the_file_has_changed_has_no_effect(w):
+    old, parent = w.stat("a"), w.machine.namespace.find("ann", path("a")).parent
+    w.put(session := w.login(), "a", seed=2)
+    w.ok(c.NoteOverwrite(session, parent, b"a", old["id"], old["version"], True, b"late"))
+    assert rows(w) == 0
+
+
+def test_level_12_records_only_ftp_and_its_rows_survive_the_upgrade():
+    w = World(":memory:")
+    w.rise(12)
+    w.user("ann")
+    w.ok(change("set user ann", protocols="all"))
+    for name, session in ("a", ftp_login(w)), ("b", w.login()):
+        w.put(session, name)
+        w.begin(session, name, truncate=True)
+    assert (overwrite(w), overwrite(w, "b")) == ((0, True, b""), None)
+    w.rise()
+    assert (overwrite(w), overwrite(w, "b")) == ((0, True, b""), None)
 
 
 def rename_over(w):

@@ -37,7 +37,7 @@ from raftmft.wire.worker.control import Greeting, Settings
 from raftmft.wire.worker.ftp import FtpConfig
 from raftmft.wire.worker.logins import LoggedIn, Proof, Verdict
 from raftmft.wire.worker.message import Message, Notification, Request
-from raftmft.wire.worker.names import Entry, Found, Page, RestartPoint, Row, Space
+from raftmft.wire.worker.names import PARTIAL, Caveat, Entry, Found, Page, Row, Space
 from raftmft.wire.worker.reads import Opened
 from raftmft.wire.worker.uploads import Base, Begun, Published, ReleaseUpload, RevokeUpload
 from tests import forked
@@ -441,13 +441,8 @@ class FakeNode:
         partial = self.partials.get((self.sessions[session], key))
         file = tree.get(key) or (File(0, partial, 0o644) if partial is not None else None)
         mine = [n for n, about in self.uploads.items() if own and about["session"] == session and about["key"] == key]
-        return Found(key, file.entry() if file else None, max(mine, default=0))
-
-    def _fs_restart_point(self, session: int, path: Key) -> Any:
-        return RestartPoint(self._fs_stat(session, path, True, []).entry, has_unfinished_overwrite=False)
-
-    def _fs_overwrites(self, session: int, path: Key) -> Any:
-        return []
+        caveat = Caveat(PARTIAL, file.entry().size) if file and key not in tree else None
+        return Found(key, file.entry() if file else None, max(mine, default=0), caveat)
 
     def _ftp_unclean_close(self, user: str) -> bool:
         return user == "bert"

@@ -38,7 +38,8 @@ from raftmft.wire.worker.logins import EndSession
 from raftmft.wire.worker.message import Message
 from raftmft.wire.worker.reads import ReadEnded
 from raftmft.wire.worker.routing import Routes
-from raftmft.wire.worker.uploads import BeginUpload, PutFile
+from raftmft.wire.worker.uploads import BeginUpload, ProbeWriter, PutFile
+from raftmft.wire.worker.whole_files import CheckUpload
 from raftmft.worker.connections import Connections
 from tests.core.machine_world import World
 from tests.node.serving import CallbackEpoch, served
@@ -119,9 +120,9 @@ class Node:
         self.connections = Connections(link, self.writer, self.reader, 8)
         self.connections.inline.is_on = cluster.is_inline
 
-    async def login(self, user: str) -> Client:
-        """A session, with one SFTP channel."""
-        number = self.cluster.world.login(user, f"id-{self.name}")
+    async def login(self, user: str, number: int = 0) -> Client:
+        """A session, with one SFTP channel. `number` is that of a login which is already committed."""
+        number = number or self.cluster.world.login(user, f"id-{self.name}")
         session = UserSession(number, user, 1000, "192.0.2.1:5000", self.connections.memory.budget())
         self.worker.sessions[number] = user
         server: Any = _Server(session)
@@ -153,6 +154,10 @@ class Node:
             await self.cluster.register_inline_uploads()
         if request in self._routes:
             return await served(self._routes, self.worker, request)
+        if isinstance(request, CheckUpload):
+            return 1 << 30
+        if isinstance(request, ProbeWriter):
+            return any(server.session.id == request.writer for node in self.cluster.nodes for server in node.servers)
         if isinstance(request, EndSession):
             self.worker.sessions.pop(request.session)
             self.cluster.apply(c.Logout(request.session, request.reason))

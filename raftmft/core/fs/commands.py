@@ -461,6 +461,20 @@ class ArchiveEnded(Command):
     is_delivered: bool
 
 
+@command(460, THIRTEENTH)
+class NoteOverwrite(Command):
+    """Records that a session is replacing a version of a file, unless the file has changed (overwrites.py). Value: {}.
+    """
+
+    session: int
+    parent: int
+    name: bytes
+    file: int
+    version: int
+    hides_size: bool
+    fingerprint: bytes
+
+
 @command(500, THIRTEENTH)
 class ReserveSpace(Command):
     """Reserves quota for an upload that has reached `size` bytes, or has announced them (reservations.py).

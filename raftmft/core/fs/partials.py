@@ -10,9 +10,11 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from raftmft.core.audit.log import AuditWriter
+from raftmft.core.command import THIRTEENTH
 from raftmft.core.fs.namespace import Namespace
 from raftmft.core.identity.access.permissions import charge
 from raftmft.core.manifest import Manifest
+from raftmft.core.protocols import FTPS
 from raftmft.core.state import State
 
 EXPIRE_AFTER_MS = 24 * 3600 * 1000
@@ -45,6 +47,25 @@ class Partials:
             (uid, parent, name)).fetchone()
         return None if row is None else Partial._make(row)
 
+    def is_short(self, uid: int, parent: int, name: bytes) -> bool:
+        """Returns whether a partial upload lacks the last byte that arrived. That is assumed below feature level 13."""
+        return not self._knows_short or self._state.db.execute(
+            "SELECT 1 FROM partials WHERE uid=? AND parent=? AND name=? AND is_short",
+            (uid, parent, name)).fetchone() is not None
+
+    def listed(self, uid: int, parent: int, after: bytes, limit: int) -> list[tuple[bytes, int, int, int]]:
+        """Returns (name, size, mode, mtime) of the user's first partial uploads in a directory, after a name. The size
+        excludes the last byte that arrived.
+        """
+        size = "size - (NOT is_short)" if self._knows_short else "size"
+        return self._state.db.execute(
+            f"SELECT name, {size}, mode, touched_ms / 1000 FROM partials WHERE uid = ? AND parent = ? AND name > ? "
+            "ORDER BY name LIMIT ?", (uid, parent, after, limit)).fetchall()
+
+    @property
+    def _knows_short(self) -> bool:
+        return self._namespace.profiles.catalog.level >= THIRTEENTH
+
     def put(self, uid: int, parent: int, name: bytes, upload: int, manifest: Manifest, mode: int,
             before: Partial | None) -> None:
         """Stores a non-empty `manifest` as the name's partial upload, owned by `upload`. `before` is the result of
@@ -52,9 +73,15 @@ class Partials:
         """
         state = self._state
         state.db.execute("DELETE FROM partials WHERE uid=? AND parent=? AND name=?", (uid, parent, name))
-        state.db.execute("INSERT INTO partials VALUES (?,?,?,?,?,?,?,?,?,?,?)",
+        state.db.execute("INSERT INTO partials (uid, parent, name, upload, begun, size, depth, ids, mode, version, "
+                         "touched_ms) VALUES (?,?,?,?,?,?,?,?,?,?,?)",
                          (uid, parent, name, upload, upload, manifest.size, manifest.depth, manifest.ids, mode,
                           state.index, state.now_ms))
+        if self._knows_short:
+            state.db.execute(
+                "UPDATE partials SET is_short = EXISTS (SELECT 1 FROM uploads u JOIN sessions s ON s.id = u.session "
+                "WHERE u.id = ? AND protocol = ?) WHERE uid=? AND parent=? AND name=?",
+                (upload, FTPS, uid, parent, name))
         charge(state, self._namespace.tree_of(parent), partial_bytes=manifest.size - (before.size if before else 0))
 
     def take_over(self, uid: int, parent: int, name: bytes, upload: int) -> None:

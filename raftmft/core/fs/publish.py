@@ -126,6 +126,7 @@ class Publisher:
         self._namespace.quota(principal, place.tree, [upload.id]).check(
             manifest.size, 1, saved=partial.size if partial else 0)
         if partial is not None or place.label:
+            self._uploads.overwrites.displace_partials(principal.uid, state.index, upload.parent, upload.name)
             self._partials.drop_all(parent=upload.parent, name=upload.name)
         now, file = state.now_s, state.index
         columns = columns_of(command.attrs)
@@ -168,5 +169,7 @@ class Publisher:
             (columns.get("mode", mode), columns.get("atime", atime), mtime, state.now_s, manifest.size,
              manifest.depth, manifest.ids, command.digest, state.index, file))
         charge(state, place.tree, file_bytes=manifest.size - old_size)
+        self._uploads.overwrites.published(principal.uid, principal.session, file,
+                                           is_replaced=bool(upload.truncate or not upload.file))
         self._namespace.releases += 1
         return mtime

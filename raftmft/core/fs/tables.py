@@ -135,7 +135,7 @@ _RESUMABLE = (
 )
 
 _OVERWRITES = (
-    # See `Uploads.has_unfinished_overwrite`. Removing a file's last name also changes its version.
+    # See overwrites.py. Removing a file's last name also changes its version.
     "CREATE TABLE overwrites (file INTEGER NOT NULL, uid INTEGER NOT NULL, PRIMARY KEY (file, uid)) WITHOUT ROWID",
     "CREATE INDEX overwrites_by_user ON overwrites (uid)",
     "CREATE TRIGGER overwrite_begun AFTER INSERT ON uploads WHEN new.file > 0 AND new.truncate "
@@ -146,6 +146,24 @@ _OVERWRITES = (
     "CREATE TRIGGER overwrite_file_removed AFTER DELETE ON inodes "
     "BEGIN DELETE FROM overwrites WHERE file = old.id; END",
     "CREATE TRIGGER overwrite_user_removed AFTER DELETE ON users BEGIN DELETE FROM overwrites WHERE uid = old.uid; END",
+)
+
+_SENDER_VIEW = (
+    # The rows of level 12 have no name, and apply to all names of their file.
+    "ALTER TABLE overwrites ADD COLUMN parent INTEGER",
+    "ALTER TABLE overwrites ADD COLUMN name BLOB",
+    "ALTER TABLE overwrites ADD COLUMN session INTEGER NOT NULL DEFAULT 0",
+    "ALTER TABLE overwrites ADD COLUMN hides_size INTEGER NOT NULL DEFAULT 1",
+    "ALTER TABLE overwrites ADD COLUMN fingerprint BLOB NOT NULL DEFAULT x''",
+    "ALTER TABLE overwrites ADD COLUMN since_ms INTEGER NOT NULL DEFAULT 0",
+    "DROP INDEX overwrites_by_user",
+    "CREATE INDEX overwrites_by_user ON overwrites (uid, parent, name)",
+    "DROP TRIGGER overwrite_begun",
+    "DROP TRIGGER overwrite_file_changed",
+    "CREATE TRIGGER overwrite_file_changed AFTER UPDATE OF version ON inodes "
+    "BEGIN UPDATE overwrites SET hides_size = 0 WHERE file = old.id; END",
+    # Whether a partial upload lacks the last byte that arrived, as those of FTP do (files/stream_upload.py).
+    "ALTER TABLE partials ADD COLUMN is_short INTEGER NOT NULL DEFAULT 1",
 )
 
 _SYMLINKS = (
@@ -315,7 +333,8 @@ LAYOUTS = {
     EIGHTH: Layout(_LEVEL_8),
     ELEVENTH: Layout(_RESUMABLE, [Table("resumable", "id")]),
     TWELFTH: Layout(_OVERWRITES, [Table("overwrites", "file, uid")]),
-    THIRTEENTH: Layout((*_SYMLINKS, *_REFERENCE_LOG, *_OPEN_JOURNALS, *_FTP_UPLOADS, *_RESERVATIONS, *_SENT_NAMES), [
+    THIRTEENTH: Layout((*_SYMLINKS, *_REFERENCE_LOG, *_OPEN_JOURNALS, *_FTP_UPLOADS, *_RESERVATIONS, *_SENT_NAMES,
+                        *_SENDER_VIEW), [
         Table("ftp_uploads", "parent, name"), Table("sent_names", "name, parent, sent"),
         Table("reservations", "upload"), Table("reserved_trees", "tree"),
         Table("symlinks", "inode"), Table("symlink_scan", "inode"), Table("open_journals", "id")]),

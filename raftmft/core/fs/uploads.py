@@ -3,7 +3,7 @@
 An upload that overwrites a file is bound to the file's ID (`file` > 0), and follows the file through renames. Any other
 upload is bound to the ID of its parent directory and a name. An upload is *live* until it is published (publish.py),
 ended by EndUpload or revoked, or until its session ends. Only an upload to a name without a published file leaves a
-partial upload; an interrupted overwrite leaves just the old file.
+partial upload; an interrupted overwrite leaves the old file, and a row in overwrites.py.
 
 Programs use exclusive creation (CREAT with EXCL) as a lock. Only one session may get the name, and this must be decided
 at OPEN, because few programs check the result of CLOSE. An exclusive create is therefore refused while any session is
@@ -23,10 +23,12 @@ from typing import Any, NamedTuple
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers, Path
-from raftmft.core.features import ELEVENTH, FIFTH, SECOND, THIRTEENTH, TWELFTH
+from raftmft.core.features import ELEVENTH, FIFTH, SECOND, THIRTEENTH
 from raftmft.core.fs.blocks import Opening
+from raftmft.core.fs.clients import Clients
 from raftmft.core.fs.commands import BeginUpload, Checkpoint, EndUpload
 from raftmft.core.fs.namespace import FILE, FILE_MODE, LINK, PERMISSION_BITS, S_IFREG, Namespace, Resolved, not_found
+from raftmft.core.fs.overwrites import Overwrites
 from raftmft.core.fs.partials import Partials
 from raftmft.core.identity.access.permissions import Principal, session_of, writer
 from raftmft.core.identity.access.rights import OVERWRITE, READ, WRITE, need
@@ -39,7 +41,6 @@ from raftmft.core.state import Refuse, State
 
 MAX_UPLOADS_PER_SESSION = 1024
 MAX_SOURCES_PER_UPLOAD = 256
-MAX_LISTED_OVERWRITES = 1000
 NOT_BY_VISITOR = "NOT EXISTS (SELECT 1 FROM sessions s WHERE s.id = uploads.session AND s.source GLOB 'link:*')"
 _COLUMNS = "id, session, uid, parent, name, file, base, truncate, exclusive, append, mode"
 
@@ -78,6 +79,7 @@ class Uploads:
         self._state, self._settings, self._namespace = state, settings, namespace
         self._partials, self._audit = partials, audit
         self._transient: Upload | None = None
+        self.partials, self.overwrites, self.clients = partials, Overwrites(state, settings), Clients(state, settings)
         self.handlers: Handlers = {BeginUpload: self.begin, Checkpoint: self.checkpoint, EndUpload: self.end}
 
     def get(self, upload: int) -> Upload | None:
@@ -95,29 +97,6 @@ class Uploads:
         """Returns whether a live upload is bound to the file."""
         return self._state.db.execute(
             "SELECT 1 FROM uploads WHERE file = +? AND file > 0 LIMIT 1", (file,)).fetchone() is not None
-
-    def has_unfinished_overwrite(self, user: str, file: int) -> bool:
-        """Returns whether the user has begun to replace the file's current version by FTP, and has not finished.
-
-        An FTP client takes the size of the old file for the progress of such an upload, and would append the rest of
-        the new content to it. Triggers maintain the table (tables.py).
-        """
-        return self._settings.level >= TWELFTH and self._state.db.execute(
-            "SELECT 1 FROM overwrites JOIN users USING (uid) WHERE file = ? AND name = ?",
-            (file, user)).fetchone() is not None
-
-    def unfinished_overwrites_in(self, user: str, directory: Path) -> list[bytes]:
-        """Returns the names in a directory for which `has_unfinished_overwrite` is true, up to a limit."""
-        try:
-            parent = self._namespace.find(user, directory).inode
-        except Refuse:
-            return []
-        if self._settings.level < TWELFTH:
-            return []
-        rows = self._state.db.execute(  # CROSS JOIN fixes the order: a directory may be huge, and overwrites are few
-            "SELECT d.name FROM users u CROSS JOIN overwrites o USING (uid) CROSS JOIN dentries d ON d.inode = o.file "
-            "WHERE u.name = ? AND +d.parent = ? LIMIT ?", (user, parent, MAX_LISTED_OVERWRITES))
-        return [name for (name,) in rows]
 
     def count(self) -> int:
         """Returns the number of live uploads."""
@@ -199,11 +178,15 @@ class Uploads:
                                    discards=not is_block)
         mode, size, depth, ids, digest, version, mtime = self._state.db.execute(
             "SELECT mode, size, depth, ids, digest, version, mtime FROM inodes WHERE id = ?", (file,)).fetchone()
+        about: dict[str, Any] = {}
+        if size and self._settings.level >= THIRTEENTH:
+            earlier = self.overwrites.get(principal.uid, file, parent, name, self._state.stamp_ms)
+            about = {"parent": parent, "name": name, "overwrite": earlier and list(earlier)}
         if command.truncate:
             size, depth, ids, digest, mtime = 0, 0, b"", "", None
         value = self._insert(command, principal, parent, name, file=file, base=version, mode=mode,
                              content=Manifest(size, depth, ids), digest=digest)
-        return {**value, "mtime": mtime}
+        return {**value, "mtime": mtime, **about}
 
     def _begin_new(self, command: BeginUpload, principal: Principal, parent: int, name: bytes) -> dict[str, Any]:
         partial = self._partials.get(principal.uid, parent, name)
@@ -281,7 +264,10 @@ class Uploads:
     def end(self, command: EndUpload) -> dict[str, Any]:
         """Ends an upload without publishing it."""
         principal = session_of(self._state, command.session)
-        self._end(self.live(command.upload, principal.session), principal, keep=command.keep)
+        upload = self.live(command.upload, principal.session)
+        self._end(upload, principal, keep=command.keep)
+        if command.keep and (upload.truncate or not upload.file):
+            self.overwrites.overtaken(upload.uid, upload.parent, upload.name, upload.id)
         return {}
 
     # --- for other handlers --------------------------------------------------------------------------------------
@@ -422,6 +408,7 @@ class Uploads:
     def _end(self, upload: Upload, principal: Principal, *, keep: bool) -> None:
         self.forget(upload.id)
         self._namespace.releases += 1
+        self.overwrites.ended(upload.uid, upload.session, upload.parent, upload.name, is_refused=not keep)
         if upload.file:
             self._namespace.forget_if_unused(upload.file)
             return
@@ -438,6 +425,8 @@ class Uploads:
     def add(self, upload: Upload) -> None:
         """Makes an upload live."""
         self._state.db.execute("INSERT INTO uploads VALUES (?,?,?,?,?,?,?,?,?,?,?)", upload)
+        if upload.truncate and upload.base:
+            self.overwrites.begun(upload.session, upload.parent, upload.name)
 
     def while_live(self, upload: Upload, work: Callable[[], dict[str, Any]]) -> dict[str, Any]:
         """Returns `work()`, during which `get` and `live` find an upload that has no row. This saves the statements

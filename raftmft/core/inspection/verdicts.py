@@ -134,6 +134,7 @@ class Inspection:
         if self._partials.release(upload.id) is not None:
             self._partials.drop(upload.uid, upload.parent, upload.name)
         self._uploads.revoke(upload.id)
+        self._uploads.overwrites.ended(upload.uid, upload.session, upload.parent, upload.name, is_refused=True)
 
     # --- pending files -------------------------------------------------------------------------------------------
     def _judged(self, command: HeldVerdict) -> Value:

@@ -28,8 +28,9 @@ from raftmft.core.wiring import Context
 
 CACHE_KIB = 2048
 _TABLES = frozenset({"clock", "dentries", "folders", "fresh", "grants", "held", "inodes", "memberships", "partials",
-                     "reservations", "reserved_trees",
+                     "overwrites", "reservations", "reserved_trees",
                      "rules", "sessions", "symlinks", "tombstones", "uploads", "users", "ftp_uploads"})
+_EVENT_COLUMNS = frozenset({"file", "file_version", "size", "turn", "due_ms"})
 _FILTERED = {"settings": "key NOT LIKE 'sealed%'", "terms": f"kind IN ('{USER}', '{GROUP}', '{FOLDER}')"}
 """Tables that have secrets in some rows. A temporary view of the same name hides each of them."""
 _HARMLESS = (sqlite3.SQLITE_SELECT, sqlite3.SQLITE_FUNCTION, sqlite3.SQLITE_TRANSACTION, sqlite3.SQLITE_RECURSIVE)
@@ -46,12 +47,12 @@ class StateView:
             db.execute("PRAGMA temp_store=MEMORY")
             for table, rows in _FILTERED.items():
                 db.execute(f"CREATE TEMP VIEW {table} AS SELECT * FROM main.{table} WHERE {rows}")
+            existing = {name for (name,) in db.execute("SELECT name FROM sqlite_master WHERE type = 'table'")}
             db.set_authorizer(_authorize)
             self.state = state = State(db)
         except BaseException:
             db.close()
             raise
-        state.cache.activate_for(_TABLES)
         self._applied = -1
         self._settings, audit = Settings(state), AuditWriter(state)
         self.options = Options(state, self._settings, audit)
@@ -64,6 +65,7 @@ class StateView:
         """Prepares only uploads to new names, and only while there are no rules."""
         self.pending = PendingFiles(state, self._settings, self.fs.namespace)
         self.tombstones = Tombstones(state, self.fs.namespace)
+        state.cache.activate_for(_TABLES & existing)
 
     def begin(self) -> None:
         """Begins a transaction. All reads until `end` see one state. Rows stay cached while no entry is applied."""
@@ -101,6 +103,8 @@ def _authorize(action: int, table: str | None, column: str | None, database: str
         is_allowed = action in _HARMLESS
     elif table in _FILTERED:
         is_allowed = database == "temp" or view == table
+    elif table == "events":
+        is_allowed = column in _EVENT_COLUMNS
     else:
         is_allowed = table in _TABLES and column != "password_hash"
     return sqlite3.SQLITE_OK if is_allowed else sqlite3.SQLITE_DENY

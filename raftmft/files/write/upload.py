@@ -35,10 +35,12 @@ from raftmft.files.write.buffers import Budget, Prefix, Slot
 from raftmft.files.write.checkpoint import Checkpoints
 from raftmft.files.write.chunk_writer import Buffer, ChunkWriter
 from raftmft.files.write.reservation import Reservation
+from raftmft.files.write.resume_guard import DELIVERED, CannotResume, Intent, OverwriteRecord, ResumeGuard
 from raftmft.files.write.saves import Saves, SessionOver, StreamDigest
 from raftmft.files.write.slots import UNCHANGED, SlotTable, check_size
 from raftmft.logs.lines import fields
 from raftmft.store.contentkeys import Bytes
+from raftmft.wire.worker.names import TAKEN
 from raftmft.wire.worker.uploads import Base, Begun, EndUpload, Publish, ReleaseUpload
 
 log = logging.getLogger(__name__)
@@ -64,12 +66,12 @@ class Upload:
         """Whether rules are waiting for the commit, because a sync has published it or it reopens an empty placeholder.
         """
         self.is_too_large = False
-        """Whether it is a new file that exceeds the user's size limit, so that resuming it could never succeed."""
+        """Whether it exceeds the user's size limit, so that resuming it could never succeed."""
         self.refused_size = 0
         """The end of the furthest write that was refused because the upload had failed."""
-        self._taken_size = begun.taken_size
-        """The size that `stat` reported for a file that a rule has taken from this name. It is 0 after the first write.
-        """
+        self.guard: ResumeGuard | None = None
+        """Checks the first write, and is None afterward."""
+        self._record: OverwriteRecord | None = None
         self.is_ended = False
         """Whether the last writing handle is closed."""
         self._readers = self.joins = 0
@@ -113,8 +115,8 @@ class Upload:
         """
         self.saves.check()
         size = len(data)
-        if self._taken_size:
-            self._refuse_resume(offset)
+        if self.guard is not None and size:
+            return False
         if self.appends:
             offset = self.size
         if offset < self._fixed_size:
@@ -123,7 +125,7 @@ class Upload:
         end = offset + size
         check_size(end)
         if 0 < self._most < end:  # poison the upload, or a commit would publish the part that fitted
-            self.is_too_large = not self.file
+            self.is_too_large = True
             self.saves.poison(RaftmftError(f"File too large: at most {self._most} bytes"))
             self.saves.check()
         if not size:
@@ -178,17 +180,28 @@ class Upload:
             self.checkpoints.catch_up(is_idle=not self.saves.numbers)
             await self.saves.changed.wait()
 
-    def _refuse_resume(self, offset: int) -> None:
-        """Fails an attempt to resume a file that a rule has taken, which would be published without its beginning."""
-        is_resume, self._taken_size = offset == self._taken_size, 0
-        if is_resume:
-            self.saves.poison(RaftmftError("the file was already delivered and cannot be resumed; upload it again"))
-            self.saves.check()
+    async def _first_write(self, guard: ResumeGuard, offset: int, data: memoryview) -> None:
+        self.guard, self._record = None, guard.record
+        try:
+            intent = await guard.first_write(offset, data, self.size, is_published=bool(self.file))
+        except CannotResume as error:
+            self.saves.poison(error)
+            raise
+        if intent is Intent.START_OVER:
+            await self.truncate(0)
+            self.appends = self._is_append = False
+            self._digest = StreamDigest(is_possible=True)
+        elif intent is Intent.APPEND_TO_PARTIAL:
+            assert guard.reported is not None
+            await self.truncate(guard.reported.size)
+            self.appends = True
 
     async def write(self, offset: int, data: memoryview) -> None:
         """Accepts the bytes, waiting for memory, slots and acknowledgments as needed. Raises the upload's failure."""
         if self._is_over:  # a server-side copy might never wait, and would otherwise continue after its session
             raise SessionOver("the session ended")
+        if self.guard is not None and data:
+            await self._first_write(self.guard, offset, data)
         while not self.try_write(offset, data):
             where = self.size if self.appends else offset
             await self._make_way(where // CHUNK_SIZE, (where + len(data) - 1) // CHUNK_SIZE)
@@ -234,6 +247,11 @@ class Upload:
         """Sets the size, extending the file with zeros if necessary. Raises the upload's failure or RaftmftError."""
         self.saves.check()
         check_size(size)
+        if self.guard is not None and not size:
+            self.guard.reported = None
+        elif self.guard is not None and self.guard.reported == (size, TAKEN):  # lftp ends a resume in this way
+            self.saves.poison(CannotResume(DELIVERED))
+            self.saves.check()
         self.is_changed, self._copied_digest, self.appended_from = True, "", None
         if size < self.size:
             await self.saves.acknowledged()
@@ -400,6 +418,10 @@ class Upload:
 
     async def end(self, *, keep: bool) -> None:
         """Ends the upload without publishing. Errors are only logged, because the upload also ends with its session."""
+        if self._record is not None:
+            await self._record.flush()
+        if self.file and isinstance(self.saves.failure, Refused):
+            keep = False  # for an overwrite, this means that it was refused (core/fs/overwrites.py)
         try:
             await self.commit_end(keep=keep and not self.is_too_large)
         except RaftmftError as error:
@@ -434,6 +456,8 @@ class Upload:
 
     def close(self) -> None:
         """Frees the upload's memory."""
+        if self._record is not None:
+            self._record.cancel()
         for number in list(self.slots):
             self._drop(number)
         self._base.close()

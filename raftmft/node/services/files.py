@@ -18,6 +18,7 @@ import trio
 
 from raftmft.core import commands as c
 from raftmft.core.command import THIRTEENTH
+from raftmft.core.fs.overwrites import Overwrite
 from raftmft.core.identity.access.rights import READ
 from raftmft.core.inspection.commands import ScreenedPublish, ScreenedRename
 from raftmft.core.manifest import Manifest
@@ -86,21 +87,18 @@ class Files:
         reply.after_barrier(self._epoch, lambda: reply.send(_answer(self._answers.stat(user, request, now_ms()))))
 
     @handles
-    def _restart_point(self, worker: Worker, request: names.FindRestartPoint,
-                       reply: Responder[names.RestartPoint]) -> None:
-        user = _user(worker, request.session)
-        reply.after_barrier(
-            self._epoch, lambda: reply.send(_answer(self._answers.restart_point(user, request, now_ms()))))
-
-    @handles
-    def _overwrites(self, worker: Worker, request: names.ListOverwrites, reply: Responder[list[bytes]]) -> None:
-        user = _user(worker, request.session)
-        reply.after_barrier(self._epoch, lambda: reply.send(self._answers.overwrites(user, request)))
+    async def _note_overwrite(self, worker: Worker, request: uploads.NoteOverwrite) -> bool:
+        if self._state.machine.settings.level < THIRTEENTH:
+            return False
+        old = request.overwritten
+        await self._epoch.value(c.NoteOverwrite(own_session(worker, request.session), old.parent, old.name, old.file,
+                                                old.version, request.hides_size, request.fingerprint))
+        return True
 
     @handles
     def _list(self, worker: Worker, request: names.ListDirectory, reply: Responder[names.Page]) -> None:
         def send_page() -> None:
-            reply.send(_answer(self._answers.page(user, request)))
+            reply.send(_answer(self._answers.page(user, request, now_ms())))
 
         user = _user(worker, request.session)
         if request.after is None:
@@ -170,6 +168,8 @@ class Files:
         return uploads.Begun(
             value["upload"], value["file"], value["mode"], base, mtime=value.get("mtime"),
             max_size=value.get("most", 0), taken_size=value.get("taken_size", 0),
+            overwritten=uploads.Overwritten(value["parent"], value["name"], value["file"], value["version"])
+            if "name" in value else None, overwrite=Overwrite(*value["overwrite"]) if value.get("overwrite") else None,
             has_quota=self._state.machine.reservations.is_required(value["upload"]),
             reports_close=bool(value.get("told_at_close")), fixed_size=value.get("fixed_size"))
 

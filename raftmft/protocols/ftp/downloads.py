@@ -39,7 +39,6 @@ async def retrieve(session: Session, argument: bytes) -> Reply:
     """RETR: sends a file or, after REST, the rest of it."""
     path = session.path(argument)
     offset, session.restart_offset = session.restart_offset, 0
-    session.last_size = None
     async with Transfer(session) as transfer:
         if offset and session.is_ascii:
             raise CommandFailed(555, NO_ASCII_RESTART)

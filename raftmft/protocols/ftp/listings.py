@@ -13,8 +13,8 @@ from raftmft.files.attrs import FileAttrs
 from raftmft.files.errors import FILE_ERRORS, FileError, Refused
 from raftmft.files.failures import message_of, reason_of
 from raftmft.files.paths import path_bytes
+from raftmft.files.sender_view import Query
 from raftmft.files.session import FileSession
-from raftmft.files.stream_upload import unfinished_overwrites
 from raftmft.protocols.ftp import arguments, limits, name_encoding
 from raftmft.protocols.ftp.listing_formats import facts_line, is_pattern, matcher
 from raftmft.protocols.ftp.replies import CommandFailed, Reply, inner_lines, one_line
@@ -46,7 +46,7 @@ async def list_facts(session: Session, argument: bytes) -> Reply:
 async def describe(session: Session, argument: bytes) -> Reply:
     """MLST: the facts of one name."""
     path = session.path(argument or b".")
-    attrs = await session.files.stat(path)
+    attrs = await session.files.stat(path, query=Query.ATTRIBUTES)
     return Reply(250, "Facts follow", [facts_line(path_bytes(await session.files.resolve(path)), attrs, session.facts)])
 
 
@@ -111,8 +111,6 @@ async def _open_facts(session: Session, files: FileSession, path: bytes) -> Line
         if reason_of(refusal) == "not found" and await find(files, path) is not None:
             raise CommandFailed(501, "This is not a directory; use MLST") from None
         raise
-    # After an interrupted overwrite, FileZilla reports success if the old file is listed with the size of the new one.
-    unfinished = await unfinished_overwrites(files, directory)
     without_size = [fact for fact in session.facts if fact != "size"]
 
     async def lines() -> Lines:
@@ -120,7 +118,7 @@ async def _open_facts(session: Session, files: FileSession, path: bytes) -> Line
             if stat.S_ISLNK(attrs.mode or 0):  # a link to a directory stays a link, or a mirror could loop
                 target = await find(files, path + b"/" + name)
                 attrs = target if target is not None and stat.S_ISREG(target.mode or 0) else attrs
-            yield facts_line(name, attrs, without_size if name in unfinished else session.facts)
+            yield facts_line(name, attrs, without_size if attrs.size is None else session.facts)
 
     return lines()
 
@@ -132,7 +130,7 @@ async def _open_ls(session: Session, files: FileSession, argument: bytes, *, is_
     parent, slash, last = given.rpartition(b"/")
     prefix, pattern = given.rstrip(b"/") + b"/" if given not in (b"", b".") else b"", b"*"
     if given and not given.endswith(b"/"):
-        found = await find(files, path)
+        found = await find(files, path, query=Query.ATTRIBUTES if is_long else Query.NO_SIZE)
         if found is None and is_pattern(last):
             prefix, pattern = parent + slash, last
             path = session.path(prefix or b".")
@@ -183,10 +181,11 @@ async def _each(lines: list[bytes]) -> Lines:
         yield line
 
 
-async def find(files: FileSession, path: bytes, *, follow: bool = True) -> FileAttrs | None:
+async def find(files: FileSession, path: bytes, *, follow: bool = True,
+               query: Query = Query.NO_SIZE) -> FileAttrs | None:
     """Returns the attributes at a path, or None if it leads to nothing that the user may see."""
     try:
-        return await files.stat(path, follow=follow)
+        return await files.stat(path, follow=follow, query=query)
     except (Refused, FileError) as error:
         if reason_of(error) not in ("not found", "permission"):
             raise

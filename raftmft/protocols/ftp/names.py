@@ -10,6 +10,7 @@ from raftmft.files.digests import DigestRequest
 from raftmft.files.errors import Refused
 from raftmft.files.failures import reason_of
 from raftmft.files.paths import path_bytes
+from raftmft.files.sender_view import Query
 from raftmft.files.stream_upload import progress_at
 from raftmft.protocols.ftp import arguments
 from raftmft.protocols.ftp.listing_formats import time_text
@@ -53,7 +54,6 @@ async def remove_directory(session: Session, argument: bytes) -> Reply:
 
 async def delete(session: Session, argument: bytes) -> Reply:
     """DELE: also discards the user's partial upload."""
-    session.last_size = None
     await session.files.remove(session.path(argument))
     return Reply(250, "The file was deleted")
 
@@ -75,17 +75,15 @@ async def rename_to(session: Session, argument: bytes) -> Reply:
     """RNTO: replaces a file that has the new name, as other servers do."""
     if session.rename_source is None:
         raise CommandFailed(503, "Send RNFR first")
-    session.last_size = None
     await session.files.rename(session.rename_source, session.path(argument), replace=True)
     return Reply(250, "Renamed")
 
 
 async def size(session: Session, argument: bytes) -> Reply:
     """SIZE: the stored size of a file or of the user's partial upload, also in ASCII mode."""
-    path, session.last_size = session.path(argument), None
-    progress = await progress_at(session.files, path)
-    session.last_size = path, progress
-    return Reply(213, str(progress.size))
+    # curl prepares the data connection before it asks where to resume. A client that verifies an upload does not.
+    query = Query.SIZE if session.data_port is None else Query.SIZE_BEFORE_TRANSFER
+    return Reply(213, str(await progress_at(session.files, session.path(argument), query)))
 
 
 async def modification_time(session: Session, argument: bytes) -> Reply:

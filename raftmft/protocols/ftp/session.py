@@ -8,7 +8,6 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from raftmft.files.session import FileSession
-from raftmft.files.stream_upload import Progress
 from raftmft.files.user_session import UserSession
 from raftmft.protocols.ftp import name_encoding
 from raftmft.protocols.ftp.contexts import SessionTls
@@ -71,8 +70,6 @@ class Session:
     announced_bytes: int | None = None
     """The size that ALLO has given for the next upload."""
     rename_source: bytes | None = None
-    last_size: tuple[bytes, Progress] | None = None
-    """The path and the answer of the last SIZE since the last change, from which APPE continues."""
 
     interrupt: Callable[[], None] | None = None
     """Interrupts the transfer that is in progress."""

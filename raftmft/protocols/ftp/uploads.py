@@ -50,8 +50,6 @@ async def store_unique(session: Session, argument: bytes) -> Reply:
 async def _upload(session: Session, path: bytes, how: WriteMode, announcement: str | bytes, *,
                   sent_name: bytes = b"") -> Reply:
     offset, session.restart_offset = session.restart_offset, 0
-    last_size, session.last_size = session.last_size, None
-    seen = last_size[1] if last_size is not None and last_size[0] == path else None
     announced, session.announced_bytes = session.announced_bytes, None
     async with Transfer(session, is_upload=True) as transfer:
         if offset and session.is_ascii:
@@ -59,7 +57,7 @@ async def _upload(session: Session, path: bytes, how: WriteMode, announcement: s
             raise CommandFailed(555, NO_ASCII_RESTART)
         if sent_name not in (b"", b".", b".."):
             await note_sent_name(transfer.files, path, sent_name)
-        async with StreamUpload(transfer.files, path, CONTINUE if offset else how, offset=offset, seen=seen,
+        async with StreamUpload(transfer.files, path, CONTINUE if offset else how, offset=offset,
                                 is_resumable=not session.is_ascii) as upload:
             try:
                 stream = await transfer.connect(announcement)
@@ -74,8 +72,7 @@ async def _upload(session: Session, path: bytes, how: WriteMode, announcement: s
                 if stream.has_skipped_handshake:
                     await unclean_close.confirm_empty(session, transfer, upload, announced)
                 if not await _receive(transfer, stream, upload, text, detector):
-                    start = seen.size if how == APPEND and seen is not None and seen.is_partial else offset
-                    await unclean_close.confirm_whole(session, transfer, announced, start)
+                    await unclean_close.confirm_whole(session, transfer, announced, upload.resumed_bytes)
                 if detector is not None:
                     detector.check()
             except ConnectionLost as error:

@@ -45,6 +45,7 @@ class TolerantConnection(HardenedConnection):
 
     def __init__(self, loop: asyncio.AbstractEventLoop, options: ServerOptions) -> None:
         self._unasked_answers = self._service_requests = 0
+        self._ping: asyncio.Event | None = None
         super().__init__(loop, options)
 
     @property
@@ -57,7 +58,17 @@ class TolerantConnection(HardenedConnection):
         self._unasked_answers -= 1
         self._send_global_request(b"keepalive@openssh.com", want_reply=True)
 
+    async def ping(self) -> None:
+        """Returns when the client has replied to a keepalive request, which concurrent calls share."""
+        if (ping := self._ping) is None:
+            ping = self._ping = asyncio.Event()
+            await self._make_keepalive_request()
+        await ping.wait()
+
     def _take_answer(self, kind: int, number: int, packet: SSHPacket) -> None:
+        if self._ping is not None:
+            self._ping.set()
+            self._ping = None
         self._unasked_answers += 1
         if self._unasked_answers > MAX_UNASKED_ANSWERS:
             raise asyncssh.ProtocolError("Too many unsolicited replies")

@@ -261,6 +261,7 @@ class Server(asyncssh.SSHServer):
     def channel_opened(self, channel: asyncssh.SSHServerChannel[bytes], command: Command | None) -> Serving:
         """Starts serving a channel: SFTP if `command` is None, and otherwise scp."""
         assert self.session is not None and self._connection is not None and isinstance(channel, WindowedChannel)
+        self.session.ping = self._connection.ping
         files, is_clear = self._host.file_session(self.session), self._connection.is_clear
         engine: Serving
         if command is None:

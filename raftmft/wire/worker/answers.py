@@ -21,6 +21,7 @@ from raftmft.core.rules.actions.tombstones import Tombstones
 from raftmft.core.state import Refuse
 from raftmft.wire.worker import names, reads
 from raftmft.wire.worker.chunks import Place
+from raftmft.wire.worker.sender_facts import SenderFacts
 from raftmft.wire.worker.uploads import Prepared, PrepareUpload
 
 MAX_NAMES_A_PAGE = 1000
@@ -42,6 +43,7 @@ class Answers:
                  principal_of: Callable[[int], Principal] | None = None) -> None:
         self._principal_of = principal_of
         self._namespace, self._uploads, self._pending, self._tombstones = namespace, uploads, pending, tombstones
+        self._facts = SenderFacts(namespace, uploads, tombstones)
 
     def stat(self, user: str, request: names.Stat, now_ms: int) -> names.Found | Rejection:
         """Returns what the session sees at a path, including its own upload, pending file or tombstone."""
@@ -56,27 +58,16 @@ class Answers:
         if isinstance(looked, Rejection):
             return looked
         own = self._uploads.seen_at(user, request.session, path, follow=follow, among=request.own) if request.own else 0
-        entry = looked["entry"]
+        entry, caveat = looked["entry"], None
         if (pending := self._pending.own(user, path, follow=follow)) is not None:
             entry = pending.entry
-        elif entry is None and (found := self._tombstones.at(user, path, now_ms)) is not None:
-            entry = found[0].entry
-        return names.Found(tuple(looked["path"]), None if entry is None else entry_of(entry), own)
+        elif entry is not None:
+            caveat = self._facts.of_entry(user, request.session, path, entry, now_ms)
+        elif (found := self._tombstones.at(user, path, now_ms)) is not None:
+            entry, caveat = found[0].entry, self._facts.of_tombstone(request.session, found[0])
+        return names.Found(tuple(looked["path"]), None if entry is None else entry_of(entry), own, caveat)
 
-    def restart_point(self, user: str, request: names.FindRestartPoint, now_ms: int) -> names.RestartPoint | Rejection:
-        """Like `stat`, and also returns whether the user has begun to replace the file."""
-        found = self.stat(user, names.Stat(request.session, request.path, True, []), now_ms)
-        if isinstance(found, Rejection):
-            return found
-        is_old = (found.entry is not None and self._uploads.has_unfinished_overwrite(user, found.entry.id)
-                  and self._pending.own(user, request.path) is None)
-        return names.RestartPoint(found.entry, is_old)
-
-    def overwrites(self, user: str, request: names.ListOverwrites) -> list[bytes]:
-        """Returns the names of the files in a directory that the user has begun to replace."""
-        return self._uploads.unfinished_overwrites_in(user, request.path)
-
-    def page(self, user: str, request: names.ListDirectory) -> names.Page | Rejection:
+    def page(self, user: str, request: names.ListDirectory, now_ms: int) -> names.Page | Rejection:
         """Returns one page of a directory."""
         path, after = request.path, request.after
         limit = max(1, min(request.limit, MAX_NAMES_A_PAGE))  # SQLite treats a negative limit as unlimited
@@ -88,6 +79,8 @@ class Answers:
             return refusal.rejection
         if isinstance(rows, Rejection):
             return rows
+        rows = self._facts.listing(user, request.session, path, rows, after=after or b"", limit=limit + 1,
+                                   now_ms=now_ms)
         dots = self._namespace.dots(user, path) if after is None else []
         if isinstance(dots, Rejection):
             return dots

@@ -11,6 +11,8 @@ from raftmft.wire.worker.message import Request, message
 
 Row = tuple[bytes, int, int, int, int, int, int, int]
 """A name in a directory with its size, uid, gid, mode, atime, mtime and nlink."""
+HIDDEN_SIZE = -1
+OLD_VERSION, PARTIAL, TAKEN = "old version", "partial", "taken"
 
 
 @dataclass(slots=True)
@@ -33,6 +35,18 @@ class Entry:
 
 
 @dataclass(slots=True)
+class Caveat:
+    """Why the size of an entry may mislead a sender (files/sender_view.py)."""
+
+    kind: str
+    """OLD_VERSION, PARTIAL or TAKEN."""
+    progress: int | None
+    """The answer to a size query in bytes, or None if that must not find the entry."""
+    writer: int = 0
+    """The session that still has an overwrite of the file open, or 0."""
+
+
+@dataclass(slots=True)
 class Found:
     """The result of looking up a path."""
 
@@ -42,6 +56,7 @@ class Found:
     """The published entry or the user's partial upload. None if only the parent directory exists."""
     upload: int
     """The session's own upload to this path, or 0."""
+    caveat: Caveat | None = None
 
 
 @message("fs.stat")
@@ -53,32 +68,6 @@ class Stat(Request[Found]):
     follow: bool
     own: list[int]
     """The uploads that the session has open. Only one of these is reported."""
-
-
-@dataclass(slots=True)
-class RestartPoint:
-    """What an upload would continue."""
-
-    entry: Entry | None
-    """As in `Found`."""
-    has_unfinished_overwrite: bool
-    """Whether the entry is the old version of a file that the user has begun to replace."""
-
-
-@message("fs.restart_point")
-class FindRestartPoint(Request[RestartPoint]):
-    """Looks up a path for a client that may resume an upload to it."""
-
-    session: int
-    path: Path
-
-
-@message("fs.overwrites")
-class ListOverwrites(Request[list[bytes]]):
-    """Returns the names of the files in a directory that the user has begun to replace by FTP."""
-
-    session: int
-    path: Path
 
 
 @dataclass(slots=True)

@@ -10,9 +10,12 @@ from dataclasses import dataclass
 
 from raftmft.core.command import Attrs, Path
 from raftmft.core.fs.commands import Precondition, UploadTarget
+from raftmft.core.fs.overwrites import Overwrite
 from raftmft.core.manifest import Manifest
 from raftmft.wire.worker.chunks import Place
 from raftmft.wire.worker.message import Notification, Request, message
+
+PING_LIMIT_S = 2.0
 
 
 @dataclass(slots=True)
@@ -23,6 +26,21 @@ class Base:
     content: Manifest
     places: list[Place | None]
     """One for each id in `content`."""
+
+
+@dataclass(slots=True)
+class Overwritten:
+    """The published version that an upload changes, and the name under which it was opened."""
+
+    parent: int
+    name: bytes
+    file: int
+    version: int
+
+    @staticmethod
+    def of(target: UploadTarget) -> Overwritten:
+        """Returns what an inline upload overwrites."""
+        return Overwritten(target.parent, target.name, target.file, target.base)
 
 
 @dataclass(slots=True)
@@ -46,6 +64,9 @@ class Begun:
     """Set for a later block of an FTP upload. It must not change this many leading bytes, and is always published."""
     has_quota: bool = False
     """The upload must reserve its space with ReserveSpace."""
+    overwritten: Overwritten | None = None
+    overwrite: Overwrite | None = None
+    """The user's earlier overwrite of the file, if it has not finished."""
 
 
 @message("fs.begin")
@@ -59,6 +80,31 @@ class BeginUpload(Request[Begun]):
     exclusive: bool = False
     append: bool = False
     mode: int | None = None
+
+
+@message("fs.note_overwrite")
+class NoteOverwrite(Request[bool]):
+    """Commits the row of an unfinished overwrite. Returns False if the cluster's feature level is too low."""
+
+    session: int
+    overwritten: Overwritten
+    hides_size: bool
+    fingerprint: bytes
+
+
+@message("fs.probe_writer")
+class ProbeWriter(Request[bool]):
+    """Returns whether the client of the session `writer`, on any member, is known to be connected."""
+
+    session: int
+    writer: int
+
+
+@message("session.ping")
+class PingClient(Request[bool]):
+    """From the node: returns whether the session's client is connected. It has PING_LIMIT_S to prove that."""
+
+    session: int
 
 
 @message("fs.reserve")

@@ -1,13 +1,12 @@
 """Tombstones: records that let a sender still see a fresh upload after a rule has moved or deleted it.
 
 A client that checks its upload after CLOSE must find the file, or it reports a failure and sends it again. The sender's
-STAT, SETSTAT and checksum requests are therefore answered from the tombstone. A tombstone does not appear in listings,
-does not count toward a quota, does not block a new upload, and cannot be downloaded. It protects its content from
-deletion.
+STAT, SETSTAT and checksum requests, and its listings, are therefore answered from the tombstone. A tombstone does not
+count toward a quota, does not block a new upload, and cannot be downloaded. It protects its content from deletion.
 
-Clients with connection pools check through another session, so a tombstone applies to all sessions of the user. It is
-valid until GRACE_MS after the upload. Once the uploading session has ended, the period is SHORT_GRACE_MS, so that the
-client's next job sees the real state of the folder.
+A tombstone is valid until GRACE_MS after the upload, or SHORT_GRACE_MS once the uploading session has ended. Clients
+with connection pools check through another session, so it applies to all sessions of the user. Size queries and
+listings show it to fewer sessions, so that it cannot make the next upload look finished (wire/worker/sender_facts.py).
 """
 
 from __future__ import annotations
@@ -15,6 +14,7 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from raftmft.core.command import Handlers, Path
+from raftmft.core.fs.fresh_uploads import FRESH_MS
 from raftmft.core.fs.namespace import FILE, Entry, Namespace, Resolved, entry_of
 from raftmft.core.identity.access.rights import WRITE
 from raftmft.core.rules.actions.commands import TombstonesExpire
@@ -29,8 +29,8 @@ _EXPIRED = "since_ms <= ?1 - ?2 OR since_ms >= ?1 + 2 * ?2"
 
 
 class Tombstone(NamedTuple):
-    """A tombstone. `uid` is the sender, and `parent` and `name` are where the file was uploaded. The other fields are a
-    copy of its inode.
+    """A tombstone. `uid` and `session` are the sender, and `parent` and `name` are where the file was uploaded. The
+    other fields are a copy of its inode.
     """
 
     uid: int
@@ -45,6 +45,7 @@ class Tombstone(NamedTuple):
     depth: int
     ids: bytes
     digest: str
+    session: int
 
     @property
     def entry(self) -> Entry:
@@ -79,6 +80,29 @@ class Tombstones:
     def of_file(self, uid: int, file: int) -> Tombstone | None:
         """Returns the user's valid tombstone for a file ID, or None. This serves requests on an open handle."""
         return None if self.is_empty() else self._one("file = :file", now=self._state.stamp_ms, uid=uid, file=file)
+
+    def listed(self, uid: int, parent: int, sessions: list[int], after: bytes, limit: int, now_ms: int, *,
+               with_waiting: bool) -> list[tuple[bytes, int, int, int]]:
+        """Returns (name, size, mode, mtime) of the first tombstones of live sessions in a directory, after a name.
+
+        `with_waiting` adds their uploads that a rule is about to take. A drop box does not list those otherwise, so a
+        verification would depend on whether the rule has already run.
+        """
+        if not self._state.cache.may_have_rows["rules"] or not self._fresh.is_on:
+            return []
+        selected = f"AND session IN ({', '.join(map(str, sessions))}) AND name > :after"
+        query = ("SELECT name, size, mode, mtime FROM tombstones WHERE uid = :uid AND parent = :parent "
+                 f"AND abs(:now - since_ms) < :grace {selected}")
+        if with_waiting:
+            query += (
+                " UNION ALL SELECT name, size, mode, mtime FROM fresh f CROSS JOIN inodes i ON i.id = f.file "
+                "AND i.version = f.version CROSS JOIN dentries d ON d.inode = f.file AND +d.parent = :parent "
+                f"WHERE until_ms BETWEEN :fresh_end - :grace AND :fresh_end + :grace {selected} "
+                "AND (EXISTS (SELECT 1 FROM events e WHERE e.file_version = f.version AND e.size > 0) "
+                "OR EXISTS (SELECT 1 FROM events e WHERE e.file = f.file AND turn = 0 AND due_ms > 0))")
+        return self._state.db.execute(f"{query} ORDER BY name LIMIT :limit", {
+            "uid": uid, "parent": parent, "after": after, "limit": limit,
+            "now": now_ms, "fresh_end": now_ms + FRESH_MS, "grace": GRACE_MS}).fetchall()
 
     def is_empty(self) -> bool:
         """Returns whether there are no tombstones, including expired ones."""
@@ -124,7 +148,7 @@ class Tombstones:
 
     def _one(self, where: str, **values: int | bytes) -> Tombstone | None:
         row = self._state.db.execute(
-            f"SELECT {_COLUMNS} FROM tombstones WHERE uid = :uid AND {where} AND {_VALID} "
+            f"SELECT {_COLUMNS}, session FROM tombstones WHERE uid = :uid AND {where} AND {_VALID} "
             "ORDER BY parent, name LIMIT 1",
             {**values, "grace": GRACE_MS, "short_grace": SHORT_GRACE_MS}).fetchone()
         return None if row is None else Tombstone._make(row)

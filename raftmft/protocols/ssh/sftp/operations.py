@@ -14,6 +14,7 @@ from raftmft.files.digests import DigestRequest
 from raftmft.files.errors import FileError, Reason
 from raftmft.files.handles import MAX_HANDLES, Handle, WriteMode, acknowledgment_delay, check_readable
 from raftmft.files.paths import path_bytes
+from raftmft.files.sender_view import Query
 from raftmft.files.session import FileSession, PacedData
 from raftmft.protocols.ssh.sftp import extended as x
 from raftmft.protocols.ssh.sftp import packets as p
@@ -148,8 +149,10 @@ class Operations:
     async def _by_path(self, request: p.ByPath) -> bytes:
         files, path = self._files, request.path
         match request.type:
-            case p.STAT | p.LSTAT:
-                return p.attrs_reply(request.id, await files.stat(path, follow=request.type == p.STAT))
+            case p.STAT:
+                return p.attrs_reply(request.id, await files.stat(path, query=Query.SIZE))
+            case p.LSTAT:
+                return p.attrs_reply(request.id, await files.stat(path, follow=False, query=Query.ATTRIBUTES))
             case p.REALPATH:
                 return _name_reply(request.id, path_bytes(await files.real_path(path)))
             case p.READLINK:

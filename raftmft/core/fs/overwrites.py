@@ -1,0 +1,133 @@
+"""Unfinished overwrites: who has begun to replace a file, and has not published the new content.
+
+An overwrite that does not finish leaves the old file. A client that resumes it would take the old size for its
+progress, and append the rest of the new content. The cluster therefore keeps one row for each file and user, from which
+files/sender_view.py and files/write/resume_guard.py prevent that. The row is committed before the client can send a
+byte, so it survives the loss of the node. It has no content and uses no quota.
+
+A row *hides the size* of the file until the file changes. If the overwrite was refused, or the file has changed in
+another way, the row only guards against a resume, for GUARD_MS. It is deleted when the user has replaced the file, and
+with the file or the user. At feature level 12, triggers maintain rows for FTP only.
+"""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+from raftmft.core.command import THIRTEENTH, TWELFTH, Handlers
+from raftmft.core.fs.commands import NoteOverwrite
+from raftmft.core.fs.partials import EXPIRE_AFTER_MS
+from raftmft.core.identity.access.permissions import writer
+from raftmft.core.outcome import Code
+from raftmft.core.protocols import FTPS, PULL
+from raftmft.core.settings import Settings
+from raftmft.core.state import Refuse, State
+
+GUARD_MS = EXPIRE_AFTER_MS
+MAX_FINGERPRINT_BYTES = 64
+MAX_LISTED = 1000
+
+
+class Overwrite(NamedTuple):
+    """`writer` is the session that still has the upload open, or 0. `fingerprint` identifies the first bytes of the new
+    content, and is empty if they are not known.
+    """
+
+    writer: int
+    hides_size: bool
+    fingerprint: bytes
+
+
+class Overwrites:
+    """Stores the unfinished overwrites."""
+
+    def __init__(self, state: State, settings: Settings) -> None:
+        self._state, self._settings = state, settings
+        self.handlers: Handlers = {NoteOverwrite: self._note}
+
+    def may_exist(self) -> bool:
+        """Returns False if there is none, usually without a query."""
+        return self._state.cache.may_have_rows["overwrites"] and self._settings.level >= TWELFTH
+
+    def get(self, uid: int, file: int, parent: int, name: bytes, now_ms: int) -> Overwrite | None:
+        """Returns the user's unfinished overwrite of a file, if it began under this name."""
+        if not self.may_exist():
+            return None
+        if self._settings.level < THIRTEENTH:
+            query = "SELECT 0, 1, x'' FROM overwrites WHERE file = :file AND uid = :uid"
+        else:
+            query = ("SELECT coalesce((SELECT id FROM sessions WHERE id = session), 0), hides_size, fingerprint "
+                     "FROM overwrites WHERE file = :file AND uid = :uid AND (hides_size OR since_ms > :oldest) "
+                     "AND (name IS NULL OR (parent = :parent AND name = :name))")
+        row = self._state.db.execute(
+            query, {"file": file, "uid": uid, "parent": parent, "name": name, "oldest": now_ms - GUARD_MS}).fetchone()
+        return None if row is None else Overwrite(row[0], bool(row[1]), row[2])
+
+    def hidden_in(self, uid: int, parent: int, now_ms: int) -> set[bytes]:
+        """Returns up to MAX_LISTED names in a directory whose sizes are hidden from the user."""
+        if not self.may_exist():
+            return set()
+        rows = self._state.db.execute(  # CROSS JOIN fixes the order: a directory may be huge, and overwrites are few
+            "SELECT o.file, d.name FROM overwrites o CROSS JOIN dentries d ON d.inode = o.file "
+            "WHERE o.uid = ? AND +d.parent = ? LIMIT ?", (uid, parent, MAX_LISTED)).fetchall()
+        return {name for file, name in rows
+                if (found := self.get(uid, file, parent, name, now_ms)) is not None and found.hides_size}
+
+    # --- apply ---------------------------------------------------------------------------------------------------
+    def begun(self, session: int, parent: int, name: bytes) -> None:
+        """Records that a session has begun to replace the file with this name, unless there is none or it is empty."""
+        if self._settings.level >= THIRTEENTH:
+            self._state.db.execute(
+                "INSERT OR REPLACE INTO overwrites SELECT i.id, s.uid, d.parent, d.name, s.id, 1, x'', ? "
+                "FROM dentries d JOIN inodes i ON i.id = d.inode JOIN sessions s ON s.id = ? "
+                "WHERE d.parent = ? AND d.name = ? AND i.ids != x'' AND s.protocol != ?",
+                (self._state.stamp_ms, session, parent, name, PULL))
+
+    def ended(self, uid: int, session: int, parent: int, name: bytes, *, is_refused: bool) -> None:
+        """Records that an upload has ended unpublished.
+
+        A refused sender knows that the old file has stayed, so it gets the size again. An FTP client may have seen only
+        the end of its data connection.
+        """
+        if self._has_rows():
+            self._state.db.execute(
+                "UPDATE overwrites SET session = 0, since_ms = ?, hides_size = hides_size AND (NOT ? OR EXISTS "
+                "(SELECT 1 FROM sessions WHERE id = session AND protocol = ?)) "
+                "WHERE uid = ? AND parent = ? AND name = ? AND session = ?",
+                (self._state.stamp_ms, is_refused, FTPS, uid, parent, name, session))
+
+    def overtaken(self, uid: int, parent: int, name: bytes, upload: int) -> None:
+        """Guards a version that another session has published at the name of an upload that is now interrupted."""
+        if self._settings.level >= THIRTEENTH:
+            self._state.db.execute(
+                "INSERT OR IGNORE INTO overwrites SELECT i.id, ?, d.parent, d.name, 0, 0, x'', ? FROM dentries d JOIN "
+                "inodes i ON i.id = d.inode WHERE d.parent = ? AND d.name = ? AND i.ids != x'' AND i.version > +?",
+                (uid, self._state.stamp_ms, parent, name, upload))
+
+    def published(self, uid: int, session: int, file: int, *, is_replaced: bool) -> None:
+        """Deletes the row of an overwrite that has finished, or that the user has repeated."""
+        if self._has_rows():
+            self._state.db.execute(
+                "DELETE FROM overwrites WHERE file = ? AND uid = ? AND (session = ? OR (? AND NOT EXISTS "
+                "(SELECT 1 FROM sessions WHERE id = session)))", (file, uid, session, is_replaced))
+
+    def displace_partials(self, uid: int, file: int, parent: int, name: bytes) -> None:
+        """Guards the user's new file against the other users who had a partial upload to its name."""
+        if self._settings.level >= THIRTEENTH and self._state.cache.may_have_rows["partials"]:
+            self._state.db.execute(
+                "INSERT INTO overwrites SELECT ?, uid, parent, name, 0, 0, x'', ? FROM partials "
+                "WHERE parent = ? AND name = ? AND uid != ?", (file, self._state.stamp_ms, parent, name, uid))
+
+    def _note(self, command: NoteOverwrite) -> dict[str, Any]:
+        principal = writer(self._state, command.session)
+        if len(command.fingerprint) > MAX_FINGERPRINT_BYTES:
+            raise Refuse(Code.INVALID, "the fingerprint is too long")
+        self._state.db.execute(
+            "INSERT OR REPLACE INTO overwrites SELECT i.id, s.uid, ?, ?, s.id, ?, ?, ? FROM inodes i, sessions s "
+            "WHERE i.id = ? AND i.version = +? AND i.size > 0 AND s.id = ? AND s.protocol != ?",
+            (command.parent, command.name, command.hides_size, command.fingerprint, self._state.stamp_ms,
+             command.file, command.version, principal.session, PULL))
+        return {}
+
+    def _has_rows(self) -> bool:
+        return self.may_exist() and self._settings.level >= THIRTEENTH

@@ -1,0 +1,75 @@
+"""Opens files for a FileSession, and decides which kind of handle an open gets."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+
+from raftmft.core.outcome import Code
+from raftmft.errors import RaftmftError
+from raftmft.files import sharing
+from raftmft.files.errors import Refused
+from raftmft.files.handles import Handle, InlineHandle, OpenHandles, ReadFile, WriteHandle, WriteMode
+from raftmft.files.inline import InlineUploads
+from raftmft.files.lookup import Lookup
+from raftmft.files.node_link import NodeLink
+from raftmft.files.read.content import ChunkReader
+from raftmft.files.sender_view import SenderView
+from raftmft.files.user_session import UserSession
+from raftmft.files.write.upload import Upload
+from raftmft.wire.worker.reads import OpenFile
+from raftmft.wire.worker.uploads import BeginUpload
+
+
+class Opener:
+    """The opens of one channel. The caller adds a new handle to `handles`. All methods raise one of FILE_ERRORS."""
+
+    def __init__(self, link: NodeLink, reader: ChunkReader, lookup: Lookup, view: SenderView, user: UserSession,
+                 handles: OpenHandles, inline: InlineUploads, new_upload: Callable[..., Upload]) -> None:
+        self._link, self._reader, self._lookup, self._view = link, reader, lookup, view
+        self._user, self._handles, self._inline, self._new_upload = user, handles, inline, new_upload
+
+    async def read(self, raw: bytes) -> Handle:
+        """Opens the login's own upload, a published version, or a directory."""
+        if self._inline.of_login():
+            await self._inline.register_all()
+        path = await self._lookup.resolve(raw)
+        if (reported := self._user.reported_sizes.get(path)) is not None and not reported.kind:
+            del self._user.reported_sizes[path]  # the client wanted it for this download
+        self._handles.check_limit()
+        if (own := await self._lookup.own_at(path)) is not None:
+            own.reader_came()
+            return WriteHandle(own, readable=True, writable=False, is_owner=False)
+        try:
+            opened = await self._lookup.ask(OpenFile(self._user.id, path))
+        except Refused as refusal:
+            if refusal.code != Code.IS_A_DIRECTORY:
+                raise
+            return await self._lookup.open_directory(path)
+        return ReadFile(self._link, self._reader, self._user.id, opened, path)
+
+    async def write(self, raw: bytes, how: WriteMode, mode: int | None) -> WriteHandle | InlineHandle:
+        """Begins or joins an upload."""
+        path = await self._lookup.resolve(raw)
+        self._handles.check_limit()
+        reported = self._user.reported_sizes.pop(path, None)
+        if how.truncate or how.exclusive:
+            reported = None
+        if reported is None and (inline := await self._inline.open(path, how, mode)) is not None:
+            return inline
+        await self._inline.register_all()
+        if (own := await self._lookup.own_at(path)) is not None:
+            if joined := await sharing.join(self._lookup, self._handles.uploads(), own, path, how):
+                return joined
+            if not how.truncate:
+                # The new upload continues from the old one's checkpoint, which should include the latest bytes.
+                with suppress(RaftmftError):
+                    await own.checkpoints.now()
+        begun = await self._lookup.ask(BeginUpload(
+            self._user.id, path, create=how.create, truncate=how.truncate, exclusive=how.create and how.exclusive,
+            append=how.append, mode=mode))
+        upload = self._new_upload(begun, path, is_append=how.append, is_truncated=how.truncate)
+        await self._view.guard(upload, begun, how, reported)
+        handle = WriteHandle(upload, readable=how.read or not how.write, writable=how.write, is_owner=True)
+        handle.written = 0 if upload.is_changed else -1
+        return handle

@@ -1,0 +1,188 @@
+"""Keeps an upload from joining bytes that do not belong together. See files/sender_view.py for what its client knows.
+
+An open that does not truncate may be a resume, an append, or a change in place. Only its first write shows which. After
+an unfinished overwrite, a resume and an append even send the same requests: both ask for the size, get 0, and write
+there. Their content differs, however, because a resume repeats the first bytes of the overwrite. The cluster therefore
+keeps a *fingerprint* of those. Whatever remains ambiguous is refused, which leaves the old file.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import NamedTuple
+
+from blake3 import blake3
+
+from raftmft.core.fs.overwrites import Overwrite
+from raftmft.core.outcome import Code
+from raftmft.errors import RaftmftError
+from raftmft.files.errors import Refused
+from raftmft.files.node_link import NodeLink
+from raftmft.wire.worker.names import OLD_VERSION, PARTIAL, TAKEN
+from raftmft.wire.worker.uploads import NoteOverwrite, Overwritten
+
+FINGERPRINTED_BYTES, LEAST_CONCLUSIVE_BYTES = 1024, 256
+"""A shorter match could be a header line that an append repeats."""
+NOTE_AFTER_S = 0.5
+"""An overwrite that finishes sooner needs no log entry for its fingerprint."""
+UNFINISHED = "an upload that replaces this file has not finished, and the old version is still in place"
+REPLACED = "the file has been replaced since its size was requested"
+DELIVERED = "the file was already delivered and cannot be resumed"
+
+
+class CannotResume(Refused):
+    """What the server has does not match what the client wants to continue."""
+
+    def __init__(self, cause: str) -> None:
+        super().__init__(Code.CONFLICT, f"{cause}; upload the whole file again")
+
+
+class Reported(NamedTuple):
+    """A size in bytes that a client was told. `kind` is that of the entry's Caveat, or ""."""
+
+    size: int
+    kind: str
+
+
+HIDDEN = Reported(0, OLD_VERSION)
+
+
+class Intent(Enum):
+    """How an upload continues after its first write."""
+
+    AS_OPENED = auto()
+    START_OVER = auto()
+    """It discards the content that it was opened with."""
+    APPEND_TO_PARTIAL = auto()
+    """It continues a partial upload at the reported size, and ignores the client's offsets."""
+
+
+def fingerprint_of(data: memoryview) -> bytes:
+    """Returns the number of the first bytes, followed by their hash."""
+    first = bytes(data[:FINGERPRINTED_BYTES])
+    return len(first).to_bytes(2, "big") + blake3(first).digest(16)
+
+
+class OverwriteRecord:
+    """Updates the cluster's row (core/fs/overwrites.py) for one upload, once that is slow or has ended unpublished."""
+
+    def __init__(self, link: NodeLink, session: int, overwritten: Overwritten) -> None:
+        self._link, self._session, self._overwritten = link, session, overwritten
+        self._note: NoteOverwrite | None = None
+        self._timer: asyncio.TimerHandle | None = None
+        self._sending: asyncio.Task[None] | None = None
+
+    def schedule(self, fingerprint: bytes, *, hides_size: bool = True) -> None:
+        """Sends a note after NOTE_AFTER_S."""
+        self.cancel()
+        self._note = NoteOverwrite(self._session, self._overwritten, hides_size, fingerprint)
+        self._timer = asyncio.get_running_loop().call_later(NOTE_AFTER_S, self._start)
+
+    async def flush(self) -> None:
+        """Sends a scheduled note now, and waits for it. Raises nothing: without a fingerprint, a resume is refused."""
+        self._start()
+        if self._sending is not None:
+            await asyncio.wait([self._sending])
+
+    def cancel(self) -> None:
+        """Drops a scheduled note."""
+        self._note = None
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def _start(self) -> None:
+        if self._note is not None:
+            self._sending = asyncio.get_running_loop().create_task(self._send(self._note))
+            self.cancel()
+
+    async def _send(self, note: NoteOverwrite) -> None:
+        with suppress(RaftmftError):
+            await self._link.request(note)
+
+
+@dataclass(slots=True)
+class ResumeGuard:
+    """Decides on the first write of an upload.
+
+    `record` is set if the upload changes a published file, and `overwrite` if the user has left an overwrite of that
+    file unfinished. `taken_size` is the size of a file that a rule has just taken from the name.
+    """
+
+    record: OverwriteRecord | None
+    overwrite: Overwrite | None = None
+    reported: Reported | None = None
+    taken_size: int = 0
+    has_listed: bool = False
+    is_append: bool = False
+    is_readable: bool = False
+    has_reported_zero: bool = False
+
+    def size_of_handle(self, size: int) -> int:
+        """Returns the size for FSTAT, from which PuTTY and paramiko take their offset."""
+        if self.overwrite is None or self.is_readable:
+            return size
+        self.has_reported_zero = True
+        return 0
+
+    async def first_write(self, offset: int, data: memoryview, size: int, *, is_published: bool) -> Intent:
+        """Returns what the client means. `size` is that of the upload. Raises CannotResume."""
+        if not offset and not size:
+            self._check_reported(offset, size, is_published)
+            await self._replaces(fingerprint_of(data))
+            return Intent.AS_OPENED
+        if self.overwrite is not None and self._is_restart(self.overwrite.fingerprint, offset, data):
+            await self._replaces(fingerprint_of(data))
+            return Intent.START_OVER
+        self._check_reported(offset, size, is_published)
+        if not offset and self.is_append and self.reported is not None and self.reported.kind == PARTIAL:
+            return Intent.APPEND_TO_PARTIAL
+        if not (offset or self.is_append or self.is_readable):  # some clients overwrite without truncating
+            await self._replaces(b"", hides_size=self.overwrite is not None and self.overwrite.hides_size)
+        return Intent.AS_OPENED
+
+    def check_unwritten(self, size: int, *, is_published: bool) -> None:
+        """Raises CannotResume if a client that has written nothing may believe that the server has its whole file."""
+        if self.overwrite is not None and size and not self.is_readable:
+            raise CannotResume(UNFINISHED)
+        if self.reported is not None and self.reported.kind in (PARTIAL, TAKEN):
+            self._check_reported(self.reported.size, size, is_published)
+
+    def _is_restart(self, fingerprint: bytes, offset: int, data: memoryview) -> bool:
+        """Returns whether a write repeats the unfinished overwrite. Raises CannotResume if it may continue it."""
+        length = int.from_bytes(fingerprint[:2], "big")
+        is_repeated = fingerprint_of(data[:length]) == fingerprint
+        expects_empty = self.has_reported_zero or self.reported == HIDDEN
+        if not offset:
+            if not (self.is_append or expects_empty):
+                return False
+            if is_repeated and length >= LEAST_CONCLUSIVE_BYTES:
+                return True
+            if self.is_append and length and not (is_repeated or self.reported or self.has_listed):
+                return False  # the client knows no size that it could have skipped, so this is an append
+        raise CannotResume(UNFINISHED)
+
+    def _check_reported(self, offset: int, size: int, is_published: bool) -> None:
+        """Raises CannotResume if the write continues something other than what the upload has."""
+        if offset and offset == self.taken_size:
+            raise CannotResume(DELIVERED)
+        if self.reported is None or not self.reported.size:
+            return
+        expected, kind = self.reported
+        is_own = kind in (PARTIAL, TAKEN)
+        if offset != expected and not (is_own and self.is_append):
+            return
+        if kind == TAKEN:
+            raise CannotResume(DELIVERED)
+        if is_own and is_published:
+            raise CannotResume(REPLACED)
+        if expected > size and not (self.is_append and is_published):
+            raise CannotResume(f"cannot resume at byte {expected}, because the server has {size} bytes")
+
+    async def _replaces(self, fingerprint: bytes, *, hides_size: bool = True) -> None:
+        if self.record is not None:
+            self.record.schedule(fingerprint, hides_size=hides_size)
+            if self.overwrite is not None:  # the row must name this session, so that its publish deletes the row
+                await self.record.flush()
