@@ -1,6 +1,7 @@
 """What old clients are offered, how long sessions can be resumed, and what is logged about failed handshakes."""
 
 import dataclasses
+import signal
 import socket
 import ssl
 from contextlib import contextmanager, suppress
@@ -54,6 +55,7 @@ class TlsNode(FakeNode):
 def node(tmp_path_factory):
     folder = tmp_path_factory.mktemp("node")
     changes = ("import logging; from raftmft.logs import rate_limit; rate_limit.PERIOD_S = 0\n"
+               "import gc, signal; signal.signal(signal.SIGURG, lambda *_: gc.collect())\n"
                f"logging.getLogger('raftmft.protocols.tls_failures').addHandler(logging.FileHandler('{folder}/failures'))")
     with TlsNode(folder, ftp=True, changes=changes) as fake:
         yield fake
@@ -139,6 +141,7 @@ def test_an_old_client_resumes_after_a_cut_and_a_renewal(node, rsa, set_ftp):
         node.offer(https_certificate=AUTHORITY.issue_cert(HOST).private_key_and_cert_chain_pem.bytes())
         with ftp.transfercmd("STOR old"):
             assert [ftp.ask("ABOR")[:3], ftp.reply()[:3]] == ["426", "226"]
+            node.process.send_signal(signal.SIGURG)  # OpenSSL would forget the session when the connection is freed
             assert [ftp.put("STOR old", b"abc")[:3] for _ in range(3)] == ["226"] * 3
 
 
