@@ -125,7 +125,7 @@ class DownloadCounter:
                          "requests, received) VALUES (?,?,?,?,?,?,?,1,'[]')",
                          (state.index, link.id, visit.keys[0], version, size, state.now_ms, has_start))
         self._forget_excess(link.id)
-        return state.index
+        return int(state.index)
 
     def _forget_excess(self, link: int) -> None:
         """Forgets the oldest download: from level 13, among those that are over, or of the visitor who has most."""
