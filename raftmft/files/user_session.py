@@ -49,8 +49,8 @@ class UserSession:
         self.reported_sizes: dict[Path, Reported] = {}
         self.has_listed = False
         """With `reported_sizes`, what the client may know about the sizes of files (sender_view.py)."""
-        self.ping: Callable[[], Awaitable[None]] | None = None
-        """Returns once the client has answered a request, if the protocol lets a server send one."""
+        self.ping: Callable[[float], Awaitable[bool]] | None = None
+        """Returns whether the client responds within that many seconds, if the protocol lets a server ask."""
 
     @property
     def login(self) -> UserSession:

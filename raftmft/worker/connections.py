@@ -120,12 +120,8 @@ class Connections:
         connection = self._sessions.get(number)
         if connection is None or connection.session is None:
             return False
-        if connection.session.ping is not None:
-            try:
-                await asyncio.wait_for(connection.session.ping(), PING_LIMIT_S)
-            except TimeoutError:
-                return False
-        return connection in self._connections
+        ping = connection.session.ping
+        return connection in self._connections and (ping is None or await ping(PING_LIMIT_S))
 
     def revoked(self, number: int, *, is_discarded: bool = False) -> None:
         """Fails an upload that was taken over or discarded. Its session then sees the name as others do."""

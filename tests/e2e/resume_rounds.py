@@ -183,7 +183,7 @@ class Rounds:
         for found.tries in range(1, TRIES + 1):
             is_new = truth.old is None
             client = Client(self.cluster, self.folder, found.through,
-                            f"{'reput' if is_new else 'put'} {self.folder}/new {target}")
+                            f"{'reput' if is_new or found.tries == 1 else 'put'} {self.folder}/new {target}")
             client.meter["gate"] = RUN
             self.meters.append(client.meter)
             is_done, said = client.end()

@@ -132,6 +132,22 @@ def test_overwriting_is_atomic_and_unpublished_bytes_are_nobody_elses(shared_clu
     assert (tmp_path / "seen").read_bytes() == new.read_bytes()
 
 
+def test_an_overwrite_whose_client_falls_silent_is_resumed_through_another_node(shared_cluster: Cluster) -> None:
+    async def main() -> None:
+        writer, other = [await connect(shared_cluster, name) for name in shared_cluster.names[:2]]
+        await writer.put("silent", b"old")
+        await writer.write(await writer.open_file("silent", PUT), 0, b"ne")
+        while (await other.stat("silent")).size != 3:  # a busy machine may delay the writer's reply
+            pass
+        writer.connection._transport.pause_reading()
+        assert (await other.stat("silent")).size == 0 and await other.read_all("silent") == b"old"
+        await other.put("silent", b"new")
+        assert (await other.stat("silent")).size == 3
+        for sftp in writer, other:
+            sftp.connection.abort()
+    asyncio.run(asyncio.wait_for(main(), 120))
+
+
 def test_a_lost_connection_publishes_nothing(shared_cluster: Cluster, tmp_path: Path) -> None:
     one, two, _ = shared_cluster.names
     source = tmp_path / "big"

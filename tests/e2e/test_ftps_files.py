@@ -206,7 +206,9 @@ def test_uploads_continue_through_other_nodes_after_theirs_was_killed(cluster, f
         cluster.kill("n1")
         cluster.pin("n3")
     wait_for("a leader", lambda: ftp.codes("MKD after") == [257] or "after" in ftp.ask("STAT ."))
-    assert {name: "size" in facts for name, facts in ftp.mlsd() if name in names} == dict.fromkeys(old, False)
+    assert {name: "size" in facts for name, facts in ftp.mlsd() if name in names} == dict.fromkeys(old, True)
+    ftp.sendcmd("CLNT FileZilla")
+    assert {name: "size" in facts for name, facts in ftp.mlsd() if name in names} == {n: n not in old for n in names}
     assert curl(cluster, "n3", "/over-curl") == b"old"
     ftp.sendcmd("TYPE I")
     assert ftp.put("STOR over-curl", BIG[3:], 3).startswith("554") and ftp.put("APPE over-curl", b"a").startswith("554")

@@ -43,7 +43,7 @@ def test_an_upload_goes_on_through_another_node(rounds: Rounds, seed: int) -> No
     assert found.sights.get("stat old", 0) + found.sights.get("stat partial", 0) > 0, "nobody looked while it was sent"
 
 
-def test_an_interrupted_overwrite_leaves_the_old_file(rounds: Rounds) -> None:
+def test_an_interrupted_overwrite_leaves_the_old_file_and_reput_does_not_mix_it_in(rounds: Rounds) -> None:
     found = rounds.run(1, "over")
     check(found)
     assert found.sights.get("get old") and found.sights.get("pinned old"), "nobody saw the old file"

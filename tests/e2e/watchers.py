@@ -1,7 +1,7 @@
 """Sessions of one account that look at a name again and again, through every node, while others upload to it.
 
 What a look may give is what the table of docs/contract.md says: another session sees the published version and nothing
-else, but STAT of the exact name, which tells the same user how large the partial is while nothing is published. A
+else, but LSTAT of the exact name, which tells the same user how large the partial is while nothing is published. A
 `Truth` is told by the test what may and what must be seen; a look that gives anything else is *torn* and is told with
 all that is known of it. Looks that fail because a node is down, or has no quorum for a moment, are no sights.
 """
@@ -130,7 +130,7 @@ class Watcher:
     async def _stat(self, sftp: RawSftp, truth: Truth) -> None:
         begun = time.monotonic()
         try:
-            size = (await sftp.stat(f"{truth.folder}/{truth.name}")).size or 0
+            size = (await sftp.lstat(f"{truth.folder}/{truth.name}")).size or 0
         except Status as refusal:
             if refusal.code != NO_SUCH_FILE:
                 raise

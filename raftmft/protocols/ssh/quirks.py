@@ -15,6 +15,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import re
+import time
 from typing import Any
 
 import asyncssh
@@ -58,12 +59,18 @@ class TolerantConnection(HardenedConnection):
         self._unasked_answers -= 1
         self._send_global_request(b"keepalive@openssh.com", want_reply=True)
 
-    async def ping(self) -> None:
-        """Returns when the client has replied to a keepalive request, which concurrent calls share."""
+    async def ping(self, limit_s: float) -> bool:
+        """Returns whether the client replies in time to a keepalive request, which concurrent calls share.
+
+        On a slow line, the reply waits behind the client's data. Input near the end of the period therefore counts too.
+        """
         if (ping := self._ping) is None:
             ping = self._ping = asyncio.Event()
             await self._make_keepalive_request()
-        await ping.wait()
+        try:
+            return await asyncio.wait_for(ping.wait(), limit_s)
+        except TimeoutError:
+            return time.monotonic() - self._arrived_s < limit_s / 4
 
     def _take_answer(self, kind: int, number: int, packet: SSHPacket) -> None:
         if self._ping is not None:
