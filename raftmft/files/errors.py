@@ -44,6 +44,13 @@ class Refused(RaftmftError):
         self.code: Code | str = Code(code) if code in Code._value2member_map_ else code
 
 
+class CannotResume(Refused):
+    """What the server has does not match what the client wants to continue."""
+
+    def __init__(self, cause: str) -> None:
+        super().__init__(Code.CONFLICT, f"{cause}; upload the whole file again")
+
+
 FILE_ERRORS = (RaftmftError, BadPath, FileError)
 """Everything that an operation of the file layer raises, other than for a bug."""
 

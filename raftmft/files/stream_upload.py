@@ -15,13 +15,13 @@ from types import TracebackType
 
 from raftmft.core.outcome import Code
 from raftmft.files.attrs import FileAttrs
-from raftmft.files.errors import FILE_ERRORS, FileError, Reason, Refused
+from raftmft.files.errors import FILE_ERRORS, CannotResume, FileError, Reason, Refused
 from raftmft.files.handles import REPLACE, Handle, WriteMode
 from raftmft.files.paths import Path
 from raftmft.files.sender_view import Query, SenderView
 from raftmft.files.session import FileSession
 from raftmft.files.whole_upload import WholeUpload
-from raftmft.files.write.resume_guard import REPLACED, UNFINISHED, CannotResume
+from raftmft.files.write.resume_guard import REPLACED, UNFINISHED
 from raftmft.wire.worker.failures import UPLOAD
 from raftmft.wire.worker.names import OLD_VERSION, PARTIAL, TAKEN, Found, Stat
 

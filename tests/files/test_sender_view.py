@@ -10,9 +10,8 @@ from contextlib import suppress
 
 import pytest
 
-from raftmft.files.errors import FILE_ERRORS
+from raftmft.files.errors import FILE_ERRORS, CannotResume
 from raftmft.files.stream_upload import APPEND
-from raftmft.files.write.resume_guard import CannotResume
 from tests.files import sender_world as s
 
 SEEDS = range(*map(int, os.environ.get("RAFTMFT_SENDER_SEEDS", "0:50").split(":")))

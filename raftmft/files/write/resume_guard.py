@@ -17,9 +17,8 @@ from typing import NamedTuple
 from blake3 import blake3
 
 from raftmft.core.fs.overwrites import Overwrite
-from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
-from raftmft.files.errors import Refused
+from raftmft.files.errors import CannotResume
 from raftmft.files.node_link import NodeLink
 from raftmft.wire.worker.names import OLD_VERSION, PARTIAL, TAKEN
 from raftmft.wire.worker.uploads import NoteOverwrite, Overwritten
@@ -31,13 +30,6 @@ NOTE_AFTER_S = 0.5
 UNFINISHED = "an upload that replaces this file has not finished, and the old version is still in place"
 REPLACED = "the file has been replaced since its size was requested"
 DELIVERED = "the file was already delivered and cannot be resumed"
-
-
-class CannotResume(Refused):
-    """What the server has does not match what the client wants to continue."""
-
-    def __init__(self, cause: str) -> None:
-        super().__init__(Code.CONFLICT, f"{cause}; upload the whole file again")
 
 
 class Reported(NamedTuple):

@@ -27,7 +27,7 @@ from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.files import operation_ids
 from raftmft.files.attrs import MODE_BITS, FileAttrs
-from raftmft.files.errors import Refused
+from raftmft.files.errors import CannotResume, Refused
 from raftmft.files.node_link import NodeLink
 from raftmft.files.paths import Path
 from raftmft.files.read.content import ChunkReader, Content, places_of
@@ -35,7 +35,7 @@ from raftmft.files.write.buffers import Budget, Prefix, Slot
 from raftmft.files.write.checkpoint import Checkpoints
 from raftmft.files.write.chunk_writer import Buffer, ChunkWriter
 from raftmft.files.write.reservation import Reservation
-from raftmft.files.write.resume_guard import DELIVERED, CannotResume, Intent, OverwriteRecord, ResumeGuard
+from raftmft.files.write.resume_guard import DELIVERED, Intent, OverwriteRecord, ResumeGuard
 from raftmft.files.write.saves import Saves, SessionOver, StreamDigest
 from raftmft.files.write.slots import UNCHANGED, SlotTable, check_size
 from raftmft.logs.lines import fields

@@ -7,9 +7,8 @@ from typing import NamedTuple
 
 from raftmft.core.fs.blocks import TOO_LATE
 from raftmft.core.outcome import Code
-from raftmft.files.errors import Refused
+from raftmft.files.errors import CannotResume, Refused
 from raftmft.files.failures import LOST, message_of, reason_of
-from raftmft.files.write.resume_guard import CannotResume
 
 _WITHOUT_LINE_BREAKS = bytes.maketrans(b"\r\n\0", b"???")
 _CODES = {"not found": 550, "exists": 550, "permission": 550, "retention": 550, "scan result": 550, "invalid": 550,
