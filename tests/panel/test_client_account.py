@@ -30,7 +30,7 @@ def test_a_user_signs_in_and_manages_all_credentials(browser, lone):
         enter(page, User_name="ann", Password="wrong")
         page.keyboard.press("Enter")
         expect(page.get_by_role("alert")).to_contain_text("incorrect")
-        check_accessibility(page, "sign-in")
+        check_accessibility(page, "sign-in", "phone")
         enter(page, Password="first")
         page.keyboard.press("Enter")
         expect(page.get_by_label("New password", exact=True)).to_be_focused()
@@ -69,7 +69,7 @@ def test_a_user_signs_in_and_manages_all_credentials(browser, lone):
         button(page, "Set up second factor").click()
         seed = page.locator(".seed code").inner_text()
         expect(page.get_by_role("img", name="QR code")).not_to_have_js_property("naturalWidth", 0)
-        check_accessibility(page, "second-factor")
+        check_accessibility(page, "second-factor", "desktop")
         page.get_by_label("One-time code").fill(code(seed))
         confirm(page, "Turn on")
 

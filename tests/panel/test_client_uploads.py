@@ -7,6 +7,7 @@ import random
 from blake3 import blake3
 from playwright.sync_api import expect
 
+from tests import tiers
 from tests.e2e.harness import wait_for
 from tests.e2e.https import Session, demo_login
 from tests.panel.balancer import Balancer
@@ -25,10 +26,11 @@ def wait_until_stalled(page, balancer):
     wait_for("the upload to reach the balancer's limit", lambda: page.title() and balancer.is_stalled, 180)
 
 
-def test_an_upload_of_200_mb_finishes_although_its_node_is_killed_halfway(browser, cluster, tmp_path):
+def test_a_large_upload_finishes_although_its_node_is_killed(browser, cluster, tmp_path):
+    size_mb = tiers.scaled(110, 200)
     source, copy = tmp_path / "large.bin", tmp_path / "copy.bin"
     with source.open("wb") as file:
-        for _ in range(200):
+        for _ in range(size_mb):
             file.write(os.urandom(MB))
     first = cluster.leader()
     second, third = (name for name in cluster.names if name != first)
@@ -98,6 +100,15 @@ def test_an_upload_continues_after_a_pause_a_reload_and_a_new_sign_in_but_never_
         with page.expect_response(lambda response: response.request.method == "DELETE"):
             button(page, "Cancel cancelled.mp4").click()
         assert Session(cluster).head(created[1], headers={"Tus-Resumable": "1.0.0"}).status_code == 404
+
+        (changing := tmp_path / "changing.mp4").write_bytes(bytes(9 * MB))
+        os.utime(changing, (1e9, 1e9))
+        send_a_part(lambda: choose(page, changing))
+        changing.touch()
+        balancer.stall_after(math.inf)
+        expect(upload_rows(page, "failed")).to_contain_text("may have been changed")
+        button(page, "Dismiss changing.mp4").click()
+        assert Session(cluster).head("/files/changing.mp4").status_code == 404
 
         # Another user signs in, in another tab of this browser.
         send_a_part(lambda: choose(page, (tmp_path / "cancelled.mp4").rename(tmp_path / "private.mp4")))

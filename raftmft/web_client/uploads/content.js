@@ -35,3 +35,23 @@ export async function haveSameContent(files, signal) {
     return false;
   }
 }
+
+/**
+ * The `fileReader` for tus-js-client. A browser notices that a file has changed only when it opens the file, so a
+ * request can carry parts of two versions. The last request, which publishes the file, is therefore sent from memory,
+ * and only if the file is still unchanged. A long remainder keeps back one byte for it.
+ */
+export const fileReader = {
+  openFile: async (file) => ({
+    size: file.size,
+    async slice(start, end) {
+      const isLong = file.size - start > BLOCK_BYTES;
+      if (isLong) return { value: file.slice(start, Math.min(end, file.size - 1)), done: false };
+      // A Blob would occupy the browser's limited blob storage until it is collected.
+      const value = Object.assign(await read(file.slice(start)), { size: file.size - start });
+      await checkReadable(file);
+      return { value, done: true };
+    },
+    close() {},
+  }),
+};

@@ -36,7 +36,7 @@ const GAVE_UP = "The server could not be reached for 30 minutes.";
 const notSent = (count, reason) => `${counted(count, "upload")} did not finish, because ${reason}.`;
 
 let items = [];
-/** Says what happened to files that are not in the queue. It stays until the user dismisses it. */
+/** Says what happened to files that are not in the queue. It stays until the user dismisses it or chooses files. */
 let notice = recallUnsent() ? `${notSent(recallUnsent(), "the page was left")} Choose the files again.` : null;
 /** The number of dropped selections whose folders are still being read. */
 let reading = 0;
@@ -261,6 +261,7 @@ export const uploads = {
    */
   async add(target, files) {
     const chooser = user;
+    notice = null;
     reading += 1;
     try {
       const found = await files;

@@ -4,9 +4,9 @@
 // the file, and its value is the upload's id. Signing out removes all of them, and the server accepts an id only from
 // the user or link that created it.
 //
-// The key only samples the file. The value therefore also has a prefix (content.js) that covers every byte that may have
-// been sent, and only a file with that prefix continues the upload. All tabs share the storage, so an item must claim a
-// key first.
+// The key only samples the file. The value therefore also has a prefix (content.js) that covers every byte that may
+// have been sent, and only a file with that prefix continues the upload. All tabs share the storage, so an item must
+// claim a key first.
 
 import { digestOf } from "./content.js";
 import { SMALL_FILE_BYTES } from "./transfer.js";

@@ -5,6 +5,7 @@
 
 import { api, CLIENT_HEADER, errorOf } from "../api.js";
 import { bytesOf, lastSegment } from "../paths.js";
+import { fileReader } from "./content.js";
 
 /** Some CDNs reject a request body of 100 MB. */
 const CHUNK_BYTES = 64 << 20;
@@ -56,6 +57,7 @@ export function transfer(item, { signal, onCreated, beforeSending, onProgress })
     const upload = new globalThis.tus.Upload(item.file, {
       ...(item.id ? { uploadUrl: uploadUrl(item, item.id) } : { endpoint: `${location.origin}${item.base}/uploads` }),
       headers: CLIENT_HEADER,
+      fileReader,
       chunkSize: CHUNK_BYTES,
       uploadDataDuringCreation: item.size < SMALL_FILE_BYTES,
       retryDelays: null,
