@@ -65,6 +65,15 @@ def test_a_single_transfer_is_finished_by_time_the_next_file_a_rename_or_a_repet
     assert r.due() == [3] and r.machine.block_events.awaits_rules(ftp, path("f/e"))
 
 
+def test_the_sender_can_end_the_wait_for_a_rule_that_takes_the_file(r, ftp):
+    r.rule("take", actions=[{"line": "move to=/:g/"}])
+    r.put(ftp, "f/b")
+    assert [r.machine.block_events.will_be_taken(ftp, path(name)) for name in ("f/a", "f/b")] == [False, True]
+    for session, due in ((r.bob, []), (ftp, [3])):
+        r.ok(c.FinishBlocks(session, path("f/b")))
+        assert r.due(rule="take") == due
+
+
 def test_a_limited_number_of_announced_files_can_alternate(r):
     r.rule()
     ftp = login(r)

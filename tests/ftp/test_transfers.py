@@ -244,6 +244,13 @@ def test_listings(node, ftp):
     assert ftp.codes("EPSV", "MLSD a.csv", "EPSV", "LIST missing") == [229, 501, 229, 550]
 
 
+def test_a_file_that_a_rule_will_take_gets_further_blocks_but_is_not_resumed(node, ftp):
+    name = "awaits-a-rule"
+    assert [ftp.put(f"{verb} {name}", b"a")[:3] for verb in ("STOR", "APPE")] == ["226", "226"]
+    assert ftp.size(name) == 2 and ftp.put(f"APPE {name}", b"b").startswith("554")
+    assert ftp.codes("CLNT lftp/4", f"SIZE {name}") == [200, 554] and node.content(name) == b"aa"
+
+
 def test_times_are_set_and_sorted_by(node, ftp):
     ftp.cwd(ftp.mkd("timed"))
     for name in ("a", "b", "c", "20200101000000 c"):

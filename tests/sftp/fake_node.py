@@ -447,6 +447,9 @@ class FakeNode:
     def _ftp_unclean_close(self, user: str) -> bool:
         return user == "bert"
 
+    def _upload_finish_blocks(self, session: int, path: list[bytes]) -> bool:
+        return path[-1] == b"awaits-a-rule"
+
     def _ftp_raw_names(self, user: str) -> bool:
         return user == "bert"
 

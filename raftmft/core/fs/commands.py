@@ -475,6 +475,14 @@ class NoteOverwrite(Command):
     fingerprint: bytes
 
 
+@command(475, THIRTEENTH)
+class FinishBlocks(Command):
+    """Ends the wait for further blocks of the user's FTP upload to a path, if there is one (blocks.py). Value: {}."""
+
+    session: int
+    path: Path
+
+
 @command(500, THIRTEENTH)
 class ReserveSpace(Command):
     """Reserves quota for an upload that has reached `size` bytes, or has announced them (reservations.py).

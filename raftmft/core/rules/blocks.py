@@ -5,9 +5,9 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
-from raftmft.core.command import Handler, Path
+from raftmft.core.command import Handler, Handlers, Path
 from raftmft.core.fs.blocks import FRAGMENT, TAKEN, TOO_LATE, WAITING, Sent
-from raftmft.core.fs.commands import BeginUpload, RegisterUpload
+from raftmft.core.fs.commands import BeginUpload, FinishBlocks, RegisterUpload
 from raftmft.core.fs.namespace import Namespace, Resolved
 from raftmft.core.identity.access.permissions import Principal, session_of
 from raftmft.core.identity.access.rights import OVERWRITE, READ, WRITE
@@ -25,14 +25,15 @@ class BlockEvents:
         self._blocks = blocks = namespace.fresh.blocks
         blocks.on_change, blocks.on_superseded = self._changed, self._superseded
         blocks.is_observed = lambda: bool(triggers.observer)
+        self.handlers: Handlers = {FinishBlocks: self._finish}
 
     def awaits_rules(self, session: int, path: Path) -> bool:
         """Returns whether the path has an FTP upload of the session's user, on which a rule is about to act."""
-        if (found := self._find(session, path)) is None:
-            return False
-        sent = self._blocks.of_file(found[1].inode)
-        return (sent is not None and sent.uid == found[0].uid and sent.state == WAITING
-                and self._events.is_awaited(sent.version))
+        return (sent := self._own(session, path)) is not None and self._events.is_awaited(sent.version)
+
+    def will_be_taken(self, session: int, path: Path) -> bool:
+        """Returns whether the path has an FTP upload of the session's user, which a rule is going to move or delete."""
+        return (sent := self._own(session, path)) is not None and self._events.will_take(sent.version)
 
     def beginning(self, handler: Handler) -> Handler:
         """Wraps the BeginUpload handler.
@@ -67,6 +68,17 @@ class BlockEvents:
                                  self._blocks.at(command.target.parent, command.target.name))
             return handler(command)
         return register
+
+    def _finish(self, command: FinishBlocks) -> dict[str, Any]:
+        if (sent := self._own(command.session, command.path)) is not None:
+            self._blocks.finish(sent)
+        return {}
+
+    def _own(self, session: int, path: Path) -> Sent | None:
+        if (found := self._find(session, path)) is None:
+            return None
+        sent = self._blocks.of_file(found[1].inode)
+        return sent if sent is not None and sent.uid == found[0].uid and sent.state == WAITING else None
 
     def _find(self, session: int, path: Path) -> tuple[Principal, Resolved] | None:
         if not self._blocks.may_exist:

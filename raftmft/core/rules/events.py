@@ -148,6 +148,12 @@ class Events:
         return bool(self._select("file_version = ? AND size > 0 AND +state = 'waiting' AND attempts = 0 LIMIT 1",
                                  version))
 
+    def will_take(self, version: int) -> bool:
+        """Returns whether a non-empty version of a file has a waiting event that is going to move or delete it."""
+        return any(action["line"].partition(" ")[0] in ("move", "rename", "delete")
+                   for event in self._select("file_version = ? AND size > 0 AND +state = 'waiting'", version)
+                   for action in self._registry.spec_of(event.version)["actions"][event.step:])
+
     def owners(self) -> list[str]:
         """Returns the members that own waiting events."""
         found = [""]

@@ -29,7 +29,7 @@ class RulesDomain:
         self.triggers = Triggers(state, fs.namespace, self.registry, self.events)
         self.block_events = BlockEvents(state, fs.namespace, self.events, self.triggers)
         audit.listener = self.triggers.recorded
-        self.handlers = combine(self.registry, self.events, self.attempts, self.triggers)
+        self.handlers = combine(self.registry, self.events, self.attempts, self.triggers, self.block_events)
 
     def with_triggers(self, inner: Handlers) -> Handlers:
         """Returns wrappers for the `inner` handlers of an upload, which decide when its event is created."""

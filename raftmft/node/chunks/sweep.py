@@ -104,7 +104,7 @@ _FREES_NOTHING = (RetentionCheck, c.AuditTick, c.ArchiveEnded, c.CopyKept,
                   c.ShareLinkCodeIssue, c.ShareLinkCodeRedeem, c.ShareLinkRefused, c.RecordFailures, c.ExpectationSet,
                   c.ExpectationDue, c.ExpectationsTick, c.MissDismiss, c.UserConfirm, c.OwnKeyAdd, c.OwnKeyRemove,
                   c.LogoSet, c.ApiKeyAdd, c.OwnApiKeyAdd, c.ProtocolLogin, c.VisitorLogin, c.ShareLinkCut,
-                  c.NoteOverwrite, c.NoteSentName, c.OpenJournalBegin, c.OpenJournalEnd)
+                  c.NoteOverwrite, c.FinishBlocks, c.NoteSentName, c.OpenJournalBegin, c.OpenJournalEnd)
 _ENDS_READS = (c.Logout, c.ReadEnd, c.ReadReport, c.RecordReads, c.OpenJournalReplay, c.BackupEnd)
 _RARELY_FREES = (c.PutFile, c.ResumablePut, c.ResumableCreate, c.ResumableOpen, c.ResumableRevoke, *_ENDS_READS,
                  c.PullBegin, c.PullAssign, c.PullEnd, c.PullLogin, c.PullNote, c.PullMark)

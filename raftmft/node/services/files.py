@@ -149,10 +149,17 @@ class Files:
         except Rejected as refusal:
             if not may_be_taken or refusal.code != Code.PERMISSION:
                 raise
-        with trio.move_on_after(TAKE_LIMIT_S):
-            while is_in_the_way():
-                await trio.sleep(TAKE_POLL_S)
+        await _wait_for_rules(is_in_the_way)
         return await self._begin_once(worker, request)
+
+    @handles
+    async def _finish_blocks(self, worker: Worker, request: uploads.FinishBlocks) -> bool:
+        session = own_session(worker, request.session)
+        is_in_the_way = partial(self._state.machine.block_events.will_be_taken, session, request.path)
+        if is_in_the_way():
+            await self._epoch.value(c.FinishBlocks(session, request.path))
+            await _wait_for_rules(is_in_the_way)
+        return is_in_the_way()
 
     async def _begin_once(self, worker: Worker, request: uploads.BeginUpload) -> uploads.Begun:
         if self._inspection_runner:
@@ -385,6 +392,12 @@ def own_session(worker: Worker, session: int) -> int:
     if session not in worker.sessions:
         raise Rejected(Code.NO_SESSION, "the session has ended")
     return session
+
+
+async def _wait_for_rules(is_in_the_way: Callable[[], bool]) -> None:
+    with trio.move_on_after(TAKE_LIMIT_S):
+        while is_in_the_way():
+            await trio.sleep(TAKE_POLL_S)
 
 
 def _user(worker: Worker, session: int) -> str:

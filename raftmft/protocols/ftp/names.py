@@ -12,7 +12,7 @@ from raftmft.files.failures import reason_of
 from raftmft.files.paths import path_bytes
 from raftmft.files.sender_view import Query
 from raftmft.files.stream_upload import progress_at
-from raftmft.protocols.ftp import arguments
+from raftmft.protocols.ftp import arguments, repeats
 from raftmft.protocols.ftp.listing_formats import time_text
 from raftmft.protocols.ftp.listings import find
 from raftmft.protocols.ftp.parameters import HASHES
@@ -81,6 +81,7 @@ async def rename_to(session: Session, argument: bytes) -> Reply:
 
 async def size(session: Session, argument: bytes) -> Reply:
     """SIZE: the stored size of a file or of the user's partial upload, also in ASCII mode."""
+    await repeats.before_size(session, session.path(argument))
     # curl prepares the data connection before it asks where to resume. A client that verifies an upload does not.
     query = Query.SIZE if session.data_port is None else Query.SIZE_BEFORE_TRANSFER
     return Reply(213, str(await progress_at(session.files, session.path(argument), query)))

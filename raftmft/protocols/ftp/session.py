@@ -69,6 +69,8 @@ class Session:
     """Whether the previous command was REST."""
     announced_bytes: int | None = None
     """The size that ALLO has given for the next upload."""
+    stored_names: list[bytes] = field(default_factory=list)
+    """The names of the latest uploads, without their directories (repeats.py)."""
     rename_source: bytes | None = None
 
     interrupt: Callable[[], None] | None = None

@@ -10,7 +10,7 @@ from raftmft.files.handles import REPLACE, WriteMode
 from raftmft.files.limits import MAX_DATA
 from raftmft.files.sent_names import note_sent_name
 from raftmft.files.stream_upload import APPEND, CONTINUE, CREATE, StreamUpload
-from raftmft.protocols.ftp import arguments, limits, unclean_close
+from raftmft.protocols.ftp import arguments, limits, repeats, unclean_close
 from raftmft.protocols.ftp.default_type import ConversionDetector
 from raftmft.protocols.ftp.line_endings import FromNetwork
 from raftmft.protocols.ftp.replies import CommandFailed, Reply
@@ -57,6 +57,7 @@ async def _upload(session: Session, path: bytes, how: WriteMode, announcement: s
             raise CommandFailed(555, NO_ASCII_RESTART)
         if sent_name not in (b"", b".", b".."):
             await note_sent_name(transfer.files, path, sent_name)
+        await repeats.before_upload(session, path, truncates=how.truncate and not offset)
         async with StreamUpload(transfer.files, path, CONTINUE if offset else how, offset=offset,
                                 is_resumable=not session.is_ascii) as upload:
             try:
@@ -86,6 +87,7 @@ async def _upload(session: Session, path: bytes, how: WriteMode, announcement: s
             grace_s = min(MAX_GRACE_S, (time.monotonic() - began_s) * GRACE_SHARE)
             await transfer.settle(grace_s if grace_s >= LEAST_GRACE_S else 0)
             await upload.commit()
+    repeats.note_stored(session, path)
     return Reply(226, f"Stored {transfer.bytes} bytes")
 
 

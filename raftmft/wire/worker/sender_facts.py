@@ -17,7 +17,7 @@ _NEVER_RESUMES = re.compile("rclone", re.IGNORECASE)
 """Clients that always send a whole file, and that compare a download with the result of STAT."""
 _SKIPS_EQUAL_SIZE = re.compile("libssh|JSCH", re.IGNORECASE)
 """SFTP clients, including curl, whose resume reports success without opening a file that has the size of their own."""
-_NEVER_VERIFIES = re.compile("lftp", re.IGNORECASE)
+NEVER_VERIFIES = re.compile("lftp", re.IGNORECASE)
 """Clients that ask for a size only before a transfer."""
 _RESUMES_BY_LISTING = re.compile("FileZilla", re.IGNORECASE)
 
@@ -53,7 +53,7 @@ class SenderFacts:
         asking = self._clients.of(session)
         is_same_run = session == tombstone.session or session < tombstone.version or (
             self._clients.of(tombstone.session) != ENDED and not _skips_equal_size(asking))
-        return Caveat(TAKEN, tombstone.size if is_same_run and not _NEVER_VERIFIES.search(asking.software) else None)
+        return Caveat(TAKEN, tombstone.size if is_same_run and not NEVER_VERIFIES.search(asking.software) else None)
 
     def listing(self, user: str, session: int, path: Path, rows: list[Row], *, after: bytes, limit: int,
                 now_ms: int) -> list[Row]:

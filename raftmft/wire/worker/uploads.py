@@ -277,3 +277,14 @@ class RevokeUpload(Request[None]):
 
     upload: int
     is_discarded: bool = False
+
+
+@message("upload.finish_blocks")
+class FinishBlocks(Request[bool]):
+    """Ends the wait for further blocks of the user's FTP upload, if a rule is going to move or delete the file.
+
+    The reply waits a few seconds for that rule, and says whether it has yet to act.
+    """
+
+    session: int
+    path: Path
