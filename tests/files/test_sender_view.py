@@ -146,6 +146,8 @@ def test_the_size_is_hidden_only_once_the_writer_has_gone(run):
         assert await s.stat_size(reader, PATH) == len(OLD)
         await world.cut(writer, "silent")
         assert (await s.stat_size(reader, PATH), await s.stat_size(rclone, PATH)) == (0, len(OLD))
+        for name in "SSH-2.0-PuTTY_Release_0.78", "SSH-2.0-AsyncSSH_2.24":
+            assert await s.stat_size(await world.connect(software=name), PATH) == len(OLD)
         await interrupt(world, b"in/partial", None)
         assert await s.listing(reader) == {b"a": len(OLD)}
         assert await s.listing(await world.connect("ftps", "FileZilla")) == {b"a": None, b"partial": 1499}

@@ -13,8 +13,8 @@ from raftmft.core.protocols import FTPS, SFTP
 from raftmft.core.rules.actions.tombstones import Tombstone, Tombstones
 from raftmft.wire.worker.names import HIDDEN_SIZE, OLD_VERSION, PARTIAL, TAKEN, Caveat, Row
 
-_NEVER_RESUMES = re.compile("rclone", re.IGNORECASE)
-"""Clients that always send a whole file, and that compare a download with the result of STAT."""
+_NEVER_RESUMES = re.compile("rclone|PuTTY|AsyncSSH", re.IGNORECASE)
+"""Clients that take no offset for an upload from STAT, and that limit or verify a download by its result."""
 _SKIPS_EQUAL_SIZE = re.compile("libssh|JSCH", re.IGNORECASE)
 """SFTP clients, including curl, whose resume reports success without opening a file that has the size of their own."""
 NEVER_VERIFIES = re.compile("lftp", re.IGNORECASE)
