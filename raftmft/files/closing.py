@@ -29,7 +29,7 @@ MAX_REBASES = 32
 async def publish(lookup: Lookup, session: UserSession, upload: Upload) -> None:
     """Publishes the upload if it has changed, and ends it. On an error, keeps a partial upload and raises the error."""
     try:
-        if upload.guard is not None:
+        if upload.guard is not None and upload.saves.failure is None:
             upload.guard.check_unwritten(upload.size, is_published=bool(upload.file))
         if not upload.is_changed and upload.saves.failure is None:
             if upload.reports_close and not upload.is_removed:
@@ -75,7 +75,7 @@ async def _publish(lookup: Lookup, upload: Upload, *, goes_on: bool = False) -> 
             return latest
         except BaseException as error:
             is_rebased = isinstance(error, Refused) and error.code == Code.CONFLICT and (
-                latest.appended_from is not None and attempt < MAX_REBASES)
+                latest.appended_from is not None and latest.saves.failure is None and attempt < MAX_REBASES)
             if not is_rebased:
                 if latest is not upload:
                     latest.close()

@@ -55,6 +55,9 @@ async def copy(lookup: Lookup, source: ReadFile | WriteHandle, target: Upload, r
         raise FileError(Reason.FAILED, f"File too large: at most {MAX_FILE_SIZE} bytes")
     try:
         target.saves.check()
+        if count:
+            await target.check_first_write(request.target_offset, memoryview(b""))
+            at = target.size if target.appends else request.target_offset
         if isinstance(source, ReadFile):
             await lookup.ask(CopyData(target.session, target.id, source.open, source.content.manifest, count))
         if isinstance(source, ReadFile) and count == size and at == 0 and target.is_empty:

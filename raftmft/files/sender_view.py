@@ -57,13 +57,13 @@ class SenderView:
     async def report(self, path: Path, found: Found, query: Query) -> Found:
         """Returns what the client is told about a lookup, and remembers it. Raises one of FILE_ERRORS."""
         is_size_query = query is not Query.ATTRIBUTES
-        if query is Query.NO_SIZE or (not is_size_query and self._reported.get(path) == HIDDEN):
+        if query is Query.NO_SIZE or found.upload or (not is_size_query and self._reported.get(path) == HIDDEN):
             return found
         if is_size_query and found.caveat is not None:
             found = await self.settled(path, found)
         entry, caveat = found.entry, found.caveat
         self._reported.pop(path, None)
-        if entry is None or entry.kind != "file" or found.upload:
+        if entry is None or entry.kind != "file":
             return found
         if caveat is not None and (is_size_query or caveat.kind == PARTIAL):
             if caveat.progress is None or (caveat.kind == TAKEN and query is Query.SIZE_BEFORE_TRANSFER):

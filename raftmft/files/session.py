@@ -388,7 +388,7 @@ class FileSession:
         if not isinstance(handle, WriteHandle):
             return handle.attrs
         attrs, guard = handle.upload.present_attrs(self.user.uid), handle.upload.guard
-        if guard is not None and handle.is_owner:
+        if guard is not None and not handle.readable:
             attrs.size = guard.size_of_handle(handle.upload.size)
         return attrs
 

@@ -74,14 +74,17 @@ class Overwrites:
                 if (found := self.get(uid, file, parent, name, now_ms)) is not None and found.hides_size}
 
     # --- apply ---------------------------------------------------------------------------------------------------
-    def begun(self, session: int, parent: int, name: bytes) -> None:
-        """Records that a session has begun to replace the file with this name, unless there is none or it is empty."""
+    def begun(self, session: int, file: int, parent: int, name: bytes) -> None:
+        """Records that a session has begun to replace the file with this name, unless there is none or it is empty.
+
+        `file` is the one that the upload is bound to, or 0. Another one may have taken the name since an inline open.
+        """
         if self._settings.level >= THIRTEENTH:
             self._state.db.execute(
                 "INSERT OR REPLACE INTO overwrites SELECT i.id, s.uid, d.parent, d.name, s.id, 1, x'', ? "
                 "FROM dentries d JOIN inodes i ON i.id = d.inode JOIN sessions s ON s.id = ? "
-                "WHERE d.parent = ? AND d.name = ? AND i.ids != x'' AND s.protocol != ?",
-                (self._state.stamp_ms, session, parent, name, PULL))
+                "WHERE d.parent = ? AND d.name = ? AND i.ids != x'' AND s.protocol != ? AND ? IN (0, i.id)",
+                (self._state.stamp_ms, session, parent, name, PULL, file))
 
     def ended(self, uid: int, session: int, parent: int, name: bytes, *, is_refused: bool) -> None:
         """Records that an upload has ended unpublished.
@@ -96,13 +99,16 @@ class Overwrites:
                 "WHERE uid = ? AND parent = ? AND name = ? AND session = ?",
                 (self._state.stamp_ms, is_refused, FTPS, uid, parent, name, session))
 
-    def overtaken(self, uid: int, parent: int, name: bytes, upload: int) -> None:
-        """Guards a version that another session has published at the name of an upload that is now interrupted."""
+    def overtaken(self, uid: int, parent: int, name: bytes, base: int) -> None:
+        """Guards what another session has put at the name of an upload that is now interrupted.
+
+        `base` is the version that the upload began with, or 0 for a new name.
+        """
         if self._settings.level >= THIRTEENTH:
             self._state.db.execute(
                 "INSERT OR IGNORE INTO overwrites SELECT i.id, ?, d.parent, d.name, 0, 0, x'', ? FROM dentries d JOIN "
-                "inodes i ON i.id = d.inode WHERE d.parent = ? AND d.name = ? AND i.ids != x'' AND i.version > +?",
-                (uid, self._state.stamp_ms, parent, name, upload))
+                "inodes i ON i.id = d.inode WHERE d.parent = ? AND d.name = ? AND i.ids != x'' AND i.version != +?",
+                (uid, self._state.stamp_ms, parent, name, base))
 
     def published(self, uid: int, session: int, file: int, *, is_replaced: bool) -> None:
         """Deletes the row of an overwrite that has finished, or that the user has repeated."""

@@ -170,6 +170,6 @@ class Publisher:
              manifest.depth, manifest.ids, command.digest, state.index, file))
         charge(state, place.tree, file_bytes=manifest.size - old_size)
         self._uploads.overwrites.published(principal.uid, principal.session, file,
-                                           is_replaced=bool(upload.truncate or not upload.file))
+                                           is_replaced=bool(upload.truncate or not upload.file or not manifest.size))
         self._namespace.releases += 1
         return mtime

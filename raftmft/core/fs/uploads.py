@@ -266,8 +266,8 @@ class Uploads:
         principal = session_of(self._state, command.session)
         upload = self.live(command.upload, principal.session)
         self._end(upload, principal, keep=command.keep)
-        if command.keep and (upload.truncate or not upload.file):
-            self.overwrites.overtaken(upload.uid, upload.parent, upload.name, upload.id)
+        if command.keep and upload.base >= 0 and (upload.truncate or not upload.file):
+            self.overwrites.overtaken(upload.uid, upload.parent, upload.name, upload.base)
         return {}
 
     # --- for other handlers --------------------------------------------------------------------------------------
@@ -426,7 +426,7 @@ class Uploads:
         """Makes an upload live."""
         self._state.db.execute("INSERT INTO uploads VALUES (?,?,?,?,?,?,?,?,?,?,?)", upload)
         if upload.truncate and upload.base:
-            self.overwrites.begun(upload.session, upload.parent, upload.name)
+            self.overwrites.begun(upload.session, upload.file, upload.parent, upload.name)
 
     def while_live(self, upload: Upload, work: Callable[[], dict[str, Any]]) -> dict[str, Any]:
         """Returns `work()`, during which `get` and `live` find an upload that has no row. This saves the statements

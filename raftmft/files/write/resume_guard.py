@@ -111,19 +111,31 @@ class ResumeGuard:
     is_append: bool = False
     is_readable: bool = False
     has_reported_zero: bool = False
+    is_emptied: bool = False
+    """Whether the client has truncated the upload to 0, so that no old bytes are left to continue."""
+
+    @property
+    def expects_empty(self) -> bool:
+        """Whether the client got the size 0 in place of that of the old version."""
+        return not self.is_emptied and (self.has_reported_zero or self.reported == HIDDEN)
+
+    def synced(self) -> None:
+        """Records that the upload was published before its first write, which has ended a partial upload."""
+        if self.reported is not None and self.reported.kind == PARTIAL:
+            self.reported = None
 
     def size_of_handle(self, size: int) -> int:
         """Returns the size for FSTAT, from which PuTTY and paramiko take their offset."""
-        if self.overwrite is None or self.is_readable:
+        if self.overwrite is None or self.is_readable or self.is_emptied:
             return size
         self.has_reported_zero = True
         return 0
 
     async def first_write(self, offset: int, data: memoryview, size: int, *, is_published: bool) -> Intent:
         """Returns what the client means. `size` is that of the upload. Raises CannotResume."""
-        if not offset and not size:
+        if self.is_emptied or not (offset or size):
             self._check_reported(offset, size, is_published)
-            await self._replaces(fingerprint_of(data))
+            await self._replaces(b"" if offset else fingerprint_of(data))
             return Intent.AS_OPENED
         if self.overwrite is not None and self._is_restart(self.overwrite.fingerprint, offset, data):
             await self._replaces(fingerprint_of(data))
@@ -137,7 +149,7 @@ class ResumeGuard:
 
     def check_unwritten(self, size: int, *, is_published: bool) -> None:
         """Raises CannotResume if a client that has written nothing may believe that the server has its whole file."""
-        if self.overwrite is not None and size and not self.is_readable:
+        if self.overwrite is not None and size and not (self.is_readable or self.is_emptied):
             raise CannotResume(UNFINISHED)
         if self.reported is not None and self.reported.kind in (PARTIAL, TAKEN):
             self._check_reported(self.reported.size, size, is_published)
@@ -146,9 +158,8 @@ class ResumeGuard:
         """Returns whether a write repeats the unfinished overwrite. Raises CannotResume if it may continue it."""
         length = int.from_bytes(fingerprint[:2], "big")
         is_repeated = fingerprint_of(data[:length]) == fingerprint
-        expects_empty = self.has_reported_zero or self.reported == HIDDEN
         if not offset:
-            if not (self.is_append or expects_empty):
+            if not (self.is_append or self.expects_empty):
                 return False
             if is_repeated and length >= LEAST_CONCLUSIVE_BYTES:
                 return True

@@ -180,7 +180,11 @@ class Upload:
             self.checkpoints.catch_up(is_idle=not self.saves.numbers)
             await self.saves.changed.wait()
 
-    async def _first_write(self, guard: ResumeGuard, offset: int, data: memoryview) -> None:
+    async def check_first_write(self, offset: int, data: memoryview) -> None:
+        """Applies the guard, if there still is one. `data` is empty for a copy. Raises the upload's failure."""
+        if (guard := self.guard) is None:
+            return
+        self.saves.check()
         self.guard, self._record = None, guard.record
         try:
             intent = await guard.first_write(offset, data, self.size, is_published=bool(self.file))
@@ -201,7 +205,7 @@ class Upload:
         if self._is_over:  # a server-side copy might never wait, and would otherwise continue after its session
             raise SessionOver("the session ended")
         if self.guard is not None and data:
-            await self._first_write(self.guard, offset, data)
+            await self.check_first_write(offset, data)
         while not self.try_write(offset, data):
             where = self.size if self.appends else offset
             await self._make_way(where // CHUNK_SIZE, (where + len(data) - 1) // CHUNK_SIZE)
@@ -248,7 +252,7 @@ class Upload:
         self.saves.check()
         check_size(size)
         if self.guard is not None and not size:
-            self.guard.reported = None
+            self.guard.reported, self.guard.is_emptied = None, True
         elif self.guard is not None and self.guard.reported == (size, TAKEN):  # lftp ends a resume in this way
             self.saves.poison(CannotResume(DELIVERED))
             self.saves.check()
@@ -379,6 +383,9 @@ class Upload:
         On return, every chunk is durable on its write quorum, and the node has committed the manifest. With
         `goes_on`, the upload stays open and continues from the new version.
         """
+        if goes_on and self.guard is not None:
+            self.guard.check_unwritten(self.size, is_published=bool(self.file))
+            self.guard.synced()
         if self.reservation is not None:
             await self.reservation.settle()
         await self.checkpoints.stop()

@@ -43,7 +43,7 @@ class SenderFacts:
                                  and not self._partials.is_short(uid, resolved.parent, resolved.name))
             return Caveat(PARTIAL, entry["size"] - may_look_finished)
         overwrite = self._overwrites.get(uid, entry["id"], resolved.parent, resolved.name, now_ms)
-        if overwrite is None:
+        if overwrite is None or not entry["size"]:
             return None
         is_hidden = overwrite.hides_size and not _NEVER_RESUMES.search(self._clients.of(session).software)
         return Caveat(OLD_VERSION, 0 if is_hidden else entry["size"], overwrite.writer)
