@@ -8,8 +8,9 @@ choice that is made is said beside the rule. Paths are text relative to the home
 from __future__ import annotations
 
 import itertools
+from dataclasses import replace
 
-from tests.table.names import Names
+from tests.table.resumes import Resumes
 from tests.table.things import (
     APPEND,
     BAD_MESSAGE,
@@ -25,6 +26,7 @@ from tests.table.things import (
     Denied,
     Dir,
     File,
+    Guard,
     Handle,
     Partial,
     Session,
@@ -33,7 +35,7 @@ from tests.table.things import (
 )
 
 
-class Model(Names):
+class Model(Resumes):
     """The homes of all users and everything that is open."""
 
     def __init__(self, users: list[str]) -> None:
@@ -49,15 +51,16 @@ class Model(Names):
         except Denied:
             return None
 
-    def stat(self, session: Session, path: str) -> Stat:
+    def stat(self, session: Session, path: str, *, is_size_query: bool = False) -> Stat:
         """STAT, LSTAT: own unpublished first, then what is published, then the same user's partial."""
         spot = self.find(session, path)
         if (own := self.own(session, spot)) is not None:
             return _stat_of(own)
+        is_hidden = self._report(session, path, spot, is_size_query=is_size_query)
         if isinstance(spot.node, Dir):
             return Stat(None, 0)
         if spot.node is not None:
-            return Stat(len(spot.node.data), spot.node.mode, spot.node.mtime)
+            return Stat(0 if is_hidden else len(spot.node.data), spot.node.mode, spot.node.mtime)
         partial = self.partials.get((spot.directory, spot.name))
         if partial is None:
             raise Denied(NO_SUCH_FILE, "neither published nor a partial")
@@ -65,12 +68,19 @@ class Model(Names):
 
     def fstat(self, handle: Handle) -> Stat:
         """FSTAT."""
+        if handle.is_owner and not handle.can_read and self._hides_size_of(handle.upload):
+            return replace(self.attrs_of(handle), size=0)
+        return self.attrs_of(handle)
+
+    def attrs_of(self, handle: Handle) -> Stat:
+        """The true attributes of an open file."""
         return _stat_of(handle.upload) if handle.upload is not None else Stat(
             len(handle.data), handle.mode, handle.mtime)
 
     def list(self, session: Session, path: str) -> dict[str, int | None]:
         """READDIR: published names, and own unpublished ones, with their present sizes (None: a directory)."""
         directory, found = self.directory(session, path), {}
+        session.has_listed = True
         for name, node in directory.names.items():
             found[name] = len(node.data) if isinstance(node, File) else None
         for upload in sorted((u for u in self.uploads if u.session is session), key=lambda u: u.number):
@@ -85,7 +95,9 @@ class Model(Names):
     def open(self, session: Session, path: str, flags: int) -> Handle:
         """OPEN; without a flag that can change something it is to read."""
         own = self.own_at(session, path)
+        reported = session.reported.pop(path, None) if flags & (WRITE | CREAT | TRUNC) else None
         if not flags & (WRITE | CREAT | TRUNC):
+            self._downloads(session, path)
             handle = Handle(session, own) if own is not None else self._open_published(session, path)
         elif own is not None and self._is_joined(own, self.find(session, path).node, flags):
             own.joins += 1
@@ -96,6 +108,7 @@ class Model(Names):
                 self._try_checkpoint(own)  # continuing an own one loses nothing of its prefix
             upload = self._begin(session, path, flags)
             self.uploads.append(upload)
+            self._guard(upload, None if flags & (TRUNC | EXCL) else reported)
             handle = Handle(session, upload, can_read=bool(flags & READ or not flags & WRITE),
                             can_write=bool(flags & WRITE), is_owner=True, written=0 if upload.is_changed else -1)
         self.handles.append(handle)
@@ -152,7 +165,7 @@ class Model(Names):
         upload.failure = upload.failure or FAILURE
 
     # --- writing and reading ---------------------------------------------------------------------
-    def write(self, handle: Handle, offset: int, data: bytes) -> None:
+    def write(self, handle: Handle, offset: int, data: bytes, *, is_copy: bool = False) -> None:
         """WRITE."""
         upload = handle.upload
         if upload is None or not handle.can_write:
@@ -161,6 +174,9 @@ class Model(Names):
         _check(upload)
         if not data:
             return
+        if (size := self._before_write(upload, offset, b"" if is_copy else data)) is not None:
+            _resize(upload, size)
+            upload.appended_from = None
         if upload.appends:
             offset = len(upload.data)
         for buffer, new in ((upload.data, data), (upload.mask, b"\1" * len(data))):
@@ -184,7 +200,7 @@ class Model(Names):
         piece = data[offset : offset + length] if length else data[offset:]
         if piece == data and not to and not upload.data and source.upload is None:
             upload.is_changed = True  # taken over whole, though it may be nothing
-        self.write(target, to, piece)
+        self.write(target, to, piece, is_copy=True)
         if length and offset + length > len(data):
             raise Denied(EOF, "the source ended")
 
@@ -211,6 +227,8 @@ class Model(Names):
 
     def setstat(self, session: Session, path: str, size: int | None, attrs: dict[str, int]) -> None:
         """SETSTAT. A size cuts a published file at once; a partial stays one (and one of no bytes is none)."""
+        if _echoes_zero(size, attrs) and path in session.reported and session.reported[path].is_hidden:
+            size = None
         if (own := self.own_at(session, path)) is not None:
             self._set_own(own, size, attrs)
             return
@@ -232,8 +250,13 @@ class Model(Names):
             self._publish(upload)
 
     def _set_own(self, upload: Upload, size: int | None, attrs: dict[str, int]) -> None:
+        guard = upload.guard
+        if guard and _echoes_zero(size, attrs) and guard.expects_empty:
+            size = None
         if size is not None and size != len(upload.data):
             _check(upload)
+            if guard and not size:
+                upload.guard = Guard(is_emptied=True)
             _resize(upload, size)
             upload.is_changed, upload.appended_from = True, None
         if attrs and not upload.is_changed and upload.file is not None:
@@ -306,11 +329,15 @@ class Model(Names):
             self._close_one(handle, upload, others)
             return
         upload.is_closed = True
+        file = None
         try:
-            if upload.is_changed or upload.failure:
-                _check(upload)
-                self._publish(upload)
+            _check(upload)
+            self._check_unwritten(upload)
+            if upload.is_changed:
+                file = self._publish(upload)
         finally:
+            if file is None:
+                self._note_unpublished(upload, is_interrupted=False)
             self._ended(upload)
 
     def _close_one(self, handle: Handle, upload: Upload, others: list[Handle]) -> None:
@@ -325,6 +352,7 @@ class Model(Names):
     def _publish_and_go_on(self, upload: Upload, handles: list[Handle]) -> None:
         """The upload is the file's present version from here on, as if it had been opened again without TRUNC."""
         try:
+            self._check_unwritten(upload)
             file = self._publish(upload)
         except Denied as denied:
             upload.failure = denied.code
@@ -334,6 +362,8 @@ class Model(Names):
         upload.file, upload.base, upload.mode = file, file.version, file.mode
         upload.flags &= ~(CREAT | TRUNC | EXCL | (APPEND if upload.joins else 0))
         upload.data, upload.appended_from = bytearray(file.data), len(file.data) if upload.appends else None
+        if upload.guard is not None and upload.guard.reported and upload.guard.reported.is_partial:
+            upload.guard.reported = None
         for handle in handles:
             handle.written = -1
 
@@ -361,12 +391,14 @@ class Model(Names):
                 file = upload.directory.names[upload.name] = File(b"", upload.mode)
                 self.partials.pop((upload.directory, upload.name), None)
         file.data, file.version, file.mtime = data, next(self._versions), None
+        self._note_published(upload, file)
         _set(file, upload.attrs)
         self._gone(upload)
         return file
 
     def lose(self, session: Session) -> None:
         """The connection is lost: every upload's prefix stays, and nothing is published."""
+        session.reported, session.has_listed = {}, False
         for handle in [h for h in self.handles if h.session is session]:
             self.handles.remove(handle)
             if handle.upload is not None and handle.is_owner:
@@ -374,6 +406,7 @@ class Model(Names):
 
     def _interrupted(self, upload: Upload) -> None:
         self._try_checkpoint(upload)
+        self._note_unpublished(upload, is_interrupted=True)
         self._ended(upload)
 
     def _ended(self, upload: Upload) -> None:
@@ -386,6 +419,10 @@ class Model(Names):
 def _check(upload: Upload) -> None:
     if upload.failure:
         raise Denied(upload.failure, "the upload failed before")
+
+
+def _echoes_zero(size: int | None, attrs: dict[str, int]) -> bool:
+    return size == 0 and attrs.keys() == {"mode", "mtime"}
 
 
 def _resize(upload: Upload, size: int) -> None:

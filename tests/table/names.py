@@ -85,6 +85,7 @@ class Names:
 
     def remove(self, session: Session, path: str) -> None:
         """REMOVE: the published name, the user's partial, and what this session itself is writing there."""
+        session.reported.clear()
         spot = self.find(session, path)
         node, key = spot.node, (spot.directory, spot.name)
         if isinstance(node, Dir):
@@ -105,6 +106,7 @@ class Names:
 
     def rename(self, session: Session, source: str, target: str, replace: bool) -> None:
         """RENAME (nothing may stand at the target), or posix-rename."""
+        session.reported.clear()
         one, two = self.find(session, source), self.find(session, target)
         if one.node is None:
             self._rename_partial(session, one, two, replace)

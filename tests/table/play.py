@@ -34,13 +34,15 @@ from tests.table.model import Model
 NAMES = ("a", "b", "c", "d/a", "d/b", "e/a")
 DIRECTORIES = ("d", "e", "d/e")
 MAX_HANDLES = 12
+CANNOT_RESUME = "upload the whole file again"
+RESUMING_FLAGS = (m.WRITE, m.WRITE | m.CREAT, m.WRITE | m.APPEND | m.CREAT, m.WRITE | m.APPEND, m.READ | m.WRITE)
 FLAGS = (m.READ, m.READ, m.WRITE | m.CREAT | m.TRUNC, m.READ | m.WRITE | m.CREAT | m.TRUNC, m.WRITE | m.CREAT,
          m.READ | m.WRITE, m.WRITE | m.APPEND | m.CREAT, m.READ | m.WRITE | m.CREAT, m.WRITE, m.WRITE | m.APPEND,
          m.WRITE | m.CREAT | m.EXCL, m.APPEND | m.CREAT, m.READ | m.CREAT, m.READ | m.TRUNC, m.WRITE | m.TRUNC,
          m.WRITE | m.CREAT | m.EXCL | m.TRUNC, m.WRITE | m.APPEND | m.CREAT | m.TRUNC)
 WEIGHTS = {"open": 16, "write": 22, "read": 10, "close": 9, "fsync": 4, "stat": 7, "fstat": 3, "look": 6, "list": 4,
            "fsetstat": 6, "setstat": 3, "burst": 4, "copy": 4, "remove": 2, "rename": 4, "mkdir": 2, "rmdir": 1,
-           "link": 1, "lose": 1}
+           "link": 1, "lose": 1, "resume": 1}
 
 
 NEEDS_NO_SYNC = {"write", "burst", "copy", "read", "fstat", "fsync", "fsetstat", "lose"}
@@ -129,15 +131,18 @@ class Play:
         line = f"{actor.name} {what}"
         self.trace.append(line)
         try:
+            got, status = await done, None
+        except Status as refusal:
+            got, status = None, refusal
+        self.model.was_protective = CANNOT_RESUME in status.text if status else getattr(got, "size", None) == 0
+        try:
             want, code = predicted(), 0
         except m.Denied as denied:
             want, code, line = denied, denied.code, f"{line} -> {denied.code} {denied}"
         self.trace[-1] = line if code else f"{line} -> {short(want)}"
-        try:
-            got = await done
-        except Status as status:
+        if status is not None:
             if status.code != code and (not may_fail or status.code != may_fail):
-                raise Mismatch(f"{line}: the model says {short(want)}, the answer was {status}") from None
+                raise Mismatch(f"{line}: the model says {short(want)}, the answer was {status}")
             self._count(what, code)
             return None
         if code:
@@ -157,6 +162,9 @@ class Play:
         path, flags = self._path(actor), self.random.choice(FLAGS)
         if flags == m.READ and self.model.is_directory(actor.session, path):
             return  # gives a directory's handle: tests/alike
+        await self._open_at(actor, path, flags)
+
+    async def _open_at(self, actor: Actor, path: str, flags: int) -> m.Handle | None:
         opened = await self._both(actor, f"open {path} {flags_text(flags)}",
                                   lambda: self.model.open(actor.session, path, flags),
                                   actor.sftp.open_file(path, flags))
@@ -164,6 +172,27 @@ class Play:
             opened[0].real = opened[1]
             if opened[0].is_owner:
                 await actor.writes(opened[0], path)
+        return opened and opened[0]
+
+    async def _resume(self, actor: Actor) -> None:
+        """An upload is interrupted, and the next session continues it in one of the ways that clients do."""
+        path, data = self.random.choice(NAMES), self._bytes(3000)
+        if (cut := await self._open_at(actor, path, m.WRITE | m.CREAT | m.TRUNC)) is None:
+            return
+        await self._write_at(actor, cut, 0, data[:self.random.choice((100, 300, 2000))])
+        await self._lose(actor)
+        if self.random.random() < 0.6:
+            await self._stat_at(actor, path)
+        handle = await self._open_at(actor, path, self.random.choice(RESUMING_FLAGS))
+        if handle is None or self.random.random() < 0.3:
+            return
+        if self.random.random() < 0.5:
+            await self._fstat(actor)
+        if cut.upload.is_contested or self.random.random() < 0.3:  # no answer would show whether it has started over
+            data = self._bytes(3000)
+        await self._write_at(actor, handle, self.random.choice((0, 0, len(handle.upload.data))), data)
+        await self._close(actor)
+        await self._look_at(actor, path)
 
     async def _write(self, actor: Actor) -> None:
         handle = self._handle(actor, lambda h: h.upload is not None and h.can_write)
@@ -173,8 +202,10 @@ class Play:
         offset = size if self.random.random() < 0.5 else self._size(size)
         count = self.random.choice((0, 1, 3, 100, CHUNK_SIZE - 1, CHUNK_SIZE, CHUNK_SIZE + 1, self._largest))
         count = max(0, min(count, self._largest, self._most - (size if handle.upload.appends else offset)))
-        data = self._bytes(count)
-        await self._both(actor, f"write {name_of(handle)} at {offset} {count} bytes",
+        await self._write_at(actor, handle, offset, self._bytes(count))
+
+    async def _write_at(self, actor: Actor, handle: m.Handle, offset: int, data: bytes) -> None:
+        await self._both(actor, f"write {name_of(handle)} at {offset} {len(data)} bytes",
                          lambda: self.model.write(handle, offset, data), write(actor.sftp, handle, offset, data))
 
     async def _burst(self, actor: Actor) -> None:
@@ -201,7 +232,7 @@ class Play:
         target = self._handle(actor, lambda h: h.upload is not None and h.can_write and h.upload.directory.is_there)
         if source is None or target is None or target.upload is None:
             return
-        size, present = self.model.fstat(source).size or 0, len(target.upload.data)
+        size, present = self.model.attrs_of(source).size or 0, len(target.upload.data)
         offset = self.random.choice((0, 0, self._size(size)))
         to = self.random.choice((0, present, offset, self._size(present)))
         length = self.random.choice((0, 0, 1, CHUNK_SIZE, self._size(size)))
@@ -216,7 +247,7 @@ class Play:
         handle = self._handle(actor, lambda h: h.can_read or self.random.random() < 0.1)
         if handle is None:
             return
-        size = self.model.fstat(handle).size or 0
+        size = self.model.attrs_of(handle).size or 0
         offset, count = self._size(size), min(self.random.choice((1, 100, CHUNK_SIZE // 3, MAX_READ)), MAX_READ)
         await self._both(actor, f"read {name_of(handle)} at {offset} {count} bytes",
                          lambda: self.model.read(handle, offset, count), read(actor.sftp, handle, offset, count),
@@ -241,7 +272,8 @@ class Play:
 
     async def _stat_at(self, actor: Actor, path: str) -> None:
         kind = self.random.choice((p.STAT, p.LSTAT))
-        await self._both(actor, f"stat {path}", lambda: self.model.stat(actor.session, path),
+        await self._both(actor, f"{'stat' if kind == p.STAT else 'lstat'} {path}",
+                         lambda: self.model.stat(actor.session, path, is_size_query=kind == p.STAT),
                          actor.sftp.call(kind, s(path)), same_attrs)
 
     async def _fstat(self, actor: Actor) -> None:
@@ -272,7 +304,7 @@ class Play:
         handle = self._handle(actor, lambda h: True)
         if handle is None:
             return
-        size, attrs = self._attrs(self.model.fstat(handle).size or 0)
+        size, attrs = self._attrs(self.model.attrs_of(handle).size or 0)
         await self._both(actor, f"fsetstat {name_of(handle)} {size} {attrs}",
                          lambda: self.model.fsetstat(handle, size, attrs),
                          actor.sftp.fsetstat(handle.real, file_attrs(size, attrs)))

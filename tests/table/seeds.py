@@ -23,7 +23,7 @@ from tests.table.world import Client, TwoNodes
 WHO = (("w", "ann", 0), ("o", "ann", 1), ("u", "bob", 1))
 """The three sessions: name, user, node. w and o are of one user."""
 
-NEVER = {"EVERY_BYTES": 1 << 62, "MAX_BEHIND_BYTES": 1 << 62}
+NEVER = {"EVERY_BYTES": 1 << 62, "MAX_BEHIND_BYTES": 1 << 62, "EVERY_S": 1e9, "LATE_S": 1e9}
 EAGER = {"EVERY_BYTES": 2 * CHUNK_SIZE, "MAX_BEHIND_BYTES": 4 * CHUNK_SIZE + MAX_DATA, "EVERY_S": 0.004,
          "LATE_S": 0.007}
 

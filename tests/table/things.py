@@ -16,6 +16,42 @@ class Denied(Exception):
         self.code = code
 
 
+@dataclass(frozen=True)
+class Unfinished:
+    """An overwrite that ended unpublished. `first` is how its content began, or None if that depends on timing."""
+
+    is_certain: bool = False
+    hides_size: bool = False
+    first: bytes | None = None
+
+
+@dataclass
+class Reported:
+    """A size that a session was told. Unless it `is_certain`, the server may have forgotten that."""
+
+    size: int
+    is_partial: bool = False
+    is_hidden: bool = False
+    may_be_old: bool = False
+    is_certain: bool = True
+
+
+@dataclass
+class Guard:
+    """What the first write of an upload is checked against."""
+
+    left: Unfinished | None = None
+    reported: Reported | None = None
+    has_listed: bool = False
+    was_told_zero: bool = False
+    is_emptied: bool = False
+
+    @property
+    def expects_empty(self) -> bool:
+        """Whether the client got the size 0 in place of the true one."""
+        return self.was_told_zero or bool(self.reported and self.reported.is_hidden)
+
+
 @dataclass(eq=False)
 class File:
     """A published file. `version` grows with each publish; `mtime` is None when only a clock knows it."""
@@ -25,6 +61,7 @@ class File:
     mtime: int | None = None
     version: int = 0
     names: int = 1
+    unfinished: dict[tuple[Dir, str], Unfinished] = field(default_factory=dict)
 
 
 @dataclass(eq=False)
@@ -40,6 +77,8 @@ class Session:
     """One session of a user."""
 
     user: str
+    reported: dict[str, Reported] = field(default_factory=dict)
+    has_listed: bool = False
 
 
 @dataclass(eq=False)
@@ -76,6 +115,20 @@ class Upload:
     is_unsaved: bool = False
     """Changed since that."""
     attrs: dict[str, int] = field(default_factory=dict)
+    guard: Guard | None = None
+    replaces: bool = False
+    """Whether it leaves an Unfinished, with `hides_size` and `first`, unless it is published."""
+    hides_size: bool = False
+    first: bytes | None = b""
+    is_contested: bool = False
+    """Whether the cluster may have no record of it, usually because of another upload of the file."""
+    has_restarted: bool = False
+    appends_to_partial: bool = False
+
+    @property
+    def place(self) -> tuple[Dir, str]:
+        """The directory and the name."""
+        return self.directory, self.name
 
     @property
     def prefix(self) -> int:
@@ -85,8 +138,8 @@ class Upload:
 
     @property
     def appends(self) -> bool:
-        """On a partial the offset counts, even with APPEND."""
-        return bool(self.flags & APPEND) and self.file is not None
+        """On a partial the offset counts, even with APPEND, unless the client knew the size and began at 0."""
+        return bool(self.flags & APPEND) and (self.file is not None or self.appends_to_partial)
 
 
 @dataclass(eq=False)
