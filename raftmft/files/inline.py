@@ -243,7 +243,8 @@ class InlineUploads:
                       max_size=handle.max_size, reports_close=reports_close, has_quota=has_quota)
         upload = self._new_upload(begun, handle.path)
         if file and not handle.is_synced:
-            upload.guard = ResumeGuard(OverwriteRecord(upload.link, upload.session, Overwritten.of(handle.target)))
+            upload.guard = ResumeGuard(OverwriteRecord(upload.link, upload.session, Overwritten.of(handle.target)),
+                                       is_emptied=True)
         try:
             await upload.write(0, memoryview(bytes(handle.data)))
         except RaftmftError as error:

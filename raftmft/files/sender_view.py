@@ -108,4 +108,4 @@ class SenderView:
         if overwrite or reported or begun.taken_size or begun.overwritten:
             record = OverwriteRecord(upload.link, upload.session, begun.overwritten) if begun.overwritten else None
             upload.guard = ResumeGuard(record, overwrite, reported, begun.taken_size, has_listed=self._user.has_listed,
-                                       is_append=how.append, is_readable=how.read)
+                                       is_append=how.append, is_readable=how.read, is_emptied=how.truncate)

@@ -399,6 +399,8 @@ class Model(Resumes):
     def lose(self, session: Session) -> None:
         """The connection is lost: every upload's prefix stays, and nothing is published."""
         session.reported, session.has_listed = {}, False
+        for one, other in itertools.permutations((u for u in self.uploads if u.session is session), 2):
+            one.is_contested |= one.place == other.place  # they may end in any order
         for handle in [h for h in self.handles if h.session is session]:
             self.handles.remove(handle)
             if handle.upload is not None and handle.is_owner:

@@ -65,7 +65,7 @@ class Resumes(Names):
         left = file.unfinished.get(upload.place) if file is not None and upload.data else None
         if reported is not None and reported.is_hidden and not (left and left.is_certain):
             left = Unfinished(is_certain=True)
-        upload.guard = Guard(left, reported, upload.session.has_listed)
+        upload.guard = Guard(left, reported, upload.session.has_listed, is_emptied=bool(upload.flags & TRUNC))
         upload.is_contested = file is None or not file.data
         if upload.flags & TRUNC:
             self._replaces(upload, hides_size=True)
@@ -96,7 +96,7 @@ class Resumes(Names):
             upload.appends_to_partial = True
             return guard.reported.size
         elif not offset and not upload.flags & (APPEND | READ):
-            upload.is_contested |= bool(upload.flags & TRUNC or (guard.left and not guard.left.is_certain))
+            upload.is_contested |= bool(guard.left and not guard.left.is_certain)
             self._replaces(upload, hides_size=bool(guard.left and guard.left.hides_size))
         if is_restart:
             upload.flags &= ~APPEND
