@@ -12,6 +12,7 @@ from raftmft.core.audit.commands import AuditPack
 from raftmft.core.audit.proofs import draft
 from raftmft.core.command import Verdict
 from raftmft.core.fs.resumable import KEY_BYTES
+from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.inspection.commands import HeldDecide, ScreenedPublish
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.manifest import Manifest
@@ -47,7 +48,7 @@ class Scenes:
 
     def __init__(self, machine: Machine, member: str, ok: Callable[[c.Command], dict[str, Any]],
                  store: Callable[[], Manifest]) -> None:
-        self.machine, self.ok, self.store = machine, ok, store
+        self.machine, self.member, self.ok, self.store = machine, member, ok, store
         self.sessions = {}
         for user in USERS:
             ok(c.UserAdd(user))
@@ -113,6 +114,18 @@ class Scenes:
         upload = self.begin("plain", name)
         self.ok(c.Checkpoint(*upload, self.store(), self.placement))
         return lambda: self.ok(c.EndUpload(*upload, keep=False))
+
+    def replaced(self, name: str) -> Step:
+        """A file that an FTP upload in blocks is replacing, until its second block fails."""
+        self.put("plain", name)
+        self.ok(c.Arrange(encode([Change("set", "user", "plain", {"protocols": "sftp,ftps"})]), ""))
+        session = self.ok(c.FtpLogin(self.member, self.machine.members.epoch(self.member), "plain", "192.0.2.1:5000",
+                                     "password", self.machine.users.get("plain").credential, protocol="ftps",
+                                     is_tls=True))["session"]
+        upload = self.ok(c.BeginUpload(session, (name.encode(),), truncate=True, append=True))["upload"]
+        self.ok(c.Publish(session, upload, self.store(), self.placement, "d"))
+        self.ok(c.BeginUpload(session, (name.encode(),)))
+        return lambda: self.ok(c.Logout(session))
 
     def continued(self, name: str) -> Step:
         """A partial upload with two checkpoints, which is then published, linked and overwritten."""

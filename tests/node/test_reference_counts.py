@@ -166,6 +166,7 @@ async def test_the_counts_equal_a_full_scan_after_random_commands(tmp_path, monk
     for scene in kinds:
         play(scene)
     site.world.ok(c.FeatureRaise(THIRTEENTH))
+    kinds.append(scenes.replaced)
     scanned_tables = []
     counts = ReferenceCounts(site.path, ReplicatedState(site.machine), AsyncMock(side_effect=site.read))
     for scene in chance.sample(kinds * 2, 2 * len(kinds)):

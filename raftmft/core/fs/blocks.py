@@ -9,7 +9,11 @@ alone. The new content then replaces the earlier events, and leaves no version. 
   uploads another file. A session that the server ends proves nothing, so the period then continues.
 - RECEIVING: a later block is in progress, for any length of time.
 - FRAGMENT: a later block has failed, so the file is known to be incomplete. Its sender can resume it or start again.
+- UNDONE: the fragment was rolled back (block_rollback.py). The row only serves to recognize a resume in blocks.
 - TAKEN: a rule has moved or deleted the finished file. The row only serves to refuse a late block.
+
+Only an upload that has announced its blocks is rolled back, until it is finished or gets an APPE. Any other could be a
+complete file, followed by an append.
 
 The events exist from the first acknowledgment on, and become due without a command, so no failure can lose them.
 rules/blocks.py keeps them in step with the state. Uploads for which none of this matters get no row.
@@ -28,7 +32,8 @@ from raftmft.core.protocols import FTPS
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
 
-WAITING, RECEIVING, FRAGMENT, TAKEN = "waiting", "receiving", "fragment", "taken"
+WAITING, RECEIVING, FRAGMENT, UNDONE, TAKEN = "waiting", "receiving", "fragment", "undone", "taken"
+NEW_NAME = -1
 MARGIN_MS = 1000
 """Events are due this long after the period, because the clock of the member that runs them may be ahead."""
 MAX_DELAY_MS = 1000 * MAX_FTP_WAIT_S + MARGIN_MS
@@ -42,7 +47,8 @@ class Sent(NamedTuple):
     """The last FTP upload to a name. `upload` is the block in progress, or 0.
 
     `since_ms` is when the last block was published, and `until_ms` is the end of the period, or 0 if the upload was
-    finished earlier. `began_with_append` means that APPE has brought the first bytes.
+    finished earlier. `began_with_append` means that APPE has brought the first bytes. `undo` is what a rollback returns
+    to: a row of `ftp_replaced` or NEW_NAME. It is 0 if the upload cannot be rolled back.
     """
 
     parent: int
@@ -60,6 +66,7 @@ class Sent(NamedTuple):
     since_ms: int
     until_ms: int
     expires_ms: int
+    undo: int = 0
 
 
 class Opening(NamedTuple):
@@ -81,6 +88,9 @@ class Blocks:
         self._state, self._settings, self._options = state, settings, options
         self.on_change: Callable[[Sent], None] = lambda sent: None
         self.on_superseded: Callable[[Sent], None] = lambda sent: None
+        self.on_release: Callable[[], None] = lambda: None
+        self.failed: list[int] = []
+        """The files that the current entry may have to roll back."""
         self.is_observed: Callable[[], bool] = lambda: False
         self.is_shared: Callable[[int], bool] = lambda directory: False
         """Returns whether a share link shows a directory, and must therefore know which of its files are finished."""
@@ -145,9 +155,26 @@ class Blocks:
         return (sent := self.of_file(file)) is not None and sent.state == FRAGMENT
 
     # --- apply ---------------------------------------------------------------------------------------------------
+    def prepare_undo(self, principal: Principal, opening: Opening, where: tuple[int, bytes], file: int) -> int:
+        """Returns `undo` for `published`, and saves the content of `file`, which is about to be replaced, or 0."""
+        if opening.truncate and not (opening.append or file):
+            return 0
+        before = self.at(*where)
+        is_first = opening.truncate and opening.append
+        if before is not None and before.file == opening.id:  # inspection is releasing the pending file
+            return self._save(file) if before.undo == NEW_NAME else before.undo
+        if before is not None and before.undo and before.uid == principal.uid:
+            if before.state == UNDONE:
+                is_first = is_first or not (file or opening.truncate or opening.append)
+            elif before.upload == opening.id or (is_first and before.state != WAITING and self.of_file(file) == before):
+                return before.undo
+        is_first = is_first and self._settings.level >= THIRTEENTH and self.is_ftp(principal.session)
+        return self._save(file) if is_first and self._wait_ms(has_blocks=True) else 0
+
     def published(self, principal: Principal, opening: Opening, where: tuple[int, bytes], file: int, size: int, *,
-                  is_fresh: bool) -> None:
+                  is_fresh: bool, undo: int = 0) -> None:
         """Handles content that was published, or left pending, by any protocol. `where` is (parent, name)."""
+        is_fresh = is_fresh or bool(undo)
         if not is_fresh and self._state.cache.may_have_rows["share_links"] and self._settings.level >= THIRTEENTH:
             is_fresh = self.is_ftp(principal.session) and self.is_shared(where[0])
         if not (is_fresh or self.may_exist or self.is_observed()) or self._settings.level < THIRTEENTH:
@@ -155,9 +182,11 @@ class Blocks:
         before, now_ms, version = self.at(*where), self._state.stamp_ms, self._state.index
         if before is not None and before.file == opening.id:  # inspection has released the pending file
             self._put(before._replace(file=file, version=version, since_ms=now_ms, expires_ms=now_ms + RESUMABLE_MS,
-                                      until_ms=before.until_ms and now_ms + before.until_ms - before.since_ms))
+                                      until_ms=before.until_ms and now_ms + before.until_ms - before.since_ms,
+                                      undo=undo or before.undo))
+            self.failed.append(file)
             return
-        has_blocks = bool(opening.truncate and opening.append)
+        has_blocks = bool(undo or (opening.truncate and opening.append))
         began_with_append = bool(opening.append and not opening.truncate)
         if before is not None:
             has_blocks |= before.upload == opening.id and before.size > 0
@@ -166,14 +195,14 @@ class Blocks:
             is_continued = before.uid == principal.uid or (before.file == file and not opening.truncate)
             if before.state in (RECEIVING, FRAGMENT) and is_continued:
                 self.on_superseded(before)
-                self._delete(before)
+                self._delete(before._replace(undo=0) if before.undo == undo else before)
             else:
                 self.forget(before)
         if (is_fresh or self.is_observed()) and self.is_ftp(principal.session):
             self.moved_on(principal.session)
             wait_ms = self._wait_ms(has_blocks=has_blocks)
             self._put(Sent(*where, file, version, size, principal.uid, principal.session, WAITING, 0, has_blocks,
-                           began_with_append, 0, now_ms, wait_ms and now_ms + wait_ms, now_ms + MAX_DELAY_MS))
+                           began_with_append, 0, now_ms, wait_ms and now_ms + wait_ms, now_ms + MAX_DELAY_MS, undo))
 
     def announced(self, file: int) -> None:
         """Records that the file's content has got events."""
@@ -182,13 +211,23 @@ class Blocks:
             if sent.state == FRAGMENT:
                 self.on_change(sent)
 
-    def receive(self, sent: Sent, upload: int) -> None:
+    def receive(self, sent: Sent, upload: int, *, is_append: bool) -> None:
         """Records that the next block has begun."""
+        sent = self._without_undo(sent) if is_append else sent
         self._change(sent._replace(state=RECEIVING, upload=upload))
 
-    def interrupt(self, sent: Sent) -> None:
+    def interrupt(self, sent: Sent, *, is_append: bool = False) -> None:
         """Records that the next block has failed."""
+        sent = self._without_undo(sent) if is_append else sent
+        self.failed.append(sent.file)
         self._change(sent._replace(state=FRAGMENT, upload=0, expires_ms=self._state.stamp_ms + RESUMABLE_MS))
+
+    def rolled_back(self, sent: Sent) -> None:
+        """Records that a fragment is no longer published."""
+        self.on_superseded(sent)
+        self._delete(sent)
+        if sent.undo == NEW_NAME:
+            self._put(sent._replace(state=UNDONE, file=0, has_events=0))
 
     def upload_ended(self, upload: int) -> None:
         """Handles the end of any live upload. A block that was published has already replaced its row."""
@@ -198,7 +237,7 @@ class Blocks:
     def finish(self, sent: Sent) -> None:
         """Ends the period of a waiting upload."""
         if sent.state == WAITING and sent.until_ms:
-            self._change(sent._replace(until_ms=0))
+            self._change(self._without_undo(sent)._replace(until_ms=0))
 
     def moved_on(self, session: int) -> None:
         """Handles a session that uploads another file. It may alternate between files that have blocks."""
@@ -224,7 +263,7 @@ class Blocks:
         if (sent := self.of_file(file)) is not None and sent.state != RECEIVING:
             self.forget(sent)
             if sent.size and not sent.began_with_append:
-                self._put(sent._replace(state=TAKEN))
+                self._put(sent._replace(state=TAKEN, undo=0))
 
     def forget(self, sent: Sent) -> None:
         """Deletes the row of an upload that cannot be continued, and leaves none of its events waiting for a block."""
@@ -242,10 +281,25 @@ class Blocks:
                                       "held WHERE id = ?1", (sent.file,)).fetchone():
                 self._put(sent._replace(expires_ms=now_ms + MAX_DELAY_MS))
             elif sent.has_events and now_ms < sent.since_ms + RESUMABLE_MS and self.is_ftp(sent.session):
-                self._put(sent._replace(expires_ms=sent.since_ms + RESUMABLE_MS))
+                self._put(self._without_undo(sent)._replace(expires_ms=sent.since_ms + RESUMABLE_MS))
             else:
                 self.forget(sent)
         return len(expired) == EXPIRE_AT_ONCE
+
+    def _save(self, file: int) -> int:
+        if not file:
+            return NEW_NAME
+        self._state.db.execute(
+            "INSERT INTO ftp_replaced SELECT ?, id, uid, version, mtime, digest, size, depth, ids, since_ms, author "
+            "FROM inodes LEFT JOIN ages ON file = id WHERE id = ?", (self._state.index, file))
+        return self._state.index
+
+    def _without_undo(self, sent: Sent) -> Sent:
+        """Releases the content that an upload has replaced. The caller must store or delete the row."""
+        if sent.undo > 0:
+            self._state.db.execute("DELETE FROM ftp_replaced WHERE id = ?", (sent.undo,))
+            self.on_release()
+        return sent._replace(undo=0)
 
     def _wait_ms(self, *, has_blocks: bool) -> int:
         return 1000 * int(self._options.get(FTP_BLOCK_WAIT_KEY if has_blocks else FTP_UPLOAD_WAIT_KEY))
@@ -261,6 +315,7 @@ class Blocks:
         self._state.db.execute(f"INSERT OR REPLACE INTO ftp_uploads VALUES ({','.join('?' * len(sent))})", sent)
 
     def _delete(self, sent: Sent) -> None:
+        self._without_undo(sent)
         self._state.db.execute("DELETE FROM ftp_uploads WHERE parent = ? AND name = ?", sent[:2])
 
     def _select(self, where: str, *values: int | bytes) -> list[Sent]:

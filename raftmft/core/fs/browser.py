@@ -209,11 +209,15 @@ class FileBrowser:
             where = db.execute("SELECT parent, name FROM held WHERE id = ?", (key,)).fetchone()
             return Label(*self._place(where), position, f"held file {key}")
         if kind is content_registry.PARTIAL:
-            where = db.execute("SELECT parent, name FROM partials WHERE version = ?", (position,)).fetchone()
+            where = db.execute("SELECT parent, name FROM partials WHERE version = ? AND begun = ?",
+                               (position, key)).fetchone()
             where = where or db.execute("SELECT parent, name FROM resumable WHERE id = ?", (key,)).fetchone()
             return Label(*self._place(where), position, "unfinished upload")
         if kind is content_registry.SOURCE:
             where = db.execute("SELECT parent, name FROM uploads WHERE id = ?", (key,)).fetchone()
+            if where is None:
+                (file,) = db.execute("SELECT file FROM ftp_replaced WHERE id = ?", (key,)).fetchone()
+                return Label(*self._place(self._namespace.where(file, 0, b"")), position, "content being replaced")
             return Label(*self._place(where), position, f"source of upload {key}")
         if kind is content_registry.TOMBSTONE:
             where = db.execute("SELECT parent, name FROM tombstones WHERE version = ?", (position,)).fetchone()

@@ -89,6 +89,7 @@ _PARTIALS = Source("partials", "t.version", "t.begun", "t.uid")
 _RESUMABLE = Source("resumable", "t.version", "t.id", "t.uid", "t.version > 0")
 _SOURCES = Source("sources", "t.version", "t.upload", "(SELECT uid FROM uploads WHERE id = t.upload)",
                   "t.size > 0 AND EXISTS (SELECT 1 FROM uploads WHERE id = t.upload)")
+_REPLACED = Source("ftp_replaced", "t.version", "t.id", "t.tree", "t.size > 0")
 # The unary plus prevents SQLite from starting each page's index scan at version 0.
 _KEPT = (
     Source("kept", "t.version", "t.version", "t.tree", f"+t.version >= 0 AND t.version < {FIRST_SYNTHETIC_VERSION}"),
@@ -106,7 +107,8 @@ HELD = ReferenceKind("held", (_INODES,), "run raftmft inspection drop {key}, and
                      in_file_totals=True)
 REMOVED = ReferenceKind("removed", _REMOVED_INODES, "it disappears when it is closed; see raftmft sessions list")
 PARTIAL = ReferenceKind("partial", (_PARTIALS, _RESUMABLE), "upload it again from the start")
-SOURCE = ReferenceKind("source", (_SOURCES,), "it disappears when the upload ends; see raftmft file list --uploading")
+SOURCE = ReferenceKind("source", (_SOURCES, _REPLACED),
+                       "it disappears when the upload ends; see raftmft file list --uploading")
 VERSION = ReferenceKind("version", _KEPT, _EXPIRES, "t.file != 0")
 TRASH = ReferenceKind("trash", _KEPT, _EXPIRES, "t.file = 0")
 EVENT = ReferenceKind("event", (_EVENTS,), _DROP_EVENT)

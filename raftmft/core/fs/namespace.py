@@ -506,12 +506,12 @@ class Namespace:
         return int(nlink)
 
     def unlink(self, parent: int, name: bytes, inode: int, *, finisher: int = 0, restorable: bool = False,
-               protect_ms: int = 0) -> int:
+               protect_ms: int = 0, is_saved: bool = False) -> int:
         """Removes a name of a file or link, and returns its size. After its last name is removed, a file remains only
         while it is open.
 
-        Raises Protected before anything changes. For `finisher`, see `RetentionGate.check`; for `restorable`, see
-        `RetentionGate.removed`; for `protect_ms`, see `RetentionGate.protect`.
+        Raises Protected before anything changes. For `finisher`, see `RetentionGate.check`; for `restorable` and
+        `is_saved`, see `RetentionGate.removed`; for `protect_ms`, see `RetentionGate.protect`.
         """
         db = self._state.db
         kind, size, nlink, tree = db.execute("SELECT kind, size, nlink, uid FROM inodes WHERE id = ?",
@@ -520,7 +520,7 @@ class Namespace:
             self.gate.check(inode, finisher=finisher, discards=True)
         self.drop_name(parent, name, finisher)
         if kind == FILE and nlink <= 1:
-            self.gate.removed(inode, parent, name, restorable=restorable)
+            self.gate.removed(inode, parent, name, restorable=restorable, is_saved=is_saved)
             charge(self._state, tree, files=-1, file_bytes=-size)
         if kind == FILE and protect_ms:
             self.gate.protect(inode, parent, name, protect_ms)

@@ -99,6 +99,13 @@ class Overwrites:
                 "WHERE uid = ? AND parent = ? AND name = ? AND session = ?",
                 (self._state.stamp_ms, is_refused, FTPS, uid, parent, name, session))
 
+    def rolled_back(self, uid: int, file: int, parent: int, name: bytes) -> None:
+        """Records that a file has its old content again, after the user's upload in blocks has failed."""
+        self._state.db.execute(
+            "INSERT INTO overwrites SELECT i.id, u.uid, ?, ?, 0, 1, x'', ? FROM inodes i, users u WHERE i.id = ? AND "
+            "i.size > 0 AND u.uid = ? ON CONFLICT (file, uid) DO UPDATE SET hides_size = 1",
+            (parent, name, self._state.stamp_ms, file, uid))
+
     def overtaken(self, uid: int, parent: int, name: bytes, base: int) -> None:
         """Guards what another session has put at the name of an upload that is now interrupted.
 

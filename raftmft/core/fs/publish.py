@@ -64,13 +64,14 @@ class Publisher:
         self._uploads.check_settled(parent, name)
         place = self._namespace.place(principal.user, parent, name)
         self._namespace.profiles.of(principal.user).check_size(command.manifest.size)
+        fresh = self._namespace.fresh
+        undo = fresh.blocks.prepare_undo(principal, upload.opening, (parent, name), file or 0)
         if file is None:
             file, mtime = self._write_new(command, principal, upload, place)
         else:
             mtime = self._write_over(command, principal, upload, file, name, place)
-        fresh = self._namespace.fresh
         fresh.blocks.published(principal, upload.opening, (parent, name), file, command.manifest.size,
-                               is_fresh=fresh.published(principal, file, name, place.rights))
+                               is_fresh=fresh.published(principal, file, name, place.rights), undo=undo)
         return file, mtime, place
 
     def finish(self, command: Publish, principal: Principal, upload: Upload, closed_at: int = 0) -> dict[str, Any]:

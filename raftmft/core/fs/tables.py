@@ -207,6 +207,7 @@ LOGGED = (
     Logged("event_results", "event", "@.tree", "max(@.file_version, 1)", "tree, depth"),
     Logged("tombstones", "version", "@.tree", "@.version", "tree, depth"),
     Logged("audit_packs", "version", "0", "@.version", "", depth="0"),
+    Logged("ftp_replaced", "id", "@.tree", "@.version", "tree, depth"),
 )
 """These are part of the layout of feature level 13. A later table must get its triggers at its own level."""
 
@@ -258,11 +259,19 @@ _FTP_UPLOADS = (
         size INTEGER NOT NULL, uid INTEGER NOT NULL, session INTEGER NOT NULL, state TEXT NOT NULL,
         upload INTEGER NOT NULL, has_blocks INTEGER NOT NULL, began_with_append INTEGER NOT NULL,
         has_events INTEGER NOT NULL, since_ms INTEGER NOT NULL, until_ms INTEGER NOT NULL, expires_ms INTEGER NOT NULL,
-        PRIMARY KEY (parent, name)) WITHOUT ROWID""",
+        undo INTEGER NOT NULL, PRIMARY KEY (parent, name)) WITHOUT ROWID""",
     "CREATE INDEX ftp_uploads_by_file ON ftp_uploads (file)",
     "CREATE INDEX ftp_uploads_by_expiry ON ftp_uploads (expires_ms)",
     "CREATE INDEX ftp_uploads_receiving ON ftp_uploads (upload) WHERE upload > 0",
     "CREATE INDEX ftp_uploads_waiting ON ftp_uploads (session, version) WHERE state = 'waiting' AND until_ms > 0",
+    # See block_rollback.py. `id` is the Raft index at which the content was replaced.
+    """CREATE TABLE ftp_replaced (
+        id INTEGER PRIMARY KEY, file INTEGER NOT NULL, tree INTEGER NOT NULL, version INTEGER NOT NULL,
+        mtime INTEGER NOT NULL, digest TEXT NOT NULL, size INTEGER NOT NULL, depth INTEGER NOT NULL, ids BLOB NOT NULL,
+        since_ms INTEGER, author INTEGER)""",
+    "CREATE INDEX ftp_replaced_by_version ON ftp_replaced (version)",
+    "CREATE INDEX ftp_replaced_by_file ON ftp_replaced (file)",
+    "CREATE TRIGGER ftp_file_removed AFTER DELETE ON inodes BEGIN DELETE FROM ftp_replaced WHERE file = old.id; END",
 )
 
 HELD_BYTES = "(max(@.size - @.replaced, 0) - @.saved)"
@@ -333,9 +342,9 @@ LAYOUTS = {
     EIGHTH: Layout(_LEVEL_8),
     ELEVENTH: Layout(_RESUMABLE, [Table("resumable", "id")]),
     TWELFTH: Layout(_OVERWRITES, [Table("overwrites", "file, uid")]),
-    THIRTEENTH: Layout((*_SYMLINKS, *_REFERENCE_LOG, *_OPEN_JOURNALS, *_FTP_UPLOADS, *_RESERVATIONS, *_SENT_NAMES,
+    THIRTEENTH: Layout((*_SYMLINKS, *_FTP_UPLOADS, *_REFERENCE_LOG, *_OPEN_JOURNALS, *_RESERVATIONS, *_SENT_NAMES,
                         *_SENDER_VIEW), [
-        Table("ftp_uploads", "parent, name"), Table("sent_names", "name, parent, sent"),
+        Table("ftp_uploads", "parent, name"), Table("ftp_replaced", "id"), Table("sent_names", "name, parent, sent"),
         Table("reservations", "upload"), Table("reserved_trees", "tree"),
         Table("symlinks", "inode"), Table("symlink_scan", "inode"), Table("open_journals", "id")]),
 }

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from raftmft.core.fs.block_rollback import BlockRollback
 from raftmft.core.fs.blocked_symlinks import BlockedSymlinks
 from raftmft.core.fs.browser import FileBrowser
 from raftmft.core.fs.copy_data import DataCopies
@@ -42,6 +43,7 @@ class FsDomain:
         self.failures = FailureRecords(state, settings, namespace, self.uploads, audit)
         self.opens = Opens(state, options, namespace, audit)
         self.publisher = Publisher(state, namespace, self.partials, self.uploads, audit)
+        self.block_rollback = BlockRollback(state, namespace, self.uploads, audit)
         self.tree_removal = TreeRemoval(state, namespace, self.partials)
         self.renaming = Renaming(state, namespace, self.uploads)
         name_changes = NameChanges(state, namespace, self.partials, self.uploads, audit)

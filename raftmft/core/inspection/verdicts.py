@@ -125,8 +125,9 @@ class Inspection:
         self._namespace.quota(principal, self._namespace.tree_of(parent)).check(command.manifest.size)
         self.pending.add(principal, (parent, name), upload.mode, command, verdict.passed)
         self._namespace.fresh.published(principal, self._state.index, name, WRITE)
+        undo = self._namespace.fresh.blocks.prepare_undo(principal, upload.opening, (parent, name), 0)
         self._namespace.fresh.blocks.published(principal, upload.opening, (parent, name), self._state.index,
-                                               command.manifest.size, is_fresh=True)
+                                               command.manifest.size, is_fresh=True, undo=undo)
         self.record(principal, case, f"held as {self._state.index} for {', '.join(rule.name for rule in left.rules)}")
         return {}
 

@@ -15,6 +15,7 @@ import os
 import sqlite3
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 from raftmft.core import features
@@ -193,6 +194,7 @@ class Machine:
         self.unfinished = UnfinishedLists(context, fs)
         self.namespace = fs.namespace
         self.browser = fs.browser
+        self._block_rollback = fs.block_rollback
         self.partials = fs.partials
         self.uploads = fs.uploads
         self.opens = fs.opens
@@ -424,6 +426,8 @@ class Machine:
         self._end_series()
         db = self._db
         mark = self._state.mark()
+        fragments = self.namespace.fresh.blocks.failed
+        fragments.clear()  # a dry run on this member may have left some
         may_end_epoch = kind in _MAY_END_EPOCH
         epoch = self.members.epoch(command.member) if may_end_epoch and isinstance(command, _ENDS_EPOCH) else 0
         db.execute("SAVEPOINT entry")
@@ -452,6 +456,8 @@ class Machine:
             db.execute("RELEASE entry")
             if may_end_epoch:
                 self._forget_outcomes(command, epoch)
+        for file in fragments:
+            self._contain("the rollback", partial(self._block_rollback.run, file))
         return outcome, encoded
 
     def _run_in_series(self, series: Series, command: Command) -> dict[str, Any] | None:

@@ -103,11 +103,11 @@ class BlockEvents:
         try:
             value = handler(command)
         except Refuse as refusal:
-            refusal.cleanup = partial(self._blocks.interrupt, sent)
+            refusal.cleanup = partial(self._blocks.interrupt, sent, is_append=command.append)
             raise
         # Only a publish completes a block, even an empty one.
         self._state.db.execute("DELETE FROM unclosed WHERE upload = ?", (value["upload"],))
-        self._blocks.receive(sent, value["upload"])
+        self._blocks.receive(sent, value["upload"], is_append=command.append)
         return value | {"fixed_size": 0 if self._may_change(sent, resolved) else sent.size}
 
     def _may_change(self, sent: Sent, resolved: Resolved) -> bool:

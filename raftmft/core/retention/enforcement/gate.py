@@ -128,27 +128,37 @@ class RetentionGate:
         self._begin_age(policy, file)
         self.set_author(file, author)
 
+    def reverting(self, file: int, version: int, at: int, since_ms: int | None, author: int | None) -> None:
+        """Undoes the `replacing` of the Raft index `at`, before the file gets that version back, with its age."""
+        self.history.changing(file)
+        for tree, size in self._rows("SELECT tree, size FROM kept WHERE version = ? AND at = ?", version, at):
+            self._rows("DELETE FROM kept WHERE version = ?", version)
+            self.policies.count_kept(tree, -1, -size)
+        if since_ms is not None:
+            self._rows("UPDATE ages SET since_ms = ?1, turn_ms = ?1, author = ?2 WHERE file = ?3",
+                       since_ms, author, file)
+
     def set_author(self, file: int, uid: int) -> None:
         """Records who supplied the current content of a file in a tree with a policy."""
         if self.policies.is_level_7:
             self._rows("UPDATE ages SET author = ? WHERE file = ?", uid, file)
 
-    def removed(self, file: int, parent: int, name: bytes, *, restorable: bool = False) -> None:
+    def removed(self, file: int, parent: int, name: bytes, *, restorable: bool = False, is_saved: bool = False) -> None:
         """Moves a file's content and versions to the trash, after its last name has been removed.
 
         A `restorable` file is kept even if the policy has no trash. Its trash period, and that of its versions, begins
-        only after RESTORABLE_MS.
+        only after RESTORABLE_MS. Content that `is_saved` elsewhere is not kept again.
         """
         if (policy := self.policies.over(file)) is None:
             return
         files = [(file, path_text((*self.path_of(parent), name)))]
         gone_ms = self.policies.clock_ms() + (RESTORABLE_MS if restorable else 0)
-        if policy.trash_ms or restorable:
+        if (policy.trash_ms or restorable) and not is_saved:
             self._keep(policy, files, gone_ms)
         self._leave(files, gone_ms)
 
     def protect(self, file: int, parent: int, name: bytes, period_ms: int) -> None:
-        """Puts a file that has just lost a name into the trash, from which nothing purges it for `period_ms`.
+        """Puts the content that a name is losing into the trash, from which nothing purges it for `period_ms`.
 
         Purging, eviction and `named` all skip trash whose `gone_ms` is in the future. When the period ends, expiry.py
         resets that to the time of the deletion, so the longer of this period and the policy's applies.

@@ -123,11 +123,14 @@ class Policies:
         """Like `over`, but gives the tree a policy without settings if it has none, so that it can have trash."""
         if (policy := self.over(inode)) is None:
             ((tree,),) = self.rows("SELECT uid FROM inodes WHERE id = ?", inode)
-            ((path,),) = self.rows("SELECT '/' || name FROM users WHERE uid = ?" if tree > 0 else
-                                   "SELECT '/:' || name FROM folders WHERE id = ?", tree)
-            policy = Policy(tree, path, self.clock_ms() - self._state.stamp_ms, scanned=None)
+            policy = Policy(tree, self.path_of(tree), self.clock_ms() - self._state.stamp_ms, scanned=None)
             self.put(policy)
         return policy
+
+    def path_of(self, tree: int) -> str:
+        """Returns the path by which administrators name a home or folder."""
+        return str(self.rows("SELECT '/' || name FROM users WHERE uid = ?" if tree > 0 else
+                             "SELECT '/:' || name FROM folders WHERE id = ?", tree)[0][0])
 
     def put(self, policy: Policy) -> None:
         """Stores a policy, replacing the previous one of its tree."""

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from raftmft.core.audit.kinds import Failure, PullOrigin
 from raftmft.core.command import TENTH, THIRTEENTH
+from raftmft.core.fs.block_rollback import ROLLED_BACK
 from raftmft.core.fs.fresh_uploads import FRESH_MS
 from raftmft.core.protocols import FTPS
 from raftmft.node.transfers.indexing.failures import ENDING, REFUSAL, REPORT, Failures
@@ -100,6 +101,10 @@ class Uploads:
         location = writer.mounts.label(*key) or record.location
         if record.outcome in ("expired", "discarded"):
             writer.step(self._take_partial(record), record, f"partial {record.outcome}", location)
+        elif record.outcome.startswith(ROLLED_BACK):
+            if (there := self._places.current(record.location)) is not None:
+                writer.change(there.upload, record, result=FAILED, reason="error", detail=record.outcome)
+                writer.leave(record, there, "discarded", record.location, record.outcome.removeprefix(ROLLED_BACK))
         elif record.outcome == "kept":
             no = self._fail(record, ENDING, location, Failure("connection lost", f"interrupted after {size}"))
             writer.step(no, record, "partial kept", location, detail=size)

@@ -1,0 +1,111 @@
+"""Rolls back an FTP upload that was announced to come in blocks (blocks.py), after one of them has failed.
+
+If the name was new, the acknowledged blocks become the sender's partial upload. Otherwise they go to the trash, and the
+file gets its old content and version back from `ftp_replaced`. Both results look like an interrupted single transfer.
+
+A block can fail in the middle of any handler, even one that is removing its file or its user. The state machine
+therefore runs the rollback after the handler, in the same entry. If it is refused, the file stays a fragment.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from raftmft.core.audit.log import AuditWriter
+from raftmft.core.fs.blocks import FRAGMENT, NEW_NAME, RESUMABLE_MS, Sent
+from raftmft.core.fs.namespace import FILE, Namespace
+from raftmft.core.fs.uploads import Uploads
+from raftmft.core.identity.access.permissions import Principal, Quota, charge
+from raftmft.core.manifest import Manifest
+from raftmft.core.names import path_text
+from raftmft.core.state import State
+
+ROLLED_BACK = "rolled back: "
+
+
+class Replaced(NamedTuple):
+    """The content that a first block has replaced. `since_ms` and `author` are from its row in `ages`, if any."""
+
+    version: int
+    mtime: int
+    digest: str
+    size: int
+    depth: int
+    ids: bytes
+    since_ms: int | None
+    author: int | None
+
+
+class BlockRollback:
+    """Takes fragments off their names."""
+
+    def __init__(self, state: State, namespace: Namespace, uploads: Uploads, audit: AuditWriter) -> None:
+        self._state, self._namespace, self._uploads, self._audit = state, namespace, uploads, audit
+        self._blocks, self._gate = namespace.fresh.blocks, namespace.gate
+        self._blocks.on_release = self._released
+
+    def run(self, file: int) -> None:
+        """Rolls back a file of `Blocks.failed`, unless it has changed. Raises Protected under a hold or write-once."""
+        namespace, db, sent = self._namespace, self._state.db, self._blocks.of_file(file)
+        if sent is None or sent.state != FRAGMENT or namespace.lookup(sent.parent, sent.name) != (file, FILE):
+            return
+        tree = namespace.tree_of(file)
+        row = db.execute("SELECT version, mtime, digest, size, depth, ids, since_ms, author FROM ftp_replaced "
+                         "WHERE id = ? AND tree = ?", (sent.undo, tree)).fetchone()
+        old = None if row is None else Replaced._make(row)
+        if old is None and sent.undo != NEW_NAME:
+            return
+        self._gate.check(file)
+        (user,) = db.execute("SELECT name FROM users WHERE uid = ?", (sent.uid,)).fetchone() or ("",)
+        quota = namespace.quota(Principal(0, "", "", sent.uid, user, read_only=0, enabled=1), tree)
+        location = self._gate.policies.path_of(tree) + path_text(self._gate.path_of(file))
+        result = self._unpublish(sent, user, quota) if old is None else self._restore(sent, old, quota)
+        self._blocks.rolled_back(sent)
+        namespace.fresh.forget(file)
+        self._audit.record("partial", user=user or None, session=sent.session, size=sent.size,
+                           target=location if tree < 0 else None,
+                           path=namespace.place(user, sent.parent, sent.name).text if user else location,
+                           outcome=f"{ROLLED_BACK}a later block has failed; {result}")
+        if old is not None and namespace.is_current(file, old.version):
+            self._audit.record("retention", path=location, target=location, size=old.size, digest=old.digest,
+                               outcome=f"restored version {old.version}")
+
+    def _released(self) -> None:
+        self._namespace.releases += 1
+
+    def _unpublish(self, sent: Sent, user: str, quota: Quota) -> str:
+        if not (user and sent.size) or self._uploads.is_written(sent.file):  # a resume could mix two uploads
+            self._trash(sent, quota)
+            self._remove(sent)
+            return "the blocks are in the trash"
+        mode, *content = self._state.db.execute(
+            "SELECT mode, size, depth, ids FROM inodes WHERE id = ?", (sent.file,)).fetchone()
+        self._remove(sent)
+        self._uploads.partials.put(sent.uid, sent.parent, sent.name, sent.version, Manifest(*content), mode, None)
+        self._uploads.partials.release(sent.version)
+        return "the blocks are a partial upload"
+
+    def _restore(self, sent: Sent, old: Replaced, quota: Quota) -> str:
+        state = self._state
+        self._trash(sent, quota)
+        self._gate.reverting(sent.file, old.version, sent.undo, old.since_ms, old.author)
+        state.db.execute("UPDATE inodes SET version=?, mtime=?, digest=?, size=?, depth=?, ids=?, ctime=? WHERE id=?",
+                         (old.version, old.mtime, old.digest, old.size, old.depth, old.ids, state.now_s, sent.file))
+        charge(state, self._namespace.tree_of(sent.file), file_bytes=old.size - sent.size)
+        # Other uploads may have used the old file's space. One file may exceed the quota, but not any number of them.
+        if old.size > sent.size and 0 < quota.quota_bytes < quota.used_bytes - sent.size:
+            self._gate.protect(sent.file, sent.parent, sent.name, RESUMABLE_MS)
+            self._remove(sent)
+            return "the blocks and the old content are in the trash, because other files exceed the quota"
+        self._uploads.overwrites.rolled_back(sent.uid, sent.file, sent.parent, sent.name)
+        return "the old content is back, and the blocks are in the trash"
+
+    def _trash(self, sent: Sent, quota: Quota) -> None:
+        """Keeps the blocks. Trash uses no quota, so they are not protected once it is larger than the quota."""
+        is_full = 0 < quota.quota_bytes < self._gate.policies.ensure_over(sent.file).kept_bytes
+        self._gate.protect(sent.file, sent.parent, sent.name, 0 if is_full else RESUMABLE_MS)
+
+    def _remove(self, sent: Sent) -> None:
+        self._uploads.detach(sent.file, sent.parent, sent.name)
+        self._namespace.unlink(sent.parent, sent.name, sent.file, is_saved=True)
+        self._namespace.changed(sent.parent)
