@@ -4,6 +4,7 @@
 import pytest
 from machine_world import World, content, path
 from retention_world import HOUR
+from test_ftp_blocks import login
 from transfers_world import Indexed, digest
 
 from raftmft.core import commands as c
@@ -140,6 +141,16 @@ def test_failures_that_share_a_record_share_a_row(w):
     assert [(one.kind, one.location, one.times) for one in w.transfers()] == [
         ("upload", "", 40), ("download", "/ann/secret", 1)]
     assert w.timeline(0).steps[0].text == "40 uploads by ann from 192.0.2.1:5000 failed: permission: the detail"
+
+
+def test_an_upload_in_blocks_that_is_rolled_back_has_failed_and_the_old_file_is_back(w):
+    w.send("a", 7)
+    ftp = login(w)
+    w.publish(ftp, w.begin(ftp, "a", truncate=True, append=True)["upload"], 10, digest=digest(10))
+    w.begin(ftp, "a")
+    w.ok(c.Logout(ftp, "closed"))
+    assert w.rows() == ["upload /ann/a ok", "upload /ann/a failed error"]
+    assert (w.story(0)[-2:], w.story(1)[-1]) == (["restored /ann/a", ["/ann/a"]], [])
 
 
 def test_an_interrupted_upload_refers_to_its_resume_or_expires(w):
