@@ -22,6 +22,7 @@ from raftmft.files.session import FileSession
 from raftmft.files.write.saves import SessionOver
 from raftmft.files.write.upload import Upload
 from raftmft.wire.worker.failures import UPLOAD
+from raftmft.wire.worker.uploads import NoteSentName
 from raftmft.wire.worker.whole_files import CheckUpload, CopyFromKept
 
 
@@ -137,3 +138,17 @@ class WholeUpload:
     def _ordinary(self) -> Upload | None:
         handle = self._handle.ordinary if isinstance(self._handle, InlineHandle) else self._handle
         return handle.upload if isinstance(handle, WriteHandle) else None
+
+
+async def note_sent_name(files: FileSession, path: bytes, sent: bytes) -> None:
+    """Makes limits, inspection and rules judge the coming upload to `path` also by the name that its client gave.
+
+    Raises one of FILE_ERRORS, and reports it for the audit log.
+    """
+    parts = files.parts()
+    parts.begin()
+    try:
+        await parts.lookup.ask(NoteSentName(files.user.id, await parts.lookup.resolve(path), sent))
+    except FILE_ERRORS as error:
+        await parts.failures.report(UPLOAD, path, error)
+        raise

@@ -8,8 +8,8 @@ import time
 from raftmft.files.errors import FILE_ERRORS, FileError, Reason
 from raftmft.files.handles import REPLACE, WriteMode
 from raftmft.files.limits import MAX_DATA
-from raftmft.files.sent_names import note_sent_name
 from raftmft.files.stream_upload import APPEND, CONTINUE, CREATE, StreamUpload
+from raftmft.files.whole_upload import note_sent_name
 from raftmft.protocols.ftp import arguments, limits, repeats, unclean_close
 from raftmft.protocols.ftp.default_type import ConversionDetector
 from raftmft.protocols.ftp.line_endings import FromNetwork

@@ -19,7 +19,7 @@ from raftmft.core.fs.resumable import KEY_BYTES
 from raftmft.files.checksums import Checksum, Hashes, Mismatch
 from raftmft.files.errors import FILE_ERRORS, FileError, Reason
 from raftmft.files.resumable import Resumables, Writer
-from raftmft.files.sent_names import note_sent_name
+from raftmft.files.whole_upload import note_sent_name
 from raftmft.protocols.https.common.scope import Scope
 from raftmft.protocols.https.content import intent
 from raftmft.protocols.https.content.digests import HashedBody, is_of_file
