@@ -198,10 +198,12 @@ class ContentIndex:
 
 
 def _walk(db: sqlite3.Connection, after: int, limit: int) -> list[Positioned]:
-    rows = db.execute(f"{_select(db, '{position}', '{position} > +?1')} ORDER BY 1 LIMIT ?2",
-                      (after, limit)).fetchall()
+    tables = _tables(db)
+    above, at = (" UNION ALL ".join(_selects(KINDS, tables, "{position}", condition))
+                 for condition in ("{position} > +?1", "{position} = ?1"))
+    rows = db.execute(f"{above} ORDER BY 1 LIMIT ?2", (after, limit)).fetchall()
     if len(rows) == limit:
-        rows += db.execute(f"SELECT DISTINCT * FROM ({_select(db, '{position}', '{position} = ?1')})", rows[-1][:1])
+        rows += db.execute(f"SELECT DISTINCT * FROM ({at})", rows[-1][:1])
     return [(position, Manifest(size, depth, ids)) for position, size, depth, ids in sorted(set(rows))]
 
 
