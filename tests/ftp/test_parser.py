@@ -1,5 +1,6 @@
 """Commands, arguments, replies and ASCII mode, without I/O."""
 
+import gzip
 from contextlib import nullcontext
 
 import pytest
@@ -61,7 +62,12 @@ def test_arguments():
 
 
 @pytest.mark.parametrize(("content", "is_damaged"), [
-    (b"\0\r\n", True), (b"\r\n\x11\xfe", True), (b"%PDF-1.4\r\n", True), (b"\0\r\n\n", False), (b"\0\r", False),
+    (b"\6\7\10\13\16\32\r" * 16 + b"\r\n", True), (b"\6\7\10\13\16\32\r\r\n" * 4, True),
+    (b"\6\7\10\13\16\32\r\n" * 16, False), (b"\0\x06\x07\x08\x12\x9c\r \r\n" * 16, False),
+    (gzip.compress(b"a\n", 0, mtime=0).replace(b"\n", b"\r\n"), True), (gzip.compress(b"a\r\n", 0, mtime=0), False),
+    *((b"%%PDF-1\r\n%%\r\n%%\r\nxref\r\nstartxref %d %%%%EOF" % at, at == 11) for at in (11, 14)),
+    *((b"PK\r\nPK\5\6" + bytes(8) + bytes([at]) + bytes(9), at == 3) for at in (3, 4)),
+    (b"\0\r\n", False), (b"\0\r\n\n", False), (b"\0\r", False),
     (b"\x01gr\xf6\xdfe\x1c\x03\r\n\x1a", False), ("a\r\n".encode("utf-16"), False)])
 def test_a_converted_binary_file_is_recognized_wherever_it_is_split(content, is_damaged):
     for at in range(len(content)):

@@ -204,12 +204,12 @@ def test_ascii_mode_converts_text_and_refuses_what_it_would_damage(node, ftp):
 
 
 def test_without_type_converted_bytes_are_neither_published_as_a_binary_file_nor_resumed(node, ftp):
-    converted = b"\0a\r\n"
+    converted = b"\x89PNG\r\n\x1a\r\n"
     assert ftp.put("STOR converted", converted).startswith("550 the file is not text")
     assert "sent no TYPE" in repr(wait_for("the report", lambda: failures(node, b"converted")))
     assert ftp.cut("STOR converted-text", b"a\r\nb").startswith("426")
     assert ftp.codes("SIZE converted", "SIZE converted-text") == [550, 550]
-    for proof in ("ALLO 4", "TYPE I"):
+    for proof in ("ALLO 9", "TYPE I"):
         ftp.sendcmd(proof)
         assert ftp.put("STOR converted", converted).startswith("226") and node.content("converted") == converted
 

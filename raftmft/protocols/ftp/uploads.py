@@ -67,8 +67,7 @@ async def _upload(session: Session, path: bytes, how: WriteMode, announcement: s
                 raise
             began_s = time.monotonic()
             text = FromNetwork(allows_nul=session.settings.ascii_allows_nul) if session.is_ascii else None
-            detector = (None if session.has_sent_type
-                        else ConversionDetector(announced, allows_nul=session.settings.ascii_allows_nul))
+            detector = None if session.has_sent_type else ConversionDetector(announced)
             try:
                 if stream.has_skipped_handshake:
                     await unclean_close.confirm_empty(session, transfer, upload, announced)
