@@ -111,6 +111,19 @@ def test_the_event_and_the_period_outlast_the_node(r, ftp):
     assert r.events() == ["upload /:f/a 20"]
 
 
+@pytest.mark.parametrize(("ending", "size", "is_held"), [
+    ("connection lost", 8192, True), ("connection lost", 8000, False), ("closed", 8192, False), (None, 8192, True)])
+def test_a_session_that_is_lost_after_a_full_block_leaves_a_fragment(r, ftp, ending, size, is_held):
+    for end in (4106, size + 10):
+        extend(r, ftp, end)
+    r.now_ms += 0 if ending else HOUR_MS
+    r.ok(c.Logout(ftp, ending) if ending else RESTART)
+    assert bool(r.machine.backlog.failed()) == is_held != bool(r.due(HOUR_MS))
+    if is_held:
+        extend(r, login(r), 9000)
+        assert (r.events(), r.machine.backlog.failed()) == (["upload /:f/a 9000"], {})
+
+
 def test_a_late_block_is_refused_unless_the_sender_begins_its_files_with_appe(r, ftp):
     r.now_ms += 17_000
     r.act(1, "delete")

@@ -6,7 +6,8 @@ alone. The new content then replaces the earlier events, and leaves no version. 
 
 - WAITING: no block is in progress. The upload is *finished* when its period ends, its client disconnects, its sender
   renames it, or another upload opens the file. Unless it is known to have blocks, it is also finished when its session
-  uploads another file. A session that the server ends proves nothing, so the period then continues.
+  uploads another file. If its session ends in any other way, the period continues, unless its last block was *full*:
+  about as long as the one before. Such an upload is very probably incomplete, and becomes a FRAGMENT.
 - RECEIVING: a later block is in progress, for any length of time.
 - FRAGMENT: a later block has failed, so the file is known to be incomplete. Its sender can resume it or start again.
 - UNDONE: the fragment was rolled back (block_rollback.py). The row only serves to recognize a resume in blocks.
@@ -40,6 +41,8 @@ MAX_DELAY_MS = 1000 * MAX_FTP_WAIT_S + MARGIN_MS
 RESUMABLE_MS = 86_400_000
 MAX_WAITING_PER_SESSION = 32
 EXPIRE_AT_ONCE = 500
+LEAST_BLOCK_BYTES, LEAST_FIRST_BLOCK_BYTES = 1024, 65_536
+"""Less is taken for a line of a log or, after REST 0, for a whole file."""
 TOO_LATE = "the beginning of this file has already been delivered; upload the whole file again with STOR"
 
 
@@ -67,6 +70,8 @@ class Sent(NamedTuple):
     until_ms: int
     expires_ms: int
     undo: int = 0
+    full_bytes: int = 0
+    """If the last block was full, the length from which the next one is, and otherwise 0."""
 
 
 class Opening(NamedTuple):
@@ -92,6 +97,7 @@ class Blocks:
         self.failed: list[int] = []
         """The files that the current entry may have to roll back."""
         self.is_observed: Callable[[], bool] = lambda: False
+        self.is_undelivered: Callable[[Sent], bool] = lambda sent: False
         self.is_shared: Callable[[int], bool] = lambda directory: False
         """Returns whether a share link shows a directory, and must therefore know which of its files are finished."""
 
@@ -202,7 +208,8 @@ class Blocks:
             self.moved_on(principal.session)
             wait_ms = self._wait_ms(has_blocks=has_blocks)
             self._put(Sent(*where, file, version, size, principal.uid, principal.session, WAITING, 0, has_blocks,
-                           began_with_append, 0, now_ms, wait_ms and now_ms + wait_ms, now_ms + MAX_DELAY_MS, undo))
+                           began_with_append, 0, now_ms, wait_ms and now_ms + wait_ms, now_ms + MAX_DELAY_MS, undo,
+                           _full_bytes(before, opening, size)))
 
     def announced(self, file: int) -> None:
         """Records that the file's content has got events."""
@@ -249,6 +256,18 @@ class Blocks:
         """Finishes the uploads of a session that its client has ended."""
         for sent in self._waiting(session):
             self.finish(sent)
+
+    def session_ended(self, session: int, *, is_expired: bool) -> None:
+        """Holds back the uploads that a session has left between two blocks, after `disconnected` if that applies.
+
+        They are not rolled back, because they may be complete. If the member has failed, the period may have passed
+        while the client could not send.
+        """
+        now_ms = self._state.stamp_ms
+        for sent in self._waiting(session):
+            is_open = now_ms < sent.until_ms or (is_expired and self.is_undelivered(sent))
+            if sent.has_blocks and sent.full_bytes and is_open:
+                self._change(sent._replace(state=FRAGMENT, expires_ms=now_ms + RESUMABLE_MS))
 
     def renamed(self, file: int) -> None:
         """Handles a file that a user has renamed."""
@@ -322,3 +341,11 @@ class Blocks:
         if not self.may_exist:
             return []
         return list(map(Sent._make, self._state.db.execute(f"SELECT * FROM ftp_uploads WHERE {where}", values)))
+
+
+def _full_bytes(before: Sent | None, opening: Opening, size: int) -> int:
+    """Returns `Sent.full_bytes`. It is rounded down, because a client's blocks may exceed its block size a little."""
+    length, least = size, LEAST_FIRST_BLOCK_BYTES if opening.truncate and opening.append else LEAST_BLOCK_BYTES
+    if before is not None and before.upload == opening.id:
+        length, least = size - before.size, before.full_bytes or least
+    return 1 << (length.bit_length() - 1) if length >= least else 0

@@ -259,7 +259,7 @@ _FTP_UPLOADS = (
         size INTEGER NOT NULL, uid INTEGER NOT NULL, session INTEGER NOT NULL, state TEXT NOT NULL,
         upload INTEGER NOT NULL, has_blocks INTEGER NOT NULL, began_with_append INTEGER NOT NULL,
         has_events INTEGER NOT NULL, since_ms INTEGER NOT NULL, until_ms INTEGER NOT NULL, expires_ms INTEGER NOT NULL,
-        undo INTEGER NOT NULL, PRIMARY KEY (parent, name)) WITHOUT ROWID""",
+        undo INTEGER NOT NULL, full_bytes INTEGER NOT NULL, PRIMARY KEY (parent, name)) WITHOUT ROWID""",
     "CREATE INDEX ftp_uploads_by_file ON ftp_uploads (file)",
     "CREATE INDEX ftp_uploads_by_expiry ON ftp_uploads (expires_ms)",
     "CREATE INDEX ftp_uploads_receiving ON ftp_uploads (upload) WHERE upload > 0",

@@ -271,12 +271,13 @@ class Uploads:
         return {}
 
     # --- for other handlers --------------------------------------------------------------------------------------
-    def end_session(self, principal: Principal) -> None:
+    def end_session(self, principal: Principal, *, is_expired: bool = False) -> None:
         """Ends all uploads of a session. Their checkpoints remain as partial uploads."""
         rows = self._state.db.execute(
             f"SELECT {_COLUMNS} FROM uploads WHERE session = ? ORDER BY id", (principal.session,)).fetchall()
         for row in rows:
             self._end(Upload._make(row), principal, keep=True)
+        self._namespace.fresh.blocks.session_ended(principal.session, is_expired=is_expired)
 
     def client_left(self, session: int) -> None:
         """Records that the client itself has ended a session, and therefore has no more blocks to send."""

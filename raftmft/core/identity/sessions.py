@@ -450,7 +450,7 @@ class Sessions:
         self._end(who, kind, outcome)
 
     def _end(self, who: Principal, kind: str, outcome: str) -> None:
-        self._uploads.end_session(who)
+        self._uploads.end_session(who, is_expired=kind == "session_expired")
         if self._profiles.catalog.level >= ELEVENTH:
             remember_ending(self._state, who.session)
             self.on_end(who.session)

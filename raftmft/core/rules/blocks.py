@@ -25,6 +25,7 @@ class BlockEvents:
         self._blocks = blocks = namespace.fresh.blocks
         blocks.on_change, blocks.on_superseded = self._changed, self._superseded
         blocks.is_observed = lambda: bool(triggers.observer)
+        blocks.is_undelivered = lambda sent: events.is_awaited(sent.version)
         self.handlers: Handlers = {FinishBlocks: self._finish}
 
     def awaits_rules(self, session: int, path: Path) -> bool:

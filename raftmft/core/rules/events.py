@@ -36,8 +36,8 @@ MAX_DONE, AT_ONCE = 10_000, 2000
 MAX_RETRIED = 250
 """The number of events that one entry should retry or drop."""
 TOLD_EVERY_MS = 60_000
-INCOMPLETE = ("the file is incomplete, because a later block of its FTP upload has failed; the sender must resume or "
-              "repeat the upload")
+INCOMPLETE = ("the file is incomplete, because a later block of its FTP upload has failed or is missing; the sender "
+              "must resume or repeat the upload")
 HELD_MS = 365 * 86_400_000
 """The delay of an event while the next block of its file arrives. The end of that block always ends it."""
 _encode = json.JSONEncoder(sort_keys=True).encode

@@ -53,6 +53,7 @@ class Connection:
     def __init__(self, state: Session) -> None:
         self._state, self._control, self._host = state, state.control, state.host
         self.session: UserSession | None = None
+        self._is_cut = self._has_quit = False
 
     @property
     def client(self) -> Client:
@@ -84,7 +85,7 @@ class Connection:
             if self.session is None:
                 self._control.reply_now(Reply(421, "The time to log in has passed"))
         except ConnectionLost:
-            pass
+            self._is_cut = self._control.stream.is_lost and not self._has_quit
         except Exception:
             about = {"address": self.client.address} if self.session is None else self.session.about
             log.exception("an FTP session ended because of an internal error; please report this",
@@ -101,6 +102,7 @@ class Connection:
         while True:
             command = await control.next_command()
             count += 1
+            self._has_quit = command.verb == "QUIT"
             if self.session is None and count > limits.MAX_COMMANDS_BEFORE_LOGIN:
                 raise CommandFailed(421, "Too many commands before the login")
             reply = await commands.execute(self._state, command)
@@ -134,3 +136,6 @@ class Connection:
             stream.abort()
         await asyncio.gather(*closing.values())
         await self._state.files.close()
+        if self._is_cut and self._state.stored_names:  # unlike a FIN, a reset does not finish an upload in blocks
+            user = self._state.files.user
+            user.end_reason = user.end_reason or "connection lost"
