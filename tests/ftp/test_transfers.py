@@ -230,7 +230,7 @@ def test_listings(node, ftp):
         ftp.put(f"STOR d/{name}", b"abc")
     node.files["anna"][b"d", b"x\r\n226 \xff"] = File(1, EMPTY, 0o644)
     assert ftp.codes("MFMT 20010909014640 d/a.csv", "SITE CHMOD 600 d/a.csv") == [213, 200]
-    assert ftp.get("NLST d") == b"d/[b].csv\r\nd/a.csv\r\nd/x??226 \xee\xbf\xbf\r\nd/\xc3\xbc.txt\r\n"
+    assert ftp.get("NLST d") == b"d/[b].csv\r\nd/a.csv\r\nd/x??226 =x=FF=\r\nd/\xc3\xbc.txt\r\n"
     ftp.cwd("d")
     assert [ftp.nlst(pattern) for pattern in ("*.csv", "[b].csv", "../d/?.txt", ".*", "*.no")] == [
         ["[b].csv", "a.csv"], ["[b].csv"], ["../d/ü.txt"], [".hidden"], []]
@@ -271,10 +271,10 @@ def test_a_tilde_is_the_home_unless_that_name_exists(ftp):
 
 def test_a_name_in_another_encoding_is_listed_as_utf8_and_works_as_listed(node, ftp):
     ftp.cwd(ftp.mkd("mixed"))
-    stored = ["ö".encode(), "\ueff6".encode(), b"\xf6"]
+    stored = [b"=x=F6=", "ö".encode(), b"\xf6"]
     node.files["anna"].update({(b"mixed", name): File(1, EMPTY, 0o644) for name in stored})
     listed = ftp.get("NLST").decode().split()
-    assert listed[0] == "ö" and f"/mixed/{listed[2]}" in ftp.ask(f"MLST {listed[2]}")
+    assert listed[1:] == ["ö", "=x=F6="] and f"/mixed/{listed[2]}" in ftp.ask(f"MLST {listed[2]}")
     for sign in (b"SIZE \xf6", "OPTS UTF8 OFF"):
         assert ftp.ask(sign).startswith("2") and b"\xf6" in ftp.get("NLST")
         assert ftp.ask("OPTS UTF8 ON") and ftp.nlst() == listed

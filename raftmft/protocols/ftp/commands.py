@@ -56,10 +56,9 @@ async def _run(session: Session, command: Command) -> Reply | None:
     handler, argument = COMMANDS[command.verb], command.argument
     if command.verb in BEFORE_LOGIN:
         return await handler(session, argument)
-    if not argument.isascii():
-        if not name_encoding.is_utf8(argument):
-            session.has_raw_names = True
-        argument = name_encoding.from_client(argument)
+    if not name_encoding.is_utf8(argument):
+        session.has_raw_names = True
+    argument = name_encoding.from_client(argument)
     if _TILDE.search(argument):  # a client that empties a directory named "~" must not empty the home
         session.tilde_is_home = await listings.find(session.files, session.path(b"./~"), follow=False) is None
     reply = await handler(session, argument)

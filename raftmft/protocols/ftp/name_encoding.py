@@ -1,19 +1,18 @@
 """Shows names that are not UTF-8 to clients that expect UTF-8, without I/O.
 
 Names are stored as bytes. ftplib and aioftp fail on a listing that is not UTF-8, and never say that they expect it.
-Each invalid byte is therefore shown as the private-use character U+EF00 plus its value, and converted back in commands.
-If a name really has such a character, its three bytes are shown in that way. Unlike a conversion from Latin-1, this
-needs no lookup, and two files never get the same name.
+The non-ASCII bytes of such a name are therefore shown in hexadecimal, as in "M=x=E4=rz", and converted back in
+commands. That form is ASCII, so it also survives clients with any other encoding, URLs and shells. If a name really has
+such a sequence, its "=" is escaped. Unlike a conversion from Latin-1, this needs no lookup, and two files never get the
+same name.
 """
 
 from __future__ import annotations
 
 import re
 
-_BASE, _SURROGATE_BASE, _HIGH_BYTES = 0xEF00, 0xDC00, range(0x80, 0x100)
-_ESCAPE = re.compile(rb"\xee[\xbe\xbf][\x80-\xbf]")
-_ESCAPES = {_SURROGATE_BASE + byte: chr(_BASE + byte) for byte in _HIGH_BYTES} | {
-    _BASE + byte: "".join(chr(_BASE + part) for part in chr(_BASE + byte).encode()) for byte in _HIGH_BYTES}
+_ESCAPE = re.compile(rb"=x=((?:[89A-F][0-9A-F]|3D)+)=")
+_MARKER, _MARKER_OR_HIGH = re.compile(rb"=(?=x)"), re.compile(rb"=(?=x)|[\x80-\xff]+")
 
 
 def is_utf8(text: bytes) -> bool:
@@ -27,14 +26,21 @@ def is_utf8(text: bytes) -> bool:
 
 def to_client(line: bytes, *, is_raw: bool) -> bytes:
     """Returns a line as it is sent. With `is_raw`, the client gets names in other encodings unchanged."""
-    is_unchanged = _ESCAPE.search(line) is None if is_utf8(line) else is_raw
-    return line if is_unchanged else line.decode("utf-8", "surrogateescape").translate(_ESCAPES).encode()
+    if line.isascii() and b"=x=" not in line:
+        return line
+    return b"/".join(_shown(name, is_raw) for name in line.split(b"/"))
 
 
 def from_client(argument: bytes) -> bytes:
     """Returns an argument with its names as they are stored."""
-    return b"/".join(_ESCAPE.sub(_byte_of, name) if is_utf8(name) else name for name in argument.split(b"/"))
+    return _ESCAPE.sub(lambda escape: bytes.fromhex(escape[1].decode()), argument)
 
 
-def _byte_of(escape: re.Match[bytes]) -> bytes:
-    return bytes([ord(escape[0].decode()) - _BASE])
+def _shown(name: bytes, is_raw: bool) -> bytes:
+    if is_raw or is_utf8(name):
+        return _MARKER.sub(_escaped, name) if _ESCAPE.search(name) else name
+    return _MARKER_OR_HIGH.sub(_escaped, name)
+
+
+def _escaped(found: re.Match[bytes]) -> bytes:
+    return b"=x=%s=" % found[0].hex().upper().encode()

@@ -89,7 +89,7 @@ class Session:
 
     def shown(self, line: bytes) -> bytes:
         """Returns a line that may contain names in a form that the client can decode."""
-        return line if line.isascii() else name_encoding.to_client(line, is_raw=bool(self.has_raw_names))
+        return name_encoding.to_client(line, is_raw=bool(self.has_raw_names))
 
     def set_data_port(self, port: DataPort | None) -> None:
         """Replaces the port for the next transfer."""
