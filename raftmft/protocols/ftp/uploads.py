@@ -29,8 +29,9 @@ NO_ASCII_RESTART = "A transfer cannot be resumed in ASCII mode; use binary mode 
 
 async def store(session: Session, argument: bytes) -> Reply:
     """STOR: replaces a file or, after REST, continues it."""
-    return await _upload(session, session.path(argument), FIRST_BLOCK if session.follows_rest else REPLACE,
-                         "Send the file")
+    # FileZilla and lftp, which name themselves with CLNT, send REST 0 only to clear an earlier offset.
+    has_blocks = session.follows_rest and not session.client.software
+    return await _upload(session, session.path(argument), FIRST_BLOCK if has_blocks else REPLACE, "Send the file")
 
 
 async def append(session: Session, argument: bytes) -> Reply:
