@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from raftmft.core import commands as c
 from raftmft.files.attrs import FileAttrs
 from raftmft.protocols.ssh.sftp import packets as p
 from tests.sftp.raw_client import PUT, s
@@ -90,11 +91,20 @@ async def a_file_that_takes_the_name_keeps_its_size(client: Client) -> bytes:
     return NEW
 
 
+async def the_late_end_of_an_unchanged_upload_leaves_the_next_overwrite(client: Client) -> bytes:
+    cluster, session = client.node.cluster, client.server.session.id
+    unchanged = cluster.apply(c.BeginUpload(session, (b"a",)))["upload"]
+    await client.open_file("a", PUT)
+    cluster.apply(c.EndUpload(session, unchanged, False))
+    await store(await cluster.login("ann", 0), "a", b"line", APPEND, len(OLD))
+    return OLD + b"line"
+
+
 @pytest.mark.parametrize("case", [
     close_fails_after_a_refused_append, fsync_does_not_publish_a_resume_that_only_truncates,
     sending_back_the_hidden_size_keeps_the_content, a_copy_counts_as_a_write, an_emptied_handle_writes_anywhere,
     emptying_the_file_ends_the_overwrite, a_partial_upload_continues_after_fsync,
-    a_file_that_takes_the_name_keeps_its_size])
+    a_file_that_takes_the_name_keeps_its_size, the_late_end_of_an_unchanged_upload_leaves_the_next_overwrite])
 def test_after_an_interrupted_overwrite(tmp_path: Path, case) -> None:
     async def main() -> None:
         cluster = TwoNodes(tmp_path, ["ann"], is_inline=True)

@@ -86,18 +86,23 @@ class Overwrites:
                 "WHERE d.parent = ? AND d.name = ? AND i.ids != x'' AND s.protocol != ? AND ? IN (0, i.id)",
                 (self._state.stamp_ms, session, parent, name, PULL, file))
 
-    def ended(self, uid: int, session: int, parent: int, name: bytes, *, is_refused: bool) -> None:
+    def ended(self, uid: int, session: int, parent: int, name: bytes, *, is_refused: bool, truncates: bool) -> None:
         """Records that an upload has ended unpublished.
 
         A refused sender knows that the old file has stayed, so it gets the size again. An FTP client may have seen only
         the end of its data connection.
+
+        The end of an unchanged upload is committed late, when its session may have begun an overwrite. An upload that
+        does not truncate therefore leaves the row of one that does, which is live or still has no fingerprint.
         """
         if self._has_rows():
             self._state.db.execute(
                 "UPDATE overwrites SET session = 0, since_ms = ?, hides_size = hides_size AND (NOT ? OR EXISTS "
                 "(SELECT 1 FROM sessions WHERE id = session AND protocol = ?)) "
-                "WHERE uid = ? AND parent = ? AND name = ? AND session = ?",
-                (self._state.stamp_ms, is_refused, FTPS, uid, parent, name, session))
+                "WHERE uid = ? AND parent = ? AND name = ? AND session = ? AND (? OR (fingerprint != x'' AND NOT "
+                "EXISTS (SELECT 1 FROM uploads u WHERE u.session = overwrites.session AND +u.file = overwrites.file "
+                "AND +u.parent = overwrites.parent AND u.name = overwrites.name AND u.truncate)))",
+                (self._state.stamp_ms, is_refused, FTPS, uid, parent, name, session, truncates))
 
     def rolled_back(self, uid: int, file: int, parent: int, name: bytes) -> None:
         """Records that a file has its old content again, after the user's upload in blocks has failed."""

@@ -409,7 +409,8 @@ class Uploads:
     def _end(self, upload: Upload, principal: Principal, *, keep: bool) -> None:
         self.forget(upload.id)
         self._namespace.releases += 1
-        self.overwrites.ended(upload.uid, upload.session, upload.parent, upload.name, is_refused=not keep)
+        self.overwrites.ended(upload.uid, upload.session, upload.parent, upload.name, is_refused=not keep,
+                              truncates=bool(upload.truncate))
         if upload.file:
             self._namespace.forget_if_unused(upload.file)
             return

@@ -135,7 +135,8 @@ class Inspection:
         if self._partials.release(upload.id) is not None:
             self._partials.drop(upload.uid, upload.parent, upload.name)
         self._uploads.revoke(upload.id)
-        self._uploads.overwrites.ended(upload.uid, upload.session, upload.parent, upload.name, is_refused=True)
+        self._uploads.overwrites.ended(upload.uid, upload.session, upload.parent, upload.name, is_refused=True,
+                                       truncates=bool(upload.truncate))
 
     # --- pending files -------------------------------------------------------------------------------------------
     def _judged(self, command: HeldVerdict) -> Value:

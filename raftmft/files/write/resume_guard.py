@@ -25,6 +25,8 @@ from raftmft.wire.worker.uploads import NoteOverwrite, Overwritten
 
 FINGERPRINTED_BYTES, LEAST_CONCLUSIVE_BYTES = 1024, 256
 """A shorter match could be a header line that an append repeats."""
+NO_BYTES = bytes(2)
+"""A fingerprint that matches nothing. An empty one is reserved for an open that truncates (core/fs/overwrites.py)."""
 NOTE_AFTER_S = 0.5
 """An overwrite that finishes sooner needs no log entry for its fingerprint."""
 UNFINISHED = "an upload that replaces this file has not finished, and the old version is still in place"
@@ -135,7 +137,7 @@ class ResumeGuard:
         """Returns what the client means. `size` is that of the upload. Raises CannotResume."""
         if self.is_emptied or not (offset or size):
             self._check_reported(offset, size, is_published)
-            await self._replaces(b"" if offset else fingerprint_of(data))
+            await self._replaces(NO_BYTES if offset else fingerprint_of(data))
             return Intent.AS_OPENED
         if self.overwrite is not None and self._is_restart(self.overwrite.fingerprint, offset, data):
             await self._replaces(fingerprint_of(data))
@@ -144,7 +146,7 @@ class ResumeGuard:
         if not offset and self.is_append and self.reported is not None and self.reported.kind == PARTIAL:
             return Intent.APPEND_TO_PARTIAL
         if not (offset or self.is_append or self.is_readable):  # some clients overwrite without truncating
-            await self._replaces(b"", hides_size=self.overwrite is not None and self.overwrite.hides_size)
+            await self._replaces(NO_BYTES, hides_size=self.overwrite is not None and self.overwrite.hides_size)
         return Intent.AS_OPENED
 
     def check_unwritten(self, size: int, *, is_published: bool) -> None:
