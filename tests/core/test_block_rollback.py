@@ -129,13 +129,16 @@ def test_rollbacks_cannot_multiply_the_quota(r):
     assert used_bytes(r) == 300 and r.kept("/:f/c") == [150, 20]
 
 
-def test_a_first_block_that_inspection_releases_after_the_failure_is_rolled_back(r):
+@pytest.mark.parametrize("has_failed", [True, False])
+def test_a_first_block_that_inspection_releases_is_rolled_back_only_if_the_next_has_failed(r, has_failed):
     r.put(r.bob, "f/a", 7)
     r.rule()
     accepted, ftp = r.rule("scan", on=["inspect"], hold=True), login(r)
     upload = r.begin(ftp, "f/a", truncate=True, append=True)["upload"]
-    r.ok(ScreenedPublish(ftp, upload, content(10), r.placement, "", c.Attrs(), 0, False, Verdict(())))
+    r.ok(ScreenedPublish(ftp, upload, content(65_536), r.placement, "", c.Attrs(), 0, False, Verdict(())))
     pending = r.index
-    assert r.code(c.BeginUpload(ftp, path("f/a"))) == Code.CONFLICT
+    if has_failed:
+        assert r.code(c.BeginUpload(ftp, path("f/a"))) == Code.CONFLICT
+    r.ok(RESTART)
     r.ok(HeldVerdict(pending, accepted))
-    assert references(r) == [("file", 7), ("trash", 10)]
+    assert references(r) == ([("file", 7), ("trash", 65_536)] if has_failed else [("event", 65_536), ("file", 65_536)])

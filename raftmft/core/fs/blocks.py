@@ -267,6 +267,8 @@ class Blocks:
         for sent in self._waiting(session):
             is_open = now_ms < sent.until_ms or (is_expired and self.is_undelivered(sent))
             if sent.has_blocks and sent.full_bytes and is_open:
+                if self._state.db.execute("SELECT 1 FROM held WHERE id = ?", (sent.file,)).fetchone():
+                    sent = self._without_undo(sent)  # its release would roll it back
                 self._change(sent._replace(state=FRAGMENT, expires_ms=now_ms + RESUMABLE_MS))
 
     def renamed(self, file: int) -> None:
