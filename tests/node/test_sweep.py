@@ -152,7 +152,7 @@ MUTANTS: dict[str, tuple[int, type, str, Callable[..., Any]]] = {
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("mutant", scaled(list(MUTANTS)[-2:], MUTANTS))
+@pytest.mark.parametrize("mutant", scaled(["entries meanwhile do not count"], MUTANTS))
 def test_each_part_of_the_rule_is_needed(tmp_path, monkeypatch, mutant):
     likely, *change = MUTANTS[mutant]
     sound = getattr(*change[:2])
@@ -247,6 +247,18 @@ async def a_reference_appears_after_its_count_was_read(cluster: Cluster, client:
         raise Lost("the owner has deleted its copy")
 
 
+async def a_checkpoint_under_a_new_placement_covers_only_the_start(cluster: Cluster, client: Client,
+                                                                   begun: Any) -> None:
+    ids = b"".join([await client.store(begun.upload, number) for number in range(len(IDS))])
+    before = list(map(client.member.owners, IDS))
+    cluster.append(MemberSet("n3", weight=1000))
+    for member in cluster.members:
+        member.apply(len(cluster.log))
+    assert list(map(client.member.owners, IDS))[1:] != before[1:]
+    await client.checkpoint(begun.upload, IDS[0])
+    await client.publish(begun.upload, ids)  # Lost, if an owner lacks its chunk
+
+
 def _count_one_too_low(self: CountFile, rows: Any, stage: Any = CountFile._stage) -> None:
     """Misses a chunk's second reference, in the checksums too."""
     seen = vars(self).setdefault("seen", Counter())
@@ -261,6 +273,7 @@ def _queued_is_enough(self: CountFile, take: Any = CountFile.take) -> Taken:
 
 
 RARE = {
+    a_checkpoint_under_a_new_placement_covers_only_the_start: (Coverage, "ensure", _as_it_is),
     two_files_share_a_chunk_and_one_is_removed: (CountFile, "_stage", _count_one_too_low),
     a_reference_appears_while_its_chunk_is_queued: (CountFile, "take", _queued_is_enough),
     a_reference_appears_after_its_count_was_read: (Names, "applied", lambda *_: None),
@@ -335,29 +348,6 @@ def test_an_owner_vouches_for_its_copy_only_under_the_same_placement(tmp_path):
             assert await confirm("n1", {"ids": IDS[:2], "placement": epoch}) == [True, False]
             with pytest.raises(RaftmftError, match="members have changed"):
                 await confirm("n1", {"ids": IDS[:1], "placement": epoch + 1})
-            background.cancel_scope.cancel()
-
-    trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))
-
-
-def test_a_checkpoint_under_a_new_placement_does_not_vouch_for_the_chunks_behind_it(tmp_path):
-    cluster = Cluster(tmp_path, 1, 1)
-    cluster.random.random = lambda: 0.5  # nothing fails
-
-    async def main() -> None:
-        async with trio.open_nursery() as background:
-            await cluster.start(background)
-            client = Client(cluster.members[0], "ann")
-            await client.log_in()
-            upload = (await client.begin(b"file")).upload
-            ids = b"".join([await client.store(upload, number) for number in range(len(IDS))])
-            before = list(map(client.member.owners, IDS))
-            cluster.append(MemberSet("n3", weight=1000))
-            for member in cluster.members:
-                member.apply(len(cluster.log))
-            assert list(map(client.member.owners, IDS))[1:] != before[1:]
-            await client.checkpoint(upload, IDS[0])
-            await client.publish(upload, ids)  # Lost, if an owner lacks its chunk
             background.cancel_scope.cancel()
 
     trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))
