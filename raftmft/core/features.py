@@ -98,6 +98,10 @@ def _collect(number: int, brings: str) -> Level:
                web_accounts, connections, pulls)
     layouts = [domain.LAYOUTS[number] for domain in domains if number in domain.LAYOUTS]
     changes = tuple(statement for layout in layouts for statement in layout.statements)
+    if number >= THIRTEENTH:
+        # SQLite parses the whole schema again for each added column, so these precede the level's many triggers.
+        # A table of the same level therefore needs all its columns in CREATE TABLE.
+        changes = tuple(sorted(changes, key=lambda statement: " ADD COLUMN " not in statement))
     tables = sorted((table for layout in layouts for table in layout.tables),
                     key=lambda table: (table.position, table.name))
     return Level(number, brings, changes, {table.name: table.order_by for table in tables})
