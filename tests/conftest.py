@@ -11,6 +11,7 @@ from tempfile import TemporaryDirectory
 
 import hypothesis
 import pytest
+from hypothesis.internal.conjecture import providers
 
 from tests import ports, slow_results, tiers
 
@@ -45,6 +46,9 @@ def pytest_configure(config: pytest.Config) -> None:
     if IN_CI and config.getoption("--quick"):
         tiers.forbid_servers()
     if not tiers.IN_SOAK:
+        # Only soaks draw examples from the constants in the source. Finding them takes each process seconds, and any
+        # edit would change the examples of all tests.
+        providers.is_local_module_file = lambda _: False
         results = TemporaryDirectory(prefix="raftmft-results-", ignore_cleanup_errors=True)
         config.add_cleanup(results.cleanup)
         slow_results.reuse(Path(results.name))
@@ -58,8 +62,17 @@ def _mentions_promise(path: Path) -> bool:
     return "mark.promise(" in path.read_text()
 
 
+def _mentions_slow(path: Path) -> bool:
+    return "mark.slow" in path.read_text()
+
+
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """The quick tier does not even import the other end-to-end tests: their libraries may not be installed."""
+    """The quick tier does not even import the other end-to-end tests: their libraries may not be installed.
+
+    To save time, --remaining does not import the files that have only quick tests.
+    """
+    if config.getoption("--remaining") and collection_path.match("test_*.py"):
+        return None if _has_real_processes(collection_path) or _mentions_slow(collection_path) else True
     if not config.getoption("--quick"):
         return None
     if collection_path.is_dir() and collection_path.name in tiers.REAL_PROCESS_FOLDERS:
@@ -80,6 +93,8 @@ def _is_selected(item: pytest.Item, config: pytest.Config) -> bool:
     is_quick = "slow" not in marks and ("promise" in marks or not _has_real_processes(item.path))
     if is_quick and _has_real_processes(item.path):
         assert _mentions_promise(item.path), f"the quick tier cannot find {item.nodeid}: mark it in its own file"
+    if not is_quick and not _has_real_processes(item.path):
+        assert _mentions_slow(item.path), f"--remaining cannot find {item.nodeid}: mark it in its own file"
     return not config.getoption("--remaining" if is_quick else "--quick")
 
 
