@@ -153,7 +153,7 @@ def test_a_database_has_all_that_was_committed(cluster: Cluster, tmp_path: Path,
     assert count in (left.said, left.said + 20), "the last commit may have been done and not told"
 
 
-@pytest.mark.parametrize("what", ["client", "node"])
+@pytest.mark.parametrize("what", [pytest.param("client", marks=pytest.mark.soak), "node"])
 def test_a_log_has_every_line_that_was_synced(cluster: Cluster, tmp_path: Path, what: str) -> None:
     left = break_mount(cluster, tmp_path, what, LOG)
     with left.elsewhere() as there:

@@ -144,7 +144,8 @@ def test_a_failure_at_any_call_damages_no_snapshot(tmp_path: Path) -> None:
         assert_all_restorable(storage, tmp_path, kept)
 
 
-@pytest.mark.parametrize(("is_fenced", "later_prunes"), [(True, 0), (False, 0), (False, 2)])
+@pytest.mark.parametrize(("is_fenced", "later_prunes"), [
+    (True, 0), pytest.param(False, 0, marks=pytest.mark.soak), (False, 2)])
 @pytest.mark.slow
 def test_a_prune_that_stalls_at_any_call_damages_no_later_snapshot(tmp_path: Path, is_fenced: bool,
                                                                    later_prunes: int) -> None:
