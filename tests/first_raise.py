@@ -1,4 +1,4 @@
-"""Saves the time that a test's new state takes to reach a feature level, which is 40 ms of schema changes.
+"""Saves the time that a test's new state takes to reach a feature level, which is 150 ms of schema changes.
 
 The first raise from a given state really runs. Later ones from an identical state get a copy of its result. A state
 that has more than its members, as in the tests of upgrades, is always really raised.
@@ -20,6 +20,7 @@ from tests.database_images import image_of
 NEW_UNTIL_INDEX = 4
 """The bootstrap, and the boots of three members."""
 MAX_RESULTS = 32
+"""The least recently used result is dropped."""
 
 _results: dict[object, tuple[sqlite3.Connection, list[Outcome]]] = {}
 
@@ -35,14 +36,15 @@ def remembered(machine: Machine) -> Iterator[None]:
         layout = tuple(statement for level in features.CURRENT._levels for statement in level.changes)
         key = (sha256(image_of(machine._db)).digest(), repr(entries[0]), layout)
         if key in _results:
-            state, outcomes = _results[key]
+            state, outcomes = _results[key] = _results.pop(key)
             state.backup(machine._db)
             machine._reload()
             return list(outcomes)
         outcomes = really_apply(entries)
-        if len(_results) < MAX_RESULTS:
-            machine._db.backup(state := sqlite3.connect(":memory:", check_same_thread=False))
-            _results[key] = state, list(outcomes)
+        if len(_results) == MAX_RESULTS:
+            _results.pop(next(iter(_results)))[0].close()
+        machine._db.backup(state := sqlite3.connect(":memory:", check_same_thread=False))
+        _results[key] = state, list(outcomes)
         return outcomes
 
     if machine.applied > NEW_UNTIL_INDEX:

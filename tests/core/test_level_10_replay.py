@@ -29,7 +29,9 @@ from raftmft.wire.commands import decode_envelope, decode_outcome, encode_outcom
 results = []
 for log in msgpack.unpack(sys.stdin.buffer):
     machine = Machine(":memory:", encode_outcome=encode_outcome, decode_outcome=decode_outcome)
-    outcomes = machine.apply_batch([Entry(index, stamp, decode_envelope(body)) for index, stamp, body in log])
+    entries = [Entry(index, stamp, decode_envelope(body)) for index, stamp, body in log]
+    # In the batch that raises the level, SQLite parses the whole schema again after each rejected command.
+    outcomes = [*machine.apply_batch(entries[:20]), *machine.apply_batch(entries[20:])]
     results.append(([encode_outcome(outcome) for outcome in outcomes], machine.digest()))
 msgpack.pack(results, sys.stdout.buffer)
 """

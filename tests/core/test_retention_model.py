@@ -5,7 +5,7 @@ from contextlib import closing
 from dataclasses import dataclass, field
 
 import pytest
-from machine_world import open_machine, path
+from machine_world import path
 from retention_world import HOUR, Keeps
 
 from raftmft.core import commands as c
@@ -104,7 +104,7 @@ def test_the_folder_is_as_the_model_says_and_a_replay_gives_the_same(seed):
     terms = {"versions": 2, "trash_s": 2 * HOUR, "expire_s": 1800, "write_once_s": 1200}
     terms = {term: value * (seed >> bit & 1) for bit, (term, value) in enumerate(terms.items())}
     w, model, dice = Keeps(":memory:"), Model(**terms), random.Random(seed)
-    with closing(w.machine), closing(open_machine(":memory:")) as other:
+    with closing(w.machine):
         w.policy(**terms)
         for size in range(1, 200):
             play(w, model, dice, size)
@@ -116,5 +116,5 @@ def test_the_folder_is_as_the_model_says_and_a_replay_gives_the_same(seed):
             assert sorted(w.kept("/:f", trash=True)) == sorted(one.size for one in model.trash)
             for name in NAMES:
                 assert sorted(w.kept(f"/:f/{name}")) == sorted(one.size for one in model.kept(name))
-        other.apply_batch(w.entries)
-        assert other.digest() == w.machine.digest()
+        with closing(w.replayed()) as other:
+            assert other.digest() == w.machine.digest()

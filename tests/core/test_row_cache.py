@@ -54,12 +54,14 @@ def assert_is_current(machine: Machine) -> None:
         assert may_have_rows == bool(db.execute(f"SELECT count(*) FROM {table}").fetchone()[0]), table
 
 
-def assert_same_without_cache(world: World, folder: Path) -> None:
-    """Applies the world's entries as one batch, with and without the cache."""
+def assert_same_without_cache(world: World, folder: Path, first: int = 0) -> None:
+    """Applies the world's entries after the `first` ones as one batch, with and without the cache."""
     with closing(open_machine(folder / "with")) as cached, closing(open_machine(folder / "without")) as uncached:
-        outcomes = cached.apply_batch(world.entries)
+        if first:
+            assert cached.apply_batch(world.entries[:first]) == uncached.apply_batch(world.entries[:first])
+        outcomes = cached.apply_batch(world.entries[first:])
         with mock.patch.object(RowCache, "activate"):
-            assert uncached.apply_batch(world.entries) == outcomes
+            assert uncached.apply_batch(world.entries[first:]) == outcomes
         assert cached.digest() == uncached.digest() == world.machine.digest()
 
 
@@ -80,13 +82,14 @@ def test_the_cache_matches_the_database_after_every_entry(tmp_path: Path, seed: 
     author, chance = Author(World(tmp_path / "author", bootstrap=False)), random.Random(seed)
     with closing(author.world.machine) as machine:
         author.world.rise()
+        first = len(author.world.entries)  # in the batch of a raise, SQLite parses the schema after each rejection
         for number in range(4):
             author.step("login", number, 1, True)
         for _ in range(500):
             fill(machine)
             author.step(chance.choice(CHOICES), chance.randrange(1000), chance.randrange(1000), chance.random() < 0.5)
             assert_is_current(machine)
-        assert_same_without_cache(author.world, tmp_path)
+        assert_same_without_cache(author.world, tmp_path, first)
 
 
 @pytest.mark.parametrize(("change", "code"), [

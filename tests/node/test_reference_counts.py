@@ -32,6 +32,7 @@ from raftmft.node.chunks.inuse import key_of
 from raftmft.node.chunks.reference_counts import ReferenceCounts
 from raftmft.node.chunks.sweep import Sweeper
 from raftmft.node.state import ReplicatedState
+from tests import first_raise
 from tests.core.machine_world import World
 from tests.core.reference_world import Scenes
 from tests.database_images import copy_state
@@ -57,7 +58,8 @@ class Site:
         self.world, self.disk, self.numbers = World(folder / "state.db"), Disk(), count()
         for member in self.world.machine.members.list():
             self.world.ok(c.MemberBoot(member.id, b"upgraded", "1.0", THIRTEENTH))
-        self.world.ok(c.FeatureRaise(level))
+        with first_raise.remembered(self.world.machine):
+            self.world.ok(c.FeatureRaise(level))
         self.machine, self.has_space, self.used, self.published = self.world.machine, True, set(), []
         self.scenes = Scenes(self.machine, "id-n1", self.world.ok, self.small)
 
