@@ -155,6 +155,10 @@ class Files:
     @handles
     async def _finish_blocks(self, worker: Worker, request: uploads.FinishBlocks) -> bool:
         session = own_session(worker, request.session)
+        if runner := self._inspection_runner:  # a pending file has no events yet
+            await runner.settled(user := _user(worker, session), request.path)
+            if runner.is_pending(user, request.path):
+                return True
         is_in_the_way = partial(self._state.machine.block_events.will_be_taken, session, request.path)
         if is_in_the_way():
             await self._epoch.value(c.FinishBlocks(session, request.path))
