@@ -131,6 +131,20 @@ def test_urllib_answers_the_challenge_but_never_with_a_file_that_it_has_already_
     assert ask(site, by_nginx("Content-Length: 0", LOGIN)).status == 400
 
 
+def test_a_challenged_stream_cannot_be_repeated_with_a_length_of_zero(site):
+    def stream(*headers):
+        return request("PUT /a", "Transfer-Encoding: chunked", *headers) + b"1\r\na\r\n0\r\n\r\n"
+
+    def statuses(*requests):
+        return [ask(site, one).status for one in requests]
+
+    empty, forwarded = partial(request, "PUT /a", "Content-Length: 0"), "X-Forwarded-For: 127.0.0.5"
+    assert statuses(stream(), empty(LOGIN, "User-Agent: other"), empty(LOGIN)) == [401, 200, 400]
+    assert statuses(request("PUT /a", "Content-Length: 1", forwarded) + b"a", empty(LOGIN, forwarded)) == [401, 400]
+    assert statuses(stream(), stream(LOGIN), empty(LOGIN)) == [401, 200, 200]
+    assert statuses(stream(), empty(), empty(LOGIN)) == [401, 401, 200]
+
+
 async def test_the_latest_challenge_of_any_member_counts_once(autojump_clock):
     links = SimpleNamespace(handle=lambda *_: None, connected=lambda: ["other"],
                             request=lambda member, _, arguments, timeout_s: other._answer(member, arguments))

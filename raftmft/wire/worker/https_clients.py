@@ -33,7 +33,7 @@ class ReportUnreadChallenge(Request[None]):
 
 @message("https.note_challenge")
 class NoteChallenge(Request[None]):
-    """Reports that an upload gets a Basic challenge. `key` is a hash of the client's host and the path."""
+    """Reports that an upload gets a Basic challenge, or has passed it. `key` is a hash of the client and the path."""
 
     key: bytes
     has_content: bool
