@@ -234,6 +234,7 @@ def test_the_checksum_of_a_whole_file_is_verified_before_it_is_published(tus):
         assert tus.head(url).headers["Upload-Metadata"] == encoded({"path": b"/whole"})
         assert (tus.append(url, 2, last).status_code, tus.head(url).ok) == (status, status == 204)
         assert tus.get("/files/whole").content == content
+    assert [tus.append(url, 3, b"", **sha256(late)).status_code for late in (b"abc", b"abX")] == [204, 400]
     url = tus.new(b"/whole", None, b"abX")
     assert refusal(tus.append(url, 3, b"", **sha256(b"abc"), **{"Upload-Length": "3"}))[0] == 460
     assert not tus.head(url).ok, "HEAD must not publish what was refused"

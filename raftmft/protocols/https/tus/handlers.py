@@ -101,6 +101,11 @@ async def append(request: Request, scope: Scope) -> Response:
         result = await _receive(request, body, result, offset, bytearray(), is_known=True)
     elif request.content_length or await request.read():
         _check_fits(offset + 1, result.length)
+    elif stated := body.unmatched():
+        verified = checksums.stored_in((await uploads.query(key)).metadata)
+        if any(one not in verified for one in stated):
+            raise HttpError(400, "the upload is already complete, so this checksum was not verified; send it with the "
+                                 "POST or with the last bytes", "invalid")
     return Response(204, headers=_headers(result))
 
 
