@@ -115,6 +115,7 @@ def test_visitors_at_one_address_are_told_apart_on_every_node(nodes, owner, visi
         for browser in (visitor, neighbor):
             browser.get(link)
             browser.get(request)
+        assert neighbor.get(f"{link}/files", headers={"sec-purpose": "prefetch;prerender"}).status_code == 403
         assert visitor.get(f"{link}/files", headers={"range": "bytes=0-0"}).status_code == 206
         curl(nodes, f"{link}/files", "--range", "0-0", node="n1", auth=("", ""))
         assert neighbor.get(f"{link}/files").status_code == 410 and visitor.get(f"{link}/info").json()["may_repeat"]

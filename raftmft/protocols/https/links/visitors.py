@@ -45,6 +45,7 @@ PROOF_COOKIE = "__Secure-raftmft-link"
 VISITOR_COOKIE = "__Secure-raftmft-visitor"
 VISITOR_COOKIE_BYTES, VISITOR_COOKIE_LIFETIME_S = 16, 7 * 86_400
 _HEXADECIMAL = re.compile("[0-9a-f]{32,64}")
+_PURPOSE_HEADERS = ("sec-purpose", "purpose", "x-purpose", "x-moz")
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,6 +139,7 @@ class _Visitors:
         admitted: list[tuple[m.CountedDownload, tuple[int, int] | None]] = []
 
         async def count(path: bytes, span: tuple[int, int] | None) -> None:
+            _check_not_speculative(request)
             counted = await self._site.ask(m.CountDownload(files.user.id, await files.resolve(path), span))
             admitted.append((counted, span))
 
@@ -197,6 +199,16 @@ def _check_origin(request: Request) -> None:
     if not request.is_safe:
         request.is_safe = True  # programs need not send the web client's header, because the token is a secret too
         request.check_same_origin()
+
+
+def _check_not_speculative(request: Request) -> None:
+    """Refuses a download that no person has asked for, because it could use up the link or make a rule delete the file.
+
+    A browser discards a refused prefetch, and asks again when the link is opened.
+    """
+    if any(request.headers.get(name, "").lower().startswith(("prefetch", "preview")) for name in _PURPOSE_HEADERS):
+        raise HttpError(403, "a shared file cannot be prefetched or previewed; open the link to download it",
+                        "permission")
 
 
 def _locked(request: Request, message: str, *, offers_basic: bool) -> HttpError:
