@@ -72,6 +72,15 @@ def test_a_lost_node_rolls_back_all_its_uploads_even_if_they_had_started_again(r
     assert references(r) == [("file", 7), ("partial", 20), ("partial", 20), ("trash", 20)]
 
 
+@pytest.mark.parametrize(("size", "left"), [(200_000, "partial"), (199_999, "file")])
+def test_a_failure_between_blocks_is_rolled_back_unless_the_last_was_shorter(r, size, left):
+    ftp = login(r)
+    r.publish(ftp, r.begin(ftp, "f/a", truncate=True, append=True)["upload"], 100_000)
+    r.publish(ftp, r.begin(ftp, "f/a")["upload"], size)
+    r.ok(RESTART)
+    assert references(r) == [(left, size)]
+
+
 def test_a_rollback_does_not_disturb_the_next_attempt(r):
     send(r, stale := login(r))
     r.begin(stale, "f/a")

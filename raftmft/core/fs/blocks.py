@@ -72,6 +72,9 @@ class Sent(NamedTuple):
     undo: int = 0
     full_bytes: int = 0
     """If the last block was full, the length from which the next one is, and otherwise 0."""
+    last_bytes: int = 0
+    promises_more: int = 0
+    """Whether the last block, of `last_bytes`, was no shorter than the one before. fsspec ends with a shorter one."""
 
 
 class Opening(NamedTuple):
@@ -209,7 +212,7 @@ class Blocks:
             wait_ms = self._wait_ms(has_blocks=has_blocks)
             self._put(Sent(*where, file, version, size, principal.uid, principal.session, WAITING, 0, has_blocks,
                            began_with_append, 0, now_ms, wait_ms and now_ms + wait_ms, now_ms + MAX_DELAY_MS, undo,
-                           _full_bytes(before, opening, size)))
+                           _full_bytes(before, opening, size), *_last_block(before, opening, size)))
 
     def announced(self, file: int) -> None:
         """Records that the file's content has got events."""
@@ -260,8 +263,8 @@ class Blocks:
     def session_ended(self, session: int, *, is_expired: bool) -> None:
         """Holds back the uploads that a session has left between two blocks, after `disconnected` if that applies.
 
-        They are not rolled back, because they may be complete. If the member has failed, the period may have passed
-        while the client could not send.
+        Only one that `promises_more` is rolled back, because others may be complete. If the member has failed, the
+        period may have passed while the client could not send.
         """
         now_ms = self._state.stamp_ms
         for sent in self._waiting(session):
@@ -269,6 +272,8 @@ class Blocks:
             if sent.has_blocks and sent.full_bytes and is_open:
                 if self._state.db.execute("SELECT 1 FROM held WHERE id = ?", (sent.file,)).fetchone():
                     sent = self._without_undo(sent)  # its release would roll it back
+                elif sent.promises_more:
+                    self.failed.append(sent.file)
                 self._change(sent._replace(state=FRAGMENT, expires_ms=now_ms + RESUMABLE_MS))
 
     def renamed(self, file: int) -> None:
@@ -343,6 +348,13 @@ class Blocks:
         if not self.may_exist:
             return []
         return list(map(Sent._make, self._state.db.execute(f"SELECT * FROM ftp_uploads WHERE {where}", values)))
+
+
+def _last_block(before: Sent | None, opening: Opening, size: int) -> tuple[int, bool]:
+    """Returns `Sent.last_bytes` and `Sent.promises_more`."""
+    if before is None or before.upload != opening.id:
+        return size, False
+    return size - before.size, 0 < before.last_bytes <= size - before.size
 
 
 def _full_bytes(before: Sent | None, opening: Opening, size: int) -> int:
