@@ -171,5 +171,8 @@ def test_only_the_senders_run_sees_a_file_that_a_rule_has_taken(run, rights):
                 async with world.session() as files:
                     with pytest.raises(CannotResume):
                         await send(files, b"f/a", data)
-        assert await world.take() == []
+        assert await world.take() == [] and (await later.stat(b"f/a")).size == len(OLD)
+        await world.leave(sender)
+        with pytest.raises(FILE_ERRORS):
+            await later.stat(b"f/a")
     run(test, has_rule=True)

@@ -64,7 +64,8 @@ class Answers:
         elif entry is not None:
             caveat = self._facts.of_entry(user, request.session, path, entry, now_ms)
         elif (found := self._tombstones.at(user, path, now_ms)) is not None:
-            entry, caveat = found[0].entry, self._facts.of_tombstone(request.session, found[0])
+            caveat = self._facts.of_tombstone(request.session, found[0])
+            entry = found[0].entry if caveat else None
         return names.Found(tuple(looked["path"]), None if entry is None else entry_of(entry), own, caveat)
 
     def page(self, user: str, request: names.ListDirectory, now_ms: int) -> names.Page | Rejection:

@@ -48,11 +48,16 @@ class SenderFacts:
         is_hidden = overwrite.hides_size and not _NEVER_RESUMES.search(self._clients.of(session).software)
         return Caveat(OLD_VERSION, 0 if is_hidden else entry["size"], overwrite.writer)
 
-    def of_tombstone(self, session: int, tombstone: Tombstone) -> Caveat:
-        """Gives the size only to a session that can be part of the client's run that has uploaded the file."""
-        asking = self._clients.of(session)
-        is_same_run = session == tombstone.session or session < tombstone.version or (
-            self._clients.of(tombstone.session) != ENDED and not _skips_equal_size(asking))
+    def of_tombstone(self, session: int, tombstone: Tombstone) -> Caveat | None:
+        """Gives the size only to a session that can be part of the client's run that has uploaded the file.
+
+        Returns None if the session must not find the tombstone at all, because some FTP clients resume from MLST.
+        """
+        asking, has_ended = self._clients.of(session), self._clients.of(tombstone.session) == ENDED
+        is_later = session != tombstone.session and session > tombstone.version
+        if is_later and has_ended and asking.protocol == FTPS:
+            return None
+        is_same_run = not (is_later and (has_ended or _skips_equal_size(asking)))
         return Caveat(TAKEN, tombstone.size if is_same_run and not NEVER_VERIFIES.search(asking.software) else None)
 
     def listing(self, user: str, session: int, path: Path, rows: list[Row], *, after: bytes, limit: int,
