@@ -9,9 +9,9 @@ from __future__ import annotations
 from contextlib import suppress
 
 from raftmft.core.fs.blocks import MAX_WAITING_PER_SESSION
-from raftmft.files.errors import FILE_ERRORS
-from raftmft.files.write.resume_guard import CannotResume
+from raftmft.files.errors import FILE_ERRORS, CannotResume
 from raftmft.protocols.ftp.session import Session
+from raftmft.wire.worker.failures import UPLOAD
 from raftmft.wire.worker.sender_facts import NEVER_VERIFIES
 from raftmft.wire.worker.uploads import FinishBlocks
 
@@ -33,7 +33,7 @@ async def before_upload(session: Session, path: bytes, *, truncates: bool) -> No
     try:
         await _finish(session, path, is_resume=not truncates, only_after_size=not truncates)
     except CannotResume as refusal:
-        await session.files.report_refused_upload(path, refusal)
+        await session.files.parts().failures.report(UPLOAD, path, refusal)
         raise
 
 
