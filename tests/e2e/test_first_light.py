@@ -22,12 +22,12 @@ from tests.sftp.raw_client import PUT, RawSftp, Status, s
 MIB = 1 << 20
 
 
-async def connect(cluster: Cluster, node: str) -> RawSftp:
+async def connect(cluster: Cluster, node: str, **options: str) -> RawSftp:
     """A session for what OpenSSH's client cannot do step by step."""
     host, port = cluster.node(node)["sftp"].rsplit(":", 1)
     return await RawSftp.open(None, await asyncssh.connect(
         host, int(port), username="demo", client_keys=[cluster.about["users"][0]["key"]],
-        known_hosts=cluster.about["known_hosts"], config=[], agent_path=None))
+        known_hosts=cluster.about["known_hosts"], config=[], agent_path=None, **options))
 
 
 @pytest.mark.promise(1)
@@ -134,7 +134,8 @@ def test_overwriting_is_atomic_and_unpublished_bytes_are_nobody_elses(shared_clu
 
 def test_an_overwrite_whose_client_falls_silent_is_resumed_through_another_node(shared_cluster: Cluster) -> None:
     async def main() -> None:
-        writer, other = [await connect(shared_cluster, name) for name in shared_cluster.names[:2]]
+        writer, other = [await connect(shared_cluster, name, client_version="libssh2")
+                         for name in shared_cluster.names[:2]]
         await writer.put("silent", b"old")
         await writer.write(await writer.open_file("silent", PUT), 0, b"ne")
         while (await other.stat("silent")).size != 3:  # a busy machine may delay the writer's reply

@@ -13,8 +13,9 @@ from raftmft.core.protocols import FTPS, SFTP
 from raftmft.core.rules.actions.tombstones import Tombstone, Tombstones
 from raftmft.wire.worker.names import HIDDEN_SIZE, OLD_VERSION, PARTIAL, TAKEN, Caveat, Row
 
-_NEVER_RESUMES = re.compile("rclone|PuTTY|AsyncSSH", re.IGNORECASE)
-"""Clients that take no offset for an upload from STAT, and that limit or verify a download by its result."""
+_RESUMES_BY_STAT = re.compile("^$|OpenSSH|dropbear|libssh|JSCH|paramiko|phpseclib", re.IGNORECASE)
+"""SFTP clients that are known to download a whole file even if STAT has reported the size 0. Others, such as pscp,
+would save an empty file, so they get the real size, and a resume from it is refused."""
 _SKIPS_EQUAL_SIZE = re.compile("libssh|JSCH", re.IGNORECASE)
 """SFTP clients, including curl, whose resume reports success without opening a file that has the size of their own."""
 NEVER_VERIFIES = re.compile("lftp", re.IGNORECASE)
@@ -45,7 +46,8 @@ class SenderFacts:
         overwrite = self._overwrites.get(uid, entry["id"], resolved.parent, resolved.name, now_ms)
         if overwrite is None or not entry["size"]:
             return None
-        is_hidden = overwrite.hides_size and not _NEVER_RESUMES.search(self._clients.of(session).software)
+        asking = self._clients.of(session)
+        is_hidden = overwrite.hides_size and (asking.protocol == FTPS or _RESUMES_BY_STAT.search(asking.software))
         return Caveat(OLD_VERSION, 0 if is_hidden else entry["size"], overwrite.writer)
 
     def of_tombstone(self, session: int, tombstone: Tombstone) -> Caveat | None:
