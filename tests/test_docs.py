@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import re
 import shlex
@@ -69,6 +70,7 @@ def test_commands_exist_with_these_options(page: str) -> None:
     assert not wrong, "\n".join(wrong)
 
 
+@functools.cache
 def anchors(page: Path) -> set[str]:
     """Returns the anchors that GitHub generates for the headings."""
     text = re.sub(r"^```(?:.*\n)*?```$", "", page.read_text(), flags=re.MULTILINE)
