@@ -145,6 +145,15 @@ def test_a_challenged_stream_cannot_be_repeated_with_a_length_of_zero(site):
     assert statuses(stream(), empty(), empty(LOGIN)) == [401, 401, 200]
 
 
+@pytest.mark.parametrize("headers", [
+    ("Expect: 100-continue", "Connection: keep-alive"), (f"X-Forwarded-For: {PROXY}",)])
+def test_mono_is_challenged_only_after_its_body(site, headers):
+    with site.connect() as connection:
+        for login, status in (((), 401), ((LOGIN,), 200)):  # an early challenge would end the connection
+            connection.sendall(request("PUT /a", "Content-Length: 100000", *(login or headers)) + bytes(100_000))
+            assert answer(connection).status == status
+
+
 async def test_the_latest_challenge_of_any_member_counts_once(autojump_clock):
     links = SimpleNamespace(handle=lambda *_: None, connected=lambda: ["other"],
                             request=lambda member, _, arguments, timeout_s: other._answer(member, arguments))

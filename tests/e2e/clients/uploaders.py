@@ -217,7 +217,7 @@ UPLOADERS = (
 
     Uploader("Java HttpURLConnection", HTTPS, _java(), _JAVA, sends_twice=True),
     Uploader("PowerShell Invoke-WebRequest", HTTPS, _powershell, _POWERSHELL, sends_twice=True),
-    Uploader("Mono WebClient", HTTPS, _mono, _MONO),
+    Uploader("Mono WebClient", HTTPS, _mono, _MONO, sends_twice=True),
     Uploader("PHP streams", HTTPS, _script("php", "php"), missing_programs("php")),
     Uploader("Ruby Net::HTTP", HTTPS, _script("ruby", "rb"), missing_programs("ruby")),
     Uploader("Perl HTTP::Tiny", HTTPS, _script("perl", "pl"), _PERL),

@@ -119,6 +119,8 @@ class Connection:
         try:
             error = await self._run_handler(request)
             if error is not None and request.reply is None:
+                if error.status == 401 and _needs_late_challenge(request):
+                    await self._skip_body_first(request)
                 await _send(request, error.response())
             if request.reply is None or not request.reply.is_finished:
                 raise ConnectionLost("the response could not be completed")
@@ -127,6 +129,13 @@ class Connection:
         except ConnectionLost:
             self._stream.abort()  # without close_notify, which could make a truncated body look complete
             raise
+
+    async def _skip_body_first(self, request: Request) -> None:
+        self.idle_since = time.monotonic()  # as for any refused body, a drain does not wait for it
+        try:
+            await request.skip_body()
+        except (BodyCut, DiscardLimit):
+            request.abandon_body()
 
     async def _run_handler(self, request: Request) -> HttpError | None:
         """Sends the handler's response, or returns the error to send instead."""
@@ -156,6 +165,20 @@ class Connection:
     def _lost(self) -> None:
         if self._request is not None:
             self._request.connection_lost()
+
+
+def _needs_late_challenge(request: Request) -> bool:
+    """Returns whether the client may be Mono, which can fail if a challenge arrives while it is sending the body.
+
+    Mono sends no User-Agent, and does not wait for the 100 Continue that it asks for. .NET Framework does wait, and
+    differs only in writing "Keep-Alive". A proxy that has removed Expect has told any client to send the body.
+    """
+    headers = request.headers
+    if "authorization" in headers or "user-agent" in headers:
+        return False
+    if not 0 < (request.content_length or 0) <= limits.MAX_DISCARDED_BYTES:
+        return False
+    return headers.get("connection") == "keep-alive" if "expect" in headers else "x-forwarded-for" in headers
 
 
 async def _send(request: Request, response: Response) -> None:
