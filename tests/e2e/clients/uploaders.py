@@ -87,10 +87,12 @@ class Uploader:
             "URL": job.url, "NAME": door.user, "PASSWORD": door.password, "LOCAL": job.local, "REMOTE": job.remote,
             "RESUME": "1" if job.resume else "", "SSL_CERT_FILE": job.ca, "SSL_CERT_DIR": job.shared / "no-others",
             "SERVER_CERTIFICATE": job.shared / "server.crt", "NODE_PATH": NODE_MODULES,
+            "XDG_CACHE_HOME": job.shared / "cache",
             "POWERSHELL_TELEMETRY_OPTOUT": 1, "POWERSHELL_UPDATECHECK": "Off", "DOTNET_EnableDiagnostics": 0}
         try:
             done = subprocess.run([str(word) for word in self.command(job)], cwd=door.folder, stdin=subprocess.DEVNULL,
                                   stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=HUNG_AFTER_S,
+                                  start_new_session=True,  # like the nodes (`Cluster.restart`), and without a terminal
                                   env={name: str(value) for name, value in environment.items()})
         except subprocess.TimeoutExpired as error:
             raise AssertionError(f"the client hangs:\n{(error.stdout or b'').decode(errors='replace')}") from None
