@@ -16,6 +16,7 @@ import os
 import queue
 import random
 import re
+import threading
 import zipfile
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -103,6 +104,8 @@ class Site:
         self.cluster, self.folder = cluster, folder
         self.proxies = {FTPS: (own_address(20), HAPROXY_PORT), HTTPS: (own_address(21), NGINX_PORT)}
         self._free_addresses: queue.SimpleQueue[str] = queue.SimpleQueue()
+        self.archive_lock = threading.Lock()
+        """A user may download only a few zip archives at a time."""
 
     def start(self) -> None:
         """Starts the nodes with a certificate for all these addresses."""
@@ -162,7 +165,7 @@ class Site:
             ports += [port for passive in PASSIVE_PORTS for port in passive]
         address = self._free_addresses.get()
         try:
-            with FailingNetwork(address, host, ports, CUT_AFTER_BYTES + SIZE * cell.client.sends_twice) as network:
+            with FailingNetwork(address, host, ports, CUT_AFTER_BYTES, SIZE * cell.client.sends_twice) as network:
                 yield address, network
         finally:
             self._free_addresses.put(address)
@@ -256,7 +259,7 @@ class Trial:
         return Session(self._cluster, "n3", (user, demo_login(self._cluster)[1]))
 
     def _delivered(self) -> list[str]:
-        with self._session("demo") as web:
+        with self._site.archive_lock, self._session("demo") as web:
             response = web.get(f"/zip?dir=/delivered/{self._user}")
         if response.status_code == 404:
             return []

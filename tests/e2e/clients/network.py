@@ -27,9 +27,12 @@ class FailingNetwork:
     """Forwards ports of `address` to the same ports of `server`, and connects from `address`.
 
     Once the client has sent `cut_after_bytes`, all its connections are reset at both ends. New connections work.
+    Up to `ignored_bytes` of its first connection do not count.
     """
 
-    def __init__(self, address: str, server: str, ports: Iterable[int], cut_after_bytes: int) -> None:
+    def __init__(self, address: str, server: str, ports: Iterable[int], cut_after_bytes: int,
+                 ignored_bytes: int) -> None:
+        self._ignored_bytes = ignored_bytes
         self._address, self._server, self._ports, self._cut_after_bytes = address, server, ports, cut_after_bytes
         self._connections: list[asyncio.StreamWriter] = []
         self._stop = asyncio.Event()
@@ -58,6 +61,7 @@ class FailingNetwork:
         await asyncio.gather(*asyncio.all_tasks() - {asyncio.current_task()})
 
     async def _forward(self, from_client: asyncio.StreamReader, client: asyncio.StreamWriter) -> None:
+        ignored_bytes = 0 if self._connections else self._ignored_bytes
         self._connections.append(client)
         port = client.get_extra_info("sockname")[1]
         try:
@@ -67,15 +71,17 @@ class FailingNetwork:
             return
         self._connections.append(server)
         server.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, BUFFER_BYTES)
-        await asyncio.gather(self._pump(from_client, server, counts=True), self._pump(from_server, client))
+        await asyncio.gather(self._pump(from_client, server, ignored_bytes),
+                             self._pump(from_server, client, sys.maxsize))
         client.close()
         server.close()
 
-    async def _pump(self, source: asyncio.StreamReader, sink: asyncio.StreamWriter, counts: bool = False) -> None:
+    async def _pump(self, source: asyncio.StreamReader, sink: asyncio.StreamWriter, ignored_bytes: int) -> None:
         try:
             while (data := await source.read(BUFFER_BYTES)) and not sink.is_closing():
                 sink.write(data)
-                self.sent_bytes += len(data) if counts else 0
+                self.sent_bytes += max(0, len(data) - ignored_bytes)
+                ignored_bytes = max(0, ignored_bytes - len(data))
                 if not self.has_cut and self.sent_bytes >= self._cut_after_bytes:
                     self.has_cut, self.sent_bytes = True, 0
                     _reset(*reversed(self._connections))  # FTP's control connection gives no advance warning
