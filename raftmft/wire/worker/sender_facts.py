@@ -55,7 +55,8 @@ class SenderFacts:
 
         Returns None if the session must not find the tombstone at all, because some FTP clients resume from MLST.
         """
-        asking, has_ended = self._clients.of(session), self._clients.of(tombstone.session) == ENDED
+        asking, uploading = self._clients.of(session), self._clients.of(tombstone.session)
+        has_ended = uploading == ENDED or uploading.protocol != asking.protocol  # an HTTPS session outlives its client
         is_later = session != tombstone.session and session > tombstone.version
         if is_later and has_ended and asking.protocol == FTPS:
             return None
