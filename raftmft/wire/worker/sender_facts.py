@@ -9,7 +9,7 @@ from raftmft.core.fs.clients import ENDED, Client
 from raftmft.core.fs.namespace import S_IFREG, Entry, Namespace
 from raftmft.core.fs.uploads import Uploads
 from raftmft.core.identity.access.rights import LIST, WRITE
-from raftmft.core.protocols import FTPS, SFTP
+from raftmft.core.protocols import FTPS, HTTPS, SFTP
 from raftmft.core.rules.actions.tombstones import Tombstone, Tombstones
 from raftmft.wire.worker.names import HIDDEN_SIZE, OLD_VERSION, PARTIAL, TAKEN, Caveat, Row
 
@@ -56,7 +56,7 @@ class SenderFacts:
         Returns None if the session must not find the tombstone at all, because some FTP clients resume from MLST.
         """
         asking, uploading = self._clients.of(session), self._clients.of(tombstone.session)
-        has_ended = uploading == ENDED or uploading.protocol != asking.protocol  # an HTTPS session outlives its client
+        has_ended = uploading == ENDED or uploading.protocol == HTTPS != asking.protocol  # it outlives its client
         is_later = session != tombstone.session and session > tombstone.version
         if is_later and has_ended and asking.protocol == FTPS:
             return None
