@@ -318,7 +318,7 @@ class Blocks:
         self._state.db.execute(
             "INSERT INTO ftp_replaced SELECT ?, id, uid, version, mtime, digest, size, depth, ids, since_ms, author "
             "FROM inodes LEFT JOIN ages ON file = id WHERE id = ?", (self._state.index, file))
-        return self._state.index
+        return int(self._state.index)
 
     def _without_undo(self, sent: Sent) -> Sent:
         """Releases the content that an upload has replaced. The caller must store or delete the row."""
