@@ -370,7 +370,7 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
            "whether FTPS sessions are relayed to the least-loaded member that has the same certificate; with off, the "
            "node that a client dials serves it; the default is off in clusters that were created before feature level "
            "13", _one_of(ON, OFF), level=THIRTEENTH),
-    Option(FTP_UPLOAD_WAIT_KEY, "int", "15", f"a whole number, 0 to {MAX_FTP_WAIT_S}",
+    Option(FTP_UPLOAD_WAIT_KEY, "int", "10", f"a whole number, 0 to {MAX_FTP_WAIT_S}",
            "seconds for which rules wait for a second block (APPE or REST) of an FTP upload, unless the client "
            "disconnects or uploads another file", _whole(0, MAX_FTP_WAIT_S), level=THIRTEENTH),
     Option(FTP_BLOCK_WAIT_KEY, "int", "120", f"a whole number, 0 to {MAX_FTP_WAIT_S}",

@@ -53,7 +53,7 @@ def test_slow_blocks_and_pauses_give_one_event_when_the_client_leaves(r, ftp):
 
 
 def test_a_single_transfer_is_finished_by_time_the_next_file_a_rename_or_a_repetition(r, ftp):
-    assert (r.due(14_000), r.due(17_000)) == ([], [1])
+    assert (r.due(9_000), r.due(12_000)) == ([], [1])
     r.put(ftp, "f/b")
     assert r.due() == [1] and r.code(appe(ftp)) == Code.PERMISSION
     r.act(1, "delete")
