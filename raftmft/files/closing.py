@@ -115,7 +115,7 @@ async def drop(session: UserSession, upload: Upload) -> None:
 
 async def let_go(session: UserSession, upload: Upload) -> None:
     """Suspends an upload, and keeps its latest bytes in the partial upload if possible. Raises nothing."""
-    if not upload.file and not upload.is_removed:
+    if (not upload.file or upload.checkpoints.are_made) and not upload.is_removed:
         # Earlier checkpoints are kept in any case, and no client is left to report an error to.
         with suppress(RaftmftError, TimeoutError):
             async with asyncio.timeout(LAST_CHECKPOINT_S):

@@ -163,6 +163,8 @@ class WriteHandle:
         """The value of `upload.joins` when this handle was opened, and when it last changed something. `written` is -1
         if the handle has no unpublished changes.
         """
+        self.retried_at: int | None = None
+        """The offset at which a client that `resumes_overwrites` repeats an interrupted upload."""
 
 
 class InlineHandle:

@@ -71,7 +71,7 @@ class InlineUploads:
     """The inline uploads of one channel. `new_upload` opens an upload that the node has begun."""
 
     def __init__(self, registry: InlineRegistry, lookup: Lookup, user: UserSession, handles: OpenHandles,
-                 new_upload: Callable[[Begun, Path], Upload]) -> None:
+                 new_upload: Callable[..., Upload]) -> None:
         self._registry, self._lookup, self._user = registry, lookup, user
         self._handles, self._new_upload = handles, new_upload
 
@@ -241,7 +241,7 @@ class InlineUploads:
         handle.is_inline = False
         begun = Begun(number, file, S_IFREG | handle.target.mode, Base(handle.target.base, EMPTY, []),
                       max_size=handle.max_size, reports_close=reports_close, has_quota=has_quota)
-        upload = self._new_upload(begun, handle.path)
+        upload = self._new_upload(begun, handle.path, is_truncated=not handle.is_synced)
         if file and not handle.is_synced:
             upload.guard = ResumeGuard(OverwriteRecord(upload.link, upload.session, Overwritten.of(handle.target)),
                                        is_emptied=True)

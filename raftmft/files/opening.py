@@ -16,7 +16,9 @@ from raftmft.files.node_link import NodeLink
 from raftmft.files.read.content import ChunkReader
 from raftmft.files.sender_view import SenderView
 from raftmft.files.user_session import UserSession
+from raftmft.files.write.resume_guard import HIDDEN, SAVED_OVERWRITE, ResumeGuard
 from raftmft.files.write.upload import Upload
+from raftmft.wire.worker.names import PARTIAL
 from raftmft.wire.worker.reads import OpenFile
 from raftmft.wire.worker.uploads import BeginUpload
 
@@ -53,9 +55,13 @@ class Opener:
         path = await self._lookup.resolve(raw)
         self._handles.check_limit()
         reported = self._user.reported_sizes.pop(path, None)
+        retried_at = None
+        if reported is not None and self._user.resumes_overwrites:
+            is_continued = reported.kind in (PARTIAL, SAVED_OVERWRITE) and not how.truncate
+            retried_at = reported.size if is_continued or reported == HIDDEN else None
         if how.truncate or how.exclusive:
             reported = None
-        if reported is None and (inline := await self._inline.open(path, how, mode)) is not None:
+        if reported is None and retried_at is None and (inline := await self._inline.open(path, how, mode)):
             return inline
         await self._inline.register_all()
         if (own := await self._lookup.own_at(path)) is not None:
@@ -65,11 +71,17 @@ class Opener:
                 # The new upload continues from the old one's checkpoint, which should include the latest bytes.
                 with suppress(RaftmftError):
                     await own.checkpoints.now()
-        begun = await self._lookup.ask(BeginUpload(
-            self._user.id, path, create=how.create, truncate=how.truncate, exclusive=how.create and how.exclusive,
-            append=how.append, mode=mode))
-        upload = self._new_upload(begun, path, is_append=how.append, is_truncated=how.truncate)
-        await self._view.guard(upload, begun, how, reported)
+        if reported is not None and reported.kind == SAVED_OVERWRITE and not how.read:
+            begun = await self._lookup.ask(BeginUpload(self._user.id, path, truncate=True, exclusive=True))
+            upload = self._new_upload(begun, path, is_truncated=True)
+            upload.guard = ResumeGuard(None, reported=reported, resumes_overwrite=True)
+        else:
+            begun = await self._lookup.ask(BeginUpload(
+                self._user.id, path, create=how.create, truncate=how.truncate, exclusive=how.create and how.exclusive,
+                append=how.append, mode=mode))
+            upload = self._new_upload(begun, path, is_append=how.append, is_truncated=how.truncate)
+            await self._view.guard(upload, begun, how, reported)
         handle = WriteHandle(upload, readable=how.read or not how.write, writable=how.write, is_owner=True)
         handle.written = 0 if upload.is_changed else -1
+        handle.retried_at = retried_at
         return handle

@@ -6,6 +6,7 @@ FTP) must therefore never return a size that is not the progress of that upload.
 kinds of entries whose size could mislead (wire/worker/sender_facts.py):
 
 - The old version of a file that the user has begun to replace has the progress 0, unless its writer is still connected.
+  A client that `resumes_overwrites` gets the real progress, less one byte.
 - A partial upload may have all bytes, and still has to be published. One byte less is reported.
 - A file that a rule has taken exists for the run of the client that uploaded it, and not for the next one.
 
@@ -26,7 +27,7 @@ from raftmft.files.handles import WriteMode
 from raftmft.files.lookup import Lookup
 from raftmft.files.paths import Path
 from raftmft.files.user_session import UserSession
-from raftmft.files.write.resume_guard import HIDDEN, OverwriteRecord, Reported, ResumeGuard
+from raftmft.files.write.resume_guard import HIDDEN, SAVED_OVERWRITE, OverwriteRecord, Reported, ResumeGuard
 from raftmft.files.write.upload import Upload
 from raftmft.wire.worker.names import PARTIAL, TAKEN, Found
 from raftmft.wire.worker.uploads import Begun, ProbeWriter
@@ -57,7 +58,9 @@ class SenderView:
     async def report(self, path: Path, found: Found, query: Query) -> Found:
         """Returns what the client is told about a lookup, and remembers it. Raises one of FILE_ERRORS."""
         is_size_query = query is not Query.ATTRIBUTES
-        if query is Query.NO_SIZE or found.upload or (not is_size_query and self._reported.get(path) == HIDDEN):
+        before = self._reported.get(path)
+        has_progress = before is not None and (before == HIDDEN or before.kind == SAVED_OVERWRITE)
+        if query is Query.NO_SIZE or found.upload or (not is_size_query and has_progress):
             return found
         if is_size_query and found.caveat is not None:
             found = await self.settled(path, found)
@@ -65,6 +68,8 @@ class SenderView:
         self._reported.pop(path, None)
         if entry is None or entry.kind != "file":
             return found
+        if caveat is not None and is_size_query and caveat.saved > 1 and self._user.resumes_overwrites:
+            caveat = replace(caveat, kind=SAVED_OVERWRITE, progress=caveat.saved - 1)
         if caveat is not None and (is_size_query or caveat.kind == PARTIAL):
             if caveat.progress is None or (caveat.kind == TAKEN and query is Query.SIZE_BEFORE_TRANSFER):
                 raise FileError(Reason.NOT_FOUND)

@@ -289,6 +289,8 @@ class FileSession:
         services = self._services
         upload = Upload(services.link, services.writer, services.reader, self.user.budget, self.user.id, begun,
                         path=path, window=services.window_chunks, is_append=is_append, is_truncated=is_truncated)
+        if is_truncated and self.user.resumes_overwrites:
+            upload.checkpoints.enable()
         if not self.keeps_partials:
             upload.checkpoints.disable()
         elif self.delays_acknowledgments:

@@ -49,6 +49,9 @@ class UserSession:
         self.reported_sizes: dict[Path, Reported] = {}
         self.has_listed = False
         """With `reported_sizes`, what the client may know about the sizes of files (sender_view.py)."""
+        self.resumes_overwrites = False
+        """Whether the client ignores the result of a size query when it downloads. Only then can it be told the
+        progress of an overwrite, so only its overwrites have checkpoints."""
         self.ping: Callable[[float], Awaitable[bool]] | None = None
         """Returns whether the client responds within that many seconds, if the protocol lets a server ask."""
 

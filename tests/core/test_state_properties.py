@@ -227,7 +227,7 @@ def check_invariants(machine: Machine) -> None:
         assert (files, size, partial) == (*published, *waiting), "what a user has stored is counted right"
     empty: list[Any] = []
     for rule in (
-            "SELECT * FROM partials p JOIN dentries d ON d.parent = p.parent AND d.name = p.name",
+            "SELECT * FROM partials p JOIN dentries d ON d.parent = p.parent AND d.name = p.name WHERE d.kind != 1",
             "SELECT * FROM partials WHERE size = 0",
             "SELECT * FROM partials WHERE parent NOT IN (SELECT id FROM inodes WHERE kind = 0)",
             "SELECT * FROM partials WHERE upload > 0 AND upload NOT IN (SELECT id FROM uploads)",

@@ -44,8 +44,12 @@ class Senders(TwoNodes):
                  "ftps": c.FtpLogin(*who, client=software, protocol=protocol, is_tls=True)}[protocol]
         client = await self.nodes[node].login("ann", self.world.ok(login)["session"])
         files = client.node.connections.file_session(client.server.session)
+        files.user.resumes_overwrites = software == "OpenSSH"
         self._clients[files] = client
         return files
+
+    def sftp_of(self, files):
+        return self._clients[files]
 
     async def leave(self, files):
         await files.close()

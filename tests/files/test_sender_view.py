@@ -10,16 +10,18 @@ from contextlib import suppress
 
 import pytest
 
+from raftmft.files.attrs import FileAttrs
 from raftmft.files.errors import FILE_ERRORS, CannotResume
 from raftmft.files.stream_upload import APPEND
+from raftmft.protocols.ssh.sftp.packets import FXF_WRITE
 from tests.files import sender_world as s
 
 SEEDS = range(*map(int, os.environ.get("RAFTMFT_SENDER_SEEDS", "0:50").split(":")))
-STARTERS = [(s.put, "sftp", ""), (s.ftp_store, "ftps", ""), (s.https_put, "https", "")]
+STARTERS = [(s.put, "sftp", ""), (s.ftp_store, "ftps", ""), (s.https_put, "https", ""), (s.put, "sftp", "OpenSSH")]
 ALWAYS_SUCCEED = [(s.lftp, "sftp", "OpenSSH"), (s.curl, "sftp", "libssh2"), (s.ftp_append, "ftps", ""),
                   (s.filezilla, "ftps", "FileZilla")]
 RESUMERS = ALWAYS_SUCCEED + [(send, "sftp", "") for send in (
-    s.reput, s.append_without_offset, s.psftp, s.resume_by_lstat)]
+    s.reput, s.append_without_offset, s.psftp, s.resume_by_lstat)] + [(s.reput, "sftp", "OpenSSH")]
 OLD, NEW, PATH = b"o" * 2000, b"n" * 3000, b"in/a"
 
 
@@ -79,6 +81,7 @@ async def deliver(world, seed, has_rule):
     async with world.session() as files:
         assert await s.stat_size(files, path) == len(new)
     assert await world.take() == [new] * has_rule
+    assert world.world.machine._db.execute("SELECT sum(partial_bytes) FROM users").fetchone() == (0,)
 
 
 @pytest.mark.parametrize("has_rule", [False, True])
@@ -176,3 +179,40 @@ def test_only_the_senders_run_sees_a_file_that_a_rule_has_taken(run, rights):
         with pytest.raises(FILE_ERRORS):
             await later.stat(b"f/a")
     run(test, has_rule=True)
+
+
+def test_lftp_resumes_an_overwrite_where_it_was_cut_although_it_closes_too_early(run):
+    async def test(world):
+        new, buffer_end = random.Random(1).randbytes(240_000), 1499 + (224 << 10)
+        await world.store(PATH, OLD)
+        with suppress(s.Cut):
+            await s.put(files := await world.connect(software="OpenSSH"), PATH, new, 1500)
+        await world.cut(files)
+        sftp = world.sftp_of(files := await world.connect(software="OpenSSH"))
+        assert (await sftp.stat("in/a")).size == 1499
+        await sftp.write(handle := await sftp.open_file("in/a", FXF_WRITE), 1499, new[1499:buffer_end])
+        await sftp.fsetstat(handle, FileAttrs(size=buffer_end))
+        with pytest.raises(asyncio.IncompleteReadError):
+            await sftp.close_handle(handle)
+        await world.leave(files)
+        assert await world.content(PATH) == OLD
+        async with world.session(software="OpenSSH") as files:
+            assert await s.stat_size(files, PATH) == buffer_end - 1
+            await s.lftp(files, PATH, new)
+        assert await world.content(PATH) == new
+    run(test)
+
+
+@pytest.mark.parametrize("quota_bytes, progress", [(3400, 0), (3500, 1499)])
+def test_an_overwrite_keeps_its_progress_only_if_that_fits_beside_the_old_file(run, quota_bytes, progress):
+    async def test(world):
+        world.arrange("set user ann", quota_bytes=quota_bytes)
+        await world.store(PATH, OLD)
+        with suppress(s.Cut):
+            await s.put(files := await world.connect(software="OpenSSH"), PATH, NEW, 1500)
+        await world.cut(files)
+        async with world.session(software="OpenSSH") as files:
+            assert await s.stat_size(files, PATH) == progress
+            await s.lftp(files, PATH, NEW)
+        assert await world.content(PATH) == NEW
+    run(test)

@@ -103,6 +103,8 @@ class OpenJournalEnd(Command):
 class BeginUpload(Command):
     """Opens a name for writing; see "What each session sees of a name" in docs/contract.md.
 
+    From feature level 13, `truncate` and `exclusive` without `create` resume the partial upload of an overwrite.
+
     The value has these keys:
 
     - "upload": the upload's ID.

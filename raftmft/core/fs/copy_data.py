@@ -54,8 +54,7 @@ class DataCopies:
 
     def _replaced(self, upload: Upload) -> int:
         """Returns the bytes that currently count toward the quota but are freed when the upload is published."""
-        if upload.file:
-            content = self._namespace.content(upload.file)
-            return content[1].size if content is not None else 0
+        content = self._namespace.content(upload.file) if upload.file else None
         partial = self._partials.get(upload.uid, upload.parent, upload.name)
-        return partial.size if partial is not None else 0
+        saved = partial.size if partial is not None and (not upload.file or partial.upload == upload.id) else 0
+        return saved + (content[1].size if content is not None else 0)

@@ -144,7 +144,7 @@ class NameChanges:
         is_last = resolved.kind == FILE and self._namespace.count_names(resolved.inode) == 1
         gone = set(self._uploads.own_at(principal.session, parent, name, resolved.inode if is_last else 0))
         partial = self._partials.drop(principal.uid, parent, name)
-        if partial is not None and partial.upload:
+        if partial is not None and partial.upload and resolved.kind is None:
             gone.add(partial.upload)
         if resolved.kind is None and partial is None and not gone:
             raise not_found(command.path)

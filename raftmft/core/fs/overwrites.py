@@ -3,7 +3,7 @@
 An overwrite that does not finish leaves the old file. A client that resumes it would take the old size for its
 progress, and append the rest of the new content. The cluster therefore keeps one row for each file and user, from which
 files/sender_view.py and files/write/resume_guard.py prevent that. The row is committed before the client can send a
-byte, so it survives the loss of the node. It has no content and uses no quota.
+byte, so it survives the loss of the node. Any content is in a partial upload (partials.py).
 
 A row *hides the size* of the file until the file changes. If the overwrite was refused, or the file has changed in
 another way, the row only guards against a resume, for GUARD_MS. It is deleted when the user has replaced the file, and

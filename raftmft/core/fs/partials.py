@@ -1,7 +1,9 @@
-"""Partial uploads: the durable prefixes of uploads to names without a published file (docs/contract.md, promise 3).
+"""Partial uploads: the durable prefixes of uploads that are not published (docs/contract.md, promise 3).
 
-There is at most one for each user, directory and name. It is never empty, counts toward its tree's quota, and never has
-the same name as a published entry. While its upload is live, a partial upload is that upload's last checkpoint.
+There is at most one for each user, directory and name. It is never empty, and counts toward its tree's quota. Only
+that of an overwrite, from feature level 13, has the name of a published file.
+
+While its upload is live, a partial upload is that upload's last checkpoint.
 Afterward, any session of the same user can resume it, until it expires EXPIRE_AFTER_MS after it was last touched.
 """
 

@@ -157,6 +157,10 @@ class Publisher:
         need(place.rights, WRITE if is_new or is_own or is_block or is_restart else OVERWRITE)
         if upload.file and not upload.truncate and old_version != (command.base or upload.base):
             raise Refuse(Code.CONFLICT, f"{text_of(upload.name)} was changed by another session meanwhile")
+        partial = self._partials.get(upload.uid, upload.parent, upload.name)
+        if partial is not None and ((upload.file and partial.upload == upload.id)
+                                    or self._namespace.lookup(upload.parent, upload.name) == (file, FILE)):
+            self._partials.drop(upload.uid, upload.parent, upload.name)
         self._namespace.quota(principal, place.tree, [upload.id]).check(manifest.size, replaced=old_size)
         self._namespace.gate.replacing(file, goes_on=is_synced or is_block or (is_own and not old_size),
                                        finisher=principal.uid if is_own else 0, author=principal.uid)

@@ -2,8 +2,8 @@
 
 An upload that overwrites a file is bound to the file's ID (`file` > 0), and follows the file through renames. Any other
 upload is bound to the ID of its parent directory and a name. An upload is *live* until it is published (publish.py),
-ended by EndUpload or revoked, or until its session ends. Only an upload to a name without a published file leaves a
-partial upload; an interrupted overwrite leaves the old file, and a row in overwrites.py.
+ended by EndUpload or revoked, or until its session ends. An interrupted upload may leave a partial upload
+(partials.py). An interrupted overwrite also leaves the old file, and a row in overwrites.py.
 
 Programs use exclusive creation (CREAT with EXCL) as a lock. Only one session may get the name, and this must be decided
 at OPEN, because few programs check the result of CLOSE. An exclusive create is therefore refused while any session is
@@ -182,11 +182,24 @@ class Uploads:
         if size and self._settings.level >= THIRTEENTH:
             earlier = self.overwrites.get(principal.uid, file, parent, name, self._state.stamp_ms)
             about = {"parent": parent, "name": name, "overwrite": earlier and list(earlier)}
+        if about and command.truncate and command.exclusive:
+            return self._resume_overwrite(command, principal, parent, name, file, version, mode)
         if command.truncate:
             size, depth, ids, digest, mtime = 0, 0, b"", "", None
         value = self._insert(command, principal, parent, name, file=file, base=version, mode=mode,
                              content=Manifest(size, depth, ids), digest=digest)
         return {**value, "mtime": mtime, **about}
+
+    def _resume_overwrite(self, command: BeginUpload, principal: Principal, parent: int, name: bytes, file: int,
+                          version: int, mode: int) -> dict[str, Any]:
+        partial = self._partials.get(principal.uid, parent, name)
+        if partial is None:
+            raise Refuse(Code.CONFLICT, "the interrupted upload is gone; upload the whole file again")
+        self.revoke(partial.upload)
+        self._partials.take_over(principal.uid, parent, name, self._state.index)
+        value = self._insert(command, principal, parent, name, file=file, base=version, mode=mode, is_partial=True,
+                             content=Manifest(partial.size, partial.depth, partial.ids))
+        return {**value, "revoked": partial.upload} if partial.upload else value
 
     def _begin_new(self, command: BeginUpload, principal: Principal, parent: int, name: bytes) -> dict[str, Any]:
         partial = self._partials.get(principal.uid, parent, name)
@@ -203,7 +216,7 @@ class Uploads:
         mode = FILE_MODE if command.mode is None else command.mode & PERMISSION_BITS
         if partial is not None and not command.truncate and not is_exclusive:
             if partial.upload:
-                self.forget(partial.upload)
+                self.revoke(partial.upload)
             self._partials.take_over(principal.uid, parent, name, self._state.index)
             value = self._insert(command, principal, parent, name, mode=partial.mode, is_partial=True,
                                  content=Manifest(partial.size, partial.depth, partial.ids))
@@ -226,15 +239,15 @@ class Uploads:
     def checkpoint(self, command: Checkpoint) -> dict[str, Any]:
         """Stores the durable prefix as the name's partial upload.
 
-        Does nothing if the upload overwrites a file, if the name has been published in the meantime, or if the name has
-        the prefix of a later upload.
+        Does nothing if the name has been published in the meantime, or has the prefix of a later upload. An overwrite
+        keeps a prefix only from feature level 13, and only while the quota has space for it beside the old file.
         """
         principal = writer(self._state, command.session, self._namespace.visitors.check_upload)
         upload = self.live(command.upload, principal.session)
         self.check_content(command.manifest, command.placement)
-        if upload.file or principal.is_visitor:  # the owner of a link must not resume from a visitor's bytes
+        if principal.is_visitor:  # the owner of a link must not resume from a visitor's bytes
             return {}
-        if self.find(upload.parent, upload.name) is not None:
+        if not (self._is_latest_overwrite(upload) if upload.file else self.find(upload.parent, upload.name) is None):
             return {}
         partial = self._partials.get(upload.uid, upload.parent, upload.name)
         if partial is not None and partial.begun > upload.id:
@@ -246,9 +259,17 @@ class Uploads:
         place = self._namespace.place(principal.user, upload.parent, upload.name)
         need(place.rights, WRITE)
         self._namespace.profiles.of(principal.user).check_size(size)
-        self._namespace.quota(principal, place.tree, [upload.id]).check(size, saved=partial.size if partial else 0)
+        quota, saved = self._namespace.quota(principal, place.tree, [upload.id]), partial.size if partial else 0
+        if upload.file and quota.quota_bytes and size > quota.largest_size(saved=saved):
+            return {}
+        quota.check(size, saved=saved)
         self._partials.put(upload.uid, upload.parent, upload.name, upload.id, command.manifest, upload.mode, partial)
         return {}
+
+    def _is_latest_overwrite(self, upload: Upload) -> bool:
+        found = self.overwrites.get(upload.uid, upload.file, upload.parent, upload.name, self._state.stamp_ms)
+        return bool(upload.truncate and found is not None and found.hides_size and found.writer == upload.session
+                    and self._namespace.lookup(upload.parent, upload.name) == (upload.file, FILE))
 
     def find(self, parent: int, name: bytes) -> tuple[int, int] | None:
         """Returns (inode, kind) of the entry that is published at an upload's name, or None. Raises Refuse(NOT_FOUND)
@@ -303,6 +324,8 @@ class Uploads:
         """Detaches the uploads of a file that a rule is moving or deleting. Instead of overwriting that file, they will
         create a new one at its former name.
         """
+        for upload, in self._state.db.execute("SELECT id FROM uploads WHERE file = +? AND file > 0", [file]).fetchall():
+            self._partials.release(upload)  # it has another name if the file was renamed
         self._state.db.execute("UPDATE uploads SET file = 0, parent = ?, name = ? WHERE file = +? AND file > 0",
                                (parent, name, file))
 
@@ -312,6 +335,7 @@ class Uploads:
         if row is not None:
             self.forget(upload)
             if row.file:
+                self._partials.release(upload)
                 self._namespace.forget_if_unused(row.file)
 
     def of_session_at(self, session: int, parent: int, name: bytes, file: int) -> list[int]:
@@ -413,7 +437,6 @@ class Uploads:
                               truncates=bool(upload.truncate))
         if upload.file:
             self._namespace.forget_if_unused(upload.file)
-            return
         size = self._partials.release(upload.id)
         if size is None:
             return
@@ -429,6 +452,9 @@ class Uploads:
         self._state.db.execute("INSERT INTO uploads VALUES (?,?,?,?,?,?,?,?,?,?,?)", upload)
         if upload.truncate and upload.base:
             self.overwrites.begun(upload.session, upload.file, upload.parent, upload.name)
+            partial = self._partials.get(upload.uid, upload.parent, upload.name)
+            if partial and partial.upload != upload.id and self._namespace.lookup(upload.parent, upload.name):
+                self._partials.drop(upload.uid, upload.parent, upload.name)  # the overwrite starts over
 
     def while_live(self, upload: Upload, work: Callable[[], dict[str, Any]]) -> dict[str, Any]:
         """Returns `work()`, during which `get` and `live` find an upload that has no row. This saves the statements

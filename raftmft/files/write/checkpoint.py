@@ -1,8 +1,8 @@
 """Checkpoints commit the durable prefix of an upload, so that any node can resume it (docs/contract.md, promise 3).
 
 A checkpoint is due when enough further bytes are stored and acknowledged, or EVERY_S after a byte was written. In the
-second case, copies of unfinished slots are stored too, unless their bytes have only just arrived. Only resumable
-uploads and uploads to names without a published file have checkpoints. A failed checkpoint poisons the upload.
+second case, copies of unfinished slots are stored too, unless their bytes have only just arrived. An overwrite
+has checkpoints only if its client can resume it. A failed checkpoint poisons the upload.
 
 No write is acknowledged while a checkpoint is late, or if the prefix is more than MAX_BEHIND_BYTES ahead of the last
 checkpoint. For most protocols, accepting a write acknowledges it, so the write itself waits. A protocol that replies to
@@ -91,6 +91,11 @@ class Checkpoints:
     def size(self) -> int:
         """The length of the last committed checkpoint, or of the content that the upload began with."""
         return self._done
+
+    @property
+    def are_made(self) -> bool:
+        """Whether the upload can still leave a partial upload."""
+        return self._is_kept and not self._is_stopped
 
     def disable(self) -> None:
         """Prevents all checkpoints, so that no partial upload can remain. Call it before the first write."""

@@ -42,6 +42,8 @@ class Reported(NamedTuple):
 
 
 HIDDEN = Reported(0, OLD_VERSION)
+SAVED_OVERWRITE = "saved overwrite"
+"""The kind of a size that is the real progress of an overwrite."""
 
 
 class Intent(Enum):
@@ -113,6 +115,8 @@ class ResumeGuard:
     is_append: bool = False
     is_readable: bool = False
     has_reported_zero: bool = False
+    resumes_overwrite: bool = False
+    """Whether the upload was opened with the partial upload of an overwrite."""
     is_emptied: bool = False
     """Whether the client has truncated the upload to 0, so that no old bytes are left to continue."""
 
@@ -135,6 +139,10 @@ class ResumeGuard:
 
     async def first_write(self, offset: int, data: memoryview, size: int, *, is_published: bool) -> Intent:
         """Returns what the client means. `size` is that of the upload. Raises CannotResume."""
+        if self.resumes_overwrite and not self.is_emptied:
+            if self.reported is None or not self.reported.size == offset <= size:
+                raise CannotResume(UNFINISHED)
+            return Intent.AS_OPENED
         if self.is_emptied or not (offset or size):
             self._check_reported(offset, size, is_published)
             await self._replaces(NO_BYTES if offset else fingerprint_of(data))
@@ -151,7 +159,8 @@ class ResumeGuard:
 
     def check_unwritten(self, size: int, *, is_published: bool) -> None:
         """Raises CannotResume if a client that has written nothing may believe that the server has its whole file."""
-        if self.overwrite is not None and size and not (self.is_readable or self.is_emptied):
+        is_unfinished = self.resumes_overwrite or (self.overwrite is not None and size)
+        if is_unfinished and not (self.is_readable or self.is_emptied):
             raise CannotResume(UNFINISHED)
         if self.reported is not None and self.reported.kind in (PARTIAL, TAKEN):
             self._check_reported(self.reported.size, size, is_published)
@@ -176,7 +185,7 @@ class ResumeGuard:
         if self.reported is None or not self.reported.size:
             return
         expected, kind = self.reported
-        is_own = kind in (PARTIAL, TAKEN)
+        is_own = kind in (PARTIAL, TAKEN, SAVED_OVERWRITE)
         if offset != expected and not (is_own and self.is_append):
             return
         if kind == TAKEN:

@@ -94,7 +94,9 @@ class Upload:
         """The version that a commit has published, or 0 if the file awaits inspection."""
         self.saves = Saves(writer, self.table, budget, self.id, window, self._saved)
         self.checkpoints = Checkpoints(self, is_kept=not self.file)
-        self.reservation = Reservation(self, is_of_file=bool(self.file)) if begun.has_quota else None
+        is_resumed_overwrite = is_truncated and self.size > 0
+        is_of_file = bool(self.file) and not is_resumed_overwrite
+        self.reservation = Reservation(self, is_of_file=is_of_file) if begun.has_quota else None
 
     def announce(self, size: int) -> None:
         """Records the size that the client says the file will have. A quota then has to have space for all of it."""

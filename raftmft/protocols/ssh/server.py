@@ -262,6 +262,7 @@ class Server(asyncssh.SSHServer):
         """Starts serving a channel: SFTP if `command` is None, and otherwise scp."""
         assert self.session is not None and self._connection is not None and isinstance(channel, WindowedChannel)
         self.session.ping = self._connection.ping
+        self.session.resumes_overwrites = self.client.software.startswith("SSH-2.0-OpenSSH")  # includes lftp
         files, is_clear = self._host.file_session(self.session), self._connection.is_clear
         engine: Serving
         if command is None:

@@ -44,6 +44,8 @@ class Caveat:
     """The answer to a size query in bytes, or None if that must not find the entry."""
     writer: int = 0
     """The session that still has an overwrite of the file open, or 0."""
+    saved: int = 0
+    """The size of the overwrite's partial upload."""
 
 
 @dataclass(slots=True)

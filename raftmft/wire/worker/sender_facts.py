@@ -48,7 +48,10 @@ class SenderFacts:
             return None
         asking = self._clients.of(session)
         is_hidden = overwrite.hides_size and (asking.protocol == FTPS or _RESUMES_BY_STAT.search(asking.software))
-        return Caveat(OLD_VERSION, 0 if is_hidden else entry["size"], overwrite.writer)
+        if not is_hidden:
+            return Caveat(OLD_VERSION, entry["size"], overwrite.writer)
+        partial = self._partials.get(uid, resolved.parent, resolved.name)
+        return Caveat(OLD_VERSION, 0, overwrite.writer, partial.size if partial else 0)
 
     def of_tombstone(self, session: int, tombstone: Tombstone) -> Caveat | None:
         """Gives the size only to a session that can be part of the client's run that has uploaded the file.
