@@ -34,6 +34,7 @@ from raftmft.logs.lines import fields
 from raftmft.protocols.ssh.common.channel import Channel
 from raftmft.protocols.ssh.sftp import packets as p
 from raftmft.protocols.ssh.sftp import status
+from raftmft.protocols.ssh.sftp.early_close import ClosedEarly
 from raftmft.protocols.ssh.sftp.extended import OFFERED
 from raftmft.protocols.ssh.sftp.held_replies import HeldReplies
 from raftmft.protocols.ssh.sftp.operations import Buffers, DataReply, Operations, StoredWrite
@@ -245,6 +246,12 @@ class Engine:
     def _failure(self, request: p.Request, error: Exception) -> Buffers:
         if isinstance(error, FILE_ERRORS):
             return [p.status_reply(request.id, *status.status_of(error))]
+        if isinstance(error, ClosedEarly):
+            log.info("ending an SFTP session so that lftp sends the rest of a resumed file",
+                     extra=fields(**self._operations.about))
+            self._exit_status = 1
+            self.eof()
+            return []
         # This is a bug. Log it and fail only this request, so that the session's other files are unaffected.
         log.error("an SFTP request %s failed", type(request).__name__, exc_info=error, extra=fields(
             request=type(request).__name__, op=operation_ids.present(), **self._operations.about))

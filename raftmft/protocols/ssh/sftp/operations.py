@@ -19,6 +19,7 @@ from raftmft.files.session import FileSession, PacedData
 from raftmft.protocols.ssh.sftp import extended as x
 from raftmft.protocols.ssh.sftp import packets as p
 from raftmft.protocols.ssh.sftp import status
+from raftmft.protocols.ssh.sftp.early_close import ClosedEarly, precedes_early_close
 from raftmft.protocols.ssh.sftp.handle_names import HandleNames
 from raftmft.protocols.ssh.sftp.listing import Listing
 
@@ -54,6 +55,7 @@ class Operations:
         self._files, self._user, self._sends_link_first = files, files.user, sends_link_first
         self.about = files.user.about
         self._handles = HandleNames()
+        self._closing_early: Handle | None = None
         files.delays_acknowledgments = True
 
     def try_serve(self, request: p.Request) -> Buffers | StoredWrite | None:
@@ -104,7 +106,10 @@ class Operations:
             case p.Open():
                 return [p.handle_reply(request.id, self._handles.add(await self._open(request)))]
             case p.ByHandle(type=p.CLOSE):
-                await files.commit(self._found(self._handles.take(request.handle), Reason.NOT_FOUND))
+                closed = self._found(self._handles.take(request.handle), Reason.NOT_FOUND)
+                if closed is self._closing_early:
+                    raise ClosedEarly  # the end of the channel suspends the upload
+                await files.commit(closed)
             case p.ByHandle(type=p.READDIR):
                 listing = Listing(self._user.owner_bytes)
                 await files.read_directory(self._known(request.handle), listing.add)
@@ -118,7 +123,9 @@ class Operations:
             case p.SetAttrs(type=p.SETSTAT | p.LSETSTAT):
                 await files.set_attrs(request.target, request.attrs, follow=request.type == p.SETSTAT)
             case p.SetAttrs():
-                await files.set_attrs_of(self._known(request.target), request.attrs)
+                if precedes_early_close(target := self._known(request.target), request.attrs):
+                    self._closing_early = target
+                await files.set_attrs_of(target, request.attrs)
             case p.Rename():
                 await files.rename(request.source, request.target, replace=request.replace)
             case p.Symlink() if self._sends_link_first:
