@@ -57,7 +57,7 @@ def test_image_and_package_have_the_optional_features():
     """Both include every extra that the product uses at run time, and the programs that actions run."""
     setup = ConfigParser()
     setup.read(CHECKOUT / "setup.cfg")
-    development = {"test", "test-all", "check", "package", "fuzz", "docs", "lock"}
+    development = {"test", "test-all", "check", "package", "fuzz", "docs", "lock", "workflows"}
     extras = set(setup["options.extras_require"]) - development
     image, script, control = ((CHECKOUT / path).read_text() for path in (
         "deploy/container/Containerfile", "scripts/package", "deploy/debian/control"))

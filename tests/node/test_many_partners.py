@@ -31,6 +31,7 @@ from raftmft.node.admin.share_links import ShareLinksApi
 from raftmft.node.attention import configuration
 from raftmft.node.attention.entries import attention
 from raftmft.node.expectations.scheduler import ExpectationScheduler
+from raftmft.node.host.settings import Settings
 from raftmft.node.panel.names import KINDS, Names
 from raftmft.node.pulls import descriptions
 from raftmft.node.pulls.scheduler import PullScheduler
@@ -135,7 +136,9 @@ async def reads(site, meter):
     for path in paths:
         with meter(path):
             await site.do("GET", path)
-    others = Client([one for area in (ShareLinksApi, ApiKeysApi, Names) for one in area(site.state, site).operations()])
+    areas = (ShareLinksApi(site.state, site, Settings("n1", "127.0.0.1")), ApiKeysApi(site.state, site),
+             Names(site.state, site))
+    others = Client([one for area in areas for one in area.operations()])
     for path in (f"{V1}/links", f"{V1}/users/{ONE}/api-keys", *(f"/panel/names?of={kind}" for kind in KINDS)):
         with meter(path):
             await others.get(path)
