@@ -95,7 +95,7 @@ async def test_the_same_expectations_select_a_file_as_in_a_scan(site):
         step(site)
         watches, groups = [Watch.of(one.name, one.terms) for one in store.all() if one.terms.enabled], {}
         for user, folder, name in product((A, B), folders, NAMES):
-            selected = sorted((one for one in watches if one.selects(f"{folder}/{name}", user)),
+            selected = sorted((one for one in watches if store.selects(one, f"{folder}/{name}", user)),
                               key=lambda one: (-len(one.terms.folder), not one.terms.user))
             assert list(store.selecting(f"{folder}/{name}", user)) == selected
         for one in watches:
