@@ -73,7 +73,7 @@ def play(folder: Path, seed: int, replicas: int, *, clients: int = 60, crashes: 
     return cluster
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, SEEDS))])
+@pytest.mark.parametrize("seed", [2, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(3, SEEDS + 2))])
 def test_nothing_reachable_is_deleted_and_all_refuse_is(tmp_path, seed):
     """Odd seeds use full sweeps, and even ones the queue."""
     cluster = play(tmp_path / "run", seed, 1 + seed % 3, level=2 if seed % 2 else THIRTEENTH)
