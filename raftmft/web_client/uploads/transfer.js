@@ -38,11 +38,16 @@ function metadataOf({ path, replaces, idempotencyKey, copyNumber }) {
  * Sends `item.file`, and continues the upload `item.id` if there is one. Calls `onCreated(id)` and `onProgress(bytes)`.
  * Before each PATCH, it awaits `beforeSending(end)` with the offset that the request can reach.
  * Rejects with an Error as `api` does, which also has the `method` of the failed request, or with the signal's reason.
+ * After that, it calls nothing and sends nothing.
  */
 export function transfer(item, { signal, onCreated, beforeSending, onProgress }) {
   return new Promise((resolve, reject) => {
     let watchdog;
+    // The library's abort() stops only a request in flight. During a read of the file, it goes on to report progress
+    // and to send the request.
+    const ended = new AbortController();
     function end(error) {
+      ended.abort();
       clearTimeout(watchdog);
       signal.removeEventListener("abort", onAbort);
       if (!error) return resolve();
@@ -63,19 +68,21 @@ export function transfer(item, { signal, onCreated, beforeSending, onProgress })
       retryDelays: null,
       storeFingerprintForResuming: false,
       async onBeforeRequest(request) {
+        ended.signal.throwIfAborted();
         if (request.getMethod() === "PATCH") {
           clearTimeout(watchdog);
           await beforeSending(Number(request.getHeader("Upload-Offset")) + CHUNK_BYTES).catch((error) => {
             end(error);
             throw error;
           });
+          ended.signal.throwIfAborted();
         }
-        signal.throwIfAborted(); // the library's abort() misses a request that it has prepared but not sent
         expectProgress();
         if (request.getMethod() === "POST") request.setHeader("Upload-Metadata", metadataOf(item));
       },
       onUploadUrlAvailable: () => onCreated(lastSegment(upload.url)),
       onProgress(bytes) {
+        if (ended.signal.aborted) return;
         expectProgress();
         onProgress(bytes);
       },
