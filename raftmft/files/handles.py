@@ -326,6 +326,10 @@ class OpenHandles:
             self.remove(handle)
         return handles
 
+    def is_reading(self, path: Path) -> bool:
+        """Returns whether a published file is open that had this path when it was opened."""
+        return any(isinstance(handle, ReadFile) and handle.path == path for handle in self._open)
+
     def uploads(self) -> list[Upload]:
         """Returns the uploads that these handles write to."""
         return list({handle.upload for handle in self._writers()})

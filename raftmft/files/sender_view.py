@@ -12,6 +12,9 @@ kinds of entries whose size could mislead (wire/worker/sender_facts.py):
 
 Readers depend on LSTAT, FSTAT, listings and HTTP's HEAD, so those describe the published file. A client that takes its
 offset from them is refused when it writes (write/resume_guard.py), for which the login remembers what it was told.
+
+A *mount* (sshfs) has the version string of OpenSSH, but may send a size query for every lookup, and reads no more than
+the result. A channel that has shown itself to be one gets the real size of an old version.
 """
 
 from __future__ import annotations
@@ -29,12 +32,13 @@ from raftmft.files.paths import Path
 from raftmft.files.user_session import UserSession
 from raftmft.files.write.resume_guard import HIDDEN, SAVED_OVERWRITE, OverwriteRecord, Reported, ResumeGuard
 from raftmft.files.write.upload import Upload
-from raftmft.wire.worker.names import PARTIAL, TAKEN, Found
+from raftmft.wire.worker.names import OLD_VERSION, PARTIAL, TAKEN, Found
 from raftmft.wire.worker.uploads import Begun, ProbeWriter
 
 MAX_REPORTED = 64
 """How many sizes a login remembers."""
 MAX_PROBES = 3
+STALE_SIZE = "the size that was reported for this file is that of an interrupted upload; open it again"
 
 
 class Query(Enum):
@@ -54,13 +58,25 @@ class SenderView:
 
     def __init__(self, lookup: Lookup, user: UserSession) -> None:
         self._lookup, self._user, self._reported = lookup, user, user.reported_sizes
+        self.is_mount = False
+
+    def note_query_of_open_file(self, path: Path) -> None:
+        """Recognizes a mount by the size query that follows each of its opens for reading.
+
+        Raises FileError, which fails that open, while the mount may have cached a size that is too small.
+        """
+        self.is_mount = True
+        if self._was_told_progress(path):
+            raise FileError(Reason.FAILED, STALE_SIZE)
+
+    def _was_told_progress(self, path: Path) -> bool:
+        reported = self._reported.get(path)
+        return reported is not None and (reported == HIDDEN or reported.kind == SAVED_OVERWRITE)
 
     async def report(self, path: Path, found: Found, query: Query) -> Found:
         """Returns what the client is told about a lookup, and remembers it. Raises one of FILE_ERRORS."""
         is_size_query = query is not Query.ATTRIBUTES
-        before = self._reported.get(path)
-        has_progress = before is not None and (before == HIDDEN or before.kind == SAVED_OVERWRITE)
-        if query is Query.NO_SIZE or found.upload or (not is_size_query and has_progress):
+        if query is Query.NO_SIZE or found.upload or (not is_size_query and self._was_told_progress(path)):
             return found
         if is_size_query and found.caveat is not None:
             found = await self.settled(path, found)
@@ -68,7 +84,9 @@ class SenderView:
         self._reported.pop(path, None)
         if entry is None or entry.kind != "file":
             return found
-        if caveat is not None and is_size_query and caveat.saved > 1 and self._user.resumes_overwrites:
+        if caveat is not None and caveat.kind == OLD_VERSION and self.is_mount:
+            caveat = replace(caveat, progress=entry.size)
+        elif caveat is not None and is_size_query and caveat.saved > 1 and self._user.resumes_overwrites:
             caveat = replace(caveat, kind=SAVED_OVERWRITE, progress=caveat.saved - 1)
         if caveat is not None and (is_size_query or caveat.kind == PARTIAL):
             if caveat.progress is None or (caveat.kind == TAKEN and query is Query.SIZE_BEFORE_TRANSFER):

@@ -132,6 +132,8 @@ class FileSession:
         """
         self._begin()
         resolved = await self._lookup.resolve(path)
+        if query is Query.SIZE and self.user.resumes_overwrites and self._handles.is_reading(resolved):
+            self._view.note_query_of_open_file(resolved)
         if not self._inline.of_login():
             found, own = await self._lookup.look(resolved, follow=follow), None
         else:
@@ -139,6 +141,10 @@ class FileSession:
         if own is not None:
             return own.present_attrs(self.user.uid)
         return self._lookup.attrs_in(await self._view.report(resolved, found, query))
+
+    def mark_as_mount(self) -> None:
+        """Declares that the client reads no more of a file than a size query has returned (sender_view.py)."""
+        self._view.is_mount = True
 
     async def resolve(self, path: bytes) -> Path:
         """Returns the names of a path from the home, without "." and ".."."""

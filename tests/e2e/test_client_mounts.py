@@ -4,6 +4,7 @@ what came of it is read through another.
 
 from __future__ import annotations
 
+import asyncio
 import os
 import shutil
 import sqlite3
@@ -13,6 +14,7 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 
+import asyncssh
 import pytest
 
 from tests.e2e.clients.base import Door, run
@@ -115,6 +117,25 @@ def test_names_links_and_a_database_are_the_same_at_another_node(home: Home) -> 
     assert copy.execute("pragma integrity_check").fetchone() == ("ok",)
     assert copy.execute("select count(*) from t").fetchone() == (500,)
     copy.close()
+
+
+@needs_sshfs
+@needs_fuse
+def test_a_mount_that_follows_links_reads_the_old_file_after_an_interrupted_overwrite(home: Home) -> None:
+    """With `follow_symlinks`, sshfs sends STAT in place of LSTAT, and the kernel reads no more than that size."""
+    door, old = home.doors[0], os.urandom(100_000)
+
+    async def interrupt_an_overwrite() -> None:
+        async with (asyncssh.connect(door.host, door.port, username=door.user, client_keys=[door.key], config=[],
+                                     known_hosts=str(door.known_hosts), agent_path=None) as connection,
+                    connection.start_sftp_client() as sftp):
+            async with sftp.open(f"{home.remote}/a", "wb") as file:
+                await file.write(old)
+            await (await sftp.open(f"{home.remote}/a", "wb")).write(b"new")
+            connection.abort()
+
+    asyncio.run(interrupt_an_overwrite())
+    assert (home.at(0, "-o", "follow_symlinks") / "a").read_bytes() == old
 
 
 def git(folder: Path, *words: object) -> str:

@@ -13,8 +13,9 @@ import pytest
 from raftmft.files.attrs import FileAttrs
 from raftmft.files.errors import FILE_ERRORS, CannotResume
 from raftmft.files.stream_upload import APPEND
-from raftmft.protocols.ssh.sftp.packets import FXF_WRITE
+from raftmft.protocols.ssh.sftp.packets import FXF_READ, FXF_WRITE
 from tests.files import sender_world as s
+from tests.sftp.raw_client import Status
 
 SEEDS = range(*map(int, os.environ.get("RAFTMFT_SENDER_SEEDS", "0:50").split(":")))
 STARTERS = [(s.put, "sftp", ""), (s.ftp_store, "ftps", ""), (s.https_put, "https", ""), (s.put, "sftp", "OpenSSH")]
@@ -154,6 +155,29 @@ def test_the_size_is_hidden_only_once_the_writer_has_gone(run):
         await interrupt(world, b"in/partial", None)
         assert await s.listing(reader) == {b"a": len(OLD)}
         assert await s.listing(await world.connect("ftps", "FileZilla")) == {b"a": None, b"partial": 1499}
+    run(test)
+
+
+def test_a_mount_gets_the_published_size_and_cannot_read_a_file_for_which_it_has_cached_a_smaller_one(run):
+    async def test(world):
+        await interrupt(world)
+        mounted, reconnected, sender = [world.sftp_of(await world.connect(software="OpenSSH")) for _ in range(3)]
+        await mounted.lstat(".")
+        assert (await mounted.stat("in/a")).size == len(OLD)
+
+        await sender.realpath(".")
+        await sender.lstat("in/a")
+        assert await sender.read_all("in/a") == OLD and (await sender.stat("in/a")).size == 0
+
+        assert (await reconnected.stat("in/a")).size == 0
+        for _ in range(2):  # the kernel keeps the size for a second
+            handle = await reconnected.open_file("in/a", FXF_READ)
+            with pytest.raises(Status, match="open it again"):
+                await reconnected.stat("in/a")
+            await reconnected.close_handle(handle)
+        assert (await reconnected.stat("in/a")).size == len(OLD)
+        await reconnected.open_file("in/a", FXF_READ)
+        assert (await reconnected.stat("in/a")).size == len(OLD)
     run(test)
 
 

@@ -56,6 +56,7 @@ class Operations:
         self.about = files.user.about
         self._handles = HandleNames()
         self._closing_early: Handle | None = None
+        self._is_first_request = True
         files.delays_acknowledgments = True
 
     def try_serve(self, request: p.Request) -> Buffers | StoredWrite | None:
@@ -93,6 +94,11 @@ class Operations:
     async def serve(self, request: p.Request) -> Buffers | DataReply | StoredWrite:
         """Performs a request for which `try_serve` has returned None, and returns its reply."""
         files = self._files
+        if self._is_first_request:
+            self._is_first_request = False
+            # sshfs begins with an LSTAT of its root, unless it reconnects. sftp and lftp never do.
+            if self._user.resumes_overwrites and type(request) is p.ByPath and request.type == p.LSTAT:
+                files.mark_as_mount()
         match request:
             case p.Write():
                 target = self._handles.known(request.handle)
