@@ -109,7 +109,7 @@ def test_a_standby_steps_in_and_back_and_a_second_signal_ends_a_stop(cluster):
 def test_every_drill_passes_and_really_hurts(cluster, tmp_path):
     cluster.unpin()
     drills = []
-    for kinds in (["rolling-restart", "disk-full", "restore-backup"], ["kill-leader", "pause", "partition"]):
+    for kinds in (["rolling-restart"], ["disk-full", "restore-backup"], ["kill-leader", "pause", "partition"]):
         term = cluster.status()["term"]
         done = cluster.run("drill", *kinds, "--seconds=3", "--max-gap=30", f"--report-dir={tmp_path}", "-ojson",
                            "--rate=1", check=False)
@@ -121,7 +121,7 @@ def test_every_drill_passes_and_really_hurts(cluster, tmp_path):
     assert (logs.count("stopped cleanly"), logs.count("last stop was not clean")) == (3, 1) and "disk full" in logs
     assert "drill: kill of" in json.dumps(cluster.audit("--kind", "admin"))
     assert [user["name"] for user in json.loads(cluster.run("user", "list", "-ojson").stdout)] == ["demo"]
-    assert len(list(tmp_path.glob("drill-*.html"))) == len(list(tmp_path.glob("drill-*.json"))) == 2
+    assert len(list(tmp_path.glob("drill-*.html"))) == len(list(tmp_path.glob("drill-*.json"))) == 3
 
 
 def test_a_real_cluster_refuses_unasked_drills_and_a_mistyped_address(hosts):

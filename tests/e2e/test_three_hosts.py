@@ -8,11 +8,11 @@ import secrets
 import shutil
 import time
 from collections.abc import Callable, Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
 
+from raftmft import __version__
 from raftmft.cli.client import Client
 from raftmft.errors import RaftmftError
 from tests import tiers
@@ -52,28 +52,35 @@ def page_blocks() -> dict[str, str]:
     return {label: block.text for label, block in labelled_blocks("docs/getting-started/install.md").items()}
 
 
-@pytest.fixture
-def machines(tmp_path: Path) -> Iterator[Machines]:
-    machines = Machines(tmp_path, page_blocks()["every host"])
+@pytest.fixture(scope="module")
+def machines(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machines]:
+    """Has the host A, with the program installed by the page's lines."""
+    folder, blocks = tmp_path_factory.mktemp("machines"), page_blocks()
+    machines = Machines(folder, blocks["every host"])
     try:
         machines.open()
+        checkout = folder / "checkout"
+        shutil.copytree(CHECKOUT, checkout, ignore=shutil.ignore_patterns(".*", "build", "*.egg-info", "__pycache__"))
+        hardened = "umask 077; export PIP_USER=yes\n"
+        machines.add("a", 1).run(hardened + blocks["every host, install"], network=False, cwd=checkout, timeout_s=600)
         yield machines
     finally:
         machines.close()
 
 
-def follow_the_page(machines: Machines, tmp_path: Path) -> tuple[Machine, Machine, Machine, Machine]:
+def test_the_installation_on_a_hardened_host_can_be_run_by_the_service_and_lists_its_libraries(machines) -> None:
+    a = machines.all[0]
+    assert __version__ in a.run("cd /; runuser -u raftmft -- raftmft --version").stdout.decode()
+    a.run("grep -q pkg:pypi/ldap3@ /opt/raftmft/share/doc/raftmft/sbom.cdx.json")
+
+
+def follow_the_page(machines: Machines) -> tuple[Machine, Machine, Machine, Machine]:
     """A cluster of three and a client, by the page's lines alone; a person would only carry the files."""
     blocks = page_blocks()
     assert list(blocks) == ["every host", "every host, install", "host A", "host A, tokens", "host B", "host C",
                             "client, key", "host B, later", "client", "every host, port 22",
                             "host A, a token for a witness"], "each is run below"
-    a = machines.add("a", 1)
-    checkout = tmp_path / "checkout"
-    shutil.copytree(CHECKOUT, checkout, ignore=shutil.ignore_patterns(".*", "build", "*.egg-info", "__pycache__"))
-    hardened = "umask 077; export PIP_USER=yes\n"
-    a.run(hardened + blocks["every host, install"], network=False, cwd=checkout, timeout_s=600)
-    a.run("grep -q pkg:pypi/ldap3@ /opt/raftmft/share/doc/raftmft/sbom.cdx.json")
+    a = machines.all[0]
     b, c, client = machines.add("b", 2, like=a), machines.add("c", 3, like=a), machines.add("client", 100, like=a)
     a.run(blocks["host A"])
     a.run(blocks["host A, tokens"])
@@ -118,8 +125,8 @@ def is_whole(document: Status) -> bool:
 
 
 @pytest.mark.timed
-def test_three_hosts_by_the_page(machines: Machines, tmp_path: Path) -> None:
-    a, b, c, client = follow_the_page(machines, tmp_path)
+def test_three_hosts_by_the_page(machines: Machines) -> None:
+    a, b, c, client = follow_the_page(machines)
     hosts = {host.name: host for host in (a, b, c)}
     for host in hosts.values():
         wait_for(f"all three as {host.name} sees it", lambda host=host: status_if(host, is_whole))
