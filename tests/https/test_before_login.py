@@ -143,6 +143,8 @@ def test_a_challenged_stream_cannot_be_repeated_with_a_length_of_zero(site):
     assert statuses(request("PUT /a", "Content-Length: 1", forwarded) + b"a", empty(LOGIN, forwarded)) == [401, 400]
     assert statuses(stream(), stream(LOGIN), empty(LOGIN)) == [401, 200, 200]
     assert statuses(stream(), empty(), empty(LOGIN)) == [401, 401, 200]
+    proxied = [request("PUT /a", "Content-Length: 1", forwarded, *login) + b"a" for login in ((), (LOGIN,))]
+    assert statuses(*proxied, empty(LOGIN, forwarded)) == [401, 200, 200]
 
 
 @pytest.mark.parametrize("headers", [

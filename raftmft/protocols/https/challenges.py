@@ -36,7 +36,7 @@ async def guarded(host: Host, handle: Handler, request: Request) -> Response | N
             with suppress(RaftmftError):
                 await host.ask(NoteChallenge(_key_of(request), await request.may_have_content()))
         raise
-    if is_basic and request.content_length is None:  # the content has arrived, so the next file may be empty
+    if is_basic and request.content_length != 0:  # the content has arrived, so the next file may be empty
         with suppress(RaftmftError):
             await host.ask(NoteChallenge(_key_of(request), False))
     return response
