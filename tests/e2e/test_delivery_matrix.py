@@ -42,7 +42,7 @@ from tests.ports import own_address
 pytestmark = [pytest.mark.soak,
               pytest.mark.skipif(not (NGINX and HAPROXY), reason="a proxy is missing: ./scripts/setup workflows")]
 
-NAME, SIZE, CUT_AFTER_BYTES = "orders.bin", 2 * MIB + 77, 7 * MIB // 4
+SIZE, CUT_AFTER_BYTES = 2 * MIB + 77, 7 * MIB // 4
 PARALLEL_CELLS = 6
 HAPROXY_PORT = 2121
 PASSIVE_PORTS = [range(first, first + 20) for first in (61000, 61100, 61200)]
@@ -176,8 +176,10 @@ class Trial:
 
     def __init__(self, site: Site, cell: Cell) -> None:
         self._site, self._cluster, self._cell, self._user = site, site.cluster, cell, user_of(cell)
-        self._remote = f"/inbox/{NAME}" if cell.destination.is_drop_box else f"/{NAME}"
-        self._local = site.folder / self._user / NAME
+        # All cells have one address, and a Basic challenge names no user, so only the path tells them apart.
+        self._name = f"orders-{self._user}.bin"
+        self._remote = f"/inbox/{self._name}" if cell.destination.is_drop_box else f"/{self._name}"
+        self._local = site.folder / self._user / self._name
         self._random = random.Random(str(cell))
         self._turn = self._random.randrange(len(self._cluster.names))
         self._versions: dict[str, bytes] = {}
@@ -236,7 +238,7 @@ class Trial:
         self.outputs.append(f"--- {self._user}: {report}\n{output}")
 
         errors = self._wait_for_rules()
-        expected = [f"{NAME}: old"] * ("old" in self._versions) + [f"{NAME}: new"] * has_succeeded
+        expected = [f"{self._name}: old"] * ("old" in self._versions) + [f"{self._name}: new"] * has_succeeded
         delivered, stored = self._delivered(), self._stored()
         expected_stored = [] if self._cell.destination.is_drop_box else expected[-1:]
         if sorted(delivered) != sorted(expected) or stored != expected_stored or errors:
