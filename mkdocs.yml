@@ -28,61 +28,64 @@ nav:
       - getting-started/tutorial.md
       - getting-started/containers.md
       - getting-started/sizing.md
-  - Guides:
-      - guides/users.md
-      - guides/onboarding.md
-      - guides/sharing.md
-      - guides/limits.md
-      - guides/directories.md
-      - guides/import.md
-      - guides/clients.md
-      - guides/ftps.md
-      - guides/file-api.md
-      - guides/https-logins.md
-      - guides/web-client.md
-      - guides/web-accounts.md
-      - guides/uploads.md
-      - guides/resumable-uploads.md
-      - guides/links.md
-      - guides/transfers.md
-      - guides/failures.md
-      - guides/expected-files.md
-      - guides/pull-jobs.md
-      - guides/rules.md
-      - guides/actions.md
-      - guides/connections.md
-      - guides/inspection.md
-      - Retention and legal holds: guides/retention.md
-      - Restore files and users: guides/restore.md
-      - guides/evidence.md
-      - guides/receipts.md
-      - guides/configuration.md
-      - guides/panel.md
-  - Operations:
+  - For partners:
+      - partners/sftp.md
+      - partners/ftps.md
+      - partners/web-client.md
+      - partners/file-api.md
+      - partners/https-logins.md
+      - partners/uploads.md
+      - partners/resumable-uploads.md
+  - Accounts:
+      - accounts/onboarding.md
+      - accounts/users.md
+      - accounts/sharing.md
+      - accounts/limits.md
+      - accounts/directories.md
+      - accounts/web-accounts.md
+      - accounts/links.md
+      - accounts/import.md
+  - Automate and track:
+      - automation/rules.md
+      - automation/actions.md
+      - automation/inspection.md
+      - automation/connections.md
+      - automation/pull-jobs.md
+      - automation/expected-files.md
+      - automation/transfers.md
+      - automation/failures.md
+      - automation/receipts.md
+      - automation/audit.md
+  - Protect and recover:
+      - recovery/retention.md
+      - recovery/backups.md
+      - recovery/backup-targets.md
+      - recovery/restore-files.md
+      - recovery/recover-cluster.md
+      - recovery/restored-cluster.md
+      - recovery/ransomware.md
+      - recovery/second-site.md
+  - Operate:
+      - operations/panel.md
       - operations/cli.md
       - operations/status.md
+      - operations/configuration.md
       - operations/options.md
-      - operations/members.md
-      - operations/availability.md
       - operations/https.md
       - operations/reverse-proxy.md
       - operations/ftps.md
+      - operations/members.md
+      - operations/availability.md
       - operations/storage.md
       - operations/monitoring.md
       - operations/logs.md
       - operations/api.md
+      - operations/runbook.md
+      - operations/upgrade.md
       - operations/keys.md
       - operations/ca.md
       - operations/security.md
       - operations/security-policy.md
-      - operations/upgrade.md
-      - operations/backups.md
-      - operations/backup-targets.md
-      - operations/recovery.md
-      - operations/restored-cluster.md
-      - operations/ransomware.md
-      - operations/second-site.md
-      - operations/runbook.md
   - Reference:
       - reference/commands.md
       - reference/options.md

@@ -1,4 +1,4 @@
-"""Rights against a tiny model, which is the paragraph of docs/guides/sharing.md and knows nothing of views.py."""
+"""Rights against a tiny model, which is the paragraph of docs/accounts/sharing.md and knows nothing of views.py."""
 
 import os
 import random

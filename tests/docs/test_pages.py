@@ -33,39 +33,40 @@ from tests.e2e.harness import kill_node, wait_for
 from tests.partners.partners import Partner
 
 HOSTS = {"a": "127.0.0.1", "b": "127.0.0.2", "c": "127.0.0.3", "d": "127.0.0.4"}
-ROUTINE_OPERATIONS = tuple(f"docs/operations/{name}.md"
-                           for name in ("status", "logs", "storage", "members", "keys", "ca", "options", "api", "cli",
-                                        "backups"))
+ROUTINE_OPERATIONS = (*(f"docs/operations/{name}.md" for name in ("status", "logs", "storage", "members", "keys", "ca",
+                                                                  "options", "api", "cli")),
+                      "docs/recovery/backups.md")
 """Pages that run in this order on one shared cluster, which is faster than starting a cluster for each."""
 HERE = (
     "README.md",
     "docs/getting-started/tutorial.md",
-    "docs/guides/clients.md",
-    "docs/guides/configuration.md",
-    "docs/guides/evidence.md",
-    "docs/guides/expected-files.md",
-    "docs/guides/https-logins.md",
-    "docs/guides/import.md",
-    "docs/guides/limits.md",
-    "docs/guides/links.md",
-    "docs/guides/panel.md",
-    "docs/guides/pull-jobs.md",
-    "docs/guides/retention.md",
-    "docs/guides/rules.md",
-    "docs/guides/sharing.md",
-    "docs/guides/users.md",
-    "docs/guides/web-accounts.md",
+    "docs/partners/sftp.md",
+    "docs/operations/configuration.md",
+    "docs/automation/audit.md",
+    "docs/automation/expected-files.md",
+    "docs/partners/https-logins.md",
+    "docs/accounts/import.md",
+    "docs/accounts/limits.md",
+    "docs/accounts/links.md",
+    "docs/operations/panel.md",
+    "docs/automation/pull-jobs.md",
+    "docs/recovery/retention.md",
+    "docs/automation/rules.md",
+    "docs/accounts/sharing.md",
+    "docs/accounts/users.md",
+    "docs/accounts/web-accounts.md",
     "docs/operations/availability.md",
-    "docs/operations/recovery.md",
+    "docs/recovery/recover-cluster.md",
     "docs/operations/upgrade.md",
     *ROUTINE_OPERATIONS,
 )
 ELSEWHERE = {
-    "docs/guides/connections.md": "its servers are examples; tests/e2e/test_connections.py uses real ones",
-    "docs/guides/receipts.md": "its transfers are examples; tests/panel/test_reports_page.py uses a real one",
-    "docs/guides/restore.md": "its snapshots are examples; tests/e2e/test_restore_from_backup.py makes real ones",
-    "docs/operations/backup-targets.md": "its servers are examples; tests/repository uses real ones",
-    "docs/guides/directories.md": "its servers are examples; tests/e2e/test_directories.py uses a real one",
+    "docs/automation/connections.md": "its servers are examples; tests/e2e/test_connections.py uses real ones",
+    "docs/automation/receipts.md": "its transfers are examples; tests/panel/test_reports_page.py uses a real one",
+    "docs/recovery/restore-files.md":
+        "its snapshots are examples; tests/e2e/test_restore_from_backup.py makes real ones",
+    "docs/recovery/backup-targets.md": "its servers are examples; tests/repository uses real ones",
+    "docs/accounts/directories.md": "its servers are examples; tests/e2e/test_directories.py uses a real one",
     "docs/getting-started/install.md": "tests/e2e/test_three_hosts.py runs it",
     "docs/getting-started/containers.md":
         "there is no container engine; see tests/test_deploy.py and tests/e2e/test_stateful_set.py",
@@ -242,22 +243,22 @@ def test_tutorial(hosts: Hosts) -> None:
 
 def test_users(hosts: Hosts) -> None:
     key = hosts.run("a", "ssh-keygen -lf laptop.key.pub").split()[1]
-    run_all(hosts.terminal("a", **{"SHA256:uNiVztksCsDhcc0u9e8BrSl1wnxDp8a9hxBBnMeF9nM": key}), "docs/guides/users.md")
-    run_all(hosts.terminal("a"), "docs/guides/https-logins.md")
+    run_all(hosts.terminal("a", **{"SHA256:uNiVztksCsDhcc0u9e8BrSl1wnxDp8a9hxBBnMeF9nM": key}), "docs/accounts/users.md")
+    run_all(hosts.terminal("a"), "docs/partners/https-logins.md")
     hosts.run("a", "echo secret > secret.txt")
-    run_all(hosts.terminal("a"), "docs/guides/web-accounts.md")
+    run_all(hosts.terminal("a"), "docs/accounts/web-accounts.md")
 
 
-@pytest.mark.parametrize("page", [f"docs/guides/{name}.md"
-                                  for name in ("sharing", "retention", "limits", "rules", "configuration")])
+@pytest.mark.parametrize("page", [f"docs/{name}.md" for name in (
+    "accounts/sharing", "recovery/retention", "accounts/limits", "automation/rules", "operations/configuration")])
 def test_partners(hosts: Hosts, page: str) -> None:
     run_all(hosts.terminal("a"), page)
 
 
 def test_evidence(hosts: Hosts) -> None:
     with_a_file_of_acme(hosts)
-    run_all(hosts.terminal("a"), "docs/guides/evidence.md")
-    run_all(hosts.terminal("a"), "docs/guides/expected-files.md")
+    run_all(hosts.terminal("a"), "docs/automation/audit.md")
+    run_all(hosts.terminal("a"), "docs/automation/expected-files.md")
 
 
 def test_pull_jobs(hosts: Hosts, sftp_partner: Partner) -> None:
@@ -266,7 +267,7 @@ def test_pull_jobs(hosts: Hosts, sftp_partner: Partner) -> None:
         sftp_partner.put(f"out/{name}", name.encode(), mtime=1_700_000_000)
     hosts.run("a", f"raftmft config set rules.allowed_hosts {sftp_partner.address}")
     run_all(hosts.terminal("a", **{"sftp://acme@sftp.bank.example": url, "bank_host_key.pub": host_key, "bank.key": key,
-                                   "--every 5m": "--every 5m --stable-for 0"}), "docs/guides/pull-jobs.md")
+                                   "--every 5m": "--every 5m --stable-for 0"}), "docs/automation/pull-jobs.md")
     assert sftp_partner.names() == ["out/notes.txt"]
     assert "day1.xml" in hosts.run("a", "raftmft file list /:statements")
 
@@ -286,7 +287,7 @@ def test_clients(members: Members) -> None:
     hosts = members("abc")
     with_acme(hosts)
     interrupt_an_upload(hosts)
-    run_all(hosts.terminal("b"), "docs/guides/clients.md")
+    run_all(hosts.terminal("b"), "docs/partners/sftp.md")
     assert (hosts.home / "copy.csv").read_bytes() == (hosts.home / "report.csv").read_bytes()
     hosts.run("b", f"echo 'get big.iso back.iso' | {SFTP}; cmp big.iso back.iso")
 
@@ -305,12 +306,12 @@ def interrupt_an_upload(hosts: Hosts) -> None:
 
 def test_import(hosts: Hosts) -> None:
     hosts.run("a", "raftmft group add carriers")
-    run_all(hosts.terminal("a"), "docs/guides/import.md")
+    run_all(hosts.terminal("a"), "docs/accounts/import.md")
 
 
 def test_panel(hosts: Hosts) -> None:
     hosts.run("a", "echo secret > secret.txt")
-    run_all(hosts.terminal("a"), "docs/guides/panel.md")
+    run_all(hosts.terminal("a"), "docs/operations/panel.md")
 
 
 def test_upgrade(members: Members) -> None:
@@ -347,7 +348,7 @@ def sessions(hosts: Hosts) -> list[str]:
 def test_recovery(members: Members) -> None:
     hosts = members("abc")
     with_a_file_of_acme(hosts)
-    steps = labelled_blocks("docs/operations/recovery.md")
+    steps = labelled_blocks("docs/recovery/recover-cluster.md")
     assert list(steps) == ["any host", "a member with the mount", "any member", "a member that serves",
                            "the damaged host", "the empty host", "each survivor", "the best survivor",
                            "the first new host", "any new host", "the restored cluster",

@@ -1,6 +1,6 @@
 """The other two troubles that `raftmft recover` ends: every certificate has expired, every address is another one.
 
-Both as docs/operations/recovery.md tells it, on real processes and through the command line alone.
+Both as docs/recovery/recover-cluster.md tells it, on real processes and through the command line alone.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ def replaced(hosts: Hosts, by: Host, host: Host) -> None:
 
 
 def come_back(hosts: Hosts, survivor: Host, *others: Host) -> None:
-    """Follows docs/operations/recovery.md: recovers one member and joins the others to it. All nodes are stopped before
+    """Follows docs/recovery/recover-cluster.md: recovers one member and joins the others to it. All nodes are stopped before
     the call, and running after it.
     """
     recover(hosts, survivor)

@@ -1,4 +1,4 @@
-"""The retention domain: expiry, versions, trash, write-once periods and legal holds (docs/guides/retention.md).
+"""The retention domain: expiry, versions, trash, write-once periods and legal holds (docs/recovery/retention.md).
 
 This package owns the commands and tables for policies, holds, keepers and kept content. Its top-level modules are built
 on the file system: they apply administrators' commands (management.py), expire files and restore them. The subpackage

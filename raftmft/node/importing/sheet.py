@@ -91,7 +91,7 @@ def _columns(titles: list[str], ignored: frozenset[str], with_passwords: bool) -
     columns = [replace(column, field="number") if column.title.casefold() in ignored or (
         "password" in column.field and not with_passwords) else column for column in columns]
     if unknown := [column.title for column in columns if column.title and not column.field]:
-        raise ValueError("an unknown column could be a restriction; rename it (docs/guides/import.md), or give "
+        raise ValueError("an unknown column could be a restriction; rename it (docs/accounts/import.md), or give "
                          + " ".join(f"--ignore {shlex.quote(title)}" for title in unknown))
     fields = ["enabled" if column.field == "disabled" else column.field for column in columns]
     for at, field in enumerate(fields):

@@ -1,4 +1,4 @@
-"""The limits that protect the FTP ports. docs/guides/ftps.md lists them."""
+"""The limits that protect the FTP ports. docs/partners/ftps.md lists them."""
 
 MAX_LINE_BYTES = 4096 + 256
 """A command with the longest path."""

@@ -9,7 +9,7 @@ from pathlib import Path
 from tests.e2e.clients.uploaders import UPLOADERS
 from tests.e2e.test_delivery_matrix import CELLS, DELIVERED, FAILS, REFUSED, RESTARTED, RESUMED, Cell
 
-GUIDE = Path(__file__).parents[3] / "docs/guides/clients.md"
+GUIDE = Path(__file__).parents[3] / "docs/partners/sftp.md"
 PRECEDENCE = (FAILS, REFUSED, RESUMED, RESTARTED, DELIVERED)
 """A column shows the first of these that one of its cells has. Whether anything is left to resume depends on timing."""
 
