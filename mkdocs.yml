@@ -34,12 +34,12 @@ nav:
       - partners/web-client.md
       - partners/file-api.md
       - partners/https-logins.md
-      - partners/uploads.md
       - partners/resumable-uploads.md
   - Accounts:
       - accounts/onboarding.md
       - accounts/users.md
       - accounts/sharing.md
+      - accounts/uploads.md
       - accounts/limits.md
       - accounts/directories.md
       - accounts/web-accounts.md
