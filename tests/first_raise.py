@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from hashlib import sha256
 
-from raftmft.core import features
+from raftmft.core import levels
 from raftmft.core.commands import FeatureRaise
 from raftmft.core.machine.state_machine import Entry, Machine
 from raftmft.core.outcome import Outcome
@@ -33,7 +33,7 @@ def remembered(machine: Machine) -> Iterator[None]:
     def apply_batch(entries: Sequence[Entry]) -> list[Outcome]:
         if len(entries) != 1 or not isinstance(entries[0].envelope.command, FeatureRaise):
             return really_apply(entries)
-        layout = tuple(statement for level in features.CURRENT._levels for statement in level.changes)
+        layout = tuple(statement for level in levels.CURRENT._levels for statement in level.changes)
         key = (sha256(image_of(machine._db)).digest(), repr(entries[0]), layout)
         if key in _results:
             state, outcomes = _results[key] = _results.pop(key)

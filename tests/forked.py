@@ -41,7 +41,7 @@ from typing import Any
 
 RAFTMFT = [sys.executable, "-m", "raftmft"]
 WORKER_MODULE = "raftmft.worker.main"
-BACKUP_MODULE = "raftmft.node.backup.tasks.main"
+BACKUP_MODULE = "raftmft.features.backup.tasks.main"
 NOT_SHORT = {"node", "dev", "bench"}
 READ_AT_START = ("PYTHON", "LD_", "LC_", "LANG", "TZ", "MALLOC_")
 """Variables that a running interpreter does not read again. A process that needs other values is not forked,
@@ -227,7 +227,7 @@ def _serve(name: str, results: str = "") -> None:
     if name in ("commands", "both"):
         modules += [COMMANDS[command][0] for command in COMMANDS.keys() - NOT_SHORT]
     if name != "commands":
-        modules += ["raftmft.cli.node", "raftmft.node.process", WORKER_MODULE]
+        modules += ["raftmft.cli.server.node", "raftmft.server.process", WORKER_MODULE]
     for module in [*modules, "raftmft.node.host.restart", "tests.e2e.injection"]:
         importlib.import_module(module)
     warm_up.for_commands() if name == "commands" else warm_up.for_nodes()

@@ -12,9 +12,9 @@ import sys
 from typing import Any
 
 from raftmft.core import commands as c
-from raftmft.core import features
+from raftmft.core import levels
 from raftmft.core.command import Command, Path, command
-from raftmft.core.features import LEVELS, Features, Level
+from raftmft.core.levels import LEVELS, Features, Level
 from raftmft.core.machine import state_machine
 from raftmft.core.machine.state_machine import Machine
 
@@ -74,11 +74,11 @@ def install() -> None:
     import raftmft
 
     raftmft.__version__ = VERSION
-    features.CURRENT = FEATURES
+    levels.CURRENT = FEATURES
     c.COMMANDS[NUMBER] = MarkedMkdir
     state_machine.Machine = NextMachine  # type: ignore[misc]
 
-    from raftmft.node.epoch import Epoch
+    from raftmft.node.runtime.epoch import Epoch
 
     submit = Epoch.submit
 

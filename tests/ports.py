@@ -7,7 +7,7 @@ import os
 import socket
 from collections.abc import Iterator
 
-from raftmft.cli.dev import PORTS, PORTS_VARIABLE, is_free
+from raftmft.cli.server.dev import PORTS, PORTS_VARIABLE, is_free
 
 BLOCK = 1000
 RESERVED = 500

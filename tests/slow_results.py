@@ -24,8 +24,8 @@ from raftmft.cluster import keyexport
 from raftmft.core.identity.credentials.host_keys import ECDSA, ED25519, RSA
 from raftmft.node.keys import hashes
 from raftmft.node.keys.sshkeys import SSHKey, make_ssh_key
-from raftmft.node.offline import bootstrap
 from raftmft.repository import keys
+from raftmft.server.offline import bootstrap
 
 folder: Path | None = None
 """Has the results. It is None unless they are reused in this process."""

@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any
 
 import raftmft
-from raftmft.core import features
+from raftmft.core import levels
 
 ROOT = Path(raftmft.__file__).parent
 STATEMENT = re.compile(r"\s*(SELECT|INSERT|REPLACE|UPDATE|DELETE|WITH|CREATE|ALTER|DROP|VACUUM|PRAGMA)\s")
@@ -82,7 +82,7 @@ def extract() -> dict[str, str]:
 def databases(candidates: dict[str, str]) -> list[sqlite3.Connection]:
     """The state at the newest level, an empty database, and one for each other package that creates tables."""
     made = {name: sqlite3.connect(":memory:", isolation_level=None) for name in ("state", "empty")}
-    for level in (features.INITIAL, *features.CURRENT._levels):
+    for level in (levels.INITIAL, *levels.CURRENT._levels):
         for statement in level.changes:
             made["state"].execute(statement)
     for sql, place in candidates.items():

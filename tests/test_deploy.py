@@ -17,11 +17,11 @@ import pytest
 import yaml
 
 from raftmft import __version__
-from raftmft.cli.pre_stop import pre_stop
-from raftmft.node.admin.guard import OPEN_PATHS
-from raftmft.node.admin.metrics import GAUGES
-from raftmft.node.auto.environment import read
+from raftmft.cli.server.pre_stop import pre_stop
+from raftmft.node.api.guard import OPEN_PATHS
 from raftmft.node.host.systemd import STOP_EXTRA_S
+from raftmft.server.admin.metrics import GAUGES
+from raftmft.server.auto.environment import read
 from tests.e2e.released import RELEASED_0_2, is_in_history
 from tests.kubernetes_api import api_server
 

@@ -20,19 +20,18 @@ import pytest
 import trio
 from blake3 import blake3
 
-from raftmft.cli.dev import PLAN, PLAN_FORMAT, PLAN_KIND, free_ports
+from raftmft.cli.server.dev import PLAN, PLAN_FORMAT, PLAN_KIND, free_ports
 from raftmft.cluster import keyexport, keyring, repair_queue
 from raftmft.cluster.certificates import write_file
 from raftmft.cluster.repairer import Marker
 from raftmft.core.machine import database
-from raftmft.node import clean_stop
 from raftmft.node.chunks.scrubber import Mark, MarkFile
 from raftmft.node.chunks.surplus_mark import SurplusMark, write_mark
 from raftmft.node.host import datadir, export_receipts, jsonfile, spare
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
-from raftmft.node.offline.bootstrap import FirstMember, make_cluster
-from raftmft.node.state import close_state, open_state, prepare_state
+from raftmft.node.runtime import clean_stop
+from raftmft.node.runtime.state import close_state, open_state, prepare_state
 from raftmft.raft import checkpoint, segment, snapshots
 from raftmft.raft.configuration import Configuration
 from raftmft.raft.journal import Journal
@@ -40,6 +39,7 @@ from raftmft.raft.snapshots import SnapshotFolder
 from raftmft.repository import keys
 from raftmft.repository.errors import ObjectDamaged
 from raftmft.repository.snapshots import read_snapshot
+from raftmft.server.offline.bootstrap import FirstMember, make_cluster
 from raftmft.store import format, index_files, open_journal, runs
 from raftmft.store.index import ChunkIndex
 from raftmft.store.writer import SegmentWriter

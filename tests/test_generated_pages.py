@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from raftmft.cli import exit_codes
+from raftmft.cli.common import exit_codes
 from scripts.manual import markup, reference
 from tests.cli.test_commands import LEAVES
 

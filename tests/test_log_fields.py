@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from raftmft.logs.lines import MAX_USER_CHARS, fields
-from raftmft.node import oplog
+from raftmft.node.runtime import oplog
 from raftmft.wire.worker.logins import EndSession
 from raftmft.wire.worker.names import Rename
 from raftmft.wire.worker.uploads import EndUpload

@@ -18,15 +18,16 @@ import pytest
 import trustme
 
 from raftmft import traces
-from raftmft.cli import client, stateful_set
+from raftmft.cli.common import client
+from raftmft.cli.server import stateful_set
 from raftmft.core.identity.admins.accounts import Provider
 from raftmft.errors import RaftmftError
-from raftmft.node.actions import allowed_addresses
-from raftmft.node.audit import syslog
-from raftmft.node.directory import ldap
-from raftmft.node.errors import Rejected
-from raftmft.node.panel import provider
-from raftmft.node.resources import directories
+from raftmft.features.audit import syslog
+from raftmft.node.auth import oidc_provider as provider
+from raftmft.node.auth.directory import ldap
+from raftmft.node.auth.directory import model as directories
+from raftmft.node.egress import allowed_addresses
+from raftmft.node.runtime.errors import Rejected
 from raftmft.outbound import https
 
 HOST = "127.0.0.1"

@@ -16,11 +16,11 @@ from raftmft.core.machine import database
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.sqlite_errors import Cause, cause_of, describe
 from raftmft.errors import ConfigError, CorruptFile, RaftmftError
-from raftmft.node.doctor import host
-from raftmft.node.offline import backups
-from raftmft.node.transfers.database import is_damage
+from raftmft.features.transfers.database import is_damage
 from raftmft.repository.errors import ObjectDamaged
 from raftmft.repository.trees import StateTrees
+from raftmft.server.doctor import host
+from raftmft.server.offline import backups
 from tests.core.machine_world import open_machine
 from tests.repository.memory import new_storage, repository_in
 

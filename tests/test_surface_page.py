@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from raftmft.core.audit.log import FIELDS, KINDS
-from raftmft.node.admin.cluster import STATUS
+from raftmft.server.admin.cluster import STATUS
 
 PAGE = (Path(__file__).parent.parent / "docs" / "surface.md").read_text()
 

@@ -11,9 +11,9 @@ import pytest
 from click.testing import CliRunner
 
 from raftmft.cli import main
-from raftmft.cli.systemd import COMMAND, COMMAND_SOCKET
+from raftmft.cli.server.systemd import COMMAND, COMMAND_SOCKET
 from raftmft.node.actions import keeper
-from raftmft.node.actions.running import SUPERVISOR_SOCKET
+from raftmft.node.egress.running import SUPERVISOR_SOCKET
 from raftmft.node.host.settings import COMMAND_USER
 from raftmft.node.host.systemd import STOP_EXTRA_S
 

@@ -17,16 +17,18 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from unittest.mock import MagicMock
 
+from raftmft import cli
 from raftmft.cluster import certificates
+from raftmft.node.config.common.model import Resource
 from raftmft.node.host import settings
-from raftmft.node.resources.common.model import Resource
 
 
 def for_commands() -> None:
     """Warms up short commands, which import much only when they need it."""
-    _import_all("raftmft.cli", "raftmft.repository")
-    _import("rich.console", "rich.text", "raftmft.node.keys.publickeys", "raftmft.node.offline.backups",
-            "raftmft.node.reports.formats", "raftmft.node.reports.receipts")
+    groups = [module.name for module in pkgutil.iter_modules(cli.__path__, "raftmft.cli.") if module.ispkg]
+    _import_all("raftmft.cli", *groups, "raftmft.repository")
+    _import("rich.console", "rich.text", "raftmft.node.keys.publickeys", "raftmft.server.offline.backups",
+            "raftmft.features.transfers.reports.formats", "raftmft.features.transfers.reports.receipts")
     _build_validators()
 
 
@@ -65,15 +67,15 @@ def for_nodes() -> None:
 @functools.cache
 def for_backups() -> None:
     """Imports the tasks and the storage backends of a backup process."""
-    _import_all("raftmft.node.backup.tasks", "raftmft.repository.storage")
+    _import_all("raftmft.features.backup.tasks", "raftmft.repository.storage")
     gc.freeze()
 
 
 def _build_admin_api() -> None:
     """Leaves the patterns of the paths in the cache of `re`, and defines the models of the requests."""
-    from raftmft.node.admin import fields
-    from raftmft.node.admin.api import build
-    from raftmft.node.admin.app import admin_api
+    from raftmft.node.api import fields
+    from raftmft.node.api.operations import build
+    from raftmft.server.admin.app import admin_api
 
     operations, routes = admin_api(MagicMock())
     build(operations, routes)
@@ -85,7 +87,7 @@ def _build_admin_api() -> None:
 
 def _fill_node_caches() -> None:
     """Reads the panel's files and the signatures of the handlers of messages, and derives the codecs of commands."""
-    from raftmft.node.panel.pages import static_files
+    from raftmft.server.panel.pages import static_files
     from raftmft.wire import commands
     from raftmft.wire.worker.routing import _marked_methods
 
@@ -94,7 +96,7 @@ def _fill_node_caches() -> None:
         commands._command_encoder(kind)
         commands._command_decoder(kind)
     for name, module in list(sys.modules.items()):
-        if name.startswith(("raftmft.node.services.", "raftmft.node.https.", "raftmft.node.chunks.chunks",
+        if name.startswith(("raftmft.node.services.", "raftmft.node.auth.", "raftmft.node.chunks.chunks",
                             "raftmft.worker.main")):
             for _, service in inspect.getmembers(module, inspect.isclass):
                 if service.__module__ == name:

@@ -31,7 +31,7 @@ from raftmft.core.audit.query import AuditQuery
 from raftmft.core.machine.database import copy_if_sparse
 from raftmft.core.manifest import Manifest
 from raftmft.core.options import KEEP_RECORDS_KEY, OPTIONS
-from raftmft.node.audit.access import who_did
+from raftmft.features.audit.access import who_did
 from raftmft.raft.snapshots import SnapshotFolder
 from raftmft.store.disk import SegmentStore
 from tests.core.machine_world import HOUR_MS, World

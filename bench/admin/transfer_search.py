@@ -30,11 +30,11 @@ from raftmft.core.audit import packs
 from raftmft.core.audit.log import FIELDS, line_of
 from raftmft.core.audit.query import keys_of
 from raftmft.core.commands import FeatureRaise, MemberBoot
-from raftmft.core.features import LEVELS
-from raftmft.node.admin.audit import AuditApi
-from raftmft.node.admin.transfers import TransfersApi
-from raftmft.node.audit.reading import AuditReader
-from raftmft.node.transfers.service import MAX_QUERY_BACKLOG, Transfers
+from raftmft.core.levels import LEVELS
+from raftmft.features.audit.api import AuditApi
+from raftmft.features.audit.reading import AuditReader
+from raftmft.features.transfers.api import TransfersApi
+from raftmft.features.transfers.service import MAX_QUERY_BACKLOG, Transfers
 from tests.node.api_world import MEMBERS, NOW_MS, Client, World
 
 USERS, FOLDERS, UNPACKED, ROUNDS, ENOUGH_S = 1000, 100, 20_000, 5, 1.0

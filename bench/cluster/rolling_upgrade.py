@@ -17,8 +17,8 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from raftmft.cli.client import Client
-from raftmft.cli.target import Target, found_or_started
+from raftmft.cli.common.client import Client
+from raftmft.cli.load.target import Target, found_or_started
 from raftmft.drill.traffic import Traffic
 from raftmft.drill.verdict import judge
 from tests.e2e.harness import Cluster, process_is_alive, wait_for

@@ -20,7 +20,7 @@ from dataclasses import dataclass, replace
 from bench.cluster.gossip_simulation import LOAD, Network
 from raftmft.coordination import routing
 from raftmft.coordination.swim import Activity, Load
-from raftmft.node.pressure import SAMPLE_EVERY_S, SMOOTHING
+from raftmft.node.workers.pressure import SAMPLE_EVERY_S, SMOOTHING
 
 STEP_S, WARM_S = 0.02, 90.0
 SESSIONS_EACH = 50

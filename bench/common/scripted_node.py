@@ -21,12 +21,12 @@ from blake3 import blake3
 
 from raftmft.core import commands as c
 from raftmft.core.manifest import CHUNK_SIZE, IDS_PER_INDEX, INLINE_IDS, Manifest
-from raftmft.node import process
-from raftmft.node.app import Node
-from raftmft.node.components import WINDOW_CHUNKS
-from raftmft.node.errors import value_of
+from raftmft.node.runtime.errors import value_of
 from raftmft.raft import compaction, journal
 from raftmft.raft.journal import Batch
+from raftmft.server import process
+from raftmft.server.app import Node
+from raftmft.server.components import WINDOW_CHUNKS
 from raftmft.store.writer import Location, SegmentWriter
 from raftmft.wire.worker.chunks import PutChunk
 from raftmft.wire.worker.uploads import BeginUpload, Publish

@@ -23,7 +23,7 @@ import trio
 
 from bench.raft.members import Handle, Member, serve, three_members
 from raftmft.core import commands as c
-from raftmft.node.errors import value_of
+from raftmft.node.runtime.errors import value_of
 
 LAG_EVERY_S = 0.005
 

@@ -24,10 +24,10 @@ import trio
 from bench.raft import http_client
 from bench.raft.members import Member, stop, three_members, wait
 from raftmft.bench.cpu import cpu_s
-from raftmft.cli.dev import free_ports
+from raftmft.cli.server.dev import free_ports
 from raftmft.core import commands as c
 from raftmft.errors import RaftmftError
-from raftmft.node.errors import value_of
+from raftmft.node.runtime.errors import value_of
 
 VALUE = b"v" * 200
 KEY = b"bench"

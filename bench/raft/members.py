@@ -15,23 +15,23 @@ from typing import Any
 
 import trio
 
-from raftmft.cli.dev import free_ports
+from raftmft.cli.server.dev import free_ports
 from raftmft.cluster.certificates import client_context, server_context
 from raftmft.cluster.hello import LocalIdentity
 from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.listener import PeerListener, open_port
 from raftmft.core import commands as c
 from raftmft.core.manifest import Manifest
-from raftmft.node.errors import value_of
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
-from raftmft.node.offline.bootstrap import FirstMember, bootstrap_command, make_cluster
-from raftmft.node.state import open_state, prepare_state
+from raftmft.node.runtime.errors import value_of
+from raftmft.node.runtime.state import open_state, prepare_state
 from raftmft.raft.driver import RaftDriver
 from raftmft.raft.journal import Journal
 from raftmft.raft.proposer import Proposer
 from raftmft.raft.replica import Replica
 from raftmft.raft.snapshots import SnapshotFolder
+from raftmft.server.offline.bootstrap import FirstMember, bootstrap_command, make_cluster
 
 
 class Member:
@@ -241,7 +241,7 @@ def wait(condition: Any) -> Any:
 
 def serve(kind: type[Member]) -> None:
     """Runs a member in this process, on the data directory that the command line names."""
-    gc.freeze()  # as node/process.py does
+    gc.freeze()  # as server/process.py does
     trio.run(kind(sys.argv[1]).run)
 
 

@@ -20,8 +20,8 @@ from bench.common.servers import Server
 from bench.common.sftp import MIB, Sftp, run_together, sessions, write_new
 from bench.storage.backup_meter import peak_memory
 from bench.storage.backup_tools import RestoredSite, Targets, destroy
-from raftmft.cli.backup_jobs import JOBS, TARGETS
-from raftmft.cli.client import Client
+from raftmft.cli.backup.jobs import JOBS, TARGETS
+from raftmft.cli.common.client import Client
 from tests.e2e.harness import wait_for
 
 SESSIONS = 3
@@ -116,7 +116,7 @@ def client_throughput(server: Server, stores: Targets, local: Path, rounds: int,
 
 
 def _has_backup_process(server: Server) -> bool:
-    return any("raftmft.node.backup" in command_line(pid) for node in server.pids for pid in family(node))
+    return any("raftmft.features.backup" in command_line(pid) for node in server.pids for pid in family(node))
 
 
 def _back_up_for(api: Client, name: str, seconds: float) -> None:

@@ -15,8 +15,8 @@ from typing import Any
 
 from bench.common.servers import Server, workers_per_node
 from bench.common.sftp import Sftp
-from raftmft.cli.client import Client
-from raftmft.cli.exit_codes import DEGRADED, SUCCESS
+from raftmft.cli.common.client import Client
+from raftmft.cli.common.exit_codes import DEGRADED, SUCCESS
 from raftmft.errors import RaftmftError
 from raftmft.node.host.settings import FILE_NAME
 from tests.e2e.harness import RAFTMFT, Cluster, wait_for

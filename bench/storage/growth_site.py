@@ -16,7 +16,7 @@ from urllib.request import urlopen
 
 from bench.common.processes import cpu_ms, family
 from bench.common.servers import CHECKOUT, dev_cluster
-from raftmft.cli.client import Client
+from raftmft.cli.common.client import Client
 from raftmft.errors import RaftmftError
 from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.hosts import Host, Hosts

@@ -22,8 +22,8 @@ from typing import Any
 import asyncssh
 import yaml
 
-from raftmft.cli.client import Client
-from raftmft.node.services.logins import hash_password
+from raftmft.cli.common.client import Client
+from raftmft.node.auth.logins import hash_password
 from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.test_tenants import Partners
 

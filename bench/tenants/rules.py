@@ -23,7 +23,7 @@ from typing import Any
 
 import asyncssh
 
-from raftmft.cli.client import Client
+from raftmft.cli.common.client import Client
 from tests.e2e.harness import Cluster, wait_for
 
 SESSIONS = 32

@@ -15,11 +15,11 @@ import tempfile
 import time
 from pathlib import Path
 
-from raftmft.cli.target import found_or_started
-from raftmft.core.features import LEVELS
+from raftmft.cli.load.target import found_or_started
+from raftmft.core.levels import LEVELS
 from raftmft.interpreter import python_command
+from raftmft.node.auth.logins import DUMMY_HASH
 from raftmft.node.keys.sshkeys import make_ssh_key
-from raftmft.node.services.logins import DUMMY_HASH
 from tests.e2e.harness import wait_for
 
 

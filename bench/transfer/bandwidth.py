@@ -21,7 +21,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from raftmft.cli.client import Client, Conflict
+from raftmft.cli.common.client import Client, Conflict
 from tests.e2e.harness import Cluster, wait_for
 
 CLIENTS, USERS = 6, ("anna", "bert")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from raftmft.cli.suggestions import unknown_command
+from raftmft.cli.common.suggestions import unknown_command
 
 
 @click.command("help", epilog="Example: raftmft help user key add")

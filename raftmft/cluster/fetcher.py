@@ -45,7 +45,7 @@ class ChunkUnavailable(RaftmftError):
 
 
 class Backup(Protocol):
-    """The backup from which content is being restored (node/restore/source.py)."""
+    """The backup from which content is being restored (features/backup/restore/source.py)."""
 
     @property
     def is_active(self) -> bool:
@@ -79,7 +79,9 @@ class Fetcher:
         self._backup = backup
         self.counts: Counter[str] = Counter()
         self.expect: Callable[[Sequence[bytes]], None] = lambda ids: None
-        """Announces chunks that will be read in this order, or one that is being read (node/restore/read_ahead.py)."""
+        """Announces chunks that will be read in this order, or one that is being read
+        (features/backup/restore/read_ahead.py).
+        """
 
     async def fetch(self, chunk_id: bytes) -> Place:
         """Returns the location of the chunk, fetching it if necessary. It may not be durable yet (LocalChunks.durable).

@@ -14,7 +14,15 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.features import (
+from raftmft.core.identity.credentials.host_keys import (
+    ALGORITHMS_KEY,
+    MODERN,
+    SERVED,
+    check_algorithms,
+    check_users,
+    listed,
+)
+from raftmft.core.levels import (
     EIGHTH,
     ELEVENTH,
     FIFTH,
@@ -27,14 +35,6 @@ from raftmft.core.features import (
     THIRD,
     THIRTEENTH,
     TWELFTH,
-)
-from raftmft.core.identity.credentials.host_keys import (
-    ALGORITHMS_KEY,
-    MODERN,
-    SERVED,
-    check_algorithms,
-    check_users,
-    listed,
 )
 from raftmft.core.machine.commands import ConfigSet
 from raftmft.core.names import user_name_problem

@@ -2,9 +2,9 @@
 
 An error that a POSIX file system could also report has no message of its own, because clients compare the standard
 texts: some take "Failure" after a mkdir to mean that the directory exists. The node's log has the details
-(node/oplog.py). Quotas, limits, forbidden names, other sessions and the cluster do have messages. A message contains
-"no quorum" if the operation certainly did not happen for that reason, and "outcome unknown" if it may have happened
-(docs/surface.md).
+(node/runtime/oplog.py). Quotas, limits, forbidden names, other sessions and the cluster do have messages. A message
+contains "no quorum" if the operation certainly did not happen for that reason, and "outcome unknown" if it may have
+happened (docs/surface.md).
 """
 
 from __future__ import annotations

@@ -32,7 +32,7 @@ def fields(*, op: str = "", session: int | None = None, user: str = "", address:
     - `chunk` is a chunk id, and `file` is a file on this host.
     - `request` is what a worker, a peer or an administrator (`actor`) asked for.
 
-    Operation lines (node/oplog.py) have additional fields.
+    Operation lines (node/runtime/oplog.py) have additional fields.
     """
     given = {"op": op, "session": session, "user": clipped(user, MAX_USER_CHARS), "address": address,
              "member": member, "upload": upload, "index": index, "epoch": epoch, "worker": worker,

@@ -1,1 +1,1 @@
-"""The node process (trio). components.py connects its components, and DESIGN.md explains them."""
+"""The parts of a node process (trio) that all features build on. DESIGN.md explains them."""

@@ -1,4 +1,4 @@
-"""The push process's link to its node (node/actions/push.py): the order, the content and the saved progress.
+"""The push process's link to its node (features/rules/actions/push.py): the order, the content and the saved progress.
 
 Standard input begins with the order as one line of JSON: a Task, and how to reach the server. The process then writes
 one request per line to standard output. Each reply on standard input is a length of four bytes followed by that many

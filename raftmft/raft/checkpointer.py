@@ -49,7 +49,7 @@ readers_awaited = threading.Event()
 
 
 class StoredMachine(Protocol):
-    """The part of the state (node/state.py) that checkpoints and snapshots need."""
+    """The part of the state (node/runtime/state.py) that checkpoints and snapshots need."""
 
     @property
     def applied(self) -> int:

@@ -1,4 +1,5 @@
-"""Narrows a prune to the packs whose use may have fallen since the previous one. node/backup/DESIGN.md has the design.
+"""Narrows a prune to the packs whose use may have fallen since the previous one. features/backup/DESIGN.md has the
+design.
 
 A *node* is the root or a piece of a list, named by the hash of its ids. After a prune, the cache has a fact for each
 node of the kept snapshots: the packs that contain the blobs which it names directly. The next prune leaves a pack

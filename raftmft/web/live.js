@@ -1,4 +1,4 @@
-// Receives the node's live status as server-sent events (node/panel/live.py), and detects when they stop.
+// Receives the node's live status as server-sent events (server/panel/live.py), and detects when they stop.
 
 import { MANAGER } from "./actions.js";
 import { ask } from "./api.js";

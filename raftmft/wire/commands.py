@@ -7,7 +7,7 @@ command that members cannot decode must never reach the log. An outcome is [VERS
 
 The codec of a class is built from its annotations when it is first used. Every member decodes every entry, so one loop
 checks all fields of a value, and only nested values cost further calls. A command that needs another field is a new
-command at a higher feature level (core/features.py).
+command at a higher feature level (core/levels.py).
 """
 
 from __future__ import annotations

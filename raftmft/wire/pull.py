@@ -27,7 +27,7 @@ MAX_BODY_BYTES = 16 << 20
 
 
 class Kind(IntEnum):
-    """The kinds of frames. Those from CALL on are between a node and the process (node/pulls/fetcher.py)."""
+    """The kinds of frames. Those from CALL on are between a node and the process (features/pulls/fetcher.py)."""
 
     OFFER = 1
     READY = 2

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from unittest.mock import MagicMock
 
-from raftmft.node.admin.api import V1, Operation
-from raftmft.node.admin.app import admin_api
-from raftmft.node.admin.fields import Field
-from raftmft.node.admin.openapi import ERRORS
-from raftmft.node.resources.common.model import MAX_WHOLE
+from raftmft.node.api.fields import Field
+from raftmft.node.api.openapi import ERRORS
+from raftmft.node.api.operations import V1, Operation
+from raftmft.node.config.common.model import MAX_WHOLE
+from raftmft.server.admin.app import admin_api
 from scripts.manual.markup import bounds, codes, page, paragraph, sentence, table
 
 _TYPES = {"text": "string", "texts": "list of strings", "whole": "integer", "flag": "boolean", "time": "ISO 8601 time",
@@ -36,7 +36,7 @@ def api_page() -> str:
         blocks.append(f"## /{resource}")
         for operation in by_resource[resource]:
             blocks += _section(operation)
-    return page("Admin API", "the operations in `raftmft/node/admin`", *blocks)
+    return page("Admin API", "the operations in `raftmft/server/admin` and `raftmft/features`", *blocks)
 
 
 def _section(operation: Operation) -> Iterator[str]:

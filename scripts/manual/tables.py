@@ -9,12 +9,12 @@ from typing import Any, Literal, get_args, get_origin, get_type_hints
 
 from prometheus_client.core import Metric
 
-from raftmft.cli.exit_codes import MEANINGS
-from raftmft.core.features import FIRST
+from raftmft.cli.common.exit_codes import MEANINGS
+from raftmft.core.levels import FIRST
 from raftmft.core.options import ENCRYPTION_KEY, OPTIONS, Option
-from raftmft.node.admin.metrics import JOB_COUNTERS, JOB_GAUGES, Metrics, labeled_families
 from raftmft.node.host.settings import Settings
-from raftmft.node.offline.bootstrap import DEFAULT_REPLICAS
+from raftmft.server.admin.metrics import JOB_COUNTERS, JOB_GAUGES, Metrics, labeled_families
+from raftmft.server.offline.bootstrap import DEFAULT_REPLICAS
 from scripts.manual.markup import bounds, codes, page, paragraph, sentence, table
 
 _DEFAULTS_FROM_STATE = {"replicas": f"`{DEFAULT_REPLICAS}`", ENCRYPTION_KEY: "`on`"}
@@ -70,7 +70,7 @@ def metrics_page() -> str:
     families = [*Metrics(lambda: defaultdict(float), "cluster", "member", lambda: labeled).collect(),
                 *labeled_families("pull_job", JOB_GAUGES, JOB_COUNTERS, labeled)]
     return page(
-        "Metrics", "`raftmft/node/admin/metrics.py` and `raftmft/node/meters.py`",
+        "Metrics", "`raftmft/server/admin/metrics.py` and `raftmft/node/runtime/meters.py`",
         paragraph("Each node serves these metrics in the Prometheus format at `/metrics` on its admin port. "
                   "[Monitor a cluster](../operations/monitoring.md) shows how to collect them."),
         paragraph("A histogram consists of the usual `_bucket`, `_sum` and `_count` series. The node also exports "
@@ -88,7 +88,7 @@ def _metric_row(family: Metric) -> tuple[str, str, str]:
 def exit_codes_page() -> str:
     """Returns docs/reference/exit-codes.md."""
     return page(
-        "Exit codes", "`raftmft/cli/exit_codes.py`",
+        "Exit codes", "`raftmft/cli/common/exit_codes.py`",
         paragraph("A `raftmft` command exits with one of these codes. The [command reference](commands.md) says what "
                   "counts as a problem for each command that runs a check."),
         table(("Code", "Meaning"), [(str(code), meaning) for code, meaning in MEANINGS.items()]))

@@ -24,9 +24,9 @@ import confluent_kafka
 import pytest
 import trio
 
-from raftmft.cli.dev import free_ports
+from raftmft.cli.server.dev import free_ports
 from raftmft.core.names import text_of
-from raftmft.node.actions.base import Failed
+from raftmft.features.rules.actions.base import Failed
 from tests.actions.world import CA, CA_PEM, NAMES, do, job
 from tests.e2e.harness import wait_for
 

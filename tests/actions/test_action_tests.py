@@ -10,7 +10,7 @@ from raftmft.core import commands as c
 from raftmft.core.identity.admins.commands import AdminDid
 from raftmft.core.settings import Settings as ClusterSettings
 from raftmft.errors import NoQuorum
-from raftmft.node.rules import action_tests
+from raftmft.features.rules import action_tests
 from tests.actions.test_mail import Post
 from tests.actions.test_push import HOST, SECOND, remote  # noqa: F401
 from tests.actions.test_queues import Kafka

@@ -13,8 +13,8 @@ from aiosmtpd.smtp import SMTP, AuthResult
 
 from raftmft.core.names import text_of
 from raftmft.errors import RaftmftError
-from raftmft.node.actions import mail
-from raftmft.node.actions.base import Failed
+from raftmft.features.rules.actions import mail
+from raftmft.features.rules.actions.base import Failed
 from tests.actions.world import CA_PEM, NAMES, checked, do, job, serve, server_tls
 
 pytestmark = pytest.mark.filterwarnings("ignore:Session.login_data")

@@ -12,9 +12,10 @@ import pytest
 import trio
 from cryptography.hazmat.primitives.ciphers.aead import AESOCB3
 
-from raftmft.node.actions import gpg as gpg_module
-from raftmft.node.actions import pgp_packets, running
-from raftmft.node.actions.base import Failed
+from raftmft.features.rules.actions import gpg as gpg_module
+from raftmft.features.rules.actions import pgp_packets
+from raftmft.features.rules.actions.base import Failed
+from raftmft.node.egress import running
 from tests.actions.tester import ActionTestWorld
 from tests.actions.world import NAMES, checked, do, job
 

@@ -10,8 +10,9 @@ from urllib.parse import urlsplit
 import pytest
 import trio
 
-from raftmft.node.actions import allowed_addresses, proxies, webhook
-from raftmft.node.actions.base import Failed
+from raftmft.features.rules.actions import webhook
+from raftmft.features.rules.actions.base import Failed
+from raftmft.node.egress import allowed_addresses, proxies
 from tests.actions.test_webhook import receiver
 from tests.actions.world import CA_PEM, checked, do, job, serve, server_tls
 

@@ -19,8 +19,9 @@ import standardwebhooks
 import trio
 
 from raftmft.core.names import text_of
-from raftmft.node.actions import bodies, http, webhook
-from raftmft.node.actions.base import Failed
+from raftmft.features.rules.actions import bodies, webhook
+from raftmft.features.rules.actions.base import Failed
+from raftmft.node.egress import http
 from tests.actions.world import CA_PEM, NAMES, checked, do, job, serve, server_tls
 
 

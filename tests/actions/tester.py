@@ -6,9 +6,9 @@ from pathlib import Path
 from typing import Any
 
 from raftmft.core import commands as c
-from raftmft.core.features import TENTH
+from raftmft.core.levels import TENTH
 from raftmft.core.options import HOSTS_KEY
-from raftmft.node.admin.rules import RulesApi
+from raftmft.features.rules.api import RulesApi
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import Vault
 from tests.node.api_world import MEMBERS, Client, World

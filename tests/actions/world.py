@@ -14,8 +14,8 @@ import trustme
 
 from raftmft.core.names import text_of
 from raftmft.core.options import HOSTS_KEY, OPTIONS
-from raftmft.node.actions.base import PLACEHOLDERS, Job
-from raftmft.node.actions.kinds import KINDS
+from raftmft.features.rules.actions.base import PLACEHOLDERS, Job
+from raftmft.features.rules.actions.kinds import KINDS
 from raftmft.node.host.settings import Settings
 
 NAMES = (b"a\"b'c\\.csv", b"a\r\nBcc: x@example.org\n", b"{{user}}", b"=1+1", b"-rf", b"$(id) `id`; *", b"<&>?#%2f",

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from raftmft.bench.bottleneck import Sample, analyze
-from raftmft.node.admin.usage import checked
+from raftmft.server.admin.usage import checked
 
 IDLE = {"node": 0.1, "worker": 0.1, "host": 0.1, "disk": 0.1, "generator": 0.1, "generator_host": 0.1}
 

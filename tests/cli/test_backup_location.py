@@ -9,7 +9,7 @@ from pathlib import Path
 import click
 import pytest
 
-from raftmft.cli.backup_location import location_options
+from raftmft.cli.backup.location import location_options
 from raftmft.errors import ConfigError
 from raftmft.repository.storage.locations import Location
 from raftmft.repository.storage.urls import Bucket, Server, server_of

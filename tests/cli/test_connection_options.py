@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ed25519
 from cryptography.hazmat.primitives.serialization import Encoding, PrivateFormat, pkcs7
 
-from raftmft.cli.connection_options import body_of, s3_defaults
+from raftmft.cli.connections.options import body_of, s3_defaults
 from raftmft.errors import ConfigError
 from tests.actions.world import CA_PEM
 

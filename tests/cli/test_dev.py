@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from raftmft.cli import dev
-from raftmft.cli.dev import DevCluster, _Stop
+from raftmft.cli.server import dev
+from raftmft.cli.server.dev import DevCluster, _Stop
 from raftmft.errors import RaftmftError
 
 

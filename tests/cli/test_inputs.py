@@ -19,10 +19,10 @@ from typing import Any
 import pytest
 
 import raftmft.cli.main as entry
-from raftmft.cli.audit_export import verify_file
-from raftmft.cli.client import Client
+from raftmft.cli.audit.export import verify_file
+from raftmft.cli.common.client import Client
 from raftmft.core.audit.log import FIELDS, GENESIS, chain
-from raftmft.node.impact.report import Impact
+from raftmft.node.config.impact import Impact
 from tests.readiness import readable
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA me@here"

@@ -3,8 +3,8 @@
 import pytest
 from click.testing import CliRunner
 
-from raftmft.cli import job_runs
-from raftmft.cli.client import Client, Conflict, NotFound
+from raftmft.cli.common.client import Client, Conflict, NotFound
+from raftmft.cli.pulls import job_runs
 from raftmft.errors import NodeUnreachable, NoQuorum, RaftmftError
 
 RUNNING = {"id": 7, "state": "running", "text": "listing", "member": "n2", "ended": None, "error": "", "failed": 0,

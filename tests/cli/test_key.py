@@ -16,7 +16,7 @@ from raftmft.cluster.keyring import FIRST, NO_BASE, KeyRing, RingKey, name_of
 from raftmft.errors import CorruptFile
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
-from raftmft.node.offline.bootstrap import FirstMember, make_cluster
+from raftmft.server.offline.bootstrap import FirstMember, make_cluster
 from tests.cli import test_commands
 from tests.host_keys import shared_rsa_key  # noqa: F401
 

@@ -8,7 +8,7 @@ from typing import Any
 import click
 import pytest
 
-from raftmft.cli import member_waits
+from raftmft.cli.cluster import member_waits
 from raftmft.errors import RaftmftError
 
 MIB = 1 << 20

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from raftmft.cli.output import how_to_run
+from raftmft.cli.common.output import how_to_run
 from raftmft.text.display import counted
 
 

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from raftmft.cli import pre_stop, stateful_set
+from raftmft.cli.server import pre_stop, stateful_set
 from raftmft.coordination.swim import Load
 from raftmft.core.members.registry import MemberRow
 from raftmft.errors import NodeUnreachable, NoQuorum

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from raftmft.cli import backup_restore
+from raftmft.cli.backup import restore_copy as backup_restore
 
 ENDED_AT = 46
 

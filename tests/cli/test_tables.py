@@ -5,9 +5,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from rich.cells import cell_len
 
-from raftmft.cli.client import Client
-from raftmft.cli.status import status
-from raftmft.cli.tables import table_lines, wrapped
+from raftmft.cli.cluster.status import status
+from raftmft.cli.common.client import Client
+from raftmft.cli.common.tables import table_lines, wrapped
 
 WORD = st.text("abc/+:日", min_size=1, max_size=30) | st.just("f" * 64) | st.integers(0, 1 << 64)
 

@@ -6,11 +6,11 @@ from machine_world import content, path
 from rules_world import Ruled
 
 from raftmft.core import commands as c
-from raftmft.node.admin.api import V1
-from raftmft.node.admin.expectations import ExpectationsApi
-from raftmft.node.errors import value_of
-from raftmft.node.expectations.scheduler import ExpectationScheduler
-from raftmft.node.state import ReplicatedState
+from raftmft.features.expectations.api import ExpectationsApi
+from raftmft.features.expectations.scheduler import ExpectationScheduler
+from raftmft.node.api.operations import V1
+from raftmft.node.runtime.errors import value_of
+from raftmft.node.runtime.state import ReplicatedState
 from tests.node.api_world import Client
 
 

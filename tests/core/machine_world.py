@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, Self
 
 from raftmft.core import commands as c
-from raftmft.core.features import LEVELS
+from raftmft.core.levels import LEVELS
 from raftmft.core.machine.state_machine import Entry, Machine
 from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE, IDS_PER_INDEX, INLINE_IDS, Manifest, chunk_count
 from raftmft.core.outcome import Code, Outcome

@@ -9,7 +9,7 @@ from raftmft.core.retention import eviction
 from raftmft.core.retention.commands import TrashEvict
 from raftmft.core.retention.enforcement.policies import MAX_GAP_MS
 from raftmft.core.retention.expiry import FILES_AT_ONCE
-from raftmft.node.retention import TreeSchedule
+from raftmft.features.retention.expiry import TreeSchedule
 
 ONE, TWO = "admin token one", "admin token two"
 HOUR = 3600

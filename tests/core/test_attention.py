@@ -10,10 +10,10 @@ from raftmft.core.command import Verdict
 from raftmft.core.inspection.commands import HeldDecide, HeldVerdict, ScreenedPublish
 from raftmft.core.rules import backlog
 from raftmft.core.rules.commands import EventRetry, EventStep
-from raftmft.node.attention.configuration import Problems
-from raftmft.node.attention.entries import LOST_SHOWN_MS, OVERDUE_MS, attention
-from raftmft.node.attention.outages import Outages
+from raftmft.node.api.outages import Outages
 from raftmft.node.members.status import BrokenRule
+from raftmft.server.attention.configuration import Problems
+from raftmft.server.attention.entries import LOST_SHOWN_MS, OVERDUE_MS, attention
 
 
 @pytest.fixture

@@ -19,8 +19,8 @@ from raftmft.core.fs.content_registry import all_contents
 from raftmft.core.machine import database
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code
-from raftmft.node.audit.reading import AuditReader
-from raftmft.node.state import ReplicatedState
+from raftmft.features.audit.reading import AuditReader
+from raftmft.node.runtime.state import ReplicatedState
 from tests.core.machine_world import World, open_machine, path
 from tests.database_images import copy_state
 

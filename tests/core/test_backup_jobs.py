@@ -10,7 +10,7 @@ from machine_world import World
 from raftmft.core import commands as c
 from raftmft.core.backup import registry
 from raftmft.core.backup.targets import TargetSettings
-from raftmft.core.features import EIGHTH
+from raftmft.core.levels import EIGHTH
 from raftmft.core.outcome import Code
 
 SETTINGS = TargetSettings("/mnt/backup", schedule="* * * * *", keep={"daily": 7})

@@ -5,8 +5,8 @@ from itertools import count
 import pytest
 from machine_world import World, content
 
-from raftmft.core.features import LEVELS, SEVENTH
 from raftmft.core.fs import content_registry
+from raftmft.core.levels import LEVELS, SEVENTH
 from raftmft.core.retention.tables import FIRST_SYNTHETIC_VERSION
 from raftmft.node.chunks.health import content_totals
 from tests.core.reference_world import Scenes, referenced, tables_with_manifests

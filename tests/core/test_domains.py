@@ -8,7 +8,7 @@ import pytest
 from machine_world import World, open_machine
 
 from raftmft.core import commands as c
-from raftmft.core import features
+from raftmft.core import levels
 from raftmft.core.command import FIRST, Command, by_wire_number, command
 from raftmft.core.wiring import combine
 
@@ -37,7 +37,7 @@ def test_two_commands_cannot_share_a_wire_number() -> None:
 def test_every_command_has_a_handler_and_a_known_feature_level() -> None:
     with closing(open_machine(":memory:")) as machine:
         assert set(machine._handlers) == set(c.COMMANDS.values())
-    assert {cls.feature_level for cls in c.COMMANDS.values()} <= {level.number for level in features.LEVELS}
+    assert {cls.feature_level for cls in c.COMMANDS.values()} <= {level.number for level in levels.LEVELS}
 
 
 def test_two_components_cannot_handle_the_same_command(world: World) -> None:
@@ -48,12 +48,12 @@ def test_two_components_cannot_handle_the_same_command(world: World) -> None:
 def test_the_feature_levels_run_the_sql_of_all_domains() -> None:
     declared = [(number, statement) for module in modules_named("tables")
                 for number, layout in module["LAYOUTS"].items() for statement in layout.statements]
-    run = [(level.number, statement) for level in (features.INITIAL, *features.LEVELS) for statement in level.changes]
+    run = [(level.number, statement) for level in (levels.INITIAL, *levels.LEVELS) for statement in level.changes]
     assert sorted(declared) == sorted(run)
 
 
 def test_the_digest_covers_every_table_but_the_logs(world: World) -> None:
-    for level in features.LEVELS:
+    for level in levels.LEVELS:
         world.rise(level.number)
         tables = {name for name, in world.machine._db.execute("SELECT name FROM sqlite_master WHERE type = 'table'")}
-        assert set(features.CURRENT.tables(level.number)) == tables - {"audit", "reference_log"}
+        assert set(levels.CURRENT.tables(level.number)) == tables - {"audit", "reference_log"}

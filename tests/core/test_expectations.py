@@ -8,10 +8,10 @@ from raftmft.core import commands as c
 from raftmft.core.command import Verdict
 from raftmft.core.expectations import deadlines, misses
 from raftmft.core.outcome import Code
-from raftmft.node.admin.api import V1
-from raftmft.node.expectations.scheduler import MAX_CAUGHT_UP
-from raftmft.node.impact.access import dependents
-from raftmft.node.impact.view import StateView
+from raftmft.features.expectations.scheduler import MAX_CAUGHT_UP
+from raftmft.node.api.operations import V1
+from raftmft.node.config.view import StateView
+from raftmft.server.impact.access import dependents
 
 
 @pytest.fixture

@@ -13,8 +13,8 @@ from machine_world import BOOTSTRAP, HOUR_MS, MEMBERS, World, open_machine
 from test_state_properties import STEPS, Author
 
 from raftmft.core import commands as c
-from raftmft.core import features
-from raftmft.core.features import FIFTH, FIRST, LEVELS, SECOND, Features, Level
+from raftmft.core import levels
+from raftmft.core.levels import FIFTH, FIRST, LEVELS, SECOND, Features, Level
 from raftmft.core.machine.state_machine import Entry, Machine
 from raftmft.core.outcome import Code, Outcome
 from raftmft.errors import ProgramTooOld
@@ -60,7 +60,7 @@ def tables(machine: Machine) -> set[str]:
 # --- raising ---------------------------------------------------------------------------------------------------------
 def test_a_cluster_begins_with_the_first_level(world: World) -> None:
     assert world.machine.settings.level == FIRST
-    assert features.CURRENT.newest == LEVELS[-1].number, "what this program knows"
+    assert levels.CURRENT.newest == LEVELS[-1].number, "what this program knows"
 
 
 def test_the_level_rises_once_all_that_are_listed_know_it(tmp_path: Path) -> None:

@@ -10,8 +10,8 @@ from raftmft.core import commands as c
 from raftmft.core.command import ELEVENTH
 from raftmft.core.identity.access.fields import Change
 from raftmft.core.outcome import Code
-from raftmft.node.errors import Rejected
-from raftmft.node.tenants.proposing import for_level
+from raftmft.node.config.proposing import for_level
+from raftmft.node.runtime.errors import Rejected
 from raftmft.text import certificate_lists
 
 ONE, OTHER = "SHA256:" + "1" * 64, "SHA256:" + "2" * 64

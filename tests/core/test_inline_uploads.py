@@ -5,8 +5,8 @@ from machine_world import World, content, path
 from rules_world import Ruled
 
 from raftmft.core import commands as c
-from raftmft.core.features import EIGHTH, SEVENTH
 from raftmft.core.fs.inline_uploads import MAX_INLINE_BYTES
+from raftmft.core.levels import EIGHTH, SEVENTH
 from raftmft.core.outcome import Code
 from raftmft.core.retention.commands import HoldAdd
 

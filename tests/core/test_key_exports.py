@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.features import EIGHTH, NINTH
+from raftmft.core.levels import EIGHTH, NINTH
 from raftmft.core.members.key_exports import export_state
 from raftmft.core.outcome import Code
-from raftmft.node.doctor.key_export import backup_file_warning, key_export_finding, key_export_status
+from raftmft.features.backup.key_export import backup_file_warning, key_export_finding, key_export_status
 from tests.core.machine_world import MEMBERS, World
 
 ME = MEMBERS[0].id

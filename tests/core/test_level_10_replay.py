@@ -13,7 +13,7 @@ from test_level_5_replay import OldPlay
 from test_rules_together import MOVES, set_rule
 
 from raftmft.core import commands as c
-from raftmft.core.features import TENTH
+from raftmft.core.levels import TENTH
 from raftmft.core.options import OPTIONS
 from raftmft.wire.commands import encode_envelope, encode_outcome
 from tests.e2e.released import is_in_history, unpack

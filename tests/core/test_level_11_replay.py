@@ -6,7 +6,7 @@ from test_level_10_replay import assert_same_as_released
 from test_rules_together import set_rule
 
 from raftmft.core import commands as c
-from raftmft.core.features import ELEVENTH
+from raftmft.core.levels import ELEVENTH
 from raftmft.core.options import OPTIONS
 from tests.e2e.released import is_in_history
 

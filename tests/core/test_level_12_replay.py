@@ -12,9 +12,9 @@ from test_subdirectories import GRANT
 
 from raftmft.core import commands as c
 from raftmft.core.command import Verdict
-from raftmft.core.features import TWELFTH
 from raftmft.core.fs.commands import ReadReport
 from raftmft.core.fs.downloads import CLOSED, ENDINGS
+from raftmft.core.levels import TWELFTH
 from raftmft.core.options import OPTIONS
 from raftmft.core.pulls.files import STATES, Mark
 from raftmft.core.retention.commands import FileRestore

@@ -12,7 +12,7 @@ from retention_world import Keeps
 from test_rules_together import MOVES, Play, set_rule
 
 from raftmft.core import commands as c
-from raftmft.core.features import FIFTH
+from raftmft.core.levels import FIFTH
 from raftmft.core.rules.actions.commands import EventFile
 from raftmft.core.rules.commands import EventStep
 from raftmft.wire.commands import encode_envelope

@@ -10,7 +10,7 @@ from raftmft.core import commands as c
 from raftmft.core.fs.resumable import REPLACEABLE_AFTER_MS
 from raftmft.core.links import downloads, identities, repeats, visitors
 from raftmft.core.outcome import Code
-from raftmft.node.share_links import warnings
+from raftmft.features.share_links import warnings
 
 HALF = BIG // 2
 

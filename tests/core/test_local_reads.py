@@ -26,7 +26,7 @@ from raftmft.core.outcome import Code
 from raftmft.files.board import BoardReader
 from raftmft.files.errors import Refused
 from raftmft.memory_file import create_memory_file
-from raftmft.node.state import ReplicatedState
+from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.workers.board import Board
 from raftmft.store import open_journal, shared_places
 from raftmft.wire import frames

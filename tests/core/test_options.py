@@ -9,7 +9,7 @@ import pytest
 from machine_world import BOOTSTRAP, MEMBERS, World, content, open_machine
 
 from raftmft.core import commands as c
-from raftmft.core.features import FIRST, SECOND
+from raftmft.core.levels import FIRST, SECOND
 from raftmft.core.options import KEEPALIVE_KEY, OPTIONS, Startups
 from raftmft.core.outcome import Code
 

@@ -11,18 +11,18 @@ from rules_world import Ruled
 
 from raftmft.core import commands as c
 from raftmft.core import pause as pause_module
-from raftmft.core.features import CURRENT, FIRST, LEVELS
+from raftmft.core.levels import CURRENT, FIRST, LEVELS
 from raftmft.core.options import OPTIONS, QUEUE_KEY
 from raftmft.core.outcome import Code
+from raftmft.features.rules.scheduler import RuleScheduler, due_run
 from raftmft.node.chunks.unreferenced import Unreferenced
+from raftmft.node.config.view import open_view
 from raftmft.node.host.datadir import DataDir
-from raftmft.node.impact import resume
-from raftmft.node.impact.view import open_view
 from raftmft.node.members.paused import describe_pause
-from raftmft.node.offline.restored_journal import begin_journal
-from raftmft.node.rules.scheduler import RuleScheduler, due_run
 from raftmft.raft import offline
 from raftmft.raft.journal import Journal
+from raftmft.server.impact import resume
+from raftmft.server.offline.restored_journal import begin_journal
 
 DAY_MS = 86_400_000
 CLEAN = {"n1": Unreferenced()}

@@ -13,12 +13,12 @@ from raftmft.core.inspection.commands import ScreenedPublish
 from raftmft.core.retention import commands as r
 from raftmft.core.rules.commands import RuleSet
 from raftmft.core.rules.registry import READ_HERE
-from raftmft.node.admin.api import V1, Caller
-from raftmft.node.admin.impact import ImpactApi
-from raftmft.node.admin.sharing import SharingApi
-from raftmft.node.admin.users import UsersApi
-from raftmft.node.errors import value_of
+from raftmft.features.accounts.api.sharing import SharingApi
+from raftmft.features.accounts.api.users import UsersApi
+from raftmft.node.api.operations import V1, Caller
 from raftmft.node.members.status import Facts
+from raftmft.node.runtime.errors import value_of
+from raftmft.server.admin.impact import ImpactApi
 from tests.node.api_world import Client
 
 

@@ -20,9 +20,9 @@ from raftmft.core.identity.commands import ProtocolLogin, ProtocolLoginRefused
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
-from raftmft.node.admin.effective import effective
-from raftmft.node.errors import Rejected
-from raftmft.node.tenants.proposing import for_level
+from raftmft.features.accounts.api.effective import effective
+from raftmft.node.config.proposing import for_level
+from raftmft.node.runtime.errors import Rejected
 
 
 class Mixed(Indexed):

@@ -13,13 +13,13 @@ from trio.testing import MockClock
 from raftmft.core import commands as c
 from raftmft.core.command import Verdict
 from raftmft.core.pulls.records import FORGET_AFTER_MS
+from raftmft.features.pulls import attempt, listing, planning, recorder
+from raftmft.features.pulls.dry_run import dry_run
+from raftmft.features.pulls.fetcher import Progress
+from raftmft.features.pulls.schedule import next_run
 from raftmft.files.errors import Refused
 from raftmft.files.failures import reason_of
-from raftmft.node.errors import value_of
-from raftmft.node.pulls import attempt, listing, planning, recorder
-from raftmft.node.pulls.dry_run import dry_run
-from raftmft.node.pulls.fetcher import Progress
-from raftmft.node.pulls.schedule import next_run
+from raftmft.node.runtime.errors import value_of
 from raftmft.outbound.remote.base import Changed, Entry, FileError, NotFound, RemoteError, Step
 from raftmft.wire.pull import Result
 

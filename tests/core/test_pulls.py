@@ -15,7 +15,7 @@ from raftmft.core.pulls import records, registry
 from raftmft.core.pulls.files import Mark, RemoteFile
 from raftmft.core.pulls.jobs import InvalidSetting
 from raftmft.core.pulls.runs import Report
-from raftmft.node.reports.records import origin_of
+from raftmft.features.transfers.reports.records import origin_of
 
 A, B = remote("a.csv"), remote("b.csv", 20)
 

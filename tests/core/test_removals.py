@@ -8,8 +8,8 @@ from tenant_world import change
 
 from raftmft.core import commands as c
 from raftmft.core.command import Verdict
-from raftmft.core.features import SIXTH
 from raftmft.core.inspection.commands import HeldDecide, HeldVerdict, ScreenedPublish
+from raftmft.core.levels import SIXTH
 from raftmft.core.outcome import Code
 from raftmft.core.retention import commands as rc
 from raftmft.core.retention.enforcement.policies import OFF

@@ -6,7 +6,7 @@ import pytest
 from machine_world import MEMBERS, World, path
 
 from raftmft.core import commands as c
-from raftmft.core.features import FIRST, SECOND
+from raftmft.core.levels import FIRST, SECOND
 from raftmft.core.outcome import Code
 
 LOCK = path("lock")

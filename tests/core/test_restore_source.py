@@ -4,7 +4,7 @@ import pytest
 from machine_world import World
 
 from raftmft.core import commands as c
-from raftmft.core.features import NINTH
+from raftmft.core.levels import NINTH
 from raftmft.core.outcome import Code
 
 BEGIN = c.RestoreBegin("/mnt/b", "s1", 7, 1000, b"sealed")

@@ -4,7 +4,7 @@ from retention_world import HOUR, Keeps
 
 from raftmft.core import commands as c
 from raftmft.core.machine.state_machine import SWEEP_EVERY_MS
-from raftmft.node import retention
+from raftmft.features.retention import expiry as retention
 
 
 def add_policies(world, numbers):

@@ -16,9 +16,9 @@ from test_state_properties import WEIGHTED, Author
 
 from raftmft.core import commands as c
 from raftmft.core import row_cache
-from raftmft.core.features import CURRENT
 from raftmft.core.identity.access.permissions import session_of
 from raftmft.core.identity.access.views import View
+from raftmft.core.levels import CURRENT
 from raftmft.core.machine.database import open_reader
 from raftmft.core.machine.state_machine import Entry, Machine
 from raftmft.core.outcome import Code

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.features import SECOND
+from raftmft.core.levels import SECOND
 from raftmft.core.members.admission import MAX_TTL_MS
 from raftmft.core.members.registry import STORELESS
 from raftmft.core.outcome import Code

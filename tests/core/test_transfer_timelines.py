@@ -15,7 +15,7 @@ from raftmft.core.fs.partials import EXPIRE_AFTER_MS
 from raftmft.core.inspection.commands import HeldDecide, HeldVerdict, ScreenedRename
 from raftmft.core.retention.commands import FileRestore
 from raftmft.core.rules.commands import EventRetry
-from raftmft.node.transfers import timeline
+from raftmft.features.transfers import timeline
 
 BAD, DOUBT = Verdict((), "r", "a virus"), Verdict((), "r", "no answer", True)
 

@@ -10,9 +10,9 @@ from rules_world import Ruled
 from tenant_world import change
 
 from raftmft.core import commands as c
-from raftmft.core.features import SIXTH
 from raftmft.core.fs import directory_limits
 from raftmft.core.identity.access.patterns import name_fits
+from raftmft.core.levels import SIXTH
 from raftmft.core.outcome import Code
 from raftmft.core.rules import move_budget
 

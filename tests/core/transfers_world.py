@@ -13,9 +13,9 @@ from raftmft.core.command import Verdict
 from raftmft.core.inspection.commands import ScreenedPublish
 from raftmft.core.rules.actions.commands import EventFileAttempt
 from raftmft.core.rules.commands import EventAttempt
-from raftmft.node.transfers import builder, database, search
-from raftmft.node.transfers.model import TransferQuery
-from raftmft.node.transfers.timeline import timeline_of
+from raftmft.features.transfers import builder, database, search
+from raftmft.features.transfers.model import TransferQuery
+from raftmft.features.transfers.timeline import timeline_of
 
 NO_VERDICT = Verdict()
 

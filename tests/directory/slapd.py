@@ -19,7 +19,7 @@ import trustme
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from raftmft.node.directory.ldap import escape_rdn, ldap3
+from raftmft.node.auth.directory.ldap import escape_rdn, ldap3
 from tests.e2e.harness import Cluster, wait_for
 from tests.readiness import readable
 

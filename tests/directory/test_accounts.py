@@ -15,11 +15,11 @@ from raftmft.core.command import FOURTH
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.identity.commands import Arrange
 from raftmft.errors import NotApplied
-from raftmft.node.admin.directories import DirectoriesApi
-from raftmft.node.directory import accounts
-from raftmft.node.directory.revocations import revoked_among
-from raftmft.node.errors import Rejected
-from raftmft.node.services.logins import Logins, hash_password
+from raftmft.features.accounts.api.directories import DirectoriesApi
+from raftmft.node.auth.directory import accounts
+from raftmft.node.auth.directory.revocations import revoked_among
+from raftmft.node.auth.logins import Logins, hash_password
+from raftmft.node.runtime.errors import Rejected
 from tests.directory.slapd import PEOPLE, SECRET, Slapd, public_key, stamp
 from tests.node.api_world import MEMBERS, Client, World
 

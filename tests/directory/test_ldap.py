@@ -10,9 +10,9 @@ import pytest
 import trustme
 
 from raftmft.errors import NotApplied
-from raftmft.node.directory import ldap
-from raftmft.node.directory.entries import NOBODY, SEVERAL, Entry
-from raftmft.node.resources.directories import Directory, DirectoryModel
+from raftmft.node.auth.directory import ldap
+from raftmft.node.auth.directory.entries import NOBODY, SEVERAL, Entry
+from raftmft.node.auth.directory.model import Directory, DirectoryModel
 from tests.directory.slapd import GROUPS, HOST, MAX_FOUND, OTHER_HOST, PEOPLE, SECRET, Slapd, public_key, slowed
 from tests.readiness import readable
 

@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 
 from raftmft.errors import NotApplied
-from raftmft.node.directory import ldap
-from raftmft.node.directory.entries import Entry
-from raftmft.node.directory.lockouts import parse_time
-from raftmft.node.directory.refusals import reason_for
-from raftmft.node.resources.directories import Directory, DirectoryModel
+from raftmft.node.auth.directory import ldap
+from raftmft.node.auth.directory.entries import Entry
+from raftmft.node.auth.directory.lockouts import parse_time
+from raftmft.node.auth.directory.model import Directory, DirectoryModel
+from raftmft.node.auth.directory.refusals import reason_for
 from tests.directory.slapd import ADMIN, DEFAULT_POLICY, PEOPLE, SECRET, SUFFIX, Slapd, stamp
 
 READER, BLIND = f"cn=reader,{SUFFIX}", f"cn=blind,{SUFFIX}"

@@ -10,9 +10,9 @@ import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
 from raftmft.errors import NotApplied
-from raftmft.node.directory.entries import Entry
-from raftmft.node.directory.servers import FAILED_SERVER_PENALTY_S, PROBE_WAIT_S, Servers
-from raftmft.node.resources.directories import Directory
+from raftmft.node.auth.directory.entries import Entry
+from raftmft.node.auth.directory.model import Directory
+from raftmft.node.auth.directory.servers import FAILED_SERVER_PENALTY_S, PROBE_WAIT_S, Servers
 
 
 class Pair:

@@ -20,11 +20,11 @@ from pathlib import Path
 
 import pytest
 
-from raftmft.cli.client import Client
-from raftmft.cli.dev import free_ports
-from raftmft.core.features import LEVELS
+from raftmft.cli.common.client import Client
+from raftmft.cli.server.dev import free_ports
+from raftmft.core.levels import LEVELS
 from raftmft.node.host.settings import Settings
-from raftmft.node.offline.bootstrap import FirstMember, make_cluster
+from raftmft.server.offline.bootstrap import FirstMember, make_cluster
 from tests import forked, tiers
 from tests.docs.fences import CHECKOUT, Block, Terminal, labelled_blocks, shell_blocks
 from tests.docs.forking import command_server
@@ -243,7 +243,8 @@ def test_tutorial(hosts: Hosts) -> None:
 
 def test_users(hosts: Hosts) -> None:
     key = hosts.run("a", "ssh-keygen -lf laptop.key.pub").split()[1]
-    run_all(hosts.terminal("a", **{"SHA256:uNiVztksCsDhcc0u9e8BrSl1wnxDp8a9hxBBnMeF9nM": key}), "docs/accounts/users.md")
+    run_all(hosts.terminal("a", **{"SHA256:uNiVztksCsDhcc0u9e8BrSl1wnxDp8a9hxBBnMeF9nM": key}),
+            "docs/accounts/users.md")
     run_all(hosts.terminal("a"), "docs/partners/https-logins.md")
     hosts.run("a", "echo secret > secret.txt")
     run_all(hosts.terminal("a"), "docs/accounts/web-accounts.md")

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from raftmft.cli.dev import free_ports
+from raftmft.cli.server.dev import free_ports
 from tests.e2e.harness import Cluster, wait_for
 
 MARK = b"This sentence stands for a virus."

@@ -7,7 +7,7 @@ import subprocess
 from functools import cache
 from pathlib import Path
 
-from raftmft.cli.client import Client as AdminClient
+from raftmft.cli.common.client import Client as AdminClient
 from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.https import TIMEOUT_S, demo_login
 from tests.ftp.client import HOST, Client, connect

@@ -13,8 +13,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, TypeVar
 
-from raftmft.cli.client import Client
-from raftmft.core.features import LEVELS
+from raftmft.cli.common.client import Client
+from raftmft.core.levels import LEVELS
 from raftmft.errors import RaftmftError
 from tests import forked
 from tests.e2e import settling

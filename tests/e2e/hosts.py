@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from raftmft.cli.dev import free_ports
+from raftmft.cli.server.dev import free_ports
 from raftmft.node.host.settings import load
 from tests import forked
 from tests.e2e import injection, settling

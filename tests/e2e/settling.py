@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from raftmft.cli.client import Client
+from raftmft.cli.common.client import Client
 from raftmft.errors import RaftmftError
 from tests import tiers
 

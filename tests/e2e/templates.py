@@ -14,8 +14,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from unittest.mock import patch
 
-from raftmft.cli.dev import PORTS_PER_NODE, DevCluster
-from raftmft.core.features import LEVELS
+from raftmft.cli.server.dev import PORTS_PER_NODE, DevCluster
+from raftmft.core.levels import LEVELS
 from tests import forked, ports
 from tests.e2e import injection
 from tests.e2e.harness import RAFTMFT, Cluster
@@ -35,7 +35,7 @@ class ForkedCluster(Cluster):
         dev = DevCluster(self.folder)
         dev.prepare(0, 0, 0)  # only reads the plan
         self._starting = [self.start_node(name) for name in dev._plan["nodes"]]
-        with patch("raftmft.cli.dev.POLL_S", 0.15):  # an election takes longer than that
+        with patch("raftmft.cli.server.dev.POLL_S", 0.15):  # an election takes longer than that
             dev.announce(self)
         self.read_about()
         del self.about["pid"]  # of this process
@@ -103,7 +103,7 @@ class Templates:
         folder = self._new_folder() / "c"
         own = list(itertools.islice(ports.claim(), PORTS_PER_NODE * shape[0]))
         assert len(own) == PORTS_PER_NODE * shape[0], "no reserved ports are left for another template (tests/ports.py)"
-        with patch("raftmft.cli.dev.free_ports", return_value=own):  # it would reject ports in TIME_WAIT
+        with patch("raftmft.cli.server.dev.free_ports", return_value=own):  # it would reject ports in TIME_WAIT
             DevCluster(folder).prepare(*shape)
         cluster = ForkedCluster(folder, {})
         try:

@@ -7,8 +7,8 @@ import subprocess
 
 import pytest
 
-from raftmft.cli import impact
-from raftmft.cli.client import Client
+from raftmft.cli.common import impact
+from raftmft.cli.common.client import Client
 from raftmft.errors import RaftmftError
 from tests import forked
 from tests.cli.test_commands import LEAVES

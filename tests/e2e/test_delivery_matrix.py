@@ -28,7 +28,7 @@ from typing import Any
 import pytest
 import trustme
 
-from raftmft.cli.client import NotFound
+from raftmft.cli.common.client import NotFound
 from tests.e2e.clients.network import NGINX, NGINX_PORT, FailingNetwork, is_listening, nginx
 from tests.e2e.clients.uploaders import FTPS, HTTPS, SFTP, UPLOADERS, Job, Uploader
 from tests.e2e.fixtures import Clusters

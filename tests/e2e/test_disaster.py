@@ -21,7 +21,7 @@ from typing import Any
 import paramiko
 import pytest
 
-from raftmft.cli.client import Client
+from raftmft.cli.common.client import Client
 from raftmft.node.host.settings import load
 from tests.e2e.changing_clients import ChangingClients, History, logged_in, upload
 from tests.e2e.harness import Cluster, wait_for

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from raftmft.cli.client import Client
+from raftmft.cli.common.client import Client
 from tests.e2e.harness import Cluster, wait_for
 
 pytestmark = pytest.mark.soak

@@ -24,8 +24,8 @@ import trustme
 from cryptography.hazmat.primitives.hashes import SHA1
 from cryptography.hazmat.primitives.twofactor.totp import TOTP
 
-from raftmft.cli.client import Client
-from raftmft.cli.dev import free_ports
+from raftmft.cli.common.client import Client
+from raftmft.cli.server.dev import free_ports
 from raftmft.text.certificate_lists import fingerprints_of
 from tests.docs.fences import blocks
 from tests.e2e.fixtures import Clusters

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 import pytest
 import requests
 
-from raftmft.cli.client import Client
+from raftmft.cli.common.client import Client
 from tests.e2e import https
 from tests.e2e.fixtures import Clusters
 from tests.e2e.harness import Cluster, wait_for

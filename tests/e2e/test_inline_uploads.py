@@ -12,7 +12,7 @@ from contextlib import suppress
 import paramiko
 import pytest
 
-from raftmft.cli.client import Client
+from raftmft.cli.common.client import Client
 from raftmft.core.fs.inline_uploads import MAX_INLINE_BYTES
 from raftmft.errors import RaftmftError
 from raftmft.files.attrs import FileAttrs

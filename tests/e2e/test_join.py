@@ -14,10 +14,10 @@ from pathlib import Path
 import pytest
 import trio
 
-from raftmft.cli.dev import free_ports
+from raftmft.cli.server.dev import free_ports
 from raftmft.cluster.certificates import make_key, public_key_of
 from raftmft.cluster.joining import ask_to_join
-from raftmft.core.features import CURRENT
+from raftmft.core.levels import CURRENT
 from raftmft.errors import RaftmftError
 from raftmft.node.host.datadir import DataDir
 from raftmft.wire.joining import JoinRequest

@@ -92,7 +92,7 @@ def test_sighup_opens_the_log_file_again_in_node_and_worker(lone: Cluster) -> No
     log.rename(old)
     os.kill(pid, signal.SIGHUP)
     wait_for("the worker's word", lambda: log.exists() and f"worker[{worker}]" in log.read_text())
-    wait_for("the node's word", lambda: " node raftmft.node.process: SIGHUP" in log.read_text())
+    wait_for("the node's word", lambda: " node raftmft.server.process: SIGHUP" in log.read_text())
     assert log.stat().st_mode & 0o777 == 0o600
     size = old.stat().st_size
     os.kill(worker, signal.SIGKILL)

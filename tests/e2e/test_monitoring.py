@@ -20,7 +20,7 @@ import pytest
 import yaml
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
-from raftmft.cli.dev import free_ports
+from raftmft.cli.server.dev import free_ports
 from raftmft.cluster.certificates import write_file
 from tests import forked, tiers
 from tests.e2e.harness import RAFTMFT, wait_for
@@ -135,7 +135,7 @@ def test_a_trace_leads_from_the_request_through_the_node_to_raft(node, collector
 
 
 def test_what_is_not_used_is_not_imported():
-    names = subprocess.check_output([sys.executable, "-c", "import sys, raftmft.node.process, raftmft.worker.main\n"
+    names = subprocess.check_output([sys.executable, "-c", "import sys, raftmft.server.process, raftmft.worker.main\n"
                                      "print(*sys.modules)"], text=True).split()
     assert "trio" in names and not {"opentelemetry", "authlib", "requests", "segno"} & set(names)
 

@@ -12,7 +12,7 @@ from dataclasses import replace
 import pytest
 from blake3 import blake3
 
-from raftmft.cli.client import Client
+from raftmft.cli.common.client import Client
 from raftmft.errors import RaftmftError
 from tests.e2e.harness import wait_for
 from tests.partners.misreporting import Habits, misreporting

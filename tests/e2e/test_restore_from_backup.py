@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from raftmft.cli.client import Client
+from raftmft.cli.common.client import Client
 from raftmft.cluster.certificates import write_file
 from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.injection import FAST_SWEEP

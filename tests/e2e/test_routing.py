@@ -6,7 +6,7 @@ import pytest
 
 from bench.common import servers
 from bench.common.sftp import MIB, write_new
-from raftmft.cli.client import Client
+from raftmft.cli.common.client import Client
 from tests.e2e.harness import wait_for
 
 

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 import paramiko
 import pytest
 
-from raftmft.cli.client import Client, Conflict
+from raftmft.cli.common.client import Client, Conflict
 from raftmft.errors import RaftmftError
 from tests.e2e.harness import process_is_alive, wait_for
 from tests.e2e.hosts import refused

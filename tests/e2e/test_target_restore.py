@@ -16,7 +16,7 @@ from typing import Any
 import asyncssh
 import pytest
 
-from raftmft.cli.client import Client
+from raftmft.cli.common.client import Client
 from raftmft.repository.storage.locations import open_storage
 from tests.e2e.harness import wait_for
 from tests.e2e.hosts import Done, Host, Hosts, port_options, refused, snapshot

@@ -11,7 +11,7 @@ from datetime import UTC, datetime, timedelta
 import asyncssh
 import pytest
 
-from raftmft.cli.client import Client
+from raftmft.cli.common.client import Client
 from tests.e2e.harness import wait_for
 
 PASSWORD = "the right one"

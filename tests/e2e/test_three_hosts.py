@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from raftmft import __version__
-from raftmft.cli.client import Client
+from raftmft.cli.common.client import Client
 from raftmft.errors import RaftmftError
 from tests import tiers
 from tests.docs.fences import labelled_blocks

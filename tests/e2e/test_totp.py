@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives.hashes import SHA1
 from cryptography.hazmat.primitives.twofactor.totp import TOTP
 
 from raftmft.cluster.keyring import KeyRing
-from raftmft.node.services.totp import seed_of
+from raftmft.node.auth.totp import seed_of
 from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.hosts import Host, Hosts, port_options
 from tests.e2e.test_recover import recover, sftp_port

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from raftmft.cli.dev import free_ports
+from raftmft.cli.server.dev import free_ports
 from tests.e2e.fixtures import Clusters
 from tests.e2e.harness import Cluster, wait_for
 from tests.e2e.templates import ForkedCluster

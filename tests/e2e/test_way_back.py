@@ -62,8 +62,8 @@ def replaced(hosts: Hosts, by: Host, host: Host) -> None:
 
 
 def come_back(hosts: Hosts, survivor: Host, *others: Host) -> None:
-    """Follows docs/recovery/recover-cluster.md: recovers one member and joins the others to it. All nodes are stopped before
-    the call, and running after it.
+    """Follows docs/recovery/recover-cluster.md: recovers one member and joins the others to it. All nodes are stopped
+    before the call, and running after it.
     """
     recover(hosts, survivor)
     hosts.start(survivor)

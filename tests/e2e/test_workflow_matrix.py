@@ -27,7 +27,7 @@ from typing import Any
 
 import pytest
 
-from raftmft.cli.client import Client as AdminClient
+from raftmft.cli.common.client import Client as AdminClient
 from tests.e2e.clients.backups import Duplicity, Restic
 from tests.e2e.clients.senders import CURRENT, SENDERS, Sender, files_in, one_by_one
 from tests.e2e.fixtures import Clusters

@@ -9,7 +9,7 @@ from contextlib import aclosing
 
 import trio
 
-from raftmft.node.actions.pgp_packets import EncryptedMessage, MalformedMessage, Reader, read_content
+from raftmft.features.rules.actions.pgp_packets import EncryptedMessage, MalformedMessage, Reader, read_content
 from tests.fuzz.target import Target, chosen, cut, for_choice, refused
 
 MAX_RESULT_BYTES = 1 << 20

@@ -10,7 +10,7 @@ from raftmft.core import commands as c
 from raftmft.core.identity.credentials.api_key_format import render_api_key
 from raftmft.core.outcome import Code
 from raftmft.files.errors import FileError, Refused
-from raftmft.node.errors import Rejected
+from raftmft.node.runtime.errors import Rejected
 from raftmft.protocols.host import Client
 from raftmft.protocols.https.access import Access, Credential, pool
 from raftmft.protocols.https.access.credentials import parse_authorization

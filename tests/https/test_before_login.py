@@ -15,15 +15,15 @@ from raftmft.core.identity.commands import Guessed
 from raftmft.core.identity.credentials.bans import parse_network
 from raftmft.core.outcome import Code
 from raftmft.files.errors import Refused
-from raftmft.node.attention import entries
-from raftmft.node.attention.outages import Outages
-from raftmft.node.errors import Rejected
-from raftmft.node.https.challenges import Challenges
-from raftmft.node.https.clients import HttpsClients
+from raftmft.node.api.outages import Outages
+from raftmft.node.runtime.errors import Rejected
+from raftmft.node.services.https.challenges import Challenges
+from raftmft.node.services.https.clients import HttpsClients
 from raftmft.protocols.https import challenges
 from raftmft.protocols.https.http import limits
 from raftmft.protocols.https.http.messages import HttpError, Response
 from raftmft.protocols.https.proxies import ReverseProxies
+from raftmft.server.attention import entries
 from raftmft.wire.worker import https_clients as m
 from tests.https.server import certificates, serving
 from tests.https.test_connection import answer, ask, request, rest_of

@@ -8,13 +8,13 @@ import pytest
 from raftmft.core import commands as c
 from raftmft.core.command import ELEVENTH, TENTH
 from raftmft.core.identity.access.fields import Change, encode
-from raftmft.node.admin.api import Caller
-from raftmft.node.admin.api_keys import ApiKeysApi
-from raftmft.node.admin.directories import DirectoriesApi
-from raftmft.node.errors import Rejected
-from raftmft.node.https import api_keys
-from raftmft.node.https import logins as https_logins
-from raftmft.node.services import logins
+from raftmft.features.accounts.api.api_keys import ApiKeysApi
+from raftmft.features.accounts.api.directories import DirectoriesApi
+from raftmft.node.api.operations import Caller
+from raftmft.node.auth import logins
+from raftmft.node.runtime.errors import Rejected
+from raftmft.node.services.https import api_keys
+from raftmft.node.services.https import logins as https_logins
 from raftmft.wire.worker.https_logins import UNAUTHENTICATED, UNAVAILABLE, ConfirmLogin, LogInByCredential
 from raftmft.wire.worker.routing import Routes
 from tests.directory.slapd import SECRET, Slapd

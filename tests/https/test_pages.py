@@ -11,8 +11,8 @@ import pytest
 
 from raftmft.core import commands as c
 from raftmft.core.branding.logo import MAX_LOGO_BYTES
-from raftmft.core.features import ELEVENTH
-from raftmft.node.https.branding import BrandingService
+from raftmft.core.levels import ELEVENTH
+from raftmft.node.services.https.branding import BrandingService
 from raftmft.protocols.https import branding
 from raftmft.protocols.https.common import pages
 from raftmft.protocols.https.http.routing import Router

@@ -17,11 +17,11 @@ from raftmft.cluster.certificates import Issued, is_signed_by, load_key, make_au
 from raftmft.cluster.derived_rsa import derive_rsa_key
 from raftmft.cluster.https_certificates import PERIOD, https_authority, issue_https
 from raftmft.errors import ConfigError
-from raftmft.node.doctor.https import examine
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings, parse, render
 from raftmft.node.host.tls_files import alternative_names, server_context
 from raftmft.node.listener.https_certificate import Certificate, CertificateSource
+from raftmft.server.doctor.https import examine
 from raftmft.text.addresses import https_origin_of
 
 CLUSTER = make_authority("files")

@@ -12,19 +12,19 @@ import trio
 import trio.testing
 
 from raftmft.core import commands as c
-from raftmft.core.features import ELEVENTH, TENTH
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.identity.credentials.totp import MAX_TRIES
+from raftmft.core.levels import ELEVENTH, TENTH
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.web_accounts.sign_ins import LONGEST_MS
-from raftmft.node.admin.directories import DirectoriesApi
-from raftmft.node.errors import Rejected
+from raftmft.features.accounts.api.directories import DirectoriesApi
+from raftmft.features.accounts.model import USER_CLIENT_SECRET
+from raftmft.features.accounts.web import sign_ins
+from raftmft.features.accounts.web.single_sign_on import SingleSignOn
+from raftmft.node.auth.logins import Logins, hash_password
 from raftmft.node.host.clock import now_ms
 from raftmft.node.keys.vault import Vault
-from raftmft.node.resources.access import USER_CLIENT_SECRET
-from raftmft.node.services.logins import Logins, hash_password
-from raftmft.node.web_accounts import sign_ins
-from raftmft.node.web_accounts.single_sign_on import SingleSignOn
+from raftmft.node.runtime.errors import Rejected
 from raftmft.wire.worker import accounts as m
 from raftmft.wire.worker.routing import Routes
 from tests.authenticator import code

@@ -13,10 +13,10 @@ from urllib.parse import quote, urlencode
 from raftmft.core import commands as c
 from raftmft.core.machine.state_machine import Entry, Machine
 from raftmft.core.outcome import Outcome
-from raftmft.node.admin.api import Caller, Operation, build
-from raftmft.node.admin.guard import App, Authenticate, Guard
-from raftmft.node.errors import value_of
-from raftmft.node.state import ReplicatedState
+from raftmft.node.api.guard import App, Authenticate, Guard
+from raftmft.node.api.operations import Caller, Operation, build
+from raftmft.node.runtime.errors import value_of
+from raftmft.node.runtime.state import ReplicatedState
 from raftmft.wire.commands import decode_envelope, decode_outcome, encode_envelope, encode_outcome
 from tests import first_raise
 

@@ -23,8 +23,8 @@ from raftmft.cluster.hello import PeerUnreachable
 from raftmft.cluster.local_chunks import ChunkDamaged, LocalChunks
 from raftmft.cluster.repairer import Repairer
 from raftmft.core import commands as c
-from raftmft.core.features import LEVELS
 from raftmft.core.fs.content_registry import all_contents
+from raftmft.core.levels import LEVELS
 from raftmft.core.machine.database import open_reader
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
@@ -39,10 +39,10 @@ from raftmft.node.chunks.presence import Presence
 from raftmft.node.chunks.reference_counts import ReferenceCounts
 from raftmft.node.chunks.surplus import Surplus
 from raftmft.node.chunks.sweep import Sweeper
-from raftmft.node.errors import Rejected, value_of
+from raftmft.node.runtime.errors import Rejected, value_of
+from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.services.files import Files
 from raftmft.node.services.reads import Reads
-from raftmft.node.state import ReplicatedState
 from raftmft.store.format import Location
 from raftmft.wire.worker import names, reads, uploads
 from raftmft.wire.worker.chunks import OfferChunk, PutChunk

@@ -7,36 +7,36 @@ from typing import Any
 
 from api_world import MEMBERS, Client, World
 
-from raftmft.cli import references
-from raftmft.cli.yaml_file import read_document, yaml_text
+from raftmft.cli.common import references
+from raftmft.cli.common.yaml_file import read_document, yaml_text
 from raftmft.core import commands as c
-from raftmft.core.features import CURRENT
+from raftmft.core.levels import CURRENT
 from raftmft.core.outcome import Outcome
 from raftmft.core.retention.commands import KeepersSet
-from raftmft.node.admin.admins import AdminsApi
-from raftmft.node.admin.api import V1, Caller
-from raftmft.node.admin.bans import BansApi
-from raftmft.node.admin.config import ConfigApi
-from raftmft.node.admin.connections import ConnectionsApi
-from raftmft.node.admin.directories import DirectoriesApi
-from raftmft.node.admin.documents import DocumentsApi
-from raftmft.node.admin.evidence import EvidenceApi
-from raftmft.node.admin.expectations import ExpectationsApi
-from raftmft.node.admin.impact import ImpactApi
-from raftmft.node.admin.pull_jobs import PullJobsApi
-from raftmft.node.admin.pull_runs import PullRunsApi
-from raftmft.node.admin.retention import RetentionApi
-from raftmft.node.admin.rules import RulesApi
-from raftmft.node.admin.sharing import SharingApi
-from raftmft.node.admin.totp import TotpApi
-from raftmft.node.admin.user_cas import UserCasApi
-from raftmft.node.admin.user_oidc import UserOidcApi
-from raftmft.node.admin.users import UsersApi
-from raftmft.node.directory.accounts import Directories
-from raftmft.node.errors import value_of
+from raftmft.features.accounts.api.bans import BansApi
+from raftmft.features.accounts.api.directories import DirectoriesApi
+from raftmft.features.accounts.api.sharing import SharingApi
+from raftmft.features.accounts.api.totp import TotpApi
+from raftmft.features.accounts.api.user_cas import UserCasApi
+from raftmft.features.accounts.api.user_oidc import UserOidcApi
+from raftmft.features.accounts.api.users import UsersApi
+from raftmft.features.audit.evidence_api import EvidenceApi
+from raftmft.features.connections.api import ConnectionsApi
+from raftmft.features.expectations.api import ExpectationsApi
+from raftmft.features.pulls.api import PullJobsApi
+from raftmft.features.pulls.runs_api import PullRunsApi
+from raftmft.features.retention.api import RetentionApi
+from raftmft.features.rules.api import RulesApi
+from raftmft.node.api.operations import V1, Caller
+from raftmft.node.auth.directory.accounts import Directories
+from raftmft.node.auth.totp import Codes
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import Vault
-from raftmft.node.services.totp import Codes
+from raftmft.node.runtime.errors import value_of
+from raftmft.server.admin.admins import AdminsApi
+from raftmft.server.admin.config import ConfigApi
+from raftmft.server.admin.documents import DocumentsApi
+from raftmft.server.admin.impact import ImpactApi
 
 
 class Cluster(World):

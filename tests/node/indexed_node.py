@@ -5,7 +5,7 @@ import trio
 from api_world import MEMBERS, NOW_MS, Client, World
 from blake3 import blake3
 
-from raftmft.cli import client
+from raftmft.cli.common import client
 from raftmft.coordination.swim import Disk
 from raftmft.core import commands as c
 from raftmft.core.audit.commands import AuditPack
@@ -14,10 +14,10 @@ from raftmft.core.audit.proofs import draft
 from raftmft.core.command import TENTH
 from raftmft.core.manifest import Manifest
 from raftmft.errors import RaftmftError
-from raftmft.node.admin.audit import AuditApi
-from raftmft.node.admin.transfers import TransfersApi
-from raftmft.node.audit.reading import AuditReader
-from raftmft.node.transfers.service import Transfers
+from raftmft.features.audit.api import AuditApi
+from raftmft.features.audit.reading import AuditReader
+from raftmft.features.transfers.api import TransfersApi
+from raftmft.features.transfers.service import Transfers
 
 LIST = "/api/v1/transfers"
 PACK_RECORDS = 16

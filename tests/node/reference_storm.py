@@ -12,10 +12,10 @@ import trio
 from blake3 import blake3
 
 from raftmft.core import commands as c
-from raftmft.core.features import LEVELS
+from raftmft.core.levels import LEVELS
 from raftmft.core.manifest import Manifest
 from raftmft.core.members import placement
-from raftmft.node.errors import value_of
+from raftmft.node.runtime.errors import value_of
 from tests.core.reference_world import Scenes, Step, referenced
 from tests.node.chunk_cluster import MEMBERS, Cluster, Lost, Member
 

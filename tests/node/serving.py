@@ -11,7 +11,7 @@ import trio
 
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.errors import RaftmftError
-from raftmft.node.errors import Rejected
+from raftmft.node.runtime.errors import Rejected
 from raftmft.node.workers.responder import Responder
 from raftmft.wire.link import Call
 from raftmft.wire.worker.message import Message

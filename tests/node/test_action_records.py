@@ -8,17 +8,17 @@ from api_world import MEMBERS, Client, World
 
 from raftmft.core import commands as c
 from raftmft.core.audit.kinds import ActionResult, ActionStep
-from raftmft.core.features import NINTH, TENTH
+from raftmft.core.levels import NINTH, TENTH
 from raftmft.core.manifest import Manifest
-from raftmft.node.actions.answers import sanitized
-from raftmft.node.actions.base import PLACEHOLDERS, Failed, Kind
-from raftmft.node.actions.http import Answer
-from raftmft.node.admin.rules import RulesApi
-from raftmft.node.audit.reading import AuditReader
+from raftmft.features.audit.reading import AuditReader
+from raftmft.features.rules.actions.base import PLACEHOLDERS, Failed, Kind
+from raftmft.features.rules.api import RulesApi
+from raftmft.features.rules.attempt import Services
+from raftmft.features.rules.delivery import Delivery
+from raftmft.features.rules.model import ACTIONS, KINDS, Action
+from raftmft.node.egress.answers import sanitized
+from raftmft.node.egress.http import Answer
 from raftmft.node.keys.vault import Vault
-from raftmft.node.resources.rules import ACTIONS, KINDS, Action
-from raftmft.node.rules.attempt import Services
-from raftmft.node.rules.delivery import Delivery
 
 
 @pytest.fixture

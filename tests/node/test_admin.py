@@ -19,17 +19,17 @@ import trio
 import trustme
 from api_world import bearer
 
-from raftmft.cli.client import Client
+from raftmft.cli.common.client import Client
 from raftmft.cluster import authority_file
 from raftmft.cluster.certificates import issue_member, make_authority, succeed_authority, write_member_files
 from raftmft.errors import ConfigError, NodeUnreachable, NoQuorum, OutcomeUnknown, RaftmftError
-from raftmft.node.admin import server, tls
-from raftmft.node.admin.api import VIEWER, Call, Operation, build
-from raftmft.node.admin.guard import Guard
-from raftmft.node.admin.tokens import make_secret, render
+from raftmft.node.api import server, tls
+from raftmft.node.api.guard import Guard
+from raftmft.node.api.operations import VIEWER, Call, Operation, build
+from raftmft.node.api.tokens import make_secret, render
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
-from raftmft.node.panel.downloads import Downloads
+from raftmft.server.panel.downloads import Downloads
 from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
 from tests.tiers import scaled
 

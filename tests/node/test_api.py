@@ -9,14 +9,14 @@ import pytest
 from api_world import Answer, Client, World, bearer
 
 from raftmft.errors import NoQuorum, NotApplied, OutcomeUnknown, RaftmftError
-from raftmft.node.admin.api import ADMIN, OPERATOR, ROLES, VIEWER, Call, Operation, build
-from raftmft.node.admin.audit import AuditApi, iso
-from raftmft.node.admin.config import ConfigApi
-from raftmft.node.admin.fields import Field
-from raftmft.node.admin.guard import LOCAL
-from raftmft.node.admin.users import UsersApi
-from raftmft.node.audit.reading import AuditReader
-from raftmft.node.errors import BadRequest, Rejected
+from raftmft.features.accounts.api.users import UsersApi
+from raftmft.features.audit.api import AuditApi, iso
+from raftmft.features.audit.reading import AuditReader
+from raftmft.node.api.fields import Field
+from raftmft.node.api.guard import LOCAL
+from raftmft.node.api.operations import ADMIN, OPERATOR, ROLES, VIEWER, Call, Operation, build
+from raftmft.node.runtime.errors import BadRequest, Rejected
+from raftmft.server.admin.config import ConfigApi
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA me@here"
 

@@ -16,14 +16,14 @@ from raftmft.core import commands as c
 from raftmft.core.manifest import CHUNK_SIZE, IDS_PER_INDEX, Manifest
 from raftmft.core.members.placement import StorageMember
 from raftmft.errors import NoQuorum, RaftmftError
-from raftmft.node.admin.admin_tokens import TokensApi
-from raftmft.node.admin.api import ADMIN, Caller, Operation
-from raftmft.node.admin.config import ConfigApi
-from raftmft.node.admin.files import FilesApi, Placing
-from raftmft.node.admin.openapi import document, shape, with_document
-from raftmft.node.admin.sessions import SessionsApi
-from raftmft.node.admin.tokens import Tokens, make_secret, render
-from raftmft.node.admin.users import UsersApi
+from raftmft.features.accounts.api.sessions import SessionsApi
+from raftmft.features.accounts.api.users import UsersApi
+from raftmft.node.api.openapi import document, shape, with_document
+from raftmft.node.api.operations import ADMIN, Caller, Operation
+from raftmft.node.api.tokens import Tokens, make_secret, render
+from raftmft.server.admin.admin_tokens import TokensApi
+from raftmft.server.admin.config import ConfigApi
+from raftmft.server.admin.files import FilesApi, Placing
 
 IDS = [bytes([n]) * 32 for n in range(1, 200)]
 ALL = ["id-n1", "id-n2", "id-n3"]

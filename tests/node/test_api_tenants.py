@@ -6,16 +6,16 @@ import pytest
 import yaml
 from api_world import MEMBERS, Client, World
 
-from raftmft.cli.yaml_file import read_document
+from raftmft.cli.common.yaml_file import read_document
 from raftmft.core import commands as c
-from raftmft.core.features import FOURTH
-from raftmft.node.admin.api import V1, Caller
-from raftmft.node.admin.documents import DocumentsApi
-from raftmft.node.admin.sessions import SessionsApi
-from raftmft.node.admin.sharing import SharingApi
-from raftmft.node.admin.users import UsersApi
+from raftmft.core.levels import FOURTH
+from raftmft.features.accounts.api.sessions import SessionsApi
+from raftmft.features.accounts.api.sharing import SharingApi
+from raftmft.features.accounts.api.users import UsersApi
+from raftmft.node.api.operations import V1, Caller
+from raftmft.node.config import proposing
 from raftmft.node.keys.vault import Vault
-from raftmft.node.tenants import proposing
+from raftmft.server.admin.documents import DocumentsApi
 from tests.core.machine_world import key_line
 
 FILE = f"""

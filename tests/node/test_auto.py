@@ -9,9 +9,9 @@ import trio
 
 from raftmft.cluster.discovery import DISCOVERY_ERRORS, Discovery, DiscoveryReply
 from raftmft.errors import ConfigError
-from raftmft.node.auto.enrollment import enter, why_not_found
-from raftmft.node.auto.environment import read
 from raftmft.node.host.datadir import DataDir
+from raftmft.server.auto.enrollment import enter, why_not_found
+from raftmft.server.auto.environment import read
 from raftmft.wire.frames import FrameError
 
 SECRET = "0123456789abcdef" * 2

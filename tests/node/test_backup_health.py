@@ -10,16 +10,16 @@ import pytest
 from api_world import MEMBERS, NOW_MS
 from document_world import Cluster
 
-from raftmft.cli.status_backups import backup_lines
+from raftmft.cli.cluster.status_backups import backup_lines
 from raftmft.core import commands as c
 from raftmft.core.backup.targets import TargetSettings
-from raftmft.core.features import EIGHTH, NINTH
-from raftmft.node.admin.api import V1
-from raftmft.node.admin.collectors import measure_targets
-from raftmft.node.admin.metrics import TARGET_COUNTERS, TARGET_GAUGES
-from raftmft.node.backup_health import describe_targets
-from raftmft.node.doctor.backups import backup_findings
-from raftmft.node.rules.scheduler import RuleScheduler
+from raftmft.core.levels import EIGHTH, NINTH
+from raftmft.features.backup.checks import backup_findings
+from raftmft.features.backup.health import describe_targets
+from raftmft.features.rules.scheduler import RuleScheduler
+from raftmft.node.api.operations import V1
+from raftmft.server.admin.collectors import measure_targets
+from raftmft.server.admin.metrics import TARGET_COUNTERS, TARGET_GAUGES
 
 MINUTE_MS, HOUR_MS = 60_000, 3_600_000
 MIDNIGHT_MS = (NOW_MS // (24 * HOUR_MS) + 1) * 24 * HOUR_MS

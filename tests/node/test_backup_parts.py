@@ -11,11 +11,11 @@ import trio
 
 from raftmft.core.backup.targets import Target, TargetSettings
 from raftmft.errors import RaftmftError
-from raftmft.node.backup import batches, schedule
-from raftmft.node.backup.activity import ClientActivity
-from raftmft.node.backup.agent import started
-from raftmft.node.backup.batches import BatchQueue
-from raftmft.node.backup.tasks import task
+from raftmft.features.backup import batches, schedule
+from raftmft.features.backup.activity import ClientActivity
+from raftmft.features.backup.agent import started
+from raftmft.features.backup.batches import BatchQueue
+from raftmft.features.backup.tasks import task
 
 MINUTE_MS = 60_000
 NOON = int(datetime(2027, 3, 1, 12, tzinfo=UTC).timestamp() * 1000)

@@ -10,17 +10,17 @@ import trio
 from api_world import MEMBERS, Client, World, bearer
 from blake3 import blake3
 
-from raftmft.cli.backup_file import fetch
+from raftmft.cli.backup.file import fetch
 from raftmft.core import commands as c
 from raftmft.core.audit.packs import MAGIC, Pack
-from raftmft.core.features import SIXTH
+from raftmft.core.levels import SIXTH
 from raftmft.errors import NoQuorum
-from raftmft.node.admin.api import ADMIN, OPERATOR, Caller
-from raftmft.node.admin.backups import BackupsApi
-from raftmft.node.admin.fields import from_query
-from raftmft.node.offline.backups import examine
+from raftmft.features.backup.state_api import BackupsApi
+from raftmft.node.api.fields import from_query
+from raftmft.node.api.operations import ADMIN, OPERATOR, Caller
 from raftmft.raft import snapshots
 from raftmft.raft.configuration import Configuration
+from raftmft.server.offline.backups import examine
 from raftmft.wire.frames import MAX_FRAME
 
 BACKUPS = "/api/v1/backups"

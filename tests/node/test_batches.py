@@ -9,7 +9,7 @@ import trio.testing
 from trio.testing import MockClock, wait_all_tasks_blocked
 
 from raftmft.errors import NoQuorum
-from raftmft.node.services.batches import Batcher
+from raftmft.node.runtime.batches import Batcher
 
 
 async def test_items_go_out_in_order_and_in_batches(autojump_clock: MockClock) -> None:

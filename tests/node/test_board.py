@@ -12,7 +12,7 @@ import pytest
 from raftmft.core import commands as c
 from raftmft.core.manifest import Manifest
 from raftmft.files.board import BoardReader
-from raftmft.node.state import ReplicatedState
+from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.workers.board import MAX_UPLOADS, Board
 from raftmft.raft.leases import boot_time_s
 from raftmft.wire.worker.board import RECORD_BYTES

@@ -6,14 +6,14 @@ import pytest
 from api_world import MEMBERS, Client, World
 
 from raftmft.core import commands as c
-from raftmft.core.features import SEVENTH, SIXTH
 from raftmft.core.identity.access.fields import MAX_TEXT, Change, encode
 from raftmft.core.identity.commands import Arrange
-from raftmft.node.admin.rules import RulesApi
-from raftmft.node.attention.configuration import ConfigurationMonitor
+from raftmft.core.levels import SEVENTH, SIXTH
+from raftmft.features.rules.api import RulesApi
+from raftmft.features.rules.problems import MAX_PROBLEMS
+from raftmft.features.rules.references import rules_naming
 from raftmft.node.keys.vault import Vault
-from raftmft.node.rules.problems import MAX_PROBLEMS
-from raftmft.node.rules.references import rules_naming
+from raftmft.server.attention.configuration import ConfigurationMonitor
 
 RULES = "/api/v1/rules"
 HOST = SimpleNamespace(name="n1", commands=("/opt/allowed/",))

@@ -13,14 +13,14 @@ import trio.testing
 from blake3 import blake3
 
 from raftmft.core.commands import FeatureRaise
-from raftmft.core.features import FIFTH
 from raftmft.core.fs.namespace import FILE
+from raftmft.core.levels import FIFTH
 from raftmft.core.manifest import CHUNK_SIZE, MAX_STORED, Manifest, pack_ids
 from raftmft.core.retention.restore.entries import Wanted
 from raftmft.core.retention.restore.plan import CREATE, Places, Step
+from raftmft.features.backup.sources.chunks import FOREIGN_KEY, ChunkImport, Chunks
+from raftmft.features.retention.file_restore.execution import Executor
 from raftmft.node.chunks.locator import ChunkLocator
-from raftmft.node.file_restore.execution import Executor
-from raftmft.node.from_backup.chunks import FOREIGN_KEY, ChunkImport, Chunks
 from raftmft.store.contentkeys import ContentKeys
 from tests.node.chunk_cluster import Cluster
 from tests.node.test_contents import contents_of

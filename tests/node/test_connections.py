@@ -17,12 +17,13 @@ import pytest
 from document_world import Cluster
 
 from raftmft.core import commands as c
-from raftmft.core.features import ELEVENTH
-from raftmft.node.actions import push
-from raftmft.node.actions.base import Failed
-from raftmft.node.admin.api import V1, Caller
-from raftmft.node.connections import endpoints
-from raftmft.node.resources import connection_pins, connection_urls
+from raftmft.core.levels import ELEVENTH
+from raftmft.features.connections import endpoints
+from raftmft.features.connections import pins as connection_pins
+from raftmft.features.connections import urls as connection_urls
+from raftmft.features.rules.actions import push
+from raftmft.features.rules.actions.base import Failed
+from raftmft.node.api.operations import V1, Caller
 from raftmft.outbound.remote.endpoint import Endpoint
 from tests.actions.world import CA_PEM, checked, job
 from tests.core.machine_world import key_line

@@ -8,7 +8,7 @@ import trio.testing
 from blake3 import blake3
 
 from raftmft.core.commands import FeatureRaise
-from raftmft.core.features import FIFTH
+from raftmft.core.levels import FIFTH
 from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.node.chunks.contents import Contents
 from tests.node.chunk_cluster import Cluster

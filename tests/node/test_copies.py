@@ -4,11 +4,11 @@ import pytest
 from api_world import MEMBERS, Client, World, bearer
 
 from raftmft.core import commands as c
-from raftmft.core.features import SEVENTH
+from raftmft.core.levels import SEVENTH
 from raftmft.core.members.registry import MemberRow
-from raftmft.node.admin.api import ADMIN, OPERATOR
-from raftmft.node.admin.members import MembersApi
+from raftmft.node.api.operations import ADMIN, OPERATOR
 from raftmft.node.members.status import Facts, describe
+from raftmft.server.admin.members import MembersApi
 
 MODES = {"a": "active", "s": "standby", "d": "draining", "w": "witness", "l": "leaving", "j": "active"}
 N2, N3 = "/api/v1/members/n2", "/api/v1/members/n3"

@@ -14,7 +14,7 @@ from raftmft.cluster.keyring import FIRST, KeyRing
 from raftmft.errors import ConfigError
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings, load
-from raftmft.node.offline.bootstrap import FirstMember, bootstrap_command, make_cluster
+from raftmft.server.offline.bootstrap import FirstMember, bootstrap_command, make_cluster
 from tests.host_keys import shared_rsa_key  # noqa: F401
 
 

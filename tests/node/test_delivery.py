@@ -7,23 +7,23 @@ import trio
 from api_world import MEMBERS, NOW_MS, Client, World
 
 from raftmft.core import commands as c
-from raftmft.core.features import FIFTH, SIXTH
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.identity.commands import Arrange
+from raftmft.core.levels import FIFTH, SIXTH
 from raftmft.core.manifest import Manifest
 from raftmft.core.rules.actions.commands import EventAction
 from raftmft.core.rules.commands import EventStep
 from raftmft.errors import NoQuorum
-from raftmft.node.actions.base import PLACEHOLDERS, Failed, Kind
-from raftmft.node.actions.files import target_of
-from raftmft.node.admin.rules import RulesApi
-from raftmft.node.audit.reading import AuditReader
+from raftmft.features.audit.reading import AuditReader
+from raftmft.features.rules import delivery
+from raftmft.features.rules.actions.base import PLACEHOLDERS, Failed, Kind
+from raftmft.features.rules.actions.files import target_of
+from raftmft.features.rules.api import RulesApi
+from raftmft.features.rules.attempt import Services
+from raftmft.features.rules.inputs import input_steps
+from raftmft.features.rules.model import ACTIONS, KINDS
+from raftmft.features.rules.scheduler import RuleScheduler
 from raftmft.node.keys.vault import Vault
-from raftmft.node.resources.rules import ACTIONS, KINDS
-from raftmft.node.rules import delivery
-from raftmft.node.rules.attempt import Services
-from raftmft.node.rules.inputs import input_steps
-from raftmft.node.rules.scheduler import RuleScheduler
 
 RULES, DAY_MS = "/api/v1/rules", 86_400_000
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from raftmft.node.errors import Rejected
+from raftmft.node.runtime.errors import Rejected
 from raftmft.node.services import digests
 from raftmft.node.services.digests import MAX_ALGORITHMS, Digests
 from raftmft.node.services.files import Files

@@ -9,10 +9,10 @@ import pytest
 
 from raftmft.core.members.registry import MemberRow
 from raftmft.node.chunks.space import DiskUsage
-from raftmft.node.doctor import doctor, host
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
-from raftmft.node.offline.bootstrap import FirstMember, make_cluster
+from raftmft.server.doctor import doctor, host
+from raftmft.server.offline.bootstrap import FirstMember, make_cluster
 from tests.host_keys import shared_rsa_key  # noqa: F401
 
 

@@ -16,20 +16,20 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding
 from document_world import Cluster
 
-from raftmft.cli import rule as rule_command
+from raftmft.cli.rules import rule as rule_command
 from raftmft.cluster.certificates import SealBroken
 from raftmft.core import commands as c
-from raftmft.core.features import EIGHTH, SEVENTH, SIXTH
 from raftmft.core.identity.commands import PlanStep
+from raftmft.core.levels import EIGHTH, SEVENTH, SIXTH
 from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.core.rules.registry import READ_HERE
-from raftmft.node.admin.api import V1, Caller
-from raftmft.node.documents.left_out import ALWAYS_LEFT_OUT, EXPORTED, LEFT_OUT
-from raftmft.node.errors import Rejected
-from raftmft.node.resources.document import schema
-from raftmft.node.resources.retention import RetentionPolicy
-from raftmft.node.resources.rules import Rule
-from raftmft.node.rules import specs
+from raftmft.features.retention.model import RetentionPolicy
+from raftmft.features.rules import specs
+from raftmft.features.rules.model import Rule
+from raftmft.node.api.operations import V1, Caller
+from raftmft.node.runtime.errors import Rejected
+from raftmft.server.documents.left_out import ALWAYS_LEFT_OUT, EXPORTED, LEFT_OUT
+from raftmft.server.documents.model import schema
 from tests.core.machine_world import key_line
 
 SEED = "JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP"
@@ -66,7 +66,7 @@ def secrets_of(cluster: Cluster, rule: str, option: str = "secret") -> list[str]
 def test_every_table_is_exported_or_named_as_left_out_or_no_configuration(cluster: Cluster) -> None:
     tables = {name for name, in cluster.machine.catalog.rows("SELECT name FROM sqlite_master WHERE type = 'table'")}
     accounted = {*EXPORTED, *(omission.table for omission in LEFT_OUT), *ALWAYS_LEFT_OUT, *NOT_CONFIGURATION}
-    assert tables == accounted, "see raftmft/node/documents/left_out.py"
+    assert tables == accounted, "see raftmft/server/documents/left_out.py"
 
 
 def test_the_models_have_the_defaults_of_the_state_machine() -> None:

@@ -10,14 +10,14 @@ import trio
 import trio.testing
 
 from raftmft.coordination.swim import Load
-from raftmft.core import features
+from raftmft.core import levels
 from raftmft.core.commands import Envelope, ExpireMember, Login, MemberBoot, NoOp
 from raftmft.core.identity.credentials.commands import TotpTry
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.errors import NotApplied, OutcomeUnknown
-from raftmft.node.app import Node
-from raftmft.node.epoch import OPERATION_LIMIT_S, Epoch
 from raftmft.node.members.quorum import QuorumWatch
+from raftmft.node.runtime.epoch import OPERATION_LIMIT_S, Epoch
+from raftmft.server.app import Node
 from tests.next_level import FEATURES, NEXT, MarkedMkdir
 from tests.raft.callback_driver import CallbackDriver
 
@@ -73,7 +73,7 @@ async def test_a_command_waits_for_the_first_boot_within_its_deadline(
 
 
 async def test_a_command_of_a_level_that_is_not_in_force_is_not_even_proposed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(features, "CURRENT", FEATURES)
+    monkeypatch.setattr(levels, "CURRENT", FEATURES)
     level = NEXT - 1
     done = Outcome(4)
     epoch = Epoch(FakeDriver(done), "m", lambda: level)  # type: ignore[arg-type]

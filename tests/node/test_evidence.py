@@ -14,20 +14,20 @@ from api_world import MEMBERS, Client, World
 from click.testing import CliRunner
 from cryptography.x509 import IPAddress
 
-from raftmft.cli import client
-from raftmft.cli.audit import audit
+from raftmft.cli.audit.audit import audit
+from raftmft.cli.common import client
 from raftmft.cluster.certificates import issue_member, make_authority, sign_server
 from raftmft.core import commands as c
 from raftmft.core.audit.formats import cef_line
-from raftmft.core.features import FIFTH
+from raftmft.core.levels import FIFTH
 from raftmft.core.manifest import EMPTY
 from raftmft.errors import RaftmftError
-from raftmft.node.admin.audit import AuditApi
-from raftmft.node.admin.documents import DocumentsApi
-from raftmft.node.admin.evidence import EvidenceApi
-from raftmft.node.audit import syslog
-from raftmft.node.audit.reading import AuditReader
+from raftmft.features.audit import syslog
+from raftmft.features.audit.api import AuditApi
+from raftmft.features.audit.evidence_api import EvidenceApi
+from raftmft.features.audit.reading import AuditReader
 from raftmft.node.keys.vault import Vault
+from raftmft.server.admin.documents import DocumentsApi
 from raftmft.text.amounts import moment_of
 from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
 

@@ -7,10 +7,10 @@ from zoneinfo import ZoneInfo
 import pytest
 from document_world import Cluster
 
-from raftmft.core.features import NINTH
-from raftmft.node.admin.api import V1
-from raftmft.node.expectations.schedule import Schedule
-from raftmft.node.resources.expectations import changed
+from raftmft.core.levels import NINTH
+from raftmft.features.expectations.model import changed
+from raftmft.features.expectations.schedule import Schedule
+from raftmft.node.api.operations import V1
 from raftmft.text.holidays import holidays_in_file, holidays_of, is_holiday
 
 BERLIN = ZoneInfo("Europe/Berlin")

@@ -11,9 +11,9 @@ import pytest
 import trio
 
 from raftmft.errors import RaftmftError
-from raftmft.node.backup import maintenance
-from raftmft.node.backup.progress import Progress
-from raftmft.node.backup.tasks.snapshots import prune_target, verify_target
+from raftmft.features.backup import maintenance
+from raftmft.features.backup.progress import Progress
+from raftmft.features.backup.tasks.snapshots import prune_target, verify_target
 from raftmft.repository.snapshots import snapshot_ids
 from raftmft.repository.usage import no_progress
 from tests.repository.memory import back_up, blobs, new_storage, repository_in

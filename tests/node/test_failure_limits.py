@@ -15,7 +15,7 @@ from raftmft.core.command import NINTH
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.outcome import Outcome
 from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
-from raftmft.node import meters
+from raftmft.node.runtime import meters
 from raftmft.node.services import failure_limits as limits
 from raftmft.node.services.failure_limits import COUNT_S, NODE_RATE, SESSION_RATE, USER_RATE, Failed, FailureLimiter
 from raftmft.node.services.failures import Failures

@@ -7,9 +7,9 @@ import pytest
 import trio
 
 from raftmft.errors import ConfigError
-from raftmft.node.doctor import ftp, passive_probe
-from raftmft.node.ftp.members import MemberFtp
 from raftmft.node.host.settings import Settings, parse, render
+from raftmft.node.listener.ftp_members import MemberFtp
+from raftmft.server.doctor import ftp, passive_probe
 from tests.ports import own_address
 
 PORTS = range(62100, 62120)

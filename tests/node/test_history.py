@@ -12,9 +12,9 @@ from blake3 import blake3
 from click.testing import CliRunner
 from indexed_node import LIST, Node
 
-from raftmft.cli import audit_export
-from raftmft.cli.audit import audit
-from raftmft.cli.transfer import transfer
+from raftmft.cli.audit import export as audit_export
+from raftmft.cli.audit.audit import audit
+from raftmft.cli.transfers.transfer import transfer
 from raftmft.core import commands as c
 from raftmft.core.audit.formats import iso
 from raftmft.core.audit.removed import SETTING
@@ -26,14 +26,14 @@ from raftmft.core.manifest import Manifest
 from raftmft.core.options import DELETE_AFTER_KEY, TEMPORARY_KEY
 from raftmft.core.retention import audit_expiry
 from raftmft.errors import RaftmftError
-from raftmft.node.admin.documents import DocumentsApi
-from raftmft.node.admin.evidence import EvidenceApi
-from raftmft.node.admin.reports import ReportsApi
-from raftmft.node.audit.expirer import Expirer
-from raftmft.node.audit.packer import Packer
-from raftmft.node.errors import Rejected
+from raftmft.features.audit.evidence_api import EvidenceApi
+from raftmft.features.audit.expirer import Expirer
+from raftmft.features.audit.packer import Packer
+from raftmft.features.transfers import blocks, builder, database, process, pruning, service, terms
+from raftmft.features.transfers.reports_api import ReportsApi
 from raftmft.node.keys.vault import Vault
-from raftmft.node.transfers import blocks, builder, database, process, pruning, service, terms
+from raftmft.node.runtime.errors import Rejected
+from raftmft.server.admin.documents import DocumentsApi
 
 KEEPERS = ("admin token one", "admin token two")
 HOUR_S, YEAR_MS = 3600, 365 * 86_400_000

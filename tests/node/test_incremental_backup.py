@@ -18,7 +18,7 @@ from raftmft.core.command import THIRTEENTH, TWELFTH
 from raftmft.core.fs.content_registry import all_contents
 from raftmft.core.manifest import CHUNK_SIZE, Manifest, split_ids
 from raftmft.core.retention.tables import FIRST_SYNTHETIC_VERSION
-from raftmft.node.backup.tasks import content_list, planning
+from raftmft.features.backup.tasks import content_list, planning
 from raftmft.repository import drafts
 from raftmft.repository.cache import Cache
 from raftmft.repository.errors import ContentLacking, RepositoryError

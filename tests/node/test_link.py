@@ -11,7 +11,7 @@ import trio
 import trio.testing
 
 from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
-from raftmft.node.errors import Rejected
+from raftmft.node.runtime.errors import Rejected
 from raftmft.node.workers.link import MAX_FRAME_BYTES, MAX_REQUESTS, Link
 from raftmft.node.workers.responder import Responder
 from raftmft.wire import frames

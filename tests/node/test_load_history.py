@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
-from raftmft.node.panel.history import LoadHistory
+from raftmft.server.panel.history import LoadHistory
 
 
 async def test_a_member_that_knows_no_past_does_not_keep_the_others_from_being_asked() -> None:

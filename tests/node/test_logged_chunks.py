@@ -13,14 +13,14 @@ from blake3 import blake3
 
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.core import commands as c
-from raftmft.core.features import EIGHTH
+from raftmft.core.levels import EIGHTH
 from raftmft.core.manifest import Manifest
 from raftmft.core.members.placement import StorageMember, ranking
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks import logged
 from raftmft.node.chunks.confirmation import Confirmation
 from raftmft.node.chunks.logged import LoggedChunks
-from raftmft.node.state import ReplicatedState, open_state, prepare_state
+from raftmft.node.runtime.state import ReplicatedState, open_state, prepare_state
 from raftmft.raft import compaction, journal
 from raftmft.raft.checkpointer import Checkpointer
 from raftmft.raft.driver import RaftDriver

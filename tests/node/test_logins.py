@@ -14,9 +14,9 @@ from raftmft.core.identity.credentials.key_authorization import KeyDecision
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code, Outcome
 from raftmft.errors import NoQuorum, OutcomeUnknown
-from raftmft.node.errors import Rejected
-from raftmft.node.services import logins
-from raftmft.node.services.logins import DUMMY_HASH, HASHER, Logins, hash_password, verify
+from raftmft.node.auth import logins
+from raftmft.node.auth.logins import DUMMY_HASH, HASHER, Logins, hash_password, verify
+from raftmft.node.runtime.errors import Rejected
 from raftmft.wire.commands import decode_outcome, encode_outcome
 from raftmft.wire.worker.logins import Verdict
 

@@ -24,10 +24,10 @@ from raftmft.core.pulls.jobs import JobSettings
 from raftmft.core.pulls.runs import Report
 from raftmft.core.rules import registry
 from raftmft.errors import RaftmftError
-from raftmft.node.attention import configuration
-from raftmft.node.attention.entries import attention
-from raftmft.node.pulls import scheduler
-from raftmft.node.timetable import Timetable
+from raftmft.features.pulls import scheduler
+from raftmft.node.runtime.timetable import Timetable
+from raftmft.server.attention import configuration
+from raftmft.server.attention.entries import attention
 
 A, B, C = PARTNERS = [many_partners.name_of(number) for number in (4, 9, 14)]
 LONG = "l" * (lookups.MAX_PREFIX_BYTES + 1)

@@ -3,8 +3,8 @@
 import pytest
 import trio
 
-from raftmft.node.meters import REGISTRY
-from raftmft.node.pressure import PressureMeter
+from raftmft.node.runtime.meters import REGISTRY
+from raftmft.node.workers.pressure import PressureMeter
 
 
 def total(part):

@@ -21,22 +21,22 @@ from raftmft.core.manifest import EMPTY
 from raftmft.core.pulls.files import RemoteFile
 from raftmft.core.pulls.runs import Report
 from raftmft.core.rules import registry
-from raftmft.node.admin import share_links
-from raftmft.node.admin.api import V1, Caller, build
-from raftmft.node.admin.api_keys import ApiKeysApi
-from raftmft.node.admin.collectors import measure_jobs
-from raftmft.node.admin.metrics import COUNTERS, GAUGES, Metrics
-from raftmft.node.admin.sessions import SessionsApi
-from raftmft.node.admin.share_links import ShareLinksApi
-from raftmft.node.attention import configuration
-from raftmft.node.attention.entries import attention
-from raftmft.node.expectations.scheduler import ExpectationScheduler
+from raftmft.features.accounts.api.api_keys import ApiKeysApi
+from raftmft.features.accounts.api.sessions import SessionsApi
+from raftmft.features.expectations.scheduler import ExpectationScheduler
+from raftmft.features.pulls import descriptions
+from raftmft.features.pulls.scheduler import PullScheduler
+from raftmft.features.rules.scheduler import RuleScheduler
+from raftmft.features.share_links import api as share_links
+from raftmft.features.share_links.api import ShareLinksApi
+from raftmft.node.api.operations import V1, Caller, build
+from raftmft.node.auth.session_policy import check_sessions
 from raftmft.node.host.settings import Settings
-from raftmft.node.panel.names import KINDS, Names
-from raftmft.node.pulls import descriptions
-from raftmft.node.pulls.scheduler import PullScheduler
-from raftmft.node.rules.scheduler import RuleScheduler
-from raftmft.node.tenants.session_policy import check_sessions
+from raftmft.server.admin.collectors import measure_jobs
+from raftmft.server.admin.metrics import COUNTERS, GAUGES, Metrics
+from raftmft.server.attention import configuration
+from raftmft.server.attention.entries import attention
+from raftmft.server.panel.names import KINDS, Names
 
 FEW, MANY = 20, 70
 ONE = many_partners.name_of(4)

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from raftmft.errors import NotApplied
-from raftmft.node.admin.cluster import CATCH_UP_S, NodeApi
+from raftmft.server.admin.cluster import CATCH_UP_S, NodeApi
 
 
 async def weights(row, barrier) -> list[int]:

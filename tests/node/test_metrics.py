@@ -5,8 +5,8 @@ from __future__ import annotations
 from api_world import Client
 from prometheus_client.parser import text_string_to_metric_families
 
-from raftmft.node.admin.api import build
-from raftmft.node.admin.metrics import COUNTERS, GAUGES, Metrics
+from raftmft.node.api.operations import build
+from raftmft.server.admin.metrics import COUNTERS, GAUGES, Metrics
 
 
 async def test_every_number_is_told_as_of_now_and_without_a_token() -> None:

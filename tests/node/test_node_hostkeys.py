@@ -17,11 +17,11 @@ from raftmft.cluster.keyring import KeyMissing
 from raftmft.core import commands as c
 from raftmft.core.identity.credentials.host_keys import ADD
 from raftmft.errors import ConfigError, RaftmftError
-from raftmft.node.admin.hostkeys import HostKeysApi
 from raftmft.node.keys.hostkeys import LOOK_EVERY_S, HostKeys
 from raftmft.node.keys.sshkeys import join_keys, make_host_keys, make_ssh_key, read_ssh_key, split_keys
 from raftmft.node.keys.vault import HOST_KEY
 from raftmft.node.workers.settings import WorkerSettings
+from raftmft.server.admin.hostkeys import HostKeysApi
 from raftmft.wire.worker.control import Settings
 
 CLUSTER_KEY = b"k" * 32

@@ -14,7 +14,7 @@ from raftmft.core import commands as c
 from raftmft.core.machine import state_machine
 from raftmft.core.machine.state_machine import Entry, Machine
 from raftmft.node.members.divergence import DIGESTS, Diverged, Divergence
-from raftmft.node.state import ReplicatedState
+from raftmft.node.runtime.state import ReplicatedState
 from raftmft.raft.configuration import Configuration
 from raftmft.raft.replica import RaftStatus
 from raftmft.wire.commands import decode_outcome, encode_outcome

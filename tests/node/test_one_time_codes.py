@@ -14,13 +14,13 @@ from cryptography.hazmat.primitives.twofactor.totp import TOTP
 from raftmft.cluster.certificates import SealBroken, seal, unseal
 from raftmft.core import commands as c
 from raftmft.core.identity.credentials.totp import MAX_TRIES, STEP_MS
-from raftmft.node.admin.api import VIEWER
-from raftmft.node.admin.totp import TotpApi
-from raftmft.node.errors import BadRequest, Rejected
+from raftmft.features.accounts.api.totp import TotpApi
+from raftmft.node.api.operations import VIEWER
+from raftmft.node.auth import logins, totp
+from raftmft.node.auth.logins import Logins, hash_password
+from raftmft.node.auth.totp import seed_of, step_of
 from raftmft.node.keys.vault import VAULT, resealed
-from raftmft.node.services import logins, totp
-from raftmft.node.services.logins import Logins, hash_password
-from raftmft.node.services.totp import seed_of, step_of
+from raftmft.node.runtime.errors import BadRequest, Rejected
 from raftmft.wire.worker.logins import Verdict
 
 OLD, NEW = bytes(32), b"n" * 32

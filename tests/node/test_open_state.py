@@ -10,7 +10,7 @@ import pytest
 from raftmft.core import commands as c
 from raftmft.errors import ProgramTooOld
 from raftmft.node.host.datadir import DataDir
-from raftmft.node.state import close_state, open_state, prepare_state
+from raftmft.node.runtime.state import close_state, open_state, prepare_state
 from raftmft.raft.configuration import Configuration
 from raftmft.raft.snapshots import SnapshotFolder
 from raftmft.wire.commands import decode_outcome, encode_outcome

@@ -16,8 +16,8 @@ from raftmft.core.commands import NoOp
 from raftmft.core.manifest import EMPTY
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
-from raftmft.node import oplog
-from raftmft.node.errors import Rejected
+from raftmft.node.runtime import oplog
+from raftmft.node.runtime.errors import Rejected
 from raftmft.node.workers.responder import Responder
 from raftmft.wire.worker.logins import LoggedIn, LogInByPassword
 from raftmft.wire.worker.message import Message

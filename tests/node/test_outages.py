@@ -6,11 +6,11 @@ import pytest
 import trio
 
 from raftmft.errors import NotApplied
-from raftmft.node.attention.directories import CHECK_EVERY_S, REFUSED_CHECK_EVERY_S, DirectoryMonitor
-from raftmft.node.attention.outages import DIRECTORY, INSPECTOR, Outage, Outages
-from raftmft.node.directory.entries import NOBODY, BindRefused
-from raftmft.node.directory.servers import Health, Servers
-from raftmft.node.resources.directories import Directory
+from raftmft.features.accounts.directory_monitor import CHECK_EVERY_S, REFUSED_CHECK_EVERY_S, DirectoryMonitor
+from raftmft.node.api.outages import DIRECTORY, INSPECTOR, Outage, Outages
+from raftmft.node.auth.directory.entries import NOBODY, BindRefused
+from raftmft.node.auth.directory.model import Directory
+from raftmft.node.auth.directory.servers import Health, Servers
 
 
 class Links:

@@ -14,18 +14,18 @@ from document_world import Cluster
 from pydantic import Field, create_model
 
 from raftmft.core import commands as c
-from raftmft.core.features import NINTH
 from raftmft.core.identity.credentials.host_keys import HostKey
-from raftmft.node.admin.api import V1, Caller
-from raftmft.node.admin.documents import DocumentsApi
-from raftmft.node.admin.sheet import SheetApi, sheet_of
+from raftmft.core.levels import NINTH
+from raftmft.features.accounts.api.sheet import SheetApi, sheet_of
+from raftmft.node.api.operations import V1, Caller
+from raftmft.node.config.common.values import Flag, Size
+from raftmft.node.config.tenants import User
 from raftmft.node.keys.hashes import password_matches
-from raftmft.node.panel import names
-from raftmft.node.panel.onboarding import Onboarding
-from raftmft.node.panel.uploads import Uploads
-from raftmft.node.resources.common.values import Flag, Size
-from raftmft.node.resources.forms import RESOURCES, definitions, form_of
-from raftmft.node.resources.tenants import User
+from raftmft.server.admin.documents import DocumentsApi
+from raftmft.server.panel import names
+from raftmft.server.panel.forms import RESOURCES, definitions, form_of
+from raftmft.server.panel.onboarding import Onboarding
+from raftmft.server.panel.uploads import Uploads
 from tests.cli.importing.test_import_sftpgo import dump, user
 from tests.core.machine_world import key_line
 

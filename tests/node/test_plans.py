@@ -6,22 +6,22 @@ import pytest
 import trio
 
 from raftmft.core import commands as c
-from raftmft.core.features import SEVENTH, SIXTH, THIRTEENTH
 from raftmft.core.fs import tree_removal
 from raftmft.core.identity import plans, staging
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.identity.commands import Arrange, PlanStep
+from raftmft.core.levels import SEVENTH, SIXTH, THIRTEENTH
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import check_path
 from raftmft.core.retention.commands import RetentionSet
 from raftmft.core.rules.commands import RuleSet
 from raftmft.core.rules.registry import READ_HERE
 from raftmft.errors import NoQuorum, OutcomeUnknown
-from raftmft.node.admin.sharing import SharingApi
-from raftmft.node.admin.users import UsersApi
-from raftmft.node.errors import Rejected
-from raftmft.node.tenants import plans as proposing
-from raftmft.node.tenants.plans import PlanFinisher, run_plan
+from raftmft.features.accounts.api.sharing import SharingApi
+from raftmft.features.accounts.api.users import UsersApi
+from raftmft.node.config import plans as proposing
+from raftmft.node.config.plans import PlanFinisher, run_plan
+from raftmft.node.runtime.errors import Rejected
 from tests.node.api_world import MEMBERS, Client, World
 
 USERS = [Change("add", "user", f"u{number:02}", {}) for number in range(40)]

@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from raftmft.node.host.cpu_limits import CpuLimits
-from raftmft.node.pressure import PressureMeter
+from raftmft.node.workers.pressure import PressureMeter
 from raftmft.node.workers.workers import Worker, Workers
 from raftmft.wire.worker.handover import NewDataConnection
 from raftmft.worker import pressure

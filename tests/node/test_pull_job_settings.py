@@ -9,18 +9,18 @@ from api_world import NOW_MS
 from document_world import Cluster
 
 from raftmft.core import commands as c
-from raftmft.core.features import ELEVENTH
+from raftmft.core.levels import ELEVENTH
 from raftmft.core.manifest import EMPTY
 from raftmft.core.pulls.files import RemoteFile
 from raftmft.core.pulls.runs import Report
-from raftmft.node.admin.api import V1, Caller
-from raftmft.node.admin.collectors import measure_jobs
-from raftmft.node.admin.metrics import JOB_COUNTERS, JOB_GAUGES
-from raftmft.node.attention.configuration import ConfigurationMonitor
-from raftmft.node.attention.entries import attention
-from raftmft.node.impact.pull_jobs import add_resumed_jobs
-from raftmft.node.impact.report import Impact
-from raftmft.node.resources.pull_jobs import changed, fields_in
+from raftmft.features.pulls.impact import add_resumed_jobs
+from raftmft.features.pulls.model import changed, fields_in
+from raftmft.node.api.operations import V1, Caller
+from raftmft.node.config.impact import Impact
+from raftmft.server.admin.collectors import measure_jobs
+from raftmft.server.admin.metrics import JOB_COUNTERS, JOB_GAUGES
+from raftmft.server.attention.configuration import ConfigurationMonitor
+from raftmft.server.attention.entries import attention
 
 BASE = {"connection": "bank", "user": "ann"}
 ACCOUNTS = """

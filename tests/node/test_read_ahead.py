@@ -6,7 +6,7 @@ from typing import Any, cast
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from raftmft.node.restore.read_ahead import AHEAD, MAX_FETCHES, ReadAhead
+from raftmft.features.backup.restore.read_ahead import AHEAD, MAX_FETCHES, ReadAhead
 
 IDS = [bytes([number]) * 32 for number in range(40)]
 

@@ -13,7 +13,7 @@ import trio.testing
 from raftmft.core import commands as c
 from raftmft.core.outcome import Code, Outcome
 from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
-from raftmft.node.errors import Rejected, value_of
+from raftmft.node.runtime.errors import Rejected, value_of
 from raftmft.node.services import reads as module
 from raftmft.node.services.reads import End, Reads
 from tests.core.machine_world import World, path

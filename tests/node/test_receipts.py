@@ -15,7 +15,7 @@ from transfer_documents import Partners
 from raftmft.cli.main import cli
 from raftmft.core import commands as c
 from raftmft.errors import RaftmftError
-from raftmft.node.reports import receipts
+from raftmft.features.transfers.reports import receipts
 
 
 @pytest.fixture

@@ -18,15 +18,15 @@ from document_world import Cluster
 
 from raftmft.core import commands as c
 from raftmft.core.audit.formats import iso
-from raftmft.core.features import EIGHTH
 from raftmft.core.identity.access.fields import Change, encode
+from raftmft.core.levels import EIGHTH
 from raftmft.core.retention.enforcement.policies import OFF
-from raftmft.node.admin.api import V1, Caller
-from raftmft.node.admin.recreation import RecreationApi
-from raftmft.node.backup.tasks import messages
-from raftmft.node.documents.tenants import MISSING_SEED
-from raftmft.node.from_backup.recreation import Recreation
-from raftmft.node.from_backup.source import BackupSources
+from raftmft.features.accounts.document import MISSING_SEED
+from raftmft.features.backup.recreation_api import RecreationApi
+from raftmft.features.backup.sources.recreation import Recreation
+from raftmft.features.backup.sources.source import BackupSources
+from raftmft.features.backup.tasks import messages
+from raftmft.node.api.operations import V1, Caller
 from tests.core.machine_world import key_line
 from tests.database_images import copy_state
 from tests.repository import memory as repositories

@@ -20,9 +20,9 @@ from blake3 import blake3
 import raftmft.core
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.core import commands as c
-from raftmft.core.features import THIRTEENTH, TWELFTH
 from raftmft.core.fs import content_registry, reference_log
 from raftmft.core.fs.tables import REFERENCE_LOG_ROWS
+from raftmft.core.levels import THIRTEENTH, TWELFTH
 from raftmft.core.machine.database import open_reader
 from raftmft.core.manifest import CHUNK_SIZE, Manifest, split_ids
 from raftmft.errors import RaftmftError
@@ -31,7 +31,7 @@ from raftmft.node.chunks.count_audit import CountAudit
 from raftmft.node.chunks.inuse import key_of
 from raftmft.node.chunks.reference_counts import ReferenceCounts
 from raftmft.node.chunks.sweep import Sweeper
-from raftmft.node.state import ReplicatedState
+from raftmft.node.runtime.state import ReplicatedState
 from tests import first_raise
 from tests.core.machine_world import World
 from tests.core.reference_world import Scenes

@@ -20,12 +20,12 @@ from raftmft.cluster.succession import chain_of, objection
 from raftmft.core import commands as c
 from raftmft.core.machine.state_machine import Entry
 from raftmft.errors import RaftmftError
-from raftmft.node.errors import value_of
 from raftmft.node.keys.authority import Authority
 from raftmft.node.keys.vault import AUTHORITY_KEY
 from raftmft.node.members.admitting import Admitting
 from raftmft.node.members.renewal import Renewal
-from raftmft.node.state import ReplicatedState
+from raftmft.node.runtime.errors import value_of
+from raftmft.node.runtime.state import ReplicatedState
 from raftmft.wire import joining
 from tests.core.machine_world import open_machine
 from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401

@@ -12,17 +12,17 @@ from transfer_documents import Partners, ms
 
 from raftmft.core import commands as c
 from raftmft.core.expectations.records import Terms
-from raftmft.core.features import NINTH
 from raftmft.core.identity.access.fields import Change, encode
-from raftmft.node.actions import mail
-from raftmft.node.admin.events import EventsApi
-from raftmft.node.admin.rules import RulesApi
-from raftmft.node.reports.periods import period_of
-from raftmft.node.resources.rules import Action
-from raftmft.node.rules import delivery, specs
-from raftmft.node.rules.attempt import Services
-from raftmft.node.rules.scheduler import due_run
-from raftmft.node.transfers import service
+from raftmft.core.levels import NINTH
+from raftmft.features.rules import delivery, specs
+from raftmft.features.rules.actions import mail
+from raftmft.features.rules.api import RulesApi
+from raftmft.features.rules.attempt import Services
+from raftmft.features.rules.events_api import EventsApi
+from raftmft.features.rules.model import Action
+from raftmft.features.rules.scheduler import due_run
+from raftmft.features.transfers import service
+from raftmft.features.transfers.reports.periods import period_of
 
 REPORT = "/api/v1/reports/transfers"
 MAIL = "report partner=acme server=mx from=files@example.org to=edi@acme.example"

@@ -10,8 +10,8 @@ import trio
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
 from raftmft.core.members.placement import StorageMember
 from raftmft.errors import RaftmftError
-from raftmft.node.restore import copier
-from raftmft.node.restore.service import may_end
+from raftmft.features.backup.restore import copier
+from raftmft.features.backup.restore.service import may_end
 
 IDS = [bytes([number]) * 32 for number in range(1, 9)]
 COPY_S = 0.1

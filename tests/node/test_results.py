@@ -8,21 +8,21 @@ import trio
 from api_world import MEMBERS, NOW_MS, Client, World
 
 from raftmft.core import commands as c
-from raftmft.core.features import FIFTH, SIXTH
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.identity.commands import Arrange
+from raftmft.core.levels import FIFTH, SIXTH
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
-from raftmft.node.actions.base import Failed, Kind
-from raftmft.node.actions.files import TARGET_OPTIONS
-from raftmft.node.admin.events import EventsApi
-from raftmft.node.admin.reuse import ReuseChecks
-from raftmft.node.admin.rules import RulesApi
-from raftmft.node.audit.reading import AuditReader
+from raftmft.features.audit.reading import AuditReader
+from raftmft.features.rules import delivery, results
+from raftmft.features.rules.actions.base import Failed, Kind
+from raftmft.features.rules.actions.files import TARGET_OPTIONS
+from raftmft.features.rules.api import RulesApi
+from raftmft.features.rules.attempt import Services
+from raftmft.features.rules.events_api import EventsApi
+from raftmft.features.rules.model import ACTIONS, KINDS
+from raftmft.features.rules.reuse import ReuseChecks
 from raftmft.node.chunks.presence import Presence
 from raftmft.node.keys.vault import Vault
-from raftmft.node.resources.rules import ACTIONS, KINDS
-from raftmft.node.rules import delivery, results
-from raftmft.node.rules.attempt import Services
 from tests.node import test_sweep
 from tests.node.chunk_cluster import Cluster
 from tests.node.test_contents import contents_of

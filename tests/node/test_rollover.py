@@ -18,13 +18,13 @@ from raftmft.cluster.hello import LocalIdentity, nobody_else
 from raftmft.cluster.joining import check_member
 from raftmft.cluster.keyring import KeyMissing
 from raftmft.core import commands as c
-from raftmft.core.features import THIRTEENTH, TWELFTH
+from raftmft.core.levels import THIRTEENTH, TWELFTH
 from raftmft.core.members.authorities import MAX_AUTHORITIES
 from raftmft.errors import ConfigError, RaftmftError
-from raftmft.node.attention.authority import authority_attention
 from raftmft.node.members import renewal, rollover
 from raftmft.node.members.renewal import Renewal
 from raftmft.node.members.rollover import DAY_MS, Rollover
+from raftmft.server.attention.authority import authority_attention
 from raftmft.wire import joining
 from raftmft.wire.token import JoinToken
 from tests.node.test_renewal import CLUSTER, KEY, NOW, World, now_ms

@@ -15,7 +15,7 @@ from raftmft.core import commands as c
 from raftmft.core.machine.state_machine import Entry
 from raftmft.node.host.datadir import Seed
 from raftmft.node.members.roster import Roster
-from raftmft.node.state import ReplicatedState
+from raftmft.node.runtime.state import ReplicatedState
 from raftmft.wire.frames import FrameError
 from tests.core.machine_world import BOOTSTRAP, HOUR_MS, MEMBERS, open_machine
 

@@ -17,16 +17,16 @@ from document_world import Cluster
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raftmft.cli.yaml_file import json_text
+from raftmft.cli.common.yaml_file import json_text
 from raftmft.core.identity.access.fields import DIRECTORY, SECTIONS
 from raftmft.core.retention.enforcement.policies import FOREVER_S, OFF
-from raftmft.node.admin.api import V1
-from raftmft.node.connections.specs import secrets_of
-from raftmft.node.resources.access import CLIENT_SECRET, USER_CLIENT_SECRET
-from raftmft.node.resources.directories import SEALED, sealed_as
-from raftmft.node.resources.document import schema
-from raftmft.node.rules import specs
-from raftmft.node.services import totp
+from raftmft.features.accounts.model import CLIENT_SECRET, USER_CLIENT_SECRET
+from raftmft.features.connections.specs import secrets_of
+from raftmft.features.rules import specs
+from raftmft.node.api.operations import V1
+from raftmft.node.auth import totp
+from raftmft.node.auth.directory.model import SEALED, sealed_as
+from raftmft.server.documents.model import schema
 from tests import tiers
 from tests.actions.world import CA_PEM
 from tests.core.machine_world import key_line

@@ -5,16 +5,16 @@ import shlex
 import pytest
 from api_world import MEMBERS, Client, World
 
-from raftmft.cli.rule import rule as rule_commands
+from raftmft.cli.rules.rule import rule as rule_commands
 from raftmft.core import commands as c
-from raftmft.core.features import TENTH
+from raftmft.core.levels import TENTH
 from raftmft.core.rules.triggers import TRIGGERS
-from raftmft.node.actions import forms
-from raftmft.node.actions.base import PLACEHOLDERS
-from raftmft.node.admin.rules import RulesApi
+from raftmft.features.rules import schema, specs
+from raftmft.features.rules.actions import forms
+from raftmft.features.rules.actions.base import PLACEHOLDERS
+from raftmft.features.rules.api import RulesApi
+from raftmft.features.rules.model import KINDS
 from raftmft.node.keys.vault import Vault
-from raftmft.node.resources.rules import KINDS
-from raftmft.node.rules import schema, specs
 from tests.actions.samples import LINES
 
 RULES, CHECK = "/api/v1/rules", "/api/v1/rule-check"

@@ -4,12 +4,12 @@ import pytest
 
 from raftmft.core import commands as c
 from raftmft.core.fs import browser
-from raftmft.node.admin.api import V1, Caller
-from raftmft.node.admin.files import FilesApi
-from raftmft.node.admin.retention import RetentionApi
-from raftmft.node.admin.sessions import SessionsApi
-from raftmft.node.admin.sharing import SharingApi
-from raftmft.node.admin.users import UsersApi
+from raftmft.features.accounts.api.sessions import SessionsApi
+from raftmft.features.accounts.api.sharing import SharingApi
+from raftmft.features.accounts.api.users import UsersApi
+from raftmft.features.retention.api import RetentionApi
+from raftmft.node.api.operations import V1, Caller
+from raftmft.server.admin.files import FilesApi
 from tests.core import machine_world
 from tests.node import api_world
 

@@ -15,7 +15,7 @@ from raftmft.node.host.damaged_files import set_aside
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
 from raftmft.node.host.spare import Other, SpareUpdater, read_spare, restore_identity_files, write_spare
-from raftmft.node.offline.bootstrap import FirstMember, make_cluster
+from raftmft.server.offline.bootstrap import FirstMember, make_cluster
 from tests.host_keys import shared_rsa_key  # noqa: F401
 from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
 

@@ -5,7 +5,7 @@ import trio
 
 from raftmft.core import commands as c
 from raftmft.errors import RaftmftError
-from raftmft.node.impact.view import read_view
+from raftmft.node.config.view import read_view
 from tests.node.test_sorted_lists import V1, World
 
 ENDLESS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n"

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from raftmft.cli.client import Client
-from raftmft.cli.status import status as status_command
+from raftmft.cli.cluster.status import status as status_command
+from raftmft.cli.common.client import Client
 from raftmft.coordination.swim import Activity
 from raftmft.core.members.registry import MemberRow
 from raftmft.node.members.status import Facts, describe

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from raftmft.core.commands import BanRemove, Command, Envelope, Mkdir, NoOp
 from raftmft.core.machine.state_machine import Entry, Machine
-from raftmft.node.state import ReplicatedState
+from raftmft.node.runtime.state import ReplicatedState
 from raftmft.wire.commands import decode_outcome, encode_outcome
 
 

@@ -13,10 +13,10 @@ from raftmft.core import commands as c
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
 from raftmft.core.members.placement import StorageMember
 from raftmft.errors import RaftmftError
-from raftmft.node.admin.check import CheckApi
 from raftmft.node.chunks import survey as module
 from raftmft.node.chunks.health import Placing
 from raftmft.node.chunks.survey import LACKING, OWED, Survey
+from raftmft.server.admin.check import CheckApi
 from tests.sim.steady import steady_clock  # noqa: F401
 from tests.task_steps import StepMeter
 

@@ -18,8 +18,8 @@ import trio.testing
 
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.core.commands import ConfigSet, MemberSet, Publish
-from raftmft.core.features import THIRTEENTH, TWELFTH
 from raftmft.core.fs import content_registry
+from raftmft.core.levels import THIRTEENTH, TWELFTH
 from raftmft.core.manifest import Manifest
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks import sweep

@@ -13,7 +13,7 @@ import trio
 from raftmft.core import commands as c
 from raftmft.core.machine.state_machine import Entry
 from raftmft.node.chunks.sweep import Sweeper
-from raftmft.node.state import ReplicatedState
+from raftmft.node.runtime.state import ReplicatedState
 from tests.core.machine_world import World, content, path
 
 

@@ -19,7 +19,7 @@ from raftmft.errors import ConfigError, MemberRemoved, PromisesLost, RaftmftErro
 from raftmft.node.host.datadir import DataDir, Seed
 from raftmft.node.host.settings import Settings
 from raftmft.node.host.spare import Other
-from raftmft.node.offline.rejoin import RejoinRecord, read_record, rejoin_cluster, write_record
+from raftmft.server.offline.rejoin import RejoinRecord, read_record, rejoin_cluster, write_record
 from raftmft.wire import joining
 from tests.node.test_renewal import CLUSTER, KEY, World, now_ms
 from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401

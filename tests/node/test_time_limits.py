@@ -22,12 +22,12 @@ from raftmft.coordination.swim import Load, Membership, Message, Outgoing
 from raftmft.core import commands as c
 from raftmft.errors import NoQuorum, OutcomeUnknown
 from raftmft.node.chunks import reclaimer
-from raftmft.node.epoch import Epoch
 from raftmft.node.members.broken_links import BrokenLinks
 from raftmft.node.members.leader import LeaderDuties
 from raftmft.node.members.quorum import QuorumWatch
 from raftmft.node.members.view import ClusterView
-from raftmft.node.state import ReplicatedState
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.state import ReplicatedState
 from raftmft.raft.driver import RaftDriver
 from raftmft.raft.journal import Journal
 from raftmft.raft.replica import Replica

@@ -16,15 +16,15 @@ from click.testing import CliRunner
 from indexed_node import LIST, PACK_RECORDS, Node
 
 import raftmft
-from raftmft.cli import transfer
-from raftmft.cli.audit import audit
+from raftmft.cli.audit.audit import audit
+from raftmft.cli.transfers import transfer
 from raftmft.coordination.swim import Disk
 from raftmft.core.audit.formats import iso
 from raftmft.core.audit.log import KINDS, stored_kind
 from raftmft.errors import RaftmftError
-from raftmft.node.transfers import blocks, database, service, terms
-from raftmft.node.transfers.globs import Glob
-from raftmft.node.transfers.service import Indexing
+from raftmft.features.transfers import blocks, database, service, terms
+from raftmft.features.transfers.globs import Glob
+from raftmft.features.transfers.service import Indexing
 
 
 @pytest.fixture

@@ -6,16 +6,16 @@ from api_world import MEMBERS, Client, World
 from blake3 import blake3
 
 from raftmft.core import commands as c
-from raftmft.core.features import TENTH
 from raftmft.core.fs.downloads import CLOSED
+from raftmft.core.levels import TENTH
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.manifest import Manifest
-from raftmft.node.admin.evidence import EvidenceApi
-from raftmft.node.admin.reports import ReportsApi
-from raftmft.node.audit.reading import AuditReader
+from raftmft.features.audit.evidence_api import EvidenceApi
+from raftmft.features.audit.reading import AuditReader
+from raftmft.features.transfers.model import TransferQuery
+from raftmft.features.transfers.reports_api import ReportsApi
+from raftmft.features.transfers.service import Transfers
 from raftmft.node.keys.vault import Vault
-from raftmft.node.transfers.model import TransferQuery
-from raftmft.node.transfers.service import Transfers
 
 
 def ms(time):

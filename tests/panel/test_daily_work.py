@@ -12,7 +12,7 @@ import trustme
 from playwright.sync_api import expect
 
 from raftmft.core.audit.log import KINDS
-from raftmft.node.resources.rules import Rule
+from raftmft.features.rules.model import Rule
 from tests.authenticator import code
 from tests.cli.test_commands import LEAVES
 from tests.core.machine_world import key_line

@@ -7,7 +7,7 @@ from datetime import datetime, timedelta, timezone
 
 from playwright.sync_api import expect
 
-from raftmft.cli.audit import query
+from raftmft.cli.audit.audit import query
 from raftmft.core.audit.log import KINDS
 from tests.panel.steps import ONE_NODE, begin, row, visit
 from tests.panel.test_for_everybody import faults

@@ -8,7 +8,7 @@ import pytest
 from playwright.sync_api import expect
 from standardwebhooks import Webhook
 
-from raftmft.node.actions.webhook import new_secret
+from raftmft.features.rules.actions.webhook import new_secret
 from tests.actions.samples import LINES
 from tests.e2e.harness import wait_for
 from tests.panel.steps import ONE_NODE, picture, row, visit

@@ -10,9 +10,9 @@ import pytest
 from joserfc import jwt
 
 from raftmft.core.identity.admins import accounts
-from raftmft.node.errors import Rejected
-from raftmft.node.panel import provider as client
-from raftmft.node.panel.claims import name_in, no_role, role_in
+from raftmft.node.auth import oidc_provider as client
+from raftmft.node.auth.claims import name_in, no_role, role_in
+from raftmft.node.runtime.errors import Rejected
 from raftmft.outbound import https
 from tests.panel.provider import CLIENT, SECRET, Provider, new_key
 

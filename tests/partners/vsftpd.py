@@ -22,7 +22,7 @@ from pathlib import Path
 
 import trustme
 
-from raftmft.cli.dev import free_ports
+from raftmft.cli.server.dev import free_ports
 from tests.e2e.harness import wait_for
 from tests.process_tree import descendants
 

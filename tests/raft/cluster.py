@@ -16,7 +16,7 @@ from raftmft.core.machine import database
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.outcome import Outcome
 from raftmft.node.host.datadir import DataDir
-from raftmft.node.state import prepare_state
+from raftmft.node.runtime.state import prepare_state
 from raftmft.raft.checkpointer import Checkpointer
 from raftmft.raft.disk import Disk
 from raftmft.raft.driver import RaftDriver

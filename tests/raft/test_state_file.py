@@ -17,8 +17,8 @@ import pytest
 
 from raftmft.core.machine import database
 from raftmft.errors import PromisesLost
-from raftmft.node.clean_stop import leave_stamp
-from raftmft.node.state import prepare_state
+from raftmft.node.runtime.clean_stop import leave_stamp
+from raftmft.node.runtime.state import prepare_state
 from raftmft.raft import state_file
 from raftmft.raft.checkpoint import BLOCK_BYTES, StateFailed
 from raftmft.raft.snapshots import SnapshotFolder

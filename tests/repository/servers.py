@@ -21,7 +21,7 @@ import pytest
 from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 
-from raftmft.cli.dev import free_ports
+from raftmft.cli.server.dev import free_ports
 from raftmft.outbound.s3.service import Credentials
 from raftmft.repository.storage.locations import Location
 from tests.e2e.harness import wait_for

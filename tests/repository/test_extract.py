@@ -14,9 +14,9 @@ import pytest
 from blake3 import blake3
 from click.testing import CliRunner, Result
 
-from raftmft.cli.backup_extract import extract
+from raftmft.cli.backup.extract import extract
 from raftmft.cluster.certificates import seal
-from raftmft.core import features, manifest
+from raftmft.core import levels, manifest
 from raftmft.core.fs import namespace
 from raftmft.core.machine import database
 from raftmft.core.manifest import CHUNK_SIZE, MAX_STORED
@@ -217,7 +217,7 @@ def test_a_full_destination_stops_with_one_line_and_no_partial_file(backup: Back
 
 
 def test_a_link_stays_inside_the_subdirectory_that_a_group_grants_to_a_user(backup: Backup) -> None:
-    for level in features.CURRENT.between(features.FIRST, features.SEVENTH):
+    for level in levels.CURRENT.between(levels.FIRST, levels.SEVENTH):
         for statement in level.changes:
             backup.db.execute(statement)
     backup.db.execute("INSERT INTO folders (id, name, files, file_bytes, partial_bytes) VALUES (1, 'f', 0, 0, 0)")

@@ -22,7 +22,7 @@ from raftmft.files.read.content import ChunkReader
 from raftmft.files.user_session import UserSession
 from raftmft.files.write.chunk_writer import ChunkWriter
 from raftmft.node.chunks.inuse import InUse
-from raftmft.node.errors import Rejected, value_of
+from raftmft.node.runtime.errors import Rejected, value_of
 from raftmft.node.services.files import Files
 from raftmft.node.services.inline_uploads import InlineUploads
 from raftmft.protocols.ssh.sftp.engine import Engine

@@ -9,7 +9,7 @@ import raftmft
 from raftmft.core.names import NAME_RULE
 from raftmft.core.outcome import Code
 from raftmft.files.errors import Refused, describe
-from raftmft.node.admin.api import error
+from raftmft.node.api.operations import error
 from raftmft.text.wording import REWORDED, reworded
 
 ROOT = Path(raftmft.__file__).parent

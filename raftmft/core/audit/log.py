@@ -71,7 +71,7 @@ class AuditLog:
     """Reads the audit log through any connection to the state.
 
     Long reads, and any read that may need packs, should run in a thread and within one transaction
-    (node/audit/reading.py). They raise PackUnreadable if a pack cannot be read.
+    (features/audit/reading.py). They raise PackUnreadable if a pack cannot be read.
 
     With `renews`, queries and `verify` begin a new transaction at each pack. They end in a state that may be newer than
     the one in which they began, and may raise PackRemoved.

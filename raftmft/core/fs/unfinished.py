@@ -11,13 +11,13 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from raftmft.core.command import THIRTEENTH, Handlers
-from raftmft.core.features import not_yet
 from raftmft.core.fs.commands import AdminDiscardUpload, DiscardUpload
 from raftmft.core.fs.partials import EXPIRE_AFTER_MS
 from raftmft.core.fs.resumable import ResumableUploads
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.access.permissions import reader, writer
 from raftmft.core.identity.access.rights import DELETE, need
+from raftmft.core.levels import not_yet
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
 from raftmft.core.wiring import Context

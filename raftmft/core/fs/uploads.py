@@ -23,7 +23,6 @@ from typing import Any, NamedTuple
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers, Path
-from raftmft.core.features import ELEVENTH, FIFTH, SECOND, THIRTEENTH
 from raftmft.core.fs.blocks import Opening
 from raftmft.core.fs.clients import Clients
 from raftmft.core.fs.commands import BeginUpload, Checkpoint, EndUpload
@@ -32,6 +31,7 @@ from raftmft.core.fs.overwrites import Overwrites
 from raftmft.core.fs.partials import Partials
 from raftmft.core.identity.access.permissions import Principal, session_of, writer
 from raftmft.core.identity.access.rights import OVERWRITE, READ, WRITE, need
+from raftmft.core.levels import ELEVENTH, FIFTH, SECOND, THIRTEENTH
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import path_text, text_of
 from raftmft.core.outcome import Code

@@ -8,7 +8,6 @@ from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers
-from raftmft.core.features import SEVENTH, TWELFTH, not_yet
 from raftmft.core.fs.namespace import Namespace
 from raftmft.core.fs.tree_removal import TreeRemoval
 from raftmft.core.identity.access.catalog import COLUMNS
@@ -33,6 +32,7 @@ from raftmft.core.identity.commands import Arrange, PasswordChange, UserRemove
 from raftmft.core.identity.managers import Managers
 from raftmft.core.identity.staging import Staging
 from raftmft.core.identity.users import Users
+from raftmft.core.levels import SEVENTH, TWELFTH, not_yet
 from raftmft.core.machine.commands import ConfigSet
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.options import Options

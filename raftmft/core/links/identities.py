@@ -1,6 +1,6 @@
 """Tells the visitors of a link apart, so that each has its own downloads and unfinished uploads.
 
-From feature level 13, the node derives an identity from the visitor's cookie (node/share_links/proofs.py), and the
+From feature level 13, the node derives an identity from the visitor's cookie (features/share_links/proofs.py), and the
 login carries it. Before that, a visitor is known only by its IP address and its mail address.
 
 Anyone can present new cookies without end. An identity therefore separates honest visitors, and grants nothing that a

@@ -16,8 +16,8 @@ import os
 import sqlite3
 from contextlib import closing, suppress
 
-from raftmft.core import features
-from raftmft.core.features import FIRST, LEVEL, Features
+from raftmft.core import levels
+from raftmft.core.levels import FIRST, LEVEL, Features
 from raftmft.core.sqlite_errors import Cause, cause_of, describe
 from raftmft.errors import CorruptFile, ProgramTooOld, RaftmftError
 
@@ -41,7 +41,7 @@ def open_state(path: str, known: Features | None = None) -> sqlite3.Connection:
             _create(db)
         else:
             _check(path, application, version)
-            _check_level(path, db, known or features.CURRENT)
+            _check_level(path, db, known or levels.CURRENT)
         db.execute("PRAGMA journal_mode=WAL")
         db.execute("PRAGMA synchronous=OFF")
         db.execute("PRAGMA temp_store=MEMORY")  # keeps the statement journals of savepoints off the disk
@@ -97,7 +97,7 @@ def check_format(path: str, known: Features | None = None) -> None:
         application, version, tables = _identify(db)
         if tables or application or version:
             _check(path, application, version)
-            _check_level(path, db, known or features.CURRENT)
+            _check_level(path, db, known or levels.CURRENT)
     except sqlite3.DatabaseError as error:
         raise _open_failure(path, error) from None
     finally:
@@ -160,7 +160,7 @@ def digest(db: sqlite3.Connection, known: Features | None = None) -> str:
     node should compute it in a thread, inside a read transaction on a connection from `open_reader`.
     """
     sha = hashlib.sha256()
-    tables = (known or features.CURRENT).tables(_level(db))
+    tables = (known or levels.CURRENT).tables(_level(db))
     for table, order in tables.items():
         sha.update(b"%s\n" % table.encode())
         for row in db.execute(f"SELECT * FROM {table} ORDER BY {order}"):
@@ -209,12 +209,12 @@ def _level(db: sqlite3.Connection) -> int:
 def _check_level(path: str, db: sqlite3.Connection, known: Features) -> None:
     level = _level(db)
     if level > known.newest:
-        raise ProgramTooOld(f"{path}: {features.too_old(level, known.newest)}")
+        raise ProgramTooOld(f"{path}: {levels.too_old(level, known.newest)}")
 
 
 def _create(db: sqlite3.Connection) -> None:
     db.execute("BEGIN IMMEDIATE")  # creates the tables and sets the format numbers atomically
-    for statement in features.INITIAL.changes:
+    for statement in levels.INITIAL.changes:
         db.execute(statement)
     db.execute(f"PRAGMA application_id={APPLICATION_ID}")
     db.execute(f"PRAGMA user_version={FORMAT_VERSION}")

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from raftmft.core import features
+from raftmft.core import levels
 from raftmft.core.audit.archive import AuditArchive
 from raftmft.core.audit.commands import AuditPack
 from raftmft.core.audit.log import AuditLog, AuditWriter
@@ -27,7 +27,6 @@ from raftmft.core.branding.logo import Logo
 from raftmft.core.command import Command, Envelope, Handlers
 from raftmft.core.connections.registry import Connections
 from raftmft.core.expectations.registry import Expectations
-from raftmft.core.features import Features
 from raftmft.core.fs.archives import Archives
 from raftmft.core.fs.bulk_apply import NewFiles, NewOpens, Series
 from raftmft.core.fs.commands import OpenRead, Publish, PutFile, RegisterUpload
@@ -44,6 +43,7 @@ from raftmft.core.identity.rehearsal import copy_configuration
 from raftmft.core.identity.wiring import IdentityDomain
 from raftmft.core.inspection.commands import ScreenedPublish
 from raftmft.core.inspection.wiring import InspectionDomain
+from raftmft.core.levels import Features
 from raftmft.core.links.wiring import ShareLinksDomain
 from raftmft.core.machine import database
 from raftmft.core.machine.commands import NoOp
@@ -110,7 +110,7 @@ class Machine:
         """
         self.path = path
         self._encode, self._decode = encode_outcome, decode_outcome
-        self._known = known or features.CURRENT
+        self._known = known or levels.CURRENT
         self._db = database.open_state(path, self._known)
         self._failed = False
         self.on_point: Callable[[int, bytes], None] | None = None
@@ -380,12 +380,12 @@ class Machine:
             # An older member cannot even decode this command, so it must not change the index, the time or anything
             # else.
             return Outcome(entry.index, {}, Rejection(
-                Code.CONFLICT, features.not_yet(level, self.settings.level)))
+                Code.CONFLICT, levels.not_yet(level, self.settings.level)))
         if type(entry.envelope.command) is AuditPack:
             state.save_audit()  # on a member that is catching up, the packed records may be from this batch
         half = POINT_EVERY // 2
         if ((entry.index + half) // POINT_EVERY > (state.index + half) // POINT_EVERY
-                and self.settings.level >= features.THIRTEENTH):
+                and self.settings.level >= levels.THIRTEENTH):
             self._outcomes.save()  # the cursors must not depend on how entries are batched
             self._end_series()
             advance_slices(self._db, self.tables)
@@ -493,19 +493,19 @@ class Machine:
         """Removes a bounded number of expired rows. If more remain, it runs again with the next entry."""
         def sweep() -> bool:
             more = [self.partials.expire(), self.opens.sweep(), self.admission.sweep(), self.bans.sweep()]
-            if self.settings.level >= features.FOURTH:
+            if self.settings.level >= levels.FOURTH:
                 more += [self.brute_force.sweep(), self._staging.sweep(), self.events.sweep()]
-            if self.settings.level >= features.SIXTH:
+            if self.settings.level >= levels.SIXTH:
                 more += [self.namespace.fresh.sweep(), self.opens.downloads.sweep()]
-            if self.settings.level >= features.SEVENTH:
+            if self.settings.level >= levels.SEVENTH:
                 more += [self.plans.sweep(), self.namespace.directories.scan()]
-            if self.settings.level >= features.NINTH:
+            if self.settings.level >= levels.NINTH:
                 more.append(self.namespace.gate.history.sweep())
-            if self.settings.level >= features.ELEVENTH:
+            if self.settings.level >= levels.ELEVENTH:
                 more.append(self.resumable.expire())
-            if self.settings.level >= features.ELEVENTH:
+            if self.settings.level >= levels.ELEVENTH:
                 more.append(self.share_links.registry.sweep())
-            if self.settings.level >= features.TWELFTH:
+            if self.settings.level >= levels.TWELFTH:
                 more.append(self._pulls.records.sweep())
             more += [self.namespace.symlinks.scan(), self.namespace.fresh.blocks.sweep()]
             more.append(self.namespace.sent_names.sweep())

@@ -89,7 +89,7 @@ class MemberBoot(Command):
 
 @command(15, FIRST)
 class FeatureRaise(Command):
-    """Raises the feature level (core/features.py) to `level`, starting with the next entry.
+    """Raises the feature level (core/levels.py) to `level`, starting with the next entry.
 
     Rejected with CONFLICT unless all members support it. Changes nothing if the cluster has already reached that level.
     Value: {"level": the resulting level}.

@@ -12,8 +12,8 @@ from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers, MemberSpec
-from raftmft.core.features import SECOND, too_old
 from raftmft.core.identity.sessions import Sessions
+from raftmft.core.levels import SECOND, too_old
 from raftmft.core.members.certificates import Certificates
 from raftmft.core.members.commands import (
     Bootstrap,

@@ -19,7 +19,7 @@ from raftmft.core.settings import Settings
 from raftmft.core.state import Refuse, State
 
 NOT_LISTED = "this member was removed from its cluster, or its certificate revoked"
-"""The rejection for a member that may not rejoin. Its host recognizes this text (node/offline/rejoin.py)."""
+"""The rejection for a member that may not rejoin. Its host recognizes this text (server/offline/rejoin.py)."""
 
 
 class MemberRejoin:

@@ -1,14 +1,14 @@
-"""Raises the feature level (core/features.py) once every member supports the higher level."""
+"""Raises the feature level (core/levels.py) once every member supports the higher level."""
 
 from __future__ import annotations
 
 from typing import Any
 
-from raftmft.core import features
+from raftmft.core import levels
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers
-from raftmft.core.features import Features
 from raftmft.core.fs.namespace import Namespace
+from raftmft.core.levels import Features
 from raftmft.core.lookups import Lookup
 from raftmft.core.members.commands import FeatureRaise
 from raftmft.core.members.registry import Members
@@ -45,7 +45,7 @@ class FeatureUpgrade:
         if behind:
             raise Refuse(Code.CONFLICT, f"feature level {wanted} is not known to {', '.join(behind)}")
         if wanted > self._known.newest:
-            raise ProgramTooOld(features.too_old(wanted, self._known.newest))
+            raise ProgramTooOld(levels.too_old(wanted, self._known.newest))
         self._state.cache.deactivate()
         for level in self._known.between(present, wanted):
             for statement in level.changes:
@@ -54,7 +54,7 @@ class FeatureUpgrade:
         self._options.forget()  # a new level may change the defaults
         for lookup in self.lookups:
             lookup.forget()
-            if present < features.THIRTEENTH <= wanted:
+            if present < levels.THIRTEENTH <= wanted:
                 lookup.fill()
         self._namespace.directories.scan()  # in a large cluster, the periodic cleanup continues these scans
         self._namespace.symlinks.scan()

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from raftmft.core.features import Features
 from raftmft.core.fs.wiring import FsDomain
 from raftmft.core.identity.wiring import IdentityDomain
+from raftmft.core.levels import Features
 from raftmft.core.members.admission import Admission
 from raftmft.core.members.authorities import Authorities
 from raftmft.core.members.certificates import Certificates

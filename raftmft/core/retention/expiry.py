@@ -1,4 +1,4 @@
-"""Expires files and purges trash, in bounded steps that the leader proposes (node/retention.py).
+"""Expires files and purges trash, in bounded steps that the leader proposes (features/retention/expiry.py).
 
 Only `apply` decides what is due, so it is safe to propose a step at any time, or twice.
 

@@ -1,7 +1,7 @@
 """Stores the rules, and finds those whose conditions match an operation.
 
 The state machine interprets only part of a rule's `spec`: mainly `on`, `enabled`, the conditions and the number of
-`actions`. The node validates and interprets the rest (node/rules/specs.py).
+`actions`. The node validates and interprets the rest (features/rules/specs.py).
 """
 
 from __future__ import annotations

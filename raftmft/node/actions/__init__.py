@@ -1,1 +1,1 @@
-"""The actions that rules can perform, one module per kind. `kinds.py` lists them."""
+"""Only the entry point that installed systemd units name."""

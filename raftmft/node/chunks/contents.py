@@ -26,8 +26,8 @@ from raftmft.errors import OutcomeUnknown, RaftmftError
 from raftmft.node.chunks.coverage import Coverage
 from raftmft.node.chunks.inuse import InUse, Used, key_of
 from raftmft.node.chunks.presence import Presence
-from raftmft.node.epoch import Epoch
-from raftmft.node.errors import Rejected
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.errors import Rejected
 from raftmft.store.contentkeys import ContentKeys
 
 T = TypeVar("T")

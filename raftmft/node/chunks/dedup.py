@@ -26,7 +26,7 @@ from raftmft.core.manifest import ID_SIZE
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks.home_index import HomeIndex, ReadIndex
 from raftmft.node.chunks.reference_counts import ReferenceCounts
-from raftmft.node.state import ReplicatedState
+from raftmft.node.runtime.state import ReplicatedState
 
 OPERATION = "chunks.touch"
 MAX_IDS = 1024

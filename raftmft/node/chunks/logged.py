@@ -26,7 +26,7 @@ from raftmft.core.outcome import Outcome
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.chunks.sweep import CONTENT_COMMANDS
-from raftmft.node.state import ReplicatedState
+from raftmft.node.runtime.state import ReplicatedState
 from raftmft.raft import stamped
 from raftmft.raft.replica import Replica
 from raftmft.store.errors import StoreBroken

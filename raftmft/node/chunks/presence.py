@@ -18,7 +18,7 @@ from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks.health import InBackup, ReadIndex, WhoHolds
 from raftmft.node.chunks.locator import MAX_IDS
-from raftmft.node.errors import Rejected
+from raftmft.node.runtime.errors import Rejected
 
 MAX_ROUNDS = 2
 """A chunk that moves from one member to another while both are asked can be missed once."""
@@ -28,7 +28,7 @@ class ContentLost(Rejected):
     """Every member has answered, and one of the chunks is stored on none of them. A retry will not help."""
 
     final = True
-    """An action that fails with this is not attempted again (node/rules/delivery.py)."""
+    """An action that fails with this is not attempted again (features/rules/delivery.py)."""
 
     def __init__(self, what: str) -> None:
         super().__init__(Code.CONFLICT, f"the content of {what} is lost: no member has all of it; "

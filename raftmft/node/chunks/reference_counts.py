@@ -18,8 +18,8 @@ from typing import Any, TypeVar
 
 import trio
 
-from raftmft.core.features import THIRTEENTH
 from raftmft.core.fs.reference_log import Cursor, LogDamaged, LogGap
+from raftmft.core.levels import THIRTEENTH
 from raftmft.core.machine.database import discard
 from raftmft.core.manifest import ID_SIZE
 from raftmft.core.sqlite_errors import Cause, InvalidContent, cause_of, describe, log_sql_error
@@ -28,7 +28,7 @@ from raftmft.logs.lines import fields
 from raftmft.node.chunks.count_file import CountFile, QueueSize, Referenced
 from raftmft.node.chunks.cpu_throttle import CpuThrottle
 from raftmft.node.chunks.tally import STEP_KEYS, Tally, Unexpanded
-from raftmft.node.state import ReplicatedState
+from raftmft.node.runtime.state import ReplicatedState
 
 log = logging.getLogger(__name__)
 

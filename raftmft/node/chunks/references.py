@@ -14,7 +14,7 @@ from raftmft.core.sqlite_errors import log_sql_error
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks.health import ReadIndex
 from raftmft.node.chunks.reference_counts import ReferenceCounts
-from raftmft.node.state import ReplicatedState
+from raftmft.node.runtime.state import ReplicatedState
 
 LIMIT_S = 20.0
 

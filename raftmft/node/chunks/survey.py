@@ -26,7 +26,7 @@ from raftmft.core.fs.content_registry import Reference
 from raftmft.core.manifest import ID_SIZE, Manifest
 from raftmft.errors import RaftmftError
 from raftmft.node.chunks.health import OK, Health, HealthQuery, Placing, ReadIndex, WhoHolds, add_part, parts
-from raftmft.node.state import ReplicatedState
+from raftmft.node.runtime.state import ReplicatedState
 
 OWED, LACKING = "repair.owed", "repair.lacking"
 PAGE_S = 1.5

@@ -24,8 +24,8 @@ A publish that was in progress during step 4 is covered too: an upload counts as
 it, and the second barrier reveals its outcome. A member without sessions has no uploads, and a member that was declared
 dead has lost them. A member that stores content of its own counts as having sessions (core/members/writers.py).
 
-A backup protects the chunks of its copy of the state in the same way (node/backup/run.py): its coordinator counts as
-having sessions, and reports what it still has to send.
+A backup protects the chunks of its copy of the state in the same way (features/backup/run.py): its coordinator counts
+as having sessions, and reports what it still has to send.
 
 Only members that implement this protocol answer, and no pass runs below feature level 2.
 
@@ -48,9 +48,9 @@ from raftmft.cluster.links import PeerLinks
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.core import commands as c
 from raftmft.core.audit.commands import SyslogSent
-from raftmft.core.features import SECOND, THIRTEENTH
 from raftmft.core.fs.content_registry import all_contents
 from raftmft.core.fs.reference_log import all_changes
+from raftmft.core.levels import SECOND, THIRTEENTH
 from raftmft.core.machine.database import open_reader
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.manifest import Manifest
@@ -65,8 +65,8 @@ from raftmft.node.chunks.inuse import MAX_KEYS, OPERATION, InUse, key_of, keys_o
 from raftmft.node.chunks.marks import Marks
 from raftmft.node.chunks.reference_counts import CountsUnavailable, ReferenceCounts, in_thread
 from raftmft.node.chunks.surplus import Surplus
-from raftmft.node.epoch import Epoch
-from raftmft.node.state import ReplicatedState
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.state import ReplicatedState
 from raftmft.store.disk import SegmentStore
 from raftmft.store.errors import StoreFull
 from raftmft.store.format import Location

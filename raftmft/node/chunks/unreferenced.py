@@ -31,7 +31,7 @@ TABLES = 2
 """One table of marks misses up to one unreferenced chunk in eight (marks.py), and two miss up to one in 64."""
 SLICE = 1024
 _STARTED = re.compile(r"(?:node|worker)([0-9a-f]+)")
-"""A segment is named after the time, in nanoseconds, at which the node that wrote it started (node/components.py)."""
+"""A segment is named after the time, in nanoseconds, at which the node that wrote it started (server/components.py)."""
 
 
 @dataclass(slots=True)

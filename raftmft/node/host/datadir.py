@@ -162,7 +162,7 @@ class DataDir:
 
     @property
     def state_stamp(self) -> Path:
-        """Describes the state file at the last clean stop (node/clean_stop.py)."""
+        """Describes the state file at the last clean stop (node/runtime/clean_stop.py)."""
         return self.path / "state" / "stamp"
 
     @property
@@ -207,7 +207,7 @@ class DataDir:
 
     @property
     def rejoin_record(self) -> Path:
-        """Exists while this member is rejoining the cluster after damage (offline/rejoin.py)."""
+        """Exists while this member is rejoining the cluster after damage (server/offline/rejoin.py)."""
         return self.keys / "return"
 
     @property

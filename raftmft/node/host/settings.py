@@ -1,7 +1,7 @@
 """The settings of one host, parsed once from raftmft.toml into an immutable value.
 
 Everything that is not specific to a host is a cluster option in the replicated state. `Settings` is the only
-definition: the pydantic model (node/resources/common/model.py) and the reference page are derived from it. An unknown
+definition: the pydantic model (node/config/common/model.py) and the reference page are derived from it. An unknown
 key, a wrong type or a contradiction raises a one-line ConfigError that names the file and the key.
 """
 
@@ -17,13 +17,13 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.errors import ConfigError
-from raftmft.node.resources.common.spelling import flag_of
+from raftmft.node.config.common.spelling import flag_of
 from raftmft.text import passive
 from raftmft.text.addresses import is_web_address
 from raftmft.text.encodings import text_of_bytes
 
 if TYPE_CHECKING:
-    from raftmft.node.resources.common.model import Resource
+    from raftmft.node.config.common.model import Resource
 
 FILE_NAME = "raftmft.toml"
 MIB = 1 << 20
@@ -210,7 +210,7 @@ def parse(text: str, where: str) -> Settings:
 @cache
 def _model() -> type[Resource]:
     """Imports pydantic only now: many commands import this module without ever parsing a file."""
-    from raftmft.node.resources.common.model import model_of
+    from raftmft.node.config.common.model import model_of
 
     model = model_of(Settings)
     model.unknown, model.between = "unknown key", ".."

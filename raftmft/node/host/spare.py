@@ -3,7 +3,7 @@
 seed.json, the certificates and the member's private key take a few KB, cannot be recreated, and rarely change. A
 running node keeps a copy of them in one checksummed file, and a starting node restores damaged files from it. The copy
 also lists the addresses and certificates of the other members, which a member that has lost its state needs in order to
-rejoin (offline/rejoin.py).
+rejoin (server/offline/rejoin.py).
 
     file   "RMFTSPAR" | u32 version | u32 crc32 of the body | msgpack body: [seed, ca, certificate, key, others]
 

@@ -12,7 +12,7 @@ from raftmft.cluster import authority_file
 from raftmft.cluster.certificates import Issued, certificate_pem, expires_at, load_key
 from raftmft.cluster.keyring import KeyMissing
 from raftmft.core.members.authorities import AuthorityRow
-from raftmft.node.state import ReplicatedState
+from raftmft.node.runtime.state import ReplicatedState
 
 _KEY = re.compile(rb"-----BEGIN PRIVATE KEY-----[^-]*-----END PRIVATE KEY-----\n")
 

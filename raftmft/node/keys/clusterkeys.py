@@ -29,7 +29,7 @@ from raftmft.node.host.datadir import Seed
 from raftmft.node.keys.retired import RetiredKeys
 from raftmft.node.keys.sshkeys import split_keys
 from raftmft.node.keys.vault import AUTHORITY_KEY, HOST_KEY, first, resealed
-from raftmft.node.state import ReplicatedState
+from raftmft.node.runtime.state import ReplicatedState
 from raftmft.wakeups import beat
 
 log = logging.getLogger(__name__)

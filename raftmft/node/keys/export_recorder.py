@@ -8,13 +8,13 @@ from pathlib import Path
 import trio
 
 from raftmft.core.commands import KeyExported
-from raftmft.core.features import NINTH
+from raftmft.core.levels import NINTH
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
 from raftmft.errors import RaftmftError
-from raftmft.node.epoch import Epoch
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.export_receipts import Receipt, list_receipts, read_receipt
+from raftmft.node.runtime.epoch import Epoch
 from raftmft.wakeups import beat
 
 log = logging.getLogger(__name__)

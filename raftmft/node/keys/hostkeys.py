@@ -30,12 +30,12 @@ from raftmft.core.identity.credentials.host_keys import (
 )
 from raftmft.core.state import Refuse
 from raftmft.errors import RaftmftError
-from raftmft.node.epoch import Epoch
-from raftmft.node.errors import Rejected
 from raftmft.node.keys.clusterkeys import ClusterKeys
 from raftmft.node.keys.sshkeys import SSHKey, join_keys, make_ssh_key
 from raftmft.node.keys.vault import HOST_KEY
-from raftmft.node.state import ReplicatedState
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.errors import Rejected
+from raftmft.node.runtime.state import ReplicatedState
 from raftmft.raft.driver import RaftDriver
 from raftmft.wakeups import beat
 

@@ -27,8 +27,8 @@ from collections.abc import Callable
 from raftmft.cluster.certificates import CLUSTER_KEY_SIZE, SealBroken, seal, unseal
 from raftmft.core.commands import VaultMake
 from raftmft.core.settings import Settings
-from raftmft.node.epoch import Epoch
-from raftmft.node.state import ReplicatedState
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.state import ReplicatedState
 from raftmft.store.vaultkeys import VAULT, content_keys, split_keys, with_new_key
 
 HOST_KEY = "ssh host key"

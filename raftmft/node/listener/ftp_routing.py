@@ -6,22 +6,22 @@ from collections.abc import Callable, Collection
 from typing import NamedTuple, Protocol
 
 from raftmft.coordination.routing import SERVING
-from raftmft.core.features import THIRTEENTH, TWELFTH
 from raftmft.core.identity.credentials.bans import covers, parse_host
+from raftmft.core.levels import THIRTEENTH, TWELFTH
 from raftmft.core.options import FTP_PLAIN_KEY, FTP_ROUTING_KEY, ON
-from raftmft.node.epoch import Epoch
 from raftmft.node.host.settings import Settings
 from raftmft.node.listener.https_certificate import Certificate
 from raftmft.node.members.copies import WITNESS
 from raftmft.node.members.roster import Roster
 from raftmft.node.members.view import ClusterView
-from raftmft.node.state import ReplicatedState
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.workers.workers import Workers
 from raftmft.wire.refusal import NO_QUORUM
 
 
 class RoutingParts(Protocol):
-    """The parts of a node (node/components.py) on which the decision depends."""
+    """The parts of a node (server/components.py) on which the decision depends."""
 
     me: str
     settings: Settings

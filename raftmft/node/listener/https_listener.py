@@ -4,7 +4,7 @@
 - A refused client gets a TLS alert, because only a worker could send it an HTTP response.
 - Without a quorum, a local worker gets the connection and answers its requests with status 503.
 - A relayed connection is acknowledged (wire/preface.py).
-- The connections of a trusted reverse proxy count toward the rates of its clients (node/https/clients.py).
+- The connections of a trusted reverse proxy count toward the rates of its clients (node/services/https/clients.py).
 """
 
 from __future__ import annotations

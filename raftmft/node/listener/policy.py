@@ -7,7 +7,7 @@ from typing import Protocol
 
 from raftmft.core.identity.credentials.bans import Address, Network
 from raftmft.core.options import HTTPS_PROXIES_KEY, Startups
-from raftmft.node.state import ReplicatedState
+from raftmft.node.runtime.state import ReplicatedState
 
 
 class ListenerPolicy(Protocol):

@@ -19,13 +19,13 @@ from raftmft.core.identity.credentials.bans import Network
 from raftmft.core.options import FTP_ADDRESS_KEY, PUBLIC_URL_KEY
 from raftmft.core.protocols import HTTPS, SFTP
 from raftmft.errors import RaftmftError
-from raftmft.node.ftp.config import ftp_config
-from raftmft.node.ftp.members import FtpMembers
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.sockets import Listeners
 from raftmft.node.keys.authority import Authority
 from raftmft.node.listener.client_listener import ClientListener
+from raftmft.node.listener.ftp_config import ftp_config
 from raftmft.node.listener.ftp_listener import FtpListener
+from raftmft.node.listener.ftp_members import FtpMembers
 from raftmft.node.listener.ftp_routing import FtpRouting, RoutingParts
 from raftmft.node.listener.https_certificate import Certificate, CertificateSource
 from raftmft.node.listener.https_listener import HttpsListener
@@ -44,7 +44,7 @@ AWAIT_KEY_S = 0.25
 
 
 class Parts(RoutingParts, Protocol):
-    """The parts of a node (node/components.py) that its client ports use."""
+    """The parts of a node (server/components.py) that its client ports use."""
 
     data_dir: DataDir
     listeners: Listeners

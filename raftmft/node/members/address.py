@@ -13,12 +13,12 @@ import logging
 from collections.abc import Callable
 
 from raftmft.core.commands import MemberSet, MemberZone
-from raftmft.core.features import SECOND
+from raftmft.core.levels import SECOND
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
-from raftmft.node.epoch import Epoch
 from raftmft.node.host.settings import Settings
 from raftmft.node.members.roster import Roster
+from raftmft.node.runtime.epoch import Epoch
 from raftmft.text.addresses import address_text
 from raftmft.wakeups import beat
 

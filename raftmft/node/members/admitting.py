@@ -17,9 +17,9 @@ from raftmft.core.members.certificates import LISTED
 from raftmft.core.members.placement import HEIR
 from raftmft.core.members.rejoin import NOT_LISTED
 from raftmft.errors import RaftmftError
-from raftmft.node.epoch import Epoch
 from raftmft.node.keys.authority import Authority
-from raftmft.node.state import ReplicatedState
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.state import ReplicatedState
 from raftmft.wire.joining import Admitted, decode_join, decode_renew, decode_return, return_statement, statement
 from raftmft.wire.token import hash_of
 

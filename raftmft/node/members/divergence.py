@@ -15,13 +15,13 @@ from typing import Protocol
 
 import trio
 
-from raftmft.core.features import THIRTEENTH
+from raftmft.core.levels import THIRTEENTH
 from raftmft.core.machine.database import digest, open_reader
 from raftmft.core.machine.divergence import Claim, Difference, DigestComparison, DigestSchedule, is_catching_up
 from raftmft.core.machine.row_slices import Tables, digest_slices
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
-from raftmft.node.state import ReplicatedState
+from raftmft.node.runtime.state import ReplicatedState
 from raftmft.raft.replica import RaftStatus
 from raftmft.wire.digests import decode_claims, encode_claims
 

@@ -13,10 +13,10 @@ from raftmft.cluster.certificates import fingerprint_of_pem
 from raftmft.cluster.discovery import LIMIT_S, DiscoveryReply
 from raftmft.core.commands import TokenCreate
 from raftmft.errors import RaftmftError
-from raftmft.node.epoch import Epoch
 from raftmft.node.host.datadir import Seed
 from raftmft.node.keys.authority import Authority
 from raftmft.node.members.view import ClusterView
+from raftmft.node.runtime.epoch import Epoch
 from raftmft.text.addresses import address_text
 from raftmft.wire.joining import proof_key
 from raftmft.wire.token import MAX_ADDRESSES, SECRET_BYTES, JoinToken, encode_token, hash_of

@@ -18,11 +18,11 @@ from collections.abc import Callable, Mapping
 
 import trio
 
-from raftmft.core import features
+from raftmft.core import levels
 from raftmft.core.commands import Bootstrap, Envelope, ExpireMember, FeatureRaise, MemberReady
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
-from raftmft.node.state import ReplicatedState
+from raftmft.node.runtime.state import ReplicatedState
 from raftmft.raft.driver import RaftDriver
 from raftmft.raft.voters import Candidate, VoterPolicy
 from raftmft.wakeups import beat
@@ -61,10 +61,10 @@ class LeaderDuties:
     def level_due(self) -> int:
         """Returns the feature level that the leader is about to activate, or 0 if there is none."""
         machine = self._state.machine
-        if machine.settings.level >= features.CURRENT.newest:
+        if machine.settings.level >= levels.CURRENT.newest:
             return 0
         level = min((row.supports for row in machine.members.list()), default=0)
-        return level if machine.settings.level < level <= features.CURRENT.newest else 0
+        return level if machine.settings.level < level <= levels.CURRENT.newest else 0
 
     async def _act(self) -> None:
         machine = self._state.machine

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 
 import trio
 
-from raftmft.node.epoch import Epoch
+from raftmft.node.runtime.epoch import Epoch
 from raftmft.wakeups import beat
 
 log = logging.getLogger(__name__)

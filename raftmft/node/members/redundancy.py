@@ -43,7 +43,7 @@ class RedundancyCheck:
     async def obstacles(self, member: MemberRow) -> dict[str, Any]:
         """Returns `needed`, the result of `why_needed`, and `waiting_for`, what stopping the member would interrupt.
 
-        cli/pre_stop.py recognizes an unresponsive member by the item "its answer", so that text must not change.
+        cli/server/pre_stop.py recognizes an unresponsive member by the item "its answer", so that text must not change.
         """
         facts = self._facts()
         waiting = [counted(sessions, "session")] if (sessions := facts.recorded_sessions.get(member.id)) else []

@@ -35,9 +35,9 @@ from raftmft.cluster.renewing import is_due, prepare, take, utc
 from raftmft.cluster.succession import succeed
 from raftmft.core.commands import AuthorityAdopt, CertAdd, CertRetire
 from raftmft.errors import NotApplied, OutcomeUnknown, RaftmftError
-from raftmft.node.epoch import Epoch
 from raftmft.node.keys.authority import Authority
-from raftmft.node.state import ReplicatedState
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.state import ReplicatedState
 from raftmft.wire.joining import RenewRequest, statement
 from raftmft.wire.token import SECRET_BYTES, JoinToken
 

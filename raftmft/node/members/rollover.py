@@ -11,14 +11,14 @@ from raftmft.cluster import certificates
 from raftmft.cluster.certificates import BACKDATED, Issued, seal, succeed_authority
 from raftmft.cluster.renewing import utc
 from raftmft.core import commands as c
-from raftmft.core.features import THIRTEENTH
+from raftmft.core.levels import THIRTEENTH
 from raftmft.core.members.authorities import MAX_AUTHORITIES
 from raftmft.errors import RaftmftError
-from raftmft.node.epoch import Epoch
 from raftmft.node.keys.authority import Authority
 from raftmft.node.keys.vault import AUTHORITY_KEY
 from raftmft.node.members.renewal import Renewal
-from raftmft.node.state import ReplicatedState
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.state import ReplicatedState
 from raftmft.wakeups import next_beat
 
 log = logging.getLogger(__name__)

@@ -32,7 +32,7 @@ from raftmft.core.outcome import Outcome
 from raftmft.logs.lines import fields
 from raftmft.node.host.datadir import Seed
 from raftmft.node.host.spare import Other
-from raftmft.node.state import ReplicatedState
+from raftmft.node.runtime.state import ReplicatedState
 from raftmft.wire.frames import FrameError, unpack
 from raftmft.wire.peer import Chain
 

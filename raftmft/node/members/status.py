@@ -19,7 +19,7 @@ from typing import Any
 
 from raftmft.coordination import routing, scores
 from raftmft.coordination.swim import Disk, Load
-from raftmft.core.features import FIRST
+from raftmft.core.levels import FIRST
 from raftmft.core.members.registry import MemberRow
 from raftmft.node.chunks.space import describe_disk, files_bytes, percent_full
 from raftmft.node.members import zone_tolerance
@@ -34,7 +34,7 @@ CHUNK_OVERHEAD_BYTES = 16 << 10
 
 @dataclass(frozen=True, slots=True)
 class BrokenRule:
-    """An enabled rule that cannot run as configured (node/rules/problems.py)."""
+    """An enabled rule that cannot run as configured (features/rules/problems.py)."""
 
     name: str
     problems: list[str]

@@ -19,7 +19,7 @@ from raftmft.node.chunks.health import content_totals
 from raftmft.node.host.datadir import Seed
 from raftmft.node.members.roster import Roster
 from raftmft.node.members.status import Facts
-from raftmft.node.state import ReplicatedState
+from raftmft.node.runtime.state import ReplicatedState
 from raftmft.raft.driver import RaftDriver
 
 BUSY_BYTES_S = 1 << 20

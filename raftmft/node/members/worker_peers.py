@@ -9,12 +9,12 @@ import trio
 
 from raftmft.cluster.certificates import CertificateFiles, trust_anchors
 from raftmft.core.commands import MemberBoot
-from raftmft.core.features import THIRTEENTH
+from raftmft.core.levels import THIRTEENTH
 from raftmft.core.options import DIRECT, TRANSPORT_KEY
 from raftmft.node.host.datadir import Seed
 from raftmft.node.members.roster import Roster
 from raftmft.node.members.view import ClusterView
-from raftmft.node.state import ReplicatedState
+from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.workers.workers import Worker, Workers
 from raftmft.wire import data
 from raftmft.wire.frames import FrameError

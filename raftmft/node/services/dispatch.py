@@ -15,16 +15,16 @@ from raftmft.core.identity.sessions import WORKER_DIED
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
-from raftmft.node import meters, oplog
+from raftmft.node.auth.logins import Logins
 from raftmft.node.chunks.chunks import Chunks
-from raftmft.node.epoch import Epoch
-from raftmft.node.errors import Rejected
+from raftmft.node.runtime import meters, oplog
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.errors import Rejected
 from raftmft.node.services.bandwidth import Bandwidth
 from raftmft.node.services.failures import Failures
 from raftmft.node.services.files import Files
 from raftmft.node.services.inline_uploads import InlineUploads
 from raftmft.node.services.local_opens import LocalOpens
-from raftmft.node.services.logins import Logins
 from raftmft.node.services.logouts import Logouts
 from raftmft.node.workers.responder import Responder
 from raftmft.node.workers.workers import Worker

@@ -15,17 +15,17 @@ import trio
 from raftmft.core.audit.commands import FailedOperation, RecordFailures
 from raftmft.core.audit.kinds import DOWNLOAD_FAILED, OPERATION_FAILED, REASONS, UPLOAD_FAILED
 from raftmft.core.command import Path
-from raftmft.core.features import TENTH
 from raftmft.core.fs.failures import MAX_DETAIL_CHARS, MAX_FAILURES
 from raftmft.core.fs.namespace import DIRECTORY
+from raftmft.core.levels import TENTH
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import MAX_PATH_BYTES, path_text
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
-from raftmft.node import meters
-from raftmft.node.epoch import Epoch
+from raftmft.node.runtime import meters
+from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.services.failure_limits import Failed, FailureLimiter
 from raftmft.node.services.files import own_session
 from raftmft.node.workers.workers import Worker

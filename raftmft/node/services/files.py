@@ -25,16 +25,16 @@ from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code, Rejection
 from raftmft.core.rules.actions.commands import OpenChecksum
 from raftmft.errors import RaftmftError
+from raftmft.features.rules.inspection import InspectionRunner
 from raftmft.node.chunks.chunks import Chunks
-from raftmft.node.epoch import Epoch
-from raftmft.node.errors import Rejected
 from raftmft.node.host.clock import now_ms
-from raftmft.node.rules.inspection import InspectionRunner
-from raftmft.node.services.batches import Batcher
+from raftmft.node.runtime.batches import Batcher
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.errors import Rejected
+from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.services.digests import Digests
 from raftmft.node.services.reads import End, Reads
 from raftmft.node.services.takeovers import REVOKING, Takeovers
-from raftmft.node.state import ReplicatedState
 from raftmft.node.workers.responder import Responder
 from raftmft.node.workers.workers import Worker
 from raftmft.wire.worker import answers, names, reads, uploads

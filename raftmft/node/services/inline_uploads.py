@@ -17,10 +17,10 @@ from raftmft.core.fs import commands as c
 from raftmft.core.manifest import EMPTY, Manifest
 from raftmft.core.outcome import Code
 from raftmft.node.chunks.chunks import Chunks
-from raftmft.node.epoch import Epoch
-from raftmft.node.errors import Rejected
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.errors import Rejected
+from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.services.files import own_session
-from raftmft.node.state import ReplicatedState
 from raftmft.node.workers.responder import Responder
 from raftmft.node.workers.workers import Worker
 from raftmft.wire.worker import answers, uploads

@@ -30,12 +30,12 @@ import trio
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
-from raftmft.node import oplog
 from raftmft.node.chunks.inuse import InUse
-from raftmft.node.errors import Rejected
+from raftmft.node.runtime import oplog
+from raftmft.node.runtime.errors import Rejected
+from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.services.open_journals import JournalService
 from raftmft.node.services.reads import OPTION_CHANGES, End, Reads
-from raftmft.node.state import ReplicatedState
 from raftmft.node.workers.places import PlaceCache
 from raftmft.node.workers.workers import Worker
 from raftmft.store import open_journal

@@ -16,7 +16,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
-from raftmft.node.epoch import Epoch
+from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.services.failures import Failures
 from raftmft.node.services.files import Files
 from raftmft.node.workers.workers import Worker

@@ -20,13 +20,13 @@ from functools import partial
 import trio
 
 from raftmft.core import commands as c
-from raftmft.core.features import THIRTEENTH
+from raftmft.core.levels import THIRTEENTH
 from raftmft.errors import RaftmftError
-from raftmft.node.epoch import Epoch
 from raftmft.node.host import damaged_files
 from raftmft.node.host.datadir import DataDir
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.services.reads import OPTION_CHANGES, Reads, batch_length
-from raftmft.node.state import ReplicatedState
 from raftmft.polling import Poller
 from raftmft.store import open_journal
 from raftmft.wire.worker.reports import decode_open

@@ -27,18 +27,18 @@ from typing import Any, NamedTuple
 import trio
 
 from raftmft.core.commands import Arrange, ConfigSet, FeatureRaise, Path, PlanStep, Refound
-from raftmft.core.features import SIXTH, THIRTEENTH
 from raftmft.core.fs import downloads
 from raftmft.core.fs.commands import DeferredOpen, OpenRead, ReadEnd, ReadReport, RecordOpens, RecordReads
 from raftmft.core.fs.ranges import Range
+from raftmft.core.levels import SIXTH, THIRTEENTH
 from raftmft.core.outcome import Rejection
 from raftmft.errors import NoQuorum, RaftmftError
 from raftmft.logs.lines import fields
-from raftmft.node.epoch import OPERATION_LIMIT_S, Epoch
-from raftmft.node.errors import Rejected
 from raftmft.node.host.clock import now_ms
-from raftmft.node.services.batches import Batcher
-from raftmft.node.state import ReplicatedState
+from raftmft.node.runtime.batches import Batcher
+from raftmft.node.runtime.epoch import OPERATION_LIMIT_S, Epoch
+from raftmft.node.runtime.errors import Rejected
+from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.workers.responder import Responder
 from raftmft.store.open_journal import SYNC_LIMIT_S, JournalWriter
 from raftmft.wakeups import beat

@@ -21,12 +21,12 @@ from raftmft.core.manifest import EMPTY, Manifest
 from raftmft.core.names import bytes_of
 from raftmft.core.state import Refuse
 from raftmft.node.chunks.chunks import Chunks
-from raftmft.node.epoch import Epoch
-from raftmft.node.errors import Rejected
 from raftmft.node.host.clock import now_ms
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.errors import Rejected
+from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.services.files import own_session
 from raftmft.node.services.inline_uploads import InlineUploads
-from raftmft.node.state import ReplicatedState
 from raftmft.node.workers.workers import Worker
 from raftmft.wire.worker import answers, resumable, uploads
 from raftmft.wire.worker.routing import handles

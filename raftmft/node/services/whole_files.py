@@ -11,11 +11,11 @@ from raftmft.core.fs.unfinished import MAX_LISTED, UnfinishedUpload
 from raftmft.core.retention.kept_items import KeptContent, KeptItem
 from raftmft.core.state import Refuse
 from raftmft.node.chunks.chunks import Chunks
-from raftmft.node.epoch import Epoch
-from raftmft.node.errors import Rejected
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.errors import Rejected
+from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.services.files import own_session
 from raftmft.node.services.reads import Reads
-from raftmft.node.state import ReplicatedState
 from raftmft.node.workers.responder import Responder
 from raftmft.node.workers.workers import Worker
 from raftmft.wire.worker import whole_files as messages

@@ -16,8 +16,8 @@ import trio
 from raftmft.cluster.links import PeerLinks
 from raftmft.core.protocols import FTPS
 from raftmft.errors import RaftmftError
+from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.services.files import own_session
-from raftmft.node.state import ReplicatedState
 from raftmft.node.workers.workers import Worker
 from raftmft.wire.worker.routing import handles
 from raftmft.wire.worker.uploads import PING_LIMIT_S, PingClient, ProbeWriter

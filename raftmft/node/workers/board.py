@@ -14,7 +14,7 @@ from collections.abc import Callable
 from raftmft.core import commands as c
 from raftmft.core.options import READS_KEY
 from raftmft.memory_file import create_memory_file
-from raftmft.node.state import ReplicatedState
+from raftmft.node.runtime.state import ReplicatedState
 from raftmft.wire.worker import board
 from raftmft.wire.worker.board import RECORD_BYTES, Record
 

@@ -22,7 +22,7 @@ import trio
 
 from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
 from raftmft.logs.lines import fields
-from raftmft.node.errors import Rejected
+from raftmft.node.runtime.errors import Rejected
 from raftmft.node.workers.responder import Responder
 from raftmft.polling import Poller, Watch
 from raftmft.wire import frames

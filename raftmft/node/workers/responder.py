@@ -20,9 +20,9 @@ from raftmft.core.commands import Command
 from raftmft.core.outcome import Outcome
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
-from raftmft.node import oplog
-from raftmft.node.epoch import Epoch
-from raftmft.node.errors import Rejected
+from raftmft.node.runtime import oplog
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.errors import Rejected
 from raftmft.wire.link import Call
 from raftmft.wire.worker.message import Message
 from raftmft.wire.worker.routing import Route

@@ -19,7 +19,7 @@ from raftmft.core.options import ENCRYPTION_KEY, HTTPS_PROXIES_KEY, KEEPALIVE_KE
 from raftmft.core.outcome import Outcome
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
-from raftmft.node.state import ReplicatedState
+from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.workers.workers import Worker, Workers
 from raftmft.wire.worker.control import Settings
 from raftmft.wire.worker.ftp import FtpConfig

@@ -1,4 +1,4 @@
-"""A process that pushes one file through a connection, for node/actions/push.py.
+"""A process that pushes one file through a connection, for features/rules/actions/push.py.
 
 outbound/push_link.py describes its standard input and output. The order is a Task with two more fields: `endpoint`, and
 `size`, which is the size of the content or 0 if that is unknown. A relative target begins at the endpoint's directory.

@@ -1,4 +1,4 @@
-"""A process that puts one file on another SFTP server, for node/actions/push.py.
+"""A process that puts one file on another SFTP server, for features/rules/actions/push.py.
 
 outbound/push_link.py describes its standard input and output.
 """

@@ -1,4 +1,4 @@
-"""Logs an FTP client in. The node decides (node/ftp/logins.py); this module prepares the question."""
+"""Logs an FTP client in. The node decides (node/services/ftp_logins.py); this module prepares the question."""
 
 from __future__ import annotations
 

@@ -2,7 +2,7 @@
 
 Python's urllib does that with a file object, and Node's request with a stream. Both would report success. The second
 attempt, chunked or with a length of 0, looks like the upload of a file that really is empty, so the node remembers
-whether the challenged request had content (node/https/challenges.py).
+whether the challenged request had content (node/services/https/challenges.py).
 """
 
 from __future__ import annotations

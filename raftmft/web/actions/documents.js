@@ -4,7 +4,7 @@ import { ask } from "../api.js";
 import { T } from "../texts.js";
 import { field, file, flag, folded, list, needed, operator, secret } from "./fields.js";
 
-/** As in node/resources/yaml_file.py and node/panel/uploads.py. */
+/** As in node/config/yaml_file.py and server/panel/uploads.py. */
 const [MAX_DOCUMENT_BYTES, MAX_IMPORT_BYTES] = [24 << 20, 16 << 20];
 
 const documentOf = (text) => ask("POST", "/panel/document", { body: { text } });

@@ -8,7 +8,7 @@ import { badge, buttons, emptyState, facts, href, link, Loaded, pageActions, Tab
 
 const WORDS = T.pending;
 const ACTIONS = ["inspectionRelease", "inspectionDrop"];
-/** As MAX_PENDING in core/inspection/pending.py, and OVERDUE_MS in node/attention/entries.py. */
+/** As MAX_PENDING in core/inspection/pending.py, and OVERDUE_MS in server/attention/entries.py. */
 const [MAX_PENDING, OVERDUE_MS] = [10_000, 15 * 60_000];
 
 /** Loads all pending files, and returns the result with a function that tells a file's state. */

@@ -60,7 +60,7 @@ export const stepOf = (card) => ({
   options: Object.fromEntries(Object.entries(card.options).filter(([name]) => !card.replaced.includes(name))),
 });
 
-/** For each card, the card whose result it works on, or null for the source file. As in node/rules/inputs.py. */
+/** For each card, the card whose result it works on, or null for the source file. As in features/rules/inputs.py. */
 export function producersOf(kinds, cards) {
   return cards.map(({ kind, options: { file } }, at) => cards.slice(0, at).findLast((earlier) => (
     file === "result" ? kinds[earlier.kind].has_result

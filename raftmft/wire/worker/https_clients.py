@@ -1,4 +1,4 @@
-"""Messages about HTTPS clients that have no session (node/https/clients.py and challenges.py)."""
+"""Messages about HTTPS clients that have no session (node/services/https/clients.py and challenges.py)."""
 
 from __future__ import annotations
 

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from raftmft.cli.importing.reading import read
+from raftmft.cli.accounts.importing.reading import read
 from raftmft.errors import ConfigError
-from raftmft.node.importing.findings import Findings
+from raftmft.features.accounts.importing.findings import Findings
 from raftmft.node.keys.sshkeys import make_ssh_key
 from tests.node.test_hashes import HASHES
 

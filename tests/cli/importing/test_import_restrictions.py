@@ -8,10 +8,10 @@ from typing import Any, cast
 
 import pytest
 
-from raftmft.cli.importing.sending import send
+from raftmft.cli.accounts.importing.sending import send
 from raftmft.core.identity.access.profiles import name_fits
 from raftmft.errors import ConfigError
-from raftmft.node.importing.findings import Fields, Findings
+from raftmft.features.accounts.importing.findings import Fields, Findings
 from tests.cli.importing.samples import HASH, SECRET, found_in, mistake_in, said
 from tests.cli.importing.test_import_sftpgo import POOL, dump, user
 

@@ -10,7 +10,7 @@ import pytest
 
 from raftmft.core.identity.access.hours import parse_hours
 from raftmft.core.identity.access.rights import rights_of
-from raftmft.node.importing.findings import Fields, Findings
+from raftmft.features.accounts.importing.findings import Fields, Findings
 from tests.cli.importing.samples import HASH, KEY, SECRET, found_in, mistake_in, said, write
 
 FOLDERS = [{"name": "pool", "mapped_path": "/srv/pool"}, {"name": "own", "mapped_path": "/srv/own/%username%"}]

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from raftmft.node.importing.findings import Findings
-from raftmft.node.importing.similar_names import match_groups, report_similar
+from raftmft.features.accounts.importing.findings import Findings
+from raftmft.features.accounts.importing.similar_names import match_groups, report_similar
 from tests.cli.importing.samples import NOW, found_in, said, write
 
 

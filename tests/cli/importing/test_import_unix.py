@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from raftmft.cli.importing.unix import Tree
+from raftmft.cli.accounts.importing.unix import Tree
 from tests.cli.importing.samples import HASH, KEY, OTHER_KEY, SECRET, TODAY, found_in, mistake_in, said, write
 
 PASSWD = ("root:x:0:0:root:/root:/bin/bash\nnobody:x:65534:65534::/nonexistent:/usr/sbin/nologin\n"

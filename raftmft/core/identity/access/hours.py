@@ -1,7 +1,7 @@
 """Parses login hours like "Mon-Fri 08:00-18:00, Sat 22:00-02:00 Europe/Berlin". The default time zone is UTC.
 
 A span whose end is before its start continues into the next day. Hosts can have different time zone databases, so
-`apply` checks only the syntax. The node that serves a session enforces the hours (node/tenants/session_policy.py).
+`apply` checks only the syntax. The node that serves a session enforces the hours (node/auth/session_policy.py).
 """
 
 from __future__ import annotations

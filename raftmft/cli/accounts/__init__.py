@@ -1,0 +1,1 @@
+"""Commands for users, groups, folders, credentials and sessions."""

@@ -1,0 +1,85 @@
+"""raftmft ban"""
+
+from __future__ import annotations
+
+from typing import Any
+from urllib.parse import urlencode
+
+import click
+
+from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.impact import Preview, previewed
+from raftmft.cli.common.inputs import NETWORK, Duration
+from raftmft.cli.common.output import print_json, print_table
+from raftmft.cli.common.suggestions import CommandGroup
+from raftmft.text.display import counted
+
+
+@click.group(cls=CommandGroup, epilog="Example: raftmft ban add 192.0.2.7 --ttl 12h")
+def ban() -> None:
+    """Block client addresses and networks.
+
+    A ban applies on all nodes immediately.
+    """
+
+
+@ban.command(epilog="Example: raftmft ban attempts")
+@node_options
+def attempts(client: Client, output: str) -> None:
+    """List the failed logins that count toward a ban.
+
+    The entries with the most attempts come first.
+    """
+    found = client.get("/api/v1/attempts")["attempts"]
+    if output == "json":
+        print_json(found)
+        return
+    print_table(("network", "user", "attempts", "until"), [
+        (one["network"] or "(banned)", one["user"], one["count"], one["until"]) for one in found])
+
+
+@ban.command("list", epilog="Example: raftmft ban list -o json")
+@node_options
+def list_bans(client: Client, output: str) -> None:
+    """List the active bans."""
+    bans = client.get("/api/v1/bans")["bans"]
+    if output == "json":
+        print_json(bans)
+        return
+    print_table(("network", "until", "since", "by", "reason"),
+                [(b["network"], b["until"] or "forever", b["since"], b["by"], b["reason"]) for b in bans])
+
+
+@ban.command(epilog="Example: raftmft ban add 192.0.2.0/24 --ttl 7d --reason scans")
+@click.argument("network", type=NETWORK)
+@click.option("--ttl", type=Duration(),
+              help="How long the ban lasts, such as 90s, 30m, 12h or 7d.  [default: permanent]")
+@click.option("--reason", default="", help="The reason for the ban, shown by 'raftmft ban list'.")
+@click.option("--force", is_flag=True, help="Allow a NETWORK that includes loopback or all addresses.")
+@node_options
+@previewed
+def add(client: Client, output: str, preview: Preview, network: str, ttl: int | None, reason: str,
+        force: bool) -> None:
+    """Ban an address or network, and end its sessions.
+
+    NETWORK is an address, or a network such as 192.0.2.0/24. To block it permanently, omit --ttl.
+    """
+    preview.confirm("ban add", f"Ban {network}?", network=network, force=force)
+    body: dict[str, Any] = {"network": network, "reason": reason, "force": force}
+    if ttl is not None:
+        body["ttl_s"] = ttl
+    done = client.call("POST", "/api/v1/bans", body)
+    print_json(done) if output == "json" else click.echo(
+        f"{done['network']} is banned; {counted(len(done['sessions']), 'session')} ended")
+
+
+@ban.command(epilog="Example: raftmft ban remove 192.0.2.0/24")
+@click.argument("network", type=NETWORK)
+@node_options
+def remove(client: Client, output: str, network: str) -> None:
+    """Lift a ban.
+
+    NETWORK is the address or network as shown by 'raftmft ban list'.
+    """
+    done = client.call("DELETE", f"/api/v1/bans?{urlencode({'network': network})}")
+    print_json(done) if output == "json" else click.echo(f"{done['network']} is no longer banned")

@@ -1,0 +1,156 @@
+"""raftmft folder"""
+
+from __future__ import annotations
+
+from typing import Any
+from urllib.parse import urlencode
+
+import click
+
+from raftmft.cli.common.client import REMOVAL_TIMEOUT_S, Client, node_options
+from raftmft.cli.common.impact import Preview, previewed
+from raftmft.cli.common.output import print_json, print_table, progress, say, usage_text
+from raftmft.cli.common.suggestions import CommandGroup
+from raftmft.cli.common.terms import given, print_terms, route, term_options
+from raftmft.core.identity.access.fields import FOLDER, Fields, grant_text
+from raftmft.core.identity.access.rights import SETS, WORDS
+
+_user = click.option("--user", metavar="NAME", help="The user that the grant applies to.")
+_group = click.option("--group", metavar="NAME", help="The group that the grant applies to.")
+
+
+@click.group(cls=CommandGroup, epilog="Example: raftmft folder grant inbox --group partners --rights drop-box")
+def folder() -> None:
+    """Manage shared folders and the rights in them.
+
+    A grant mounts a folder for a user or group, with a set of rights. If several grants cover a file, the one with the
+    longest path applies, and a user's own grant takes precedence over those of its groups. Anything that is not granted
+    is denied.
+    """
+
+
+@folder.command(epilog="Example: raftmft folder add inbox --quota 500GiB")
+@click.argument("name")
+@term_options(FOLDER)
+@node_options
+def add(client: Client, output: str, name: str, **terms: Any) -> None:
+    """Create an empty shared folder.
+
+    NAME is the name of the new folder. Nobody can access it until you run 'raftmft folder grant'.
+    """
+    say(output, client.call("POST", "/api/v1/folders", {"name": name, **given(terms)}),
+        f"folder {name} added; give access to it with raftmft folder grant")
+
+
+@folder.command("list", epilog="Example: raftmft folder list")
+@node_options
+def list_folders(client: Client, output: str) -> None:
+    """List the shared folders."""
+    folders = client.get("/api/v1/folders")["folders"]
+    if output == "json":
+        print_json(folders)
+        return
+    print_table(("name", "files", "used", "grants", "note"), [
+        (one["name"], one["files"], usage_text(one), len(one["grants"]), one["note"]) for one in folders])
+
+
+@folder.command(epilog="Example: raftmft folder show inbox")
+@click.argument("name")
+@node_options
+def show(client: Client, output: str, name: str) -> None:
+    """Show a shared folder and its grants.
+
+    NAME is the folder.
+    """
+    value = client.get(route(FOLDER, name))
+    if output == "json":
+        print_json(value)
+        return
+    print_terms({**value, "used": usage_text(value)}, ("grants", "used_bytes", "partial_bytes", "quota_bytes"))
+    columns = ["at", "path", "rights"]
+    if any(one.get("subdirectory") for one in value["grants"]):
+        columns.append("subdirectory")
+    print_table(("who", *columns), [
+        (f"{one['kind']} {one['name']}", *(one.get(column, "") for column in columns)) for one in value["grants"]])
+
+
+@folder.command("set", epilog="Example: raftmft folder set inbox --max-files 100000")
+@click.argument("name")
+@term_options(FOLDER)
+@node_options
+def set_folder(client: Client, output: str, name: str, **terms: Any) -> None:
+    """Change the settings of a shared folder.
+
+    NAME is the folder. Settings that you omit are kept.
+    """
+    say(output, client.call("PATCH", route(FOLDER, name), given(terms, needed=True)), f"folder {name} changed")
+
+
+@folder.command(epilog="Example: raftmft folder remove inbox")
+@click.argument("name")
+@click.option("--force", is_flag=True, help="Also delete its files, versions and trash.")
+@node_options
+@previewed
+def remove(client: Client, output: str, preview: Preview, name: str, force: bool) -> None:
+    """Remove a shared folder and its grants.
+
+    If the folder NAME contains files, --force is required.
+    """
+    path = route(FOLDER, name) + "?force=true" * force
+    preview.confirm("folder remove", f"Remove folder {name}?", name=name, force=force)
+    with progress("removing"):
+        value = client.call("DELETE", path, timeout_s=REMOVAL_TIMEOUT_S)
+    say(output, value, f"folder {name} removed")
+
+
+@folder.command(epilog="Example: raftmft folder grant reports --user acme --at /outbox --rights pick-up")
+@click.argument("name")
+@_user
+@_group
+@click.option("--rights", required=True, metavar="RIGHTS",
+              help=f"Comma-separated rights ({', '.join(WORDS)}) or presets ({', '.join(SETS)}).")
+@click.option("--at", metavar="PATH",
+              help="The path at which users see the folder; / replaces their home.  [default: the current mount point, "
+                   "or /NAME]")
+@click.option("--path", metavar="PATH",
+              help="Apply the rights only to this path inside the folder and everything below it.")
+@click.option("--subdirectory", metavar="TEXT",
+              help="Mount only this directory of the folder, and create it if needed. {user} is replaced by the user's "
+                   "name.  [default: the current setting, or the whole folder]")
+@node_options
+def grant(client: Client, output: str, name: str, **which: Any) -> None:
+    """Give a user or group access to a shared folder.
+
+    Mounts the folder NAME for --user or --group. The rights replace any that were granted earlier for the same path.
+    """
+    who = _who(which)
+    value = client.call("POST", f"{route(FOLDER, name)}/grants", given(which))
+    say(output, value, f"{who} has {grant_text(value)}")
+
+
+@folder.command(epilog="Example: raftmft folder revoke reports --user acme")
+@click.argument("name")
+@_user
+@_group
+@click.option("--at", metavar="PATH", help="Revoke only the grants at this mount point.")
+@click.option("--path", metavar="PATH", help="Revoke only the grant for this path inside the folder.")
+@node_options
+@previewed
+def revoke(client: Client, output: str, preview: Preview, name: str, **which: Any) -> None:
+    """Revoke a user's or group's access to a shared folder.
+
+    Removes the matching grants for the folder NAME. A user keeps any access that it has through a group. No files are
+    deleted.
+    """
+    who = _who(which)
+    path = f"{route(FOLDER, name)}/grants?{urlencode(given(which))}"
+    preview.confirm("folder revoke", f"Revoke the grant of {name} to {who}?", name=name, **which)
+    say(output, client.call("DELETE", path), f"grant of {name} to {who} revoked")
+
+
+def _who(which: Fields) -> str:
+    if (which["user"] is None) == (which["group"] is None):
+        raise click.UsageError("give either --user or --group.")
+    if "" in which.values():
+        raise click.UsageError("an option is empty; give it a value or omit it.")
+    return f"user {which['user']}" if which["user"] else f"group {which['group']}"

@@ -1,0 +1,122 @@
+"""raftmft group"""
+
+from __future__ import annotations
+
+from typing import Any
+from urllib.parse import urlencode
+
+import click
+
+from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.impact import Preview, previewed
+from raftmft.cli.common.output import print_json, print_table, say
+from raftmft.cli.common.suggestions import CommandGroup
+from raftmft.cli.common.terms import given, print_terms, route, term_options
+from raftmft.core.identity.access.fields import GROUP
+
+
+@click.group(cls=CommandGroup, epilog="Example: raftmft group add partners --max-sessions 50")
+def group() -> None:
+    """Manage groups of users and their limits.
+
+    A group's limits on sessions and transfer rates are shared by all its users. Its other limits apply to each user
+    separately.
+    """
+
+
+@group.command(epilog="Example: raftmft group add partners --names '*.csv,*.pgp' --upload-rate 20MB")
+@click.argument("name")
+@term_options(GROUP)
+@node_options
+def add(client: Client, output: str, name: str, **terms: Any) -> None:
+    """Add a group.
+
+    NAME is the name of the new group.
+    """
+    say(output, client.call("POST", "/api/v1/groups", {"name": name, **given(terms)}), f"group {name} added")
+
+
+@group.command("list", epilog="Example: raftmft group list")
+@node_options
+def list_groups(client: Client, output: str) -> None:
+    """List the groups."""
+    groups = client.get("/api/v1/groups")["groups"]
+    if output == "json":
+        print_json(groups)
+        return
+    print_table(("name", "members", "folders", "note"), [
+        (one["name"], len(one["members"]), ", ".join(sorted({grant["folder"] for grant in one["grants"]})), one["note"])
+        for one in groups])
+
+
+@group.command(epilog="Example: raftmft group show partners")
+@click.argument("name")
+@node_options
+def show(client: Client, output: str, name: str) -> None:
+    """Show a group's limits, grants and members.
+
+    NAME is the group.
+    """
+    (print_json if output == "json" else print_terms)(client.get(route(GROUP, name)))
+
+
+@group.command("set", epilog="Example: raftmft group set partners --hours 'Mon-Fri 06:00-20:00 Europe/Berlin'")
+@click.argument("name")
+@term_options(GROUP)
+@node_options
+def set_group(client: Client, output: str, name: str, **terms: Any) -> None:
+    """Change the settings of a group.
+
+    NAME is the group. Settings that you omit are kept.
+    """
+    say(output, client.call("PATCH", route(GROUP, name), given(terms, needed=True)), f"group {name} changed")
+
+
+@group.command(epilog="Example: raftmft group remove partners")
+@click.argument("name")
+@node_options
+@previewed
+def remove(client: Client, output: str, preview: Preview, name: str) -> None:
+    """Remove a group with its grants and limits.
+
+    The users in the group NAME are not removed.
+    """
+    path = route(GROUP, name)
+    preview.confirm("group remove", f"Remove group {name}?", name=name)
+    say(output, client.call("DELETE", path), f"group {name} removed")
+
+
+@group.group(epilog="Example: raftmft group member add partners acme")
+def member() -> None:
+    """Add users to a group, or remove them from it.
+
+    A change applies immediately, including to open sessions.
+    """
+
+
+@member.command("add", epilog="Example: raftmft group member add partners acme globex")
+@click.argument("name", metavar="GROUP")
+@click.argument("users", metavar="USER...", nargs=-1, required=True)
+@node_options
+def add_member(client: Client, output: str, name: str, users: tuple[str, ...]) -> None:
+    """Add users to a group.
+
+    Each USER becomes a member of GROUP.
+    """
+    say(output, client.call("POST", f"{route(GROUP, name)}/members", {"users": users}),
+        f"{', '.join(users)} added to {name}")
+
+
+@member.command("remove", epilog="Example: raftmft group member remove partners acme")
+@click.argument("name", metavar="GROUP")
+@click.argument("user")
+@node_options
+@previewed
+def remove_member(client: Client, output: str, preview: Preview, name: str, user: str) -> None:
+    """Remove a user from a group.
+
+    USER loses the grants and limits of GROUP.
+    """
+    path = f"{route(GROUP, name)}/members?{urlencode({'user': user})}"
+    preview.confirm("group member remove", f"Remove {user} from group {name}?", name=name, user=user)
+    say(output, client.call("DELETE", path), f"{user} removed from {name}")

@@ -1,0 +1,40 @@
+"""Reads the file that the command names, and for a passwd file those that belong to it."""
+
+from __future__ import annotations
+
+import click
+
+from raftmft.cli.accounts.importing.unix import Tree, read_unix
+from raftmft.cli.common.inputs import read_bytes
+from raftmft.errors import ConfigError
+from raftmft.features.accounts.importing.findings import MAX_FILE_BYTES, Findings
+from raftmft.features.accounts.importing.passwd import looks_like
+from raftmft.features.accounts.importing.reading import UnknownEncoding, decoded, is_passwd, read_text, require_users
+
+
+def read(found: Findings, file: str, tree: Tree = Tree(), *, encoding: str | None = None,
+         with_passwords: bool = True) -> None:
+    """Fills the findings with at least one user, or raises ConfigError. "-" is standard input."""
+    text = _text(found, file, encoding)
+    if is_passwd(text):
+        read_unix(found, file, text, tree, with_passwords=with_passwords)
+        require_users(found, file, "see --min-uid")
+    elif looks_like("shadow", text):
+        raise ConfigError(f"{file} is a shadow file; give the passwd file, and pass this one with --shadow")
+    elif tree != Tree():
+        raise click.UsageError(f"{file} is not a passwd file; --root, --shadow, --group-file, --authorized-keys and "
+                               "--min-uid apply only to passwd files.")
+    else:
+        read_text(found, file, text, with_passwords=with_passwords)
+        require_users(found, file)
+
+
+def _text(found: Findings, file: str, encoding: str | None) -> str:
+    try:
+        data = read_bytes(file, most_bytes=MAX_FILE_BYTES)
+    except ConfigError as error:
+        raise click.UsageError(str(error)) from None
+    try:
+        return decoded(found, file, data, encoding)
+    except UnknownEncoding as error:
+        raise click.UsageError(str(error)) from None

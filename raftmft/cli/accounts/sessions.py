@@ -1,0 +1,43 @@
+"""raftmft sessions"""
+
+from __future__ import annotations
+
+import click
+
+from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.output import print_json, print_table
+from raftmft.cli.common.suggestions import CommandGroup
+
+
+@click.group(cls=CommandGroup, epilog="Example: raftmft sessions list")
+def sessions() -> None:
+    """List and end client sessions.
+
+    These commands cover the sessions on all members.
+    """
+
+
+@sessions.command("list", epilog="Example: raftmft sessions list --user acme -o json")
+@click.option("--user", help="Only this user's sessions.")
+@node_options
+def list_sessions(client: Client, output: str, user: str | None) -> None:
+    """List the open sessions of all members, oldest first."""
+    found = client.get("/api/v1/sessions", user=user)["sessions"]
+    if output == "json":
+        print_json(found)
+        return
+    columns = ("id", "user", "address", "member", "since", "method", "protocol", "client")
+    print_table(columns, [[session.get(column, "") for column in columns] for session in found])
+
+
+@sessions.command(epilog="Example: raftmft sessions kill 4711")
+@click.argument("session", metavar="ID", type=click.IntRange(min=1))
+@node_options
+def kill(client: Client, output: str, session: int) -> None:
+    """End a session.
+
+    ID is a number from 'raftmft sessions list'. The client can resume its partial uploads later.
+    """
+    value = client.call("DELETE", f"/api/v1/sessions/{session}")
+    print_json(value) if output == "json" else click.echo(
+        f"session {session} of {value['user']} on {value['member']} ended")

@@ -1,0 +1,61 @@
+"""raftmft user totp"""
+
+from __future__ import annotations
+
+from typing import Any
+from urllib.parse import quote
+
+import click
+
+from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.inputs import read_text
+from raftmft.cli.common.output import print_json
+from raftmft.cli.common.suggestions import CommandGroup
+
+
+@click.group(cls=CommandGroup, epilog="Example: raftmft user totp enable acme")
+def totp() -> None:
+    """Manage a user's one-time codes (TOTP).
+
+    A one-time code is a second factor, in addition to the password or key.
+    """
+
+
+@totp.command(epilog="Example: raftmft user totp enable acme --seed-file acme.seed")
+@click.argument("name")
+@click.option("--seed-file", type=click.Path(exists=True, dir_okay=False),
+              help="Use the existing seed in this file, given in base32 or as an otpauth:// URI.  [default: generate a "
+                   "seed]")
+@node_options
+def enable(client: Client, output: str, name: str, seed_file: str | None) -> None:
+    """Require one-time codes from a user.
+
+    The seed for the user NAME is printed only once: as the URI for an authenticator app's QR code, and in base32 alone
+    on the last line. Any earlier seed stops working.
+    """
+    body: dict[str, Any] = {}
+    if seed_file is not None:
+        body["secret"] = read_text(seed_file, other="cp1252")
+    value = client.call("POST", _path(name), body)
+    if output == "json":
+        print_json(value)
+        return
+    click.echo(f"user {name} needs one-time codes from now on; this seed cannot be shown again", err=True)
+    click.echo(value["uri"])
+    click.echo(value["secret"])
+
+
+@totp.command(epilog="Example: raftmft user totp disable acme")
+@click.argument("name")
+@node_options
+def disable(client: Client, output: str, name: str) -> None:
+    """Stop requiring one-time codes from a user.
+
+    The user NAME can then log in with a password or key alone.
+    """
+    value = client.call("DELETE", _path(name))
+    print_json(value) if output == "json" else click.echo(f"user {name} no longer needs one-time codes")
+
+
+def _path(name: str) -> str:
+    return f"/api/v1/users/{quote(name, safe='')}/totp"

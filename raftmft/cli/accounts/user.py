@@ -1,0 +1,319 @@
+"""raftmft user"""
+
+from __future__ import annotations
+
+from typing import Any
+from urllib.parse import quote
+
+import click
+
+from raftmft.cli.accounts.api_key import api_key
+from raftmft.cli.accounts.importing.command import import_users
+from raftmft.cli.accounts.totp import totp
+from raftmft.cli.accounts.user_oidc import oidc
+from raftmft.cli.backup.recreation import restore_user
+from raftmft.cli.common.client import REMOVAL_TIMEOUT_S, Client, node_options
+from raftmft.cli.common.impact import Preview, previewed
+from raftmft.cli.common.inputs import LAST_SECOND, Moment, Networks, new_password, public_keys
+from raftmft.cli.common.output import print_json, print_table, progress, usage_text
+from raftmft.cli.common.suggestions import CommandGroup
+from raftmft.cli.common.terms import given, label, print_terms, route, term_options, value_text
+from raftmft.core.identity.access.fields import DEFAULTS, USER
+from raftmft.core.identity.access.rights import WORDS
+from raftmft.core.identity.credentials.key_restrictions import parse_key_line
+from raftmft.core.identity.credentials.public_keys import described
+from raftmft.core.state import Refuse
+
+
+@click.group(cls=CommandGroup, epilog="Example: raftmft user add acme --key acme.pub --quota 50GiB")
+def user() -> None:
+    """Manage SFTP users and their keys.
+
+    A change takes effect on all nodes immediately.
+    """
+
+
+user.add_command(api_key)
+user.add_command(totp)
+user.add_command(oidc)
+user.add_command(import_users)
+user.add_command(restore_user)
+
+
+_must_change = click.option("--must-change-password/--may-keep-password", default=None,
+                            help="Whether the user must choose a new password at the next password login.")
+
+
+@user.command(epilog="Example: echo secret | raftmft user add acme --password-stdin --key acme.pub")
+@click.argument("name")
+@click.option("--password-stdin", is_flag=True,
+              help="Read the password from standard input as one line. On a terminal, you are prompted for it.")
+@click.option(
+    "--key",
+    "keys",
+    multiple=True,
+    type=click.Path(exists=True, dir_okay=False),
+    help="File with one or more public keys. Can be repeated.",
+)
+@click.option("--read-only", is_flag=True, help="Allow the user to list and download, but not to change anything.")
+@_must_change
+@term_options(USER)
+@node_options
+def add(client: Client, output: str, name: str, password_stdin: bool, keys: tuple[str, ...], **terms: Any) -> None:
+    """Add a user with its own home directory.
+
+    NAME is the login name. A user without a password or key is created, but can only log in with a certificate until
+    you add one.
+    """
+    body = {"name": name, "keys": [line for file in keys for line in public_keys(file)], **given(terms)}
+    if password_stdin:
+        body["password"] = new_password()
+    value = client.call("POST", "/api/v1/users", body)
+    if output == "json":
+        print_json(value)
+        return
+    click.echo(f"user {name} added")
+    if not keys and not password_stdin:
+        click.echo(f"{name} cannot log in yet, except with a certificate; add a key: raftmft user key add {name} "
+                   "FILE", err=True)
+
+
+@user.command("list", epilog="Example: raftmft user list -o json")
+@node_options
+def list_users(client: Client, output: str) -> None:
+    """List the users."""
+    users = client.get("/api/v1/users")["users"]
+    if output == "json":
+        print_json(users)
+        return
+    print_table(COLUMNS, [_row(u) for u in users])
+
+
+COLUMNS = ("name", "uid", "login", "keys", "password", "files", "used", "sessions", "access", "last login")
+
+
+def _row(u: dict[str, Any]) -> tuple[Any, ...]:
+    return (
+        u["name"],
+        u["uid"],
+        u.get("state") or ("enabled" if u["enabled"] else "disabled"),  # an older node reports no state
+        len(u["keys"]),
+        "yes" if u["has_password"] else "no",
+        u["files"],
+        usage_text(u),
+        f"{u['sessions']} of {u['max_sessions'] or 'unlimited'}",
+        "read only" if u["read_only"] else "read and write",
+        f"{u['last_login']} from {u['last_address']}" if u.get("last_login") else "-",
+    )
+
+
+@user.command(epilog="Example: raftmft user show acme --effective /inbox/a.csv")
+@click.argument("name")
+@click.argument("path", required=False)
+@click.option("--effective", is_flag=True,
+              help="Show the rights and limits that apply, including those from groups, and where each comes from.")
+@node_options
+def show(client: Client, output: str, name: str, path: str | None, effective: bool) -> None:
+    """Show a user's settings or effective rights.
+
+    NAME is the user. PATH is a path as the user sees it; if it is given, the effective rights at that path are shown.
+    """
+    if effective or path is not None:
+        (print_json if output == "json" else _print_effective)(client.get(f"{route(USER, name)}/effective", path=path))
+        return
+    value = client.get(f"/api/v1/users/{quote(name, safe='')}")
+    if output == "json":
+        print_json(value)
+        return
+    print_table(COLUMNS, [_row(value)])
+    click.echo(f"one-time codes {'on' if value['has_totp'] else 'off'}")
+    for key in value["keys"]:
+        click.echo(f"key {key['fingerprint']} {_limits_text(key)}")
+    print_terms({field: value.get(field) for field in DEFAULTS[USER]},
+                ("enabled", "read_only", "keys", "quota_bytes", "max_sessions"))
+
+
+@user.command(epilog="Example: raftmft user sheet acme --address files.example.com:22 > acme.txt")
+@click.argument("name")
+@click.option("--address", metavar="HOST[:PORT]",
+              help="The address that the partner connects to, such as that of a load balancer.  [default: the option "
+                   "sftp.public_address, or the members' addresses]")
+@node_options
+def sheet(client: Client, output: str, name: str, address: str | None) -> None:
+    """Print a connection sheet to send to a partner.
+
+    The sheet of the user NAME has the host, port, host key fingerprints, folders, limits and an example command. It
+    never contains a password.
+    """
+    value = client.get(f"{route(USER, name)}/sheet", address=address)
+    if output == "json":
+        print_json(value)
+        return
+    click.echo(value["text"], nl=False)
+    for line in value["warnings"]:
+        click.echo(f"warning: {line}", err=True)
+
+
+def _print_effective(value: dict[str, Any]) -> None:
+    def source(rule: dict[str, Any]) -> str:
+        who = f"group {', '.join(rule['groups'])}" if rule["groups"] else "user"
+        return who if rule["rule"] == rule["path"] else f"{who}, at {rule['rule']}"
+
+    print_table(("path", "folder", "rights", "rule of"), [
+        (rule["path"], rule["folder"] or "(home)",
+         "all" if len(rule["rights"]) == len(WORDS) else ",".join(rule["rights"]) or "none", source(rule))
+        for rule in value["rules"]])
+    if "protocols" in value:
+        click.echo(f"\nprotocols: {', '.join(value['protocols']) or 'none, so the user cannot log in'}")
+    if value["limits"]:
+        click.echo()
+        print_table(("limit", "value", "of"), [
+            (label(one["limit"]), value_text(one["limit"], one["value"]), one["of"]) for one in value["limits"]])
+
+
+def _limits_text(key: dict[str, Any]) -> str:
+    return f"from {','.join(key['from']) or 'anywhere'}, until {key['expires'] or 'removed'}"
+
+
+@user.command("set", epilog="Example: raftmft user set acme --quota 100GiB --max-sessions 8")
+@click.argument("name")
+@click.option("--password-stdin", is_flag=True,
+              help="Read the new password from standard input as one line. On a terminal, you are prompted for it.")
+@click.option("--read-only/--read-write", default=None, help="Whether the user is limited to listing and downloading.")
+@_must_change
+@term_options(USER)
+@node_options
+def set_user(client: Client, output: str, name: str, password_stdin: bool, **terms: Any) -> None:
+    """Change the settings of a user.
+
+    NAME is the user. Settings that you omit are kept.
+    """
+    body = given(terms)
+    if password_stdin:
+        body["password"] = new_password()
+    if not body:
+        raise click.UsageError("nothing to set: give at least one option, like --quota 100GiB.")
+    _change(client, output, name, body, "changed")
+
+
+@user.command(epilog="Example: raftmft user disable acme")
+@click.argument("name")
+@node_options
+@previewed
+def disable(client: Client, output: str, preview: Preview, name: str) -> None:
+    """Disable a user and end its sessions.
+
+    The user NAME cannot log in until it is enabled again. No files are deleted.
+    """
+    preview.confirm("user disable", f"Disable user {name}?", name=name)
+    _change(client, output, name, {"enabled": False}, "disabled")
+
+
+@user.command(epilog="Example: raftmft user enable acme")
+@click.argument("name")
+@node_options
+def enable(client: Client, output: str, name: str) -> None:
+    """Enable a disabled user.
+
+    The user NAME can log in again.
+    """
+    _change(client, output, name, {"enabled": True}, "enabled")
+
+
+def _change(client: Client, output: str, name: str, body: dict[str, Any], done: str) -> None:
+    value = client.call("PATCH", f"/api/v1/users/{quote(name, safe='')}", body)
+    print_json(value) if output == "json" else click.echo(f"user {name} {done}")
+
+
+@user.command(epilog="Example: raftmft user remove acme --yes")
+@click.argument("name")
+@node_options
+@previewed
+def remove(client: Client, output: str, preview: Preview, name: str) -> None:
+    """Remove a user, its home and all files in it.
+
+    NAME is the user. The command always asks for confirmation unless --yes is given.
+    """
+    preview.confirm("user remove", f"Remove user {name} and all its files?", always_ask=True, name=name)
+    with progress("removing"):
+        value = client.call("DELETE", f"/api/v1/users/{quote(name, safe='')}", timeout_s=REMOVAL_TIMEOUT_S)
+    print_json(value) if output == "json" else click.echo(f"user {name} removed")
+
+
+@user.group(epilog="Example: raftmft user key add acme acme.pub")
+def key() -> None:
+    """Manage a user's public keys."""
+
+
+@key.command("add", epilog="Example: raftmft user key add acme acme.pub --from 192.0.2.0/24 --expires 2027-03-01")
+@click.argument("name")
+@click.argument("file", type=click.Path(exists=True, dir_okay=False))
+@click.option("--from", "source", type=Networks(), metavar="NETWORKS",
+              help="Accept the key only from these networks, such as 192.0.2.0/24,!192.0.2.7.")
+@click.option("--expires", type=Moment(LAST_SECOND), metavar="TIME",
+              help="When the key expires (UTC), such as 2027-03-01 (the end of that day), 2027-03-01T18:00:00Z or 30d.")
+@node_options
+def add_key(client: Client, output: str, name: str, file: str, source: str | None, expires: str | None) -> None:
+    """Add public keys to a user.
+
+    Adds each key in FILE that the user NAME does not have yet. As in authorized_keys, a key can be preceded by the
+    options from="..." and expiry-time="...", which work like --from and --expires.
+    """
+    path, limits = f"/api/v1/users/{quote(name, safe='')}/keys", {"from": source, "expires": expires}
+    lines = public_keys(file)
+    if len(lines) > 1:
+        lines = _not_yet(client.get(path)["keys"], lines)
+    for line in lines:
+        value = client.call("POST", path, {"key": line, **given(limits)})
+        print_json(value) if output == "json" else click.echo(f"key {value['fingerprint']} added to {name}")
+
+
+def _not_yet(known: list[dict[str, Any]], lines: list[str]) -> list[str]:
+    """Returns the lines of the new keys, without duplicates. Validates all of them before any is added."""
+    found = {key["fingerprint"]: "" for key in known}
+    for line in lines:
+        try:
+            fingerprint = parse_key_line(line)[1]
+        except Refuse as refusal:
+            raise click.UsageError(f"{refusal.rejection.text}; no key was added.") from None
+        if fingerprint in found:
+            click.echo(f"key {fingerprint} already exists", err=True)
+        else:
+            found[fingerprint] = line
+    return [line for line in found.values() if line]
+
+
+@key.command("list", epilog="Example: raftmft user key list acme")
+@click.argument("name")
+@node_options
+def list_keys(client: Client, output: str, name: str) -> None:
+    """List a user's public keys.
+
+    Shows the type, size, fingerprint, comment and limits of each key of the user NAME. JSON output includes the whole
+    key.
+    """
+    keys = client.get(f"/api/v1/users/{quote(name, safe='')}/keys")["keys"]
+    if output == "json":
+        print_json(keys)
+        return
+    rows = [(kind, bits, k["fingerprint"], comment, _limits_text(k) if k["from"] or k["expires"] else "")
+            for k in keys for kind, bits, comment in [described(k["key"])]]
+    count = 5 if any(row[-1] for row in rows) else 4
+    print_table(("type", "bits", "fingerprint", "comment", "limits")[:count], [row[:count] for row in rows])
+
+
+@key.command("remove", epilog="Example: raftmft user key remove acme SHA256:...")
+@click.argument("name")
+@click.argument("fingerprint")
+@node_options
+@previewed
+def remove_key(client: Client, output: str, preview: Preview, name: str, fingerprint: str) -> None:
+    """Remove a public key from a user.
+
+    NAME is the user, and FINGERPRINT is from 'raftmft user key list'.
+    """
+    preview.confirm("user key remove", "Remove the key?", name=name, fingerprint=fingerprint)
+    value = client.call(
+        "DELETE", f"/api/v1/users/{quote(name, safe='')}/keys?fingerprint={quote(fingerprint, safe='')}"
+    )
+    print_json(value) if output == "json" else click.echo(f"key removed from {name}")

@@ -1,0 +1,92 @@
+"""raftmft user oidc"""
+
+from __future__ import annotations
+
+from typing import Any
+from urllib.parse import quote
+
+import click
+
+from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.inputs import read_text
+from raftmft.cli.common.output import print_json, print_table, say
+from raftmft.cli.common.suggestions import CommandGroup
+
+_PATH = "/api/v1/user-oidc"
+
+
+@click.group(cls=CommandGroup, epilog="Example: raftmft user oidc show")
+def oidc() -> None:
+    """Manage users' single sign-on to the web client.
+
+    This OpenID Connect provider is separate from the administrators' (see 'raftmft admin oidc').
+    """
+
+
+@oidc.command("set", epilog="Example: raftmft user oidc set https://login.example --client-id files "
+                            "--secret-file secret.txt --claim preferred_username")
+@click.argument("issuer")
+@click.option("--client-id", required=True,
+              help="The client ID under which the web client is registered at the provider.")
+@click.option("--secret-file", type=click.Path(),
+              help="File that contains the client secret. Omit it for a public client.")
+@click.option("--claim", required=True,
+              help="The claim that contains the name of an existing user, such as preferred_username or email. Choose "
+                   "one that people cannot change themselves.")
+@click.option("--scope", default="openid profile email", show_default=True,
+              help="The scopes to request from the provider.")
+@node_options
+def set_provider(client: Client, output: str, secret_file: str | None, **provider: Any) -> None:
+    """Set the users' OpenID Connect provider.
+
+    ISSUER is the provider's issuer URL. Users who signed in through the previous provider are signed out.
+    """
+    secret = read_text(secret_file, "the secret file").strip() if secret_file else ""
+    _print_provider(output, client.call("PUT", _PATH, {**provider, "client_secret": secret}))
+
+
+@oidc.command(epilog="Example: raftmft user oidc show")
+@node_options
+def show(client: Client, output: str) -> None:
+    """Show the provider and the redirect URI that it must allow."""
+    _print_provider(output, client.get(_PATH))
+
+
+@oidc.command(epilog="Example: raftmft user oidc remove")
+@node_options
+def remove(client: Client, output: str) -> None:
+    """Remove the users' OpenID Connect provider.
+
+    Users who signed in through it are signed out. Their bindings are kept.
+    """
+    say(output, client.call("DELETE", _PATH), "the users' identity provider was removed")
+
+
+@oidc.command(epilog="Example: raftmft user oidc bindings")
+@node_options
+def bindings(client: Client, output: str) -> None:
+    """List the identities that are bound to users."""
+    found = client.get(f"{_PATH}/bindings")["bindings"]
+    if output == "json":
+        print_json(found)
+        return
+    print_table(("user", "issuer", "subject", "since"),
+                [(one["name"], one["issuer"], one["subject"], one["since"]) for one in found])
+
+
+@oidc.command(epilog="Example: raftmft user oidc unbind acme")
+@click.argument("name")
+@node_options
+def unbind(client: Client, output: str, name: str) -> None:
+    """Unbind a user from its identity at the provider.
+
+    The single sign-ons of the user NAME end. The next identity whose claim names this user is bound to it.
+    """
+    say(output, client.call("DELETE", f"{_PATH}/bindings/{quote(name, safe='')}"), f"user {name} unbound")
+
+
+def _print_provider(output: str, value: dict[str, Any]) -> None:
+    found = value["provider"]
+    text = "no identity provider for users; see raftmft user oidc set --help" if found is None else (
+        f"{found['issuer']}, as client {found['client_id']}\nuser names from the claim {found['claim']}")
+    say(output, value, f"{text}\nredirect URI to allow at the provider: {value['redirect_uri']}")

@@ -1,0 +1,137 @@
+"""The options that say how to reach a backup location, for every command that takes one."""
+
+from __future__ import annotations
+
+import functools
+import os
+import re
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from raftmft.cli.backup.credentials import s3_credentials, secret_line, secret_text
+from raftmft.cli.common.inputs import passphrase, read_text
+from raftmft.core.sqlite_version import require_sqlite
+from raftmft.errors import ConfigError
+from raftmft.outbound.sftp.pins import pins_in
+from raftmft.repository.storage import urls
+from raftmft.repository.storage.locations import Location, open_storage
+
+if TYPE_CHECKING:
+    from raftmft.repository.repository import Repository
+
+_OPTIONS: dict[str, dict[str, Any]] = {
+    "s3_endpoint": {"metavar": "URL", "help": "The service of an s3:// location.  [default: AWS_ENDPOINT_URL, or AWS]"},
+    "s3_region": {"metavar": "NAME", "help": "The bucket's region.  [default: AWS_REGION, or us-east-1]"},
+    "s3_addressing": {"type": click.Choice(["path", "virtual"]),
+                      "help": "Send the bucket's name in the path or in the host name.  [default: virtual at AWS, "
+                              "otherwise path]"},
+    "s3_ca_file": {"metavar": "FILE",
+                   "help": "PEM file with the CA of the S3 service.  [default: AWS_CA_BUNDLE, or the system's CAs]"},
+    "s3_credentials_file": {"metavar": "FILE",
+                            "help": "File (mode 0600) with the access key and the secret key.  [default: "
+                                    "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY]"},
+    "sftp_host_key": {"metavar": "KEY",
+                      "help": "The SFTP server's SHA256: fingerprint or public key, or a file that contains it."},
+    "sftp_key_file": {"metavar": "FILE", "help": "File (mode 0600) with the private key to log in with."},
+    "sftp_key_passphrase_file": {"metavar": "FILE", "help": "File (mode 0600) with the passphrase of that key."},
+    "sftp_password_file": {"metavar": "FILE", "help": "File (mode 0600) with the password to log in with."},
+    "sftp_ssh_rsa": {"is_flag": True, "help": "Accept RSA signatures with SHA-1, for an old SFTP server."},
+}
+
+
+def location_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Adds the --s3-* and --sftp-* options to a command, which gets `locate`.
+
+    `locate(text)` returns the checked Location, or raises ConfigError. Files and variables are read only then.
+    """
+    @functools.wraps(command)
+    def with_locate(*args: Any, **values: Any) -> Any:
+        given = {name: value for name in _OPTIONS if (value := values.pop(name))}
+        return command(*args, locate=functools.partial(_locate, given), **values)
+
+    for name, settings in reversed(_OPTIONS.items()):
+        click.option(_flag(name), **settings)(with_locate)
+    return with_locate
+
+
+def location_words(values: Mapping[str, Any]) -> list[str]:
+    """Returns the --s3-* and --sftp-* options among a command's values, for a command that runs in any directory."""
+    def word(name: str, value: str | bool) -> str:
+        if isinstance(value, bool):
+            return _flag(name)
+        is_file = name.endswith("_file") or (name == "sftp_host_key" and os.path.exists(value))
+        return f"{_flag(name)}={os.path.abspath(value) if is_file else value}"
+
+    return [word(name, values[name]) for name in _OPTIONS if values.get(name)]
+
+
+@contextmanager
+def opened(location: Location, passphrase_file: str | Path, cache: Path | None = None) -> Iterator[Repository]:
+    """Opens the repository at a location with its passphrase, for a command that needs no cluster."""
+    from raftmft.repository.keys import unlock
+    from raftmft.repository.repository import Repository
+
+    require_sqlite()
+    secret = passphrase(str(passphrase_file), least=1)
+    with (closing(open_storage(location)) as storage,
+          closing(Repository(storage, unlock(storage, secret), cache)) as repository):
+        yield repository
+
+
+def _flag(name: str) -> str:
+    return "--" + name.replace("_", "-")
+
+
+def _locate(given: dict[str, Any], text: str) -> Location:
+    if not text.strip():
+        raise ConfigError(f"the location is empty; {urls.FORMS}")
+    url = text if re.match(r"[^/]+:", text) else os.path.abspath(os.path.expanduser(text))
+    kind = urls.kind_of(url)
+    for name in given:
+        if not name.startswith(kind):
+            raise ConfigError(f"{_flag(name)} does not apply to this kind of location; omit it, or {urls.FORMS}")
+    options, secrets = _s3(given, url) if kind == "s3" else _sftp(given)
+    location = Location(url, {name: value for name, value in options.items() if value},
+                        {name: value for name, value in secrets.items() if value})
+    location.check()
+    return location
+
+
+def _variable(*names: str) -> str:
+    return next((value for name in names if (value := os.environ.get(name, "").strip())), "")
+
+
+def _s3(given: dict[str, Any], url: str) -> tuple[dict[str, str], dict[str, str]]:
+    usual_endpoint = "" if urls.names_host(url) else _variable("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL")
+    options = {"endpoint": given.get("s3_endpoint", usual_endpoint),
+               "region": given.get("s3_region", _variable("AWS_REGION", "AWS_DEFAULT_REGION")),
+               "addressing": given.get("s3_addressing", "")}
+    is_tls = urls.bucket_of(url, **options).is_tls
+    if file := given.get("s3_ca_file", _variable("AWS_CA_BUNDLE") if is_tls else ""):
+        from raftmft.outbound.tls import certificates_in
+
+        try:  # Only the certificates are kept, because the file may also contain a private key.
+            options["ca"] = certificates_in(read_text(file, "the CA file", other="cp1252"))
+        except ValueError as error:
+            raise ConfigError(f"the CA file {file}: {error}") from None
+    if file := given.get("s3_credentials_file"):
+        return options, s3_credentials(file, _variable("AWS_PROFILE"))
+    return options, {"access_key": _variable("AWS_ACCESS_KEY_ID"), "secret_key": _variable("AWS_SECRET_ACCESS_KEY"),
+                     "session_token": _variable("AWS_SESSION_TOKEN")}
+
+
+def _sftp(given: dict[str, Any]) -> tuple[dict[str, str], dict[str, str]]:
+    options = {"ssh_rsa": "yes" if given.get("sftp_ssh_rsa") else ""}
+    if host_key := given.get("sftp_host_key"):
+        file = host_key.removeprefix("@")
+        pins = pins_in(host_key) or (os.path.exists(file) and pins_in(read_text(file, other="cp1252")))
+        if not pins:
+            raise ConfigError("--sftp-host-key must be a SHA256: fingerprint, a public key as ssh-keyscan prints it, "
+                              "or a file that contains one")
+        options["host_key"] = "\n".join(pins)
+    readers = {"key": secret_text, "key_passphrase": secret_line, "password": secret_line}
+    return options, {name: read(file) for name, read in readers.items() if (file := given.get(f"sftp_{name}_file"))}

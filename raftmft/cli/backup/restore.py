@@ -1,0 +1,159 @@
+"""raftmft restore"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from raftmft.cli.backup.location import location_options
+from raftmft.cli.backup.restore_target import restore_from
+from raftmft.cli.common.host_options import host_options
+from raftmft.cli.common.inputs import LAST_SECOND, Moment, passphrase
+from raftmft.cli.common.output import how_to_run, output_option, print_json, progress, size_text
+from raftmft.cluster.keyexport import read_export
+from raftmft.core.sqlite_version import require_sqlite
+from raftmft.node.host.datadir import DataDir
+from raftmft.node.host.preflight import check_host
+from raftmft.node.host.settings import Settings
+from raftmft.repository.storage.locations import Location
+from raftmft.text.display import counted
+
+if TYPE_CHECKING:  # Modules that import the state machine are loaded late (see restore_target.py).
+    from raftmft.server.offline.backups import Backup
+
+
+@click.command(epilog="Example: raftmft restore --from /mnt/backups/files --passphrase-file pass --data-dir "
+                      "/var/lib/raftmft --advertise 10.0.0.1")
+@click.argument("file", type=click.Path(), required=False)
+@click.option("--from", "source", metavar="LOCATION",
+              help="The location of a backup target, or of a copy of one: a directory, s3://BUCKET/PREFIX or "
+                   "sftp://USER@HOST/PATH.")
+@click.option("--passphrase-file", envvar="RAFTMFT_PASSPHRASE_FILE", type=click.Path(),
+              help="File with the passphrase of the backup target or of the key export.  [env: "
+                   "RAFTMFT_PASSPHRASE_FILE]")
+@click.option("--as-of", type=Moment(LAST_SECOND, back=True),
+              help="With --from: use the newest snapshot at or before this time (UTC), such as 2027-03-01T18:00 or 2h. "
+                   "A date means the end of that day.  [default: the newest snapshot]")
+@click.option("--snapshot", metavar="ID", help="With --from: use this snapshot. See 'raftmft backup list'.")
+@click.option("--incomplete", is_flag=True,
+              help="With --from: accept a snapshot that lacks some content or old audit records.")
+@click.option("--on-demand", is_flag=True,
+              help="With --from: read only the content that is needed, and copy the rest after 'raftmft resume'.")
+@click.option("--key-export", type=click.Path(),
+              help="With FILE: a key export from the time of the backup. It restores the SSH host keys and other "
+                   "secrets.")
+@click.option("--new-host-key", is_flag=True,
+              help="With FILE: generate a new SSH host key, if you have no key export. Clients will warn that the key "
+                   "has changed.")
+@click.option("--incomplete-audit", is_flag=True, help="Continue even if FILE lacks old audit records.")
+@location_options
+@host_options
+@output_option
+def restore(file: str | None, source: str | None, locate: Callable[[str], Location], data_dir: Path,
+            settings: Settings, passphrase_file: str | None, as_of: str | None, snapshot: str | None, incomplete: bool,
+            on_demand: bool, key_export: str | None, new_host_key: bool, incomplete_audit: bool, output: str) -> None:
+    """Create a new single-member cluster from a backup.
+
+    With --from, a snapshot of a backup target is restored, including the content of files. The target's passphrase is
+    the only key that you need. The node serves clients as soon as it has started, reads content from LOCATION when a
+    client needs it, and copies the rest in the background. 'raftmft status' shows the progress. Hosts that join in the
+    meantime must be able to read LOCATION too.
+
+    FILE is the result of 'raftmft backup create', or a member's raft/checkpoint directory or raft/snapshot.NUMBER file.
+    Give either --key-export with --passphrase-file, or --new-host-key. FILE contains no file content. Content that no
+    member stores is reported as missing by 'raftmft status' and 'raftmft file show', and cannot be read until it is
+    uploaded again.
+
+    Users, file names, options, bans, admin tokens and the audit log are restored. Members, sessions and uploads in
+    progress are not. Other hosts can join as usual. The new cluster is paused until you run 'raftmft resume'.
+    """
+    require_sqlite()
+    made = DataDir(data_dir)
+    if file is not None and source is None:
+        _refuse("applies only with --from",
+                {"--as-of": as_of, "--snapshot": snapshot, "--incomplete": incomplete, "--on-demand": on_demand})
+        restored = _from_file(file, made, settings, key_export, passphrase_file, new_host_key, incomplete_audit)
+        _report(restored, data_dir, settings, output, {}, _losses(restored) if new_host_key else [])
+        return
+    if file is not None or source is None:
+        raise click.UsageError("give either --from LOCATION or a backup FILE.")
+    _refuse("is not needed with --from, because the snapshot contains the keys",
+            {"--key-export": key_export, "--new-host-key": new_host_key})
+    _refuse("applies only to a FILE; use --incomplete", {"--incomplete-audit": incomplete_audit})
+    if as_of is not None and snapshot is not None:
+        raise click.UsageError("give either --as-of or --snapshot.")
+    if passphrase_file is None:
+        raise click.UsageError("--from needs --passphrase-file, with the passphrase of the backup target.")
+    location, phrase = locate(source), passphrase(passphrase_file)
+    check_host(settings, made)
+    restored, chosen = restore_from(location, phrase, made, settings, as_of=as_of, snapshot_id=snapshot,
+                                    incomplete=incomplete, on_demand=on_demand)
+    time = f"{datetime.fromtimestamp(chosen.info.time_ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"
+    how = (f"reads them from {location} on demand, and copies them once the cluster is resumed." if on_demand else
+           f"copies them from {location} while it serves clients. To wait for it, run: raftmft status --wait restored")
+    notes = [f"Snapshot {chosen.id} of {time} has {size_text(restored.file_bytes)} of files. The node {how}"]
+    if chosen.missing or restored.audit_missing:
+        notes.append(f"The snapshot is incomplete: it lacks {counted(chosen.missing, 'chunk')} and "
+                     f"{counted(restored.audit_missing, 'old audit record')}. After the copy, raftmft file list "
+                     "--damaged lists what is lost.")
+    _report(restored, data_dir, settings, output, {
+        "source": str(location), "snapshot": chosen.id, "time": time, "file_bytes": restored.file_bytes,
+        "missing_chunks": chosen.missing, "audit_records": restored.audit_records, "audit_head": restored.audit_head,
+        "audit_missing": restored.audit_missing}, notes)
+
+
+def _refuse(why: str, options: dict[str, str | bool | None]) -> None:
+    for name, value in options.items():
+        if value not in (None, False):
+            raise click.UsageError(f"{name} {why}.")
+
+
+def _from_file(file: str, made: DataDir, settings: Settings, key_export: str | None, passphrase_file: str | None,
+               new_host_key: bool, incomplete_audit: bool) -> Backup:
+    from raftmft.server.offline import backups
+
+    if "://" in file or Path(file, "snapshots").is_dir():
+        raise click.UsageError("FILE is the location of a backup target; put --from before it.")
+    if new_host_key == (key_export is not None):
+        raise click.UsageError("give --key-export with --passphrase-file, or --new-host-key if there is no export.")
+    if key_export is not None and passphrase_file is None:
+        raise click.UsageError("--key-export needs --passphrase-file.")
+    keys = None
+    if key_export is not None and passphrase_file is not None:
+        keys = read_export(Path(key_export), passphrase(passphrase_file)).keys + backups.keys_beside(Path(file))
+    check_host(settings, made)
+    with backups.open_backup(Path(file)) as backup, progress("restoring"), made.made():
+        return backups.restore(backup, made, settings, keys, incomplete_audit=incomplete_audit)
+
+
+def _losses(restored: Backup) -> list[str]:
+    """Describes what a restore without a key export has lost."""
+    notes = []
+    if restored.totp_users:
+        notes.append(f"{counted(restored.totp_users, 'user')} with one-time codes cannot log in, because the seeds can "
+                     "only be decrypted with a key export. Give each a new seed with raftmft user totp enable NAME.")
+    if restored.is_encrypted:
+        notes.append("The content of files is encrypted, so the content on the old disks can only be read with a key "
+                     "export. If you still have an old member's data directory, run raftmft key export --data-dir OLD "
+                     "and restore again.")
+    return notes
+
+
+def _report(restored: Backup, data_dir: Path, settings: Settings, output: str, details: dict[str, Any],
+            notes: list[str]) -> None:
+    from raftmft.core.pause import NOTICE
+
+    if output == "json":
+        print_json({"cluster": restored.cluster, "cluster_id": restored.cluster_id, "name": settings.name,
+                    "data_dir": str(data_dir), "index": restored.index, "users": restored.users,
+                    "totp_users": restored.totp_users, "files": restored.files, "host_key": restored.host_public_key,
+                    "paused": True, **details})
+        return
+    click.echo(f"{restored.cluster} as of entry {restored.index} is restored, with {settings.name} as its only member: "
+               f"{counted(restored.users, 'user')}, {counted(restored.files, 'file')}.")
+    for line in (f"SSH host key: {restored.host_public_key}", *notes, NOTICE, how_to_run(data_dir)):
+        click.echo(line)

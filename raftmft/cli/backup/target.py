@@ -1,0 +1,171 @@
+"""raftmft backup target"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from raftmft.cli.backup.jobs import TARGETS, job_text, route_of
+from raftmft.cli.backup.location import location_options
+from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.inputs import Size, passphrase
+from raftmft.cli.common.output import print_json, print_table, progress, say, size_text
+from raftmft.cli.common.suggestions import CommandGroup
+from raftmft.text.amounts import duration_text
+
+if TYPE_CHECKING:
+    from raftmft.repository.storage.locations import Location
+
+TARGET_LIMIT_S = 400.0
+_PERIODS = {"hourly": "hours", "daily": "days", "weekly": "weeks", "monthly": "months"}
+
+
+class Bandwidth(Size):
+    """A rate like 20MiB/s or 20MiB, in bytes per second. "off" and 0 mean no limit."""
+
+    name = "rate"
+
+    def read(self, text: str) -> int:
+        """Returns the rate in bytes per second."""
+        return 0 if text.strip().lower() in ("off", "none", "unlimited") else super().read(re.sub(r"/s\s*$", "", text))
+
+
+def settings_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Adds the options that `add` and `set` share. Their names are the fields of the request."""
+    count = click.IntRange(0)
+    for option in reversed([
+        click.option("--schedule", metavar="CRON",
+                     help="When to run, such as '*/15 * * * *' or '30 2 * * * Europe/Berlin' (UTC unless a zone is "
+                          "given), or 'off'."),
+        click.option("--keep-last", type=count, metavar="N", help="Keep the latest N snapshots."),
+        *(click.option(f"--keep-{name}", type=count, metavar="N",
+                       help=f"Keep the newest snapshot of each of the last N {periods} that have one.")
+          for name, periods in _PERIODS.items()),
+        click.option("--append-only", is_flag=True, default=None,
+                     help="Never delete anything there, as a bucket with Object Lock requires. It cannot be turned "
+                          "off."),
+        click.option("--bandwidth", type=Bandwidth(), help="A limit for the whole cluster, such as 20MiB/s, or 'off'."),
+        click.option("--take-over", is_flag=True, default=None,
+                     help="Claim a repository that belongs to another cluster, whose backups then fail."),
+    ]):
+        command = option(command)
+    return command
+
+
+def _body(settings: dict[str, Any], location: Location | None) -> dict[str, Any]:
+    body = {name: value for name, value in settings.items() if value is not None}
+    if body.get("schedule", "").strip().lower() in ("off", "none"):
+        body["schedule"] = ""
+    if location is not None:
+        body |= {"location": location.url, "options": dict(location.options), "credentials": dict(location.secrets)}
+    return body
+
+
+@click.group(cls=CommandGroup, epilog="Example: raftmft backup target add nas /mnt/backup --passphrase-file pass")
+def target() -> None:
+    """Manage the places to which the cluster backs up."""
+
+
+@target.command(epilog="Example: raftmft backup target add offsite s3://backups/files --s3-credentials-file s3.keys "
+                       "--passphrase-file pass --schedule '0 * * * *' --keep-hourly 24 --keep-daily 30")
+@click.argument("name")
+@click.argument("location")
+@click.option("--passphrase-file", envvar="RAFTMFT_PASSPHRASE_FILE", type=click.Path(), required=True,
+              help="File (mode 0600) with the passphrase, or - for standard input.  [env: RAFTMFT_PASSPHRASE_FILE]")
+@settings_options
+@location_options
+@node_options
+def add(client: Client, output: str, name: str, location: str, passphrase_file: str,
+        locate: Callable[[str], Location], **settings: Any) -> None:
+    """Add a backup target.
+
+    NAME identifies it in other commands. LOCATION is a directory that is mounted at the same path on every host,
+    s3://BUCKET/PREFIX, or sftp://USER@HOST/PATH. It must be empty, or contain a repository that the passphrase opens.
+
+    The location and the passphrase are all that a restore needs. The cluster does not store the passphrase, and a
+    backup cannot be read without it.
+
+    Without any --keep option, every snapshot is kept.
+    """
+    body = _body(settings, locate(location)) | {"name": name, "passphrase": passphrase(passphrase_file, new=True)}
+    with progress("opening the location"):
+        added = client.call("POST", TARGETS, body, timeout_s=TARGET_LIMIT_S)
+    following = (f"The first backup runs at {added['next_run']}; to start one now, run:" if added["next_run"] else
+                 "It has no schedule. To start a backup, run:")
+    say(output, added, f"Added the backup target {name}, with {'a new' if added['is_new'] else 'the existing'} "
+                       f"repository at {added['location']}.\nKeep the passphrase outside the cluster: nothing can be "
+                       f"restored without it.\n{following} raftmft backup run {name}")
+
+
+@target.command("set", epilog="Example: raftmft backup target set offsite --schedule '*/5 * * * *' --keep-last 12")
+@click.argument("name")
+@click.option("--location", help="Where the same repository is reached. Give it with all of its --s3-* or --sftp-* "
+                                 "options, for example to change the credentials.")
+@settings_options
+@location_options
+@node_options
+def set_(client: Client, output: str, name: str, location: str | None, locate: Callable[[str], Location],
+         **settings: Any) -> None:
+    """Change the backup target NAME. Settings that are not given stay as they are."""
+    given = click.get_current_context().params
+    if location is None and any(value for option, value in given.items() if option.startswith(("s3_", "sftp_"))):
+        raise click.UsageError("the --s3-* and --sftp-* options need --location, even if that stays the same.")
+    if not (body := _body(settings, None if location is None else locate(location))):
+        raise click.UsageError("nothing to change; give at least one option.")
+    changed = client.call("PATCH", route_of(name), body, timeout_s=TARGET_LIMIT_S)
+    hint = (f"\nTo see which snapshots the next prune deletes, run: raftmft backup prune {name} --dry-run"
+            if any(field.startswith("keep_") for field in body) else "")
+    say(output, changed, f"Changed the backup target {name}: schedule {changed['schedule'] or 'none'}; keeps "
+                         f"{_kept(changed)}; bandwidth {_rate(changed)}.{hint}")
+
+
+@target.command("list", epilog="Example: raftmft backup target list")
+@node_options
+def list_(client: Client, output: str) -> None:
+    """List the targets and their last good backups."""
+    listed = client.get(TARGETS)
+    if output == "json":
+        return print_json(listed)
+    if not listed["targets"]:
+        return click.echo("There are no backup targets; add one with raftmft backup target add.")
+    print_table(["NAME", "LAST GOOD BACKUP", "SCHEDULE", "KEEPS", "BANDWIDTH", "LOCATION"],
+                [[one["name"], _age(one), one["schedule"] or "none", _kept(one), _rate(one), one["location"]]
+                 for one in listed["targets"]])
+    for one in listed["targets"]:
+        if one["job"]:
+            click.echo(f"{one['name']}: {one['job']['kind']} in progress, {job_text(one['job'])}")
+        if one["error"]:
+            click.echo(f"{one['name']}: {one['error']}")
+
+
+@target.command(epilog="Example: raftmft backup target remove nas")
+@click.argument("name")
+@node_options
+def remove(client: Client, output: str, name: str) -> None:
+    """Stop backing up to the target NAME, and cancel its jobs.
+
+    Nothing is deleted at its location. Its snapshots can still be restored, and the target can be added again with its
+    passphrase.
+    """
+    removed = client.call("DELETE", route_of(name))
+    say(output, removed, f"Removed the backup target {name}. Its snapshots remain at {removed['location']}.")
+
+
+def _age(one: dict[str, Any]) -> str:
+    if one["last_good"] is None:
+        return "none"
+    age_s = one["last_good"]["age_s"]
+    step_s = 3600 if age_s >= 86_400 else 60 if age_s >= 60 else 1
+    return f"{duration_text(max(1, age_s - age_s % step_s))} ago"
+
+
+def _kept(one: dict[str, Any]) -> str:
+    counts = ", ".join(f"{count} {name}" for name, count in one["keep"].items() if count)
+    return counts or ("all (append-only)" if one["append_only"] else "all")
+
+
+def _rate(one: dict[str, Any]) -> str:
+    return f"{size_text(one['bandwidth'])}/s" if one["bandwidth"] else "unlimited"

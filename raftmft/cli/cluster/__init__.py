@@ -1,0 +1,1 @@
+"""Commands that show and change the cluster: members, options, keys, administrators and diagnostics."""

@@ -1,0 +1,128 @@
+"""raftmft apply, raftmft export"""
+
+from __future__ import annotations
+
+import json
+import sys
+from pathlib import Path
+from typing import IO, Any
+
+import click
+
+from raftmft.cli.common import references
+from raftmft.cli.common.client import Client, NotFound, node_options
+from raftmft.cli.common.output import print_json, progress, terminal_width
+from raftmft.cli.common.tables import wrapped
+from raftmft.cli.common.yaml_file import MAX_FILE_BYTES, export_text, json_text, read_document
+from raftmft.text.display import counted, one_line
+
+LIMIT_S = 180.0
+ITEM_LIMIT_S = 0.05
+"""The additional time for each item of a file, because many kinds of item need a log entry of their own."""
+OLD_NODE = ("rules, retention policies, second factors, certificate authorities, bans and more: this node runs an "
+            "older version; export from an upgraded node")
+
+
+def _print_schema(context: click.Context, _: click.Parameter, is_wanted: bool) -> None:
+    if is_wanted:
+        from raftmft.server.documents.model import schema
+
+        click.echo(json.dumps(schema(), indent=2))
+        context.exit()
+
+
+@click.command(epilog="Example: raftmft apply -f cluster.yaml --dry-run")
+@click.option("-f", "--file", type=click.File("rb"), required=True,
+              help="The configuration file, in YAML or JSON. Use - for standard input.")
+@click.option("--dry-run", is_flag=True,
+              help="Show the changes and any data that they would delete, without changing anything.")
+@click.option("--prune", is_flag=True,
+              help="Also remove items that are missing from a section of the file, unless they contain files.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@click.option("--schema", is_flag=True, is_eager=True, expose_value=False, callback=_print_schema,
+              help="Print the JSON Schema of the file and exit. This does not need a cluster.")
+@node_options
+def apply(client: Client, output: str, file: IO[bytes], dry_run: bool, prune: bool, yes: bool) -> None:
+    """Configure the cluster from a YAML or JSON file.
+
+    Either all changes are applied or none. Use 'raftmft export' to get a file to start from.
+
+    An omitted field is reset to its default, except for passwords, secrets and second factors, which are kept. Secrets
+    are given as references to a file or an environment variable. On a terminal, the command asks for confirmation
+    before it removes anything.
+    """
+    with progress("reading"):
+        document = read_document(file.read(MAX_FILE_BYTES + 1), file.name)
+        body: dict[str, Any] = {"document": document, "prune": prune}
+        if secrets := references.resolve(document, _directory_of(file)):
+            body["secrets"] = secrets
+    is_previewed = not dry_run and (prune or bool(document.get("retention")))
+    if is_previewed:
+        is_asked = not yes and sys.stdin is not None and sys.stdin.isatty()
+        (_confirm if is_asked else _print_losses)(_send(client, body, dry_run=True))
+    value = _send(client, body, dry_run=dry_run)
+    if not is_previewed:
+        _print_losses(value)
+    for line in value.get("warnings", ()):  # an older node reports none
+        click.echo(f"warning: {one_line(line)}", err=True)
+    if output == "json":
+        print_json(value)
+        return
+    width = terminal_width()
+    for line in value["changes"]:
+        click.echo("\n    ".join(wrapped(line, width and width - 4)))
+    done = "would be made; run it again without --dry-run" if dry_run else "made"
+    click.echo(f"{counted(len(value['changes']), 'change')} {done}" if value["changes"] else "nothing to change")
+
+
+@click.command(epilog="Example: raftmft export > cluster.yaml")
+@click.option("--with-hashes", is_flag=True,
+              help="Include password hashes, for moving users to another cluster. Keep the output private.")
+@node_options
+def export(client: Client, output: str, with_hashes: bool) -> None:
+    """Print the cluster's configuration as YAML or JSON.
+
+    The output is a file for 'raftmft apply', with references in place of secrets. It is YAML unless -o json is given.
+    Anything that cannot be exported is listed on standard error.
+    """
+    query = "?hashes=true" if with_hashes else ""
+    with progress("exporting"):
+        document = client.call("GET", f"/api/v1/export{query}", timeout_s=LIMIT_S)
+        try:
+            left_out = client.call("GET", f"/api/v1/export/left-out{query}", timeout_s=LIMIT_S)["left_out"]
+        except NotFound:
+            left_out = [OLD_NODE]
+    for line in left_out:
+        click.echo(f"not exported: {one_line(line)}", err=True)
+    if output == "json":
+        click.echo(json_text(document))
+        return
+    click.echo(export_text(document, left_out), nl=False)
+
+
+def _directory_of(file: IO[bytes]) -> Path:
+    """Returns the base of relative references: the file's directory, or the current directory for a pipe."""
+    path = Path(str(file.name))
+    return path.parent if path.is_file() and not path.is_relative_to("/dev") else Path()
+
+
+def _send(client: Client, body: dict[str, Any], *, dry_run: bool) -> Any:
+    items = sum(len(section) for section in body["document"].values() if isinstance(section, dict))
+    with progress("checking" if dry_run else "applying"):
+        return client.call("POST", "/api/v1/apply", {**body, "dry_run": dry_run},
+                           timeout_s=LIMIT_S + ITEM_LIMIT_S * items)
+
+
+def _confirm(preview: dict[str, Any]) -> None:
+    """Raises click.Abort unless nothing is removed or lost, or the answer is yes."""
+    removals = [line for line in preview["changes"] if line.startswith("remove ")]
+    for line in removals:
+        click.echo(one_line(line), err=True)
+    _print_losses(preview)
+    if removals or preview.get("losses"):
+        click.confirm(f"Make {counted(len(preview['changes']), 'change')}, including these?", abort=True, err=True)
+
+
+def _print_losses(value: dict[str, Any]) -> None:
+    for line in value.get("losses", ()):
+        click.echo(f"warning: {one_line(line)}", err=True)

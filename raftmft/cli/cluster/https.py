@@ -1,0 +1,62 @@
+"""raftmft https"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.output import print_json, print_table, say
+from raftmft.cli.common.suggestions import CommandGroup
+from raftmft.text.display import one_line
+
+_SOURCES = {"site": "from the setting https_certificate", "cluster": "issued by the cluster (see raftmft https ca)"}
+
+
+@click.group(cls=CommandGroup, epilog="Example: raftmft https show")
+def https() -> None:
+    """Show the HTTPS port and its certificate.
+
+    The port serves the web client, links and the file API. To turn it on, set https_port in each host's raftmft.toml
+    and restart the node.
+    """
+
+
+@https.command(epilog="Example: raftmft https show -o json")
+@node_options
+def show(client: Client, output: str) -> None:
+    """Show the members' HTTPS addresses and this node's certificate.
+
+    Members share connections only within a certificate group, whose certificates have the same names and root CA.
+    """
+    about = client.get("/api/v1/https")
+    if output == "json":
+        print_json(about)
+        return
+    print_table(("member", "url", "certificate group"),
+                [(one["name"], one["url"] or "off", one["certificate_group"] or "none") for one in about["members"]])
+    click.echo(f"public URL: {about['public_url'] or 'not set (option https.public_url)'}")
+    print_certificate(about)
+
+
+def print_certificate(about: dict[str, Any]) -> None:
+    """Prints the `certificate` and `problem` of an API response."""
+    if certificate := about["certificate"]:
+        click.echo(f"certificate of this node: {_SOURCES[certificate['source']]}, valid until {certificate['expires']}")
+        click.echo(f"names: {one_line(', '.join(certificate['names']))}")
+    if about["problem"]:
+        click.echo(f"problem: {one_line(about['problem'])}")
+
+
+@https.command(epilog="Example: raftmft https ca > https-ca.crt")
+@node_options
+def ca(client: Client, output: str) -> None:
+    """Print the CA certificate that HTTPS clients must trust.
+
+    This CA issues the port's certificate unless the setting https_certificate names your own. It is the same on all
+    members, and contains no secret. Give it to clients, as in 'curl --cacert https-ca.crt'. While the CA is
+    being rotated (see 'raftmft ca status'), the output is a bundle of the new and the previous CA.
+    """
+    certificate = client.get("/api/v1/https")["ca"]
+    say(output, {"ca": certificate}, certificate.rstrip("\n"))

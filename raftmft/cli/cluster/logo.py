@@ -1,0 +1,60 @@
+"""raftmft logo"""
+
+from __future__ import annotations
+
+import base64
+from typing import Any, BinaryIO
+
+import click
+
+from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.output import print_json
+from raftmft.cli.common.suggestions import CommandGroup
+from raftmft.core.branding.logo import MAX_LOGO_BYTES
+from raftmft.text.display import counted
+
+ROUTE = "/api/v1/logo"
+
+
+@click.group(cls=CommandGroup, epilog="Example: raftmft logo set logo.svg")
+def logo() -> None:
+    """Set the logo that the web client shows.
+
+    The name beside the logo is the option https.site_name.
+    """
+
+
+@logo.command("set", epilog="Example: raftmft logo set logo.svg")
+@click.argument("file", type=click.File("rb"))
+@node_options
+def set_logo(client: Client, output: str, file: BinaryIO) -> None:
+    """Set or replace the logo.
+
+    FILE is a PNG, JPEG, WebP or SVG image of at most 256 KiB. It is shown on light and on dark backgrounds.
+    """
+    image = file.read(MAX_LOGO_BYTES + 1)  # one byte more, so that the node refuses a larger file
+    _print(client.call("PUT", ROUTE, {"image": base64.b64encode(image).decode()}), output)
+
+
+@logo.command(epilog="Example: raftmft logo show -o json")
+@node_options
+def show(client: Client, output: str) -> None:
+    """Show the format, size and checksum of the logo."""
+    _print(client.get(ROUTE), output)
+
+
+@logo.command(epilog="Example: raftmft logo remove")
+@node_options
+def remove(client: Client, output: str) -> None:
+    """Remove the logo, and show the default icon again."""
+    _print(client.call("DELETE", ROUTE), output)
+
+
+def _print(answer: dict[str, Any], output: str) -> None:
+    found = answer["logo"]
+    if output == "json":
+        print_json(answer)
+    elif found is None:
+        click.echo("No logo is set; the web client shows the default icon.")
+    else:
+        click.echo(f"The logo is {found['type']}, {counted(found['size'], 'byte')}, SHA-256 {found['sha256']}")

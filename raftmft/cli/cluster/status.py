@@ -1,0 +1,204 @@
+"""raftmft status"""
+
+from __future__ import annotations
+
+import math
+import time
+from typing import Any
+
+import click
+
+from raftmft.cli.backup.restore_copy import restore_lines, wait_until_restored
+from raftmft.cli.cluster.status_backups import backup_lines, backup_warnings
+from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.exit_codes import DEGRADED, NO_QUORUM, SUCCESS
+from raftmft.cli.common.output import print_json, size_text, terminal_width
+from raftmft.cli.common.tables import table_lines, wrapped
+from raftmft.errors import NodeUnreachable, RaftmftError
+from raftmft.node.members import zone_tolerance
+from raftmft.text.display import counted
+
+EXIT = {"ok": SUCCESS, "degraded": DEGRADED, "no-quorum": NO_QUORUM}
+POLL_S, WATCH_EVERY_S = 0.2, 1.0
+UNKNOWN = "?"
+READY_LIMIT_S = 120.0
+
+
+@click.command(epilog="Example: raftmft status --wait ready --data-dir /var/lib/raftmft")
+@click.option("--wait", type=click.Choice(["ready", "restored"]),
+              help="First wait until this node serves clients and has all its content, except what is being restored "
+                   "from a backup. 'restored' waits for that too. Configuration warnings then do not affect the exit "
+                   "code.")
+@click.option("--timeout", type=click.FloatRange(min=0),
+              help="How long --wait may take, in seconds.  [default: 120, and no limit for restoring content]")
+@click.option("--watch", is_flag=True, help="Refresh every second until Ctrl-C.")
+@node_options
+def status(client: Client, output: str, wait: str | None, timeout: float | None, watch: bool) -> int:
+    """Show the cluster's health and failure tolerance.
+
+    Shows the members, their disk usage, how many members and disks the cluster can currently lose, and the age of the
+    last good backup on each target. A last section lists what needs attention although the cluster may be healthy, such
+    as failed events and missed files. That section does not affect the exit code.
+
+    The exit code is 0 if the cluster is healthy, 3 if it is degraded, 4 if it has no quorum, and 5 if the node is
+    unreachable.
+    """
+    began = time.monotonic()
+    if wait:
+        wait_for(client, "/readyz", READY_LIMIT_S if timeout is None else timeout)
+    if wait == "restored":
+        wait_until_restored(client, began, math.inf if timeout is None else timeout)
+    if watch and output == "table" and terminal_width():
+        _watch(client)
+    while True:
+        document = client.get("/api/v1/status")
+        print_json(document) if output == "json" else click.echo("\n".join(_lines(document)))
+        if not watch:
+            availability = document.get("availability", document["verdict"])  # earlier versions have only the verdict
+            return EXIT[availability if wait else document["verdict"]]
+        time.sleep(WATCH_EVERY_S)
+
+
+def _watch(client: Client) -> None:
+    """Shows the status until Ctrl-C. To avoid flicker, the screen is overwritten in place, and only on a change."""
+    from rich.live import Live
+    from rich.text import Text
+
+    document, heard, shown = client.get("/api/v1/status"), time.localtime(), ""
+    with Live(auto_refresh=False, screen=True) as screen:
+        while True:
+            try:
+                document, heard, note = client.call("GET", "/api/v1/status", timeout_s=5), time.localtime(), ""
+            except NodeUnreachable:
+                note = f"NO ANSWER since {time.strftime('%H:%M:%S %z', heard)}; last known status:"
+            if (text := "\n".join([note or "raftmft status, until Ctrl-C", "", *_lines(document)])) != shown:
+                screen.update(Text(shown := text), refresh=True)
+            time.sleep(WATCH_EVERY_S)
+
+
+def wait_for(client: Client, probe: str, timeout_s: float) -> None:
+    """Returns when the health probe at this path succeeds."""
+    deadline = time.monotonic() + timeout_s
+    while True:
+        try:
+            client.call("GET", probe)
+            return
+        except (NodeUnreachable, RaftmftError) as error:
+            if time.monotonic() >= deadline:
+                if isinstance(error, NodeUnreachable):
+                    raise
+                raise RaftmftError(f"not ready after {timeout_s:.0f} s: {error}") from None
+        time.sleep(POLL_S)
+
+
+def _level(document: dict[str, Any]) -> str:
+    level, known = document["feature_level"], {m["name"]: m["feature_level"] for m in document["members"]}
+    newest = max(known.values())
+    if newest <= level:
+        return f"feature level {level}"
+    behind = [name for name, knows in known.items() if knows < newest]
+    return (f"feature level {level}, and {newest} once {', '.join(behind)} {'runs' if len(behind) == 1 else 'run'} a "
+            "version that knows it")
+
+
+def _serving(members: list[dict[str, Any]]) -> list[str]:
+    def told(serves: bool) -> str:
+        names: dict[str, list[str]] = {}
+        for member in members:
+            if member.get("serves") is serves:  # version 0.1.0 does not report it
+                names.setdefault(member["why"], []).append(member["name"])
+        return ", ".join(f"{', '.join(who)} ({why})" for why, who in names.items())
+
+    yes, no = told(True), told(False)
+    return [f"new sessions go to {yes or 'nobody'}" + (f"; not to {no}" if no else "")] if yes or no else []
+
+
+def _space(document: dict[str, Any]) -> str:
+    """Returns a line with the stored size, the free space, and what remains to be copied."""
+    line = (f"stored {size_text(document['live_bytes'])}, reclaimable {size_text(document['reclaimable_bytes'])}, "
+            f"space for {size_text(document['room_bytes'])} of files")
+    if document.get("partial_bytes"):
+        line += f"; {size_text(document['partial_bytes'])} in partial uploads"
+    lacks = document["to_copy"]
+    if lacks["chunks"]:
+        line += f"; {counted(lacks['chunks'], 'chunk')} ({size_text(lacks['bytes'])}) to copy"
+        line += "" if lacks["seconds"] is None else f", about {_duration(lacks['seconds'])}"
+    return line
+
+
+def _missing(document: dict[str, Any]) -> str:
+    """With a dead member, the number is an upper bound, and each of those chunks may lack several copies."""
+    count = document["under_replicated"]
+    if count and any(member["state"] == "dead" for member in document["members"]):
+        return f"up to {counted(count, 'chunk')} under-replicated"
+    return f"{counted(count, 'copy', 'copies')} missing"
+
+
+def _duration(seconds: int) -> str:
+    """Formats a duration: 40 -> "1 min", 9000 -> "2.5 h"."""
+    return f"{-(-max(1, seconds) // 60)} min" if seconds < 5400 else f"{seconds / 3600:.1f} h"
+
+
+def _lines(document: dict[str, Any]) -> list[str]:
+    lose, members, width = document["can_lose"], document["members"], terminal_width()
+    warnings = backup_warnings(document)
+    reasons = [reason for reason in document["reasons"] if reason not in warnings]
+    if (restore := document.get("restore")) and restore["seconds"] is not None and not restore["error"]:
+        reasons[reasons.index(restore["text"])] += f", about {_duration(restore['seconds'])} left"
+    prose = [
+        "; ".join([f"cluster {document['cluster']}: {document['verdict']}", *reasons]),
+        *([f"PAUSED: {document['paused']['text']}"] if document.get("paused") else []),
+        f"leader {document['leader'] or '(none)'}, term {document['term']}, commit index {document['commit_index']}; "
+        f"can lose {counted(lose['members'], 'member')}, {counted(lose['disks'], 'disk')}; "
+        f"{_missing(document)}; {_level(document)}", *filter(None, [document.get("under_replicated_note")]),
+        *_voting(document), *_serving(members), *_scores(members),
+        *zone_tolerance.describe_zones(document.get("zones", [])),
+        *([_space(document)] if "live_bytes" in document else []),
+        *restore_lines(document), *backup_lines(document)]
+    roles = table_lines(("name", "mode", "role", "state", "applied", "sessions", "load", "disk free", "version"), [
+        (m["name"], m["mode"], *_if_current(m, m["role"]), m["state"],
+         *_if_current(m, m["applied_index"], m["sessions"], f"{m['load']:.2f}", size_text(m["disk_free_bytes"])),
+         m["version"]) for m in members], width)
+    disks = table_lines(("name", "disk", "size", "room", "live", "reclaimable", "to copy"), [
+        (m["name"], m["disk"] if _is_current(m) else "unknown", *_if_current(
+            m, *(size_text(m[f"{key}_bytes"]) for key in ("disk_size", "room", "live", "reclaimable")),
+            m["missing_chunks"]))
+        for m in members if m.get("disk_size_bytes") or "disk" in m and not _is_current(m)], width)  # 0.1.0 has none
+    return [*(line for text in prose for line in wrapped(text, width)), *roles, *(["", *disks] if disks[1:] else []),
+            *_attention(document, width)]
+
+
+def _voting(document: dict[str, Any]) -> list[str]:
+    """Returns a line that names the voters, unless all members vote. Earlier versions do not report `voting`."""
+    voting = document.get("voting")
+    if not voting or not voting["non_voters"]:
+        return []
+    return [f"a quorum needs {voting['quorum']} of the voters {', '.join(voting['voters'])}; not voting: "
+            f"{', '.join(voting['non_voters'])} (raft.max_voters)"]
+
+
+def _scores(members: list[dict[str, Any]]) -> list[str]:
+    scores = [f"{m['name']} {m['score']:.1f} ({m['score_cause']})" for m in members if m.get("score") is not None]
+    return [f"routing scores (lower is better): {', '.join(scores)}"] if scores else []
+
+
+def _is_current(member: dict[str, Any]) -> bool:
+    """Returns whether the member's figures are current. Earlier versions do not report `is_reporting`."""
+    return bool(member.get("is_reporting", member["state"] == "alive"))
+
+
+def _if_current(member: dict[str, Any], *cells: object) -> tuple[object, ...]:
+    return cells if _is_current(member) else (UNKNOWN,) * len(cells)
+
+
+def _attention(document: dict[str, Any], width: int | None) -> list[str]:
+    """Returns the section about what needs attention, or no lines. Commands are never wrapped, so they can be copied.
+    """
+    if not (entries := document.get("attention")):
+        return []
+    is_stale = document["verdict"] == "no-quorum"
+    lines = ["", f"Needs attention{' (as last known to this node)' if is_stale else ''}:"]
+    for entry in entries:
+        first, *rest = wrapped(entry["text"], width and max(1, width - 2))
+        lines += [f"- {first}", *(f"  {line}" for line in rest), f"  Next: {entry['command']}"]
+    return lines

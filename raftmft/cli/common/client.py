@@ -1,0 +1,225 @@
+"""The client of the admin API, and the options that select a node's Unix socket (--data-dir) or URL (--admin)."""
+
+from __future__ import annotations
+
+import functools
+import http.client
+import ipaddress
+import json
+import re
+import socket
+import ssl
+from pathlib import Path
+from typing import Any
+from urllib.parse import SplitResult, urlencode, urlsplit
+
+import click
+from click.core import ParameterSource
+
+from raftmft.cli.common.inputs import read_text
+from raftmft.cli.common.output import output_option
+from raftmft.errors import ConfigError, NodeUnreachable, NoQuorum, OutcomeUnknown, RaftmftError
+from raftmft.outbound import tls
+from raftmft.text.encodings import unquoted
+
+TIMEOUT_S = 30.0
+REMOVAL_TIMEOUT_S = 3600.0
+"""A home or folder with millions of files is deleted in many steps."""
+MAX_TOKEN_CHARS = 1024
+_TOKEN = re.compile(r"raftmft-[0-9]{1,18}-[A-Za-z0-9_-]{43}")
+
+
+class NotFound(RaftmftError):
+    """The requested resource does not exist."""
+
+
+class Conflict(RaftmftError):
+    """The request conflicts with the current state."""
+
+
+class _UnixConnection(http.client.HTTPConnection):
+    def __init__(self, path: Path, timeout_s: float) -> None:
+        super().__init__("localhost", timeout=timeout_s)
+        self._path = path
+
+    def connect(self) -> None:
+        self.sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+        self.sock.settimeout(self.timeout)
+        self.sock.connect(str(self._path))
+
+
+class Client:
+    """Calls the admin API. Raises NodeUnreachable, NoQuorum, OutcomeUnknown, or RaftmftError with the node's text."""
+
+    def __init__(self, data_dir: str | None, admin: str | None, token_file: str | None = None,
+                 ca_file: str | None = None) -> None:
+        if data_dir is None and admin is None:
+            raise click.UsageError("no node specified; give --data-dir or --admin, or set RAFTMFT_DATA_DIR or "
+                                   "RAFTMFT_ADMIN.")
+        self.data_dir = Path(data_dir).absolute() if data_dir else None
+        self._socket = self.data_dir / "admin.sock" if self.data_dir else None
+        self._admin, self._headers = admin, {"content-type": "application/json"}
+        self._url = None if self._socket is not None else _checked_url(admin or "")
+        self._ca_file = ca_file
+        if self._socket is None and token_file:
+            self._headers["authorization"] = f"Bearer {_token(token_file)}"
+
+    def get(self, path: str, /, **query: Any) -> Any:
+        """Sends a GET request. Parameters that are None are omitted."""
+        given = {key: value for key, value in query.items() if value is not None}
+        return self.call("GET", path + (f"?{urlencode(given)}" if given else ""))
+
+    def call(self, method: str, path: str, body: dict[str, Any] | None = None, *, timeout_s: float = TIMEOUT_S) -> Any:
+        """Sends one request, and returns the decoded response."""
+        connection, is_sent = self._connect(timeout_s), False
+        try:
+            connection.connect()
+            is_sent = True
+            connection.request(method, path, json.dumps(body) if body is not None else None, self._headers)
+            response = connection.getresponse()
+            data = response.read()
+        except (OSError, http.client.HTTPException) as error:
+            raise self._unanswered(error, may_have_happened=is_sent and method != "GET") from None
+        finally:
+            connection.close()
+        if response.status != 200:
+            raise _error(response.status, data)
+        if not path.startswith("/api/"):
+            return data.decode(errors="replace")
+        try:
+            return json.loads(data)
+        except ValueError:
+            raise RaftmftError(f"the server at {self.where} is not a raftmft node; give a node's admin "
+                               "address") from None
+
+    def _unanswered(self, error: Exception, *, may_have_happened: bool) -> RaftmftError:
+        hint = "is raftmft node running there?"
+        if isinstance(error, PermissionError):
+            hint = "run this as root, or as the owner of the data directory"
+        if isinstance(error, http.client.HTTPException) and self._url is not None and self._url.scheme == "http":
+            hint = "if its admin port uses TLS, use https:// and --admin-ca FILE"
+        if isinstance(error, ssl.SSLCertVerificationError):
+            hint = "give its CA with --admin-ca FILE (a copy of keys/ca.crt), and use a host name from its certificate"
+        if may_have_happened:
+            return OutcomeUnknown(f"the node at {self.where} did not respond ({_reason(error)}), outcome unknown: "
+                                  f"check whether the change was applied before you try again; {hint}")
+        return NodeUnreachable(f"no node answers at {self.where} ({_reason(error)}); {hint}")
+
+    @property
+    def where(self) -> str:
+        """The socket or URL, for messages."""
+        return str(self._socket or self._admin)
+
+    def _connect(self, timeout_s: float) -> http.client.HTTPConnection:
+        if self._socket is not None:
+            return _UnixConnection(self._socket, timeout_s)
+        url = self._url
+        assert url is not None and url.hostname is not None
+        if url.scheme == "https":
+            return http.client.HTTPSConnection(url.hostname, url.port, timeout=timeout_s,
+                                               context=_tls(self._ca_file))
+        return http.client.HTTPConnection(url.hostname, url.port, timeout=timeout_s)
+
+
+def _token(file: str) -> str:
+    """Returns the only admin token in a file, even if a mail program has wrapped and quoted it.
+
+    A token that was created with the cluster, as by `raftmft dev`, has no fixed format.
+    """
+    text = unquoted(read_text(file, "the token file", other="cp1252"))
+    found = set(_TOKEN.findall("".join(text.split())))
+    token = found.pop() if len(found) == 1 else text.strip().removeprefix("Bearer ").strip("\"'")
+    if found or len(token) > MAX_TOKEN_CHARS or not re.fullmatch(r"[!-~]+", token):
+        raise ConfigError(f"{file} must contain exactly one token; create one with raftmft admin-token create")
+    return token
+
+
+def _checked_url(text: str) -> SplitResult:
+    try:
+        url = urlsplit(text)
+        wrong = url.scheme not in ("http", "https") or not url.hostname or url.port == 0
+    except ValueError:
+        wrong = True
+    if wrong:
+        raise click.UsageError(f"--admin must be a URL like http://127.0.0.1:7480 or https://HOST:7480, not {text!r}.")
+    if url.scheme == "http" and not _is_loopback(url.hostname or ""):
+        raise click.UsageError(f"{text} would send the token unencrypted; use https:// and --admin-ca FILE.")
+    return url
+
+
+def _is_loopback(host: str) -> bool:
+    try:
+        return host == "localhost" or ipaddress.ip_address(host.partition("%")[0]).is_loopback
+    except ValueError:
+        return False
+
+
+def _tls(ca_file: str | None) -> ssl.SSLContext:
+    """Trusts the CAs in this file, or the system's. The host name is checked unless the file has only a cluster's own
+    CA, which signs only for members, any of which may answer.
+    """
+    if not ca_file:
+        return tls.client_context(minimum_version=ssl.TLSVersion.TLSv1_3)
+    try:
+        context = tls.client_context(read_text(ca_file, other="cp1252"), minimum_version=ssl.TLSVersion.TLSv1_3)
+    except ValueError:
+        raise ConfigError(f"{ca_file} is not a PEM certificate; give a copy of a member's keys/ca.crt") from None
+    subjects: list[Any] = [authority["subject"] for authority in context.get_ca_certs()]
+    is_cluster_ca = [bool(subject) and subject[0][0][1].startswith("raftmft CA ") for subject in subjects]
+    context.check_hostname = not (is_cluster_ca and all(is_cluster_ca))
+    return context
+
+
+def _reason(error: Exception) -> str:
+    text = getattr(error, "strerror", None) or str(error) or type(error).__name__
+    return " ".join(text.split())[:200]
+
+
+def _error(status: int, data: bytes) -> RaftmftError:
+    try:
+        table = json.loads(data)
+        text, code = str(table["error"]), str(table["code"])
+    except (ValueError, KeyError, TypeError):
+        text, code = " ".join(data.decode(errors="replace").split())[:200] or f"HTTP status {status}", ""
+    if code == "no_quorum":
+        return NoQuorum(text)
+    if code == "unknown":
+        return OutcomeUnknown(text)
+    return {404: NotFound, 409: Conflict}.get(status, RaftmftError)(text)
+
+
+def node_options(command: Any = None, *, required: bool = True) -> Any:
+    """Adds --data-dir, --admin, --admin-token-file, --admin-ca and -o to a command, which gets `client` and `output`.
+
+    If `required` is false and no node is specified, the client is None.
+    """
+    if command is None:
+        return functools.partial(node_options, required=required)
+
+    @click.option("--data-dir", envvar="RAFTMFT_DATA_DIR", type=click.Path(readable=False),
+                  help="Connect to the local node that uses this data directory.  [env: RAFTMFT_DATA_DIR]")
+    @click.option("--admin", envvar="RAFTMFT_ADMIN", metavar="URL",
+                  help="Connect to the node at this admin URL instead.  [env: RAFTMFT_ADMIN]")
+    @click.option("--admin-token-file", envvar="RAFTMFT_ADMIN_TOKEN_FILE", type=click.Path(),
+                  help="File with the admin token for --admin.  [env: RAFTMFT_ADMIN_TOKEN_FILE]")
+    @click.option("--admin-ca", envvar="RAFTMFT_ADMIN_CA", type=click.Path(),
+                  help="CA certificate for an https:// URL: a copy of a member's keys/ca.crt, or your own CA. Without "
+                       "it, the system's CAs are trusted.  [env: RAFTMFT_ADMIN_CA]")
+    @output_option
+    @functools.wraps(command)
+    @click.pass_context
+    def wrapped(context: click.Context, data_dir: str | None, admin: str | None, admin_token_file: str | None,
+                admin_ca: str | None, output: str, **rest: Any) -> Any:
+        # The command line takes precedence over the environment.
+        if data_dir is not None and admin is not None:
+            typed = {name for name in ("data_dir", "admin")
+                     if context.get_parameter_source(name) == ParameterSource.COMMANDLINE}
+            if len(typed) == 2:
+                raise click.UsageError("give --data-dir or --admin, not both")
+            if "admin" in typed:
+                data_dir = None
+        named = required or data_dir is not None or admin is not None
+        client = Client(data_dir, admin, admin_token_file, admin_ca) if named else None
+        return command(client=client, output=output, **rest)
+
+    return wrapped

@@ -1,0 +1,101 @@
+"""Shows what a destructive command will do before it runs, and asks at a terminal.
+
+The preview goes to standard error, so that standard output stays what scripts expect. With --dry-run it is the
+command's result, and goes to standard output.
+"""
+
+from __future__ import annotations
+
+import functools
+import sys
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+from urllib.parse import urlencode
+
+import click
+
+from raftmft.cli.common.client import Client, NotFound
+from raftmft.cli.common.output import print_json
+from raftmft.errors import NodeUnreachable, NoQuorum, RaftmftError
+from raftmft.text.display import one_line
+
+ROUTE = "/api/v1/impact"
+LIMIT_S = 120.0
+TOO_OLD = "this node runs an older version and cannot preview the command"
+_NO_SUCH_ROUTE = (f"there is no route {ROUTE}/", f"there is no {ROUTE}/")
+"""How a node reports that it lacks a preview. The wording depends on its version."""
+
+
+@dataclass(frozen=True, slots=True)
+class Preview:
+    """The preview of one run of a command."""
+
+    client: Client
+    output: str
+    dry_run: bool
+    yes: bool
+
+    def confirm(self, command: str, question: str, *, always_ask: bool = False, **query: Any) -> None:
+        """Prints the impact of `command`, and returns if the command is to run.
+
+        `query` is for the command's route below ROUTE; None is omitted. The question is asked at a terminal if anything
+        would be lost, and with `always_ask` in every case. Raises click.Abort if the answer is no, and click's Exit
+        after a dry run. Without a question, a failed preview does not stop the command, which reports its own errors.
+        """
+        may_ask = not self.yes and sys.stdin is not None and sys.stdin.isatty()
+        try:
+            impact = self._fetch(command, query)
+        except (NodeUnreachable, NoQuorum):
+            raise
+        except RaftmftError as error:
+            is_too_old = isinstance(error, NotFound) and str(error).startswith(_NO_SUCH_ROUTE)
+            if is_too_old and self.dry_run:
+                raise RaftmftError(f"{TOO_OLD}, so nothing was changed; run it on an upgraded node") from None
+            if not is_too_old and (self.dry_run or may_ask):
+                raise
+            if is_too_old and may_ask:
+                click.echo(f"Warning: {TOO_OLD}.", err=True)
+            has_losses = is_too_old
+        else:
+            if self.dry_run:
+                self._print_dry_run(impact)
+                raise click.exceptions.Exit(0)
+            # A command that will be refused deletes nothing. It is still sent, because refusals are audited.
+            has_losses = impact["needs_confirmation"] and not impact["refusal"]
+            if not impact["refusal"]:
+                _print(impact, err=True)
+        if (may_ask and has_losses) or (always_ask and not self.yes):
+            click.confirm(question, abort=True, err=self.output == "json" or sys.stdin.isatty())
+
+    def _fetch(self, command: str, query: dict[str, Any]) -> Any:
+        given = {key: str(value).lower() if isinstance(value, bool) else value
+                 for key, value in query.items() if value is not None}
+        return self.client.call("GET", f"{ROUTE}/{command.replace(' ', '-')}?{urlencode(given)}", timeout_s=LIMIT_S)
+
+    def _print_dry_run(self, impact: dict[str, Any]) -> None:
+        if self.output == "json":
+            print_json({"dry_run": True, **impact})
+            return
+        _print(impact, err=False)
+        if impact["refusal"]:
+            click.echo(one_line(f"The command would be refused: {impact['refusal']}."))
+        elif not impact["needs_confirmation"]:
+            click.echo("No data would be deleted now.")
+        click.echo("Dry run: nothing was changed.")
+
+
+def previewed(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Adds --dry-run and --yes to a command, which gets `preview`. Put it directly below `node_options`."""
+    @click.option("--dry-run", is_flag=True, help="Show what would be lost, without changing anything.")
+    @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+    @functools.wraps(command)
+    def wrapped(client: Client, output: str, dry_run: bool, yes: bool, **rest: Any) -> Any:
+        return command(client=client, output=output, preview=Preview(client, output, dry_run, yes), **rest)
+
+    return wrapped
+
+
+def _print(impact: dict[str, Any], *, err: bool) -> None:
+    for line in [*impact["lines"], *(f"Warning: {warning}" for warning in impact["warnings"])]:
+        click.echo(one_line(line), err=err)

@@ -1,0 +1,81 @@
+"""Output of commands: tables that fit the terminal, progress, and JSON."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import click
+
+from raftmft.cli.common.tables import table_lines
+from raftmft.text.amounts import size_text as size_text
+
+
+def output_option(command: Any) -> Any:
+    """Adds -o to a command, which gets `output`."""
+    return click.option("-o", "--output", type=click.Choice(["table", "json"]), default="table", show_default=True,
+                        help="The output format.")(command)
+
+
+def how_to_run(data_dir: Path) -> str:
+    """Returns the instructions for starting a new member's node: directly, or for root as a systemd service."""
+    lines = f"Start the node with: raftmft node --data-dir {data_dir}"
+    if os.geteuid() != 0:
+        return lines
+    if data_dir.stat().st_uid != 0:
+        return "Start the node with: systemctl enable --now raftmft"
+    return f"{lines}\nOr as a service: chown -R raftmft: {data_dir} && systemctl enable --now raftmft"
+
+
+def print_json(value: Any) -> None:
+    """Prints one JSON document on one line."""
+    click.echo(json.dumps(value, ensure_ascii=False))
+
+
+def say(output: str, value: Any, text: str) -> None:
+    """Prints `value` for `-o json`, and otherwise `text`."""
+    print_json(value) if output == "json" else click.echo(text)
+
+
+def terminal_width() -> int | None:
+    """Returns the width of the terminal, or None in a pipe, where each row stays on one line."""
+    return shutil.get_terminal_size().columns if sys.stdout.isatty() else None
+
+
+def print_table(columns: Sequence[str], rows: Sequence[Sequence[Any]]) -> None:
+    """Prints a table that fits the terminal."""
+    head, *lines = table_lines(columns, rows, terminal_width())
+    click.echo("\n".join([click.style(head, bold=True), *lines]))
+
+
+@contextmanager
+def progress(what: str) -> Iterator[Callable[[str], None]]:
+    """Shows `what` and the latest text passed to the yielded function on a terminal. Shows nothing in a pipe."""
+    if not sys.stderr.isatty():
+        yield lambda text: None
+        return
+    from rich.console import Console
+    from rich.text import Text
+
+    with Console(stderr=True).status(Text(what)) as status:
+        yield lambda text: status.update(Text(f"{what}: {text}"))
+
+
+def usage_text(owner: dict[str, Any]) -> str:
+    """Describes a user's or folder's usage, like "9.0 MiB of 10.0 MiB (4.0 MiB partial)"."""
+    quota = size_text(owner["quota_bytes"]) if owner["quota_bytes"] else "unlimited"
+    partial_bytes = owner.get("partial_bytes")  # an older node does not report it
+    partial = f" ({size_text(partial_bytes)} partial)" if partial_bytes else ""
+    return f"{size_text(owner['used_bytes'])} of {quota}{partial}"
+
+
+def note_removed(answer: dict[str, Any]) -> None:
+    """Says on standard error that retention has removed history that an answer might have had, if it has."""
+    if removed := answer.get("removed"):
+        click.echo(f"note: {removed['notice']}", err=True)

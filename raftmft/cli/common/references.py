@@ -1,0 +1,86 @@
+"""Resolves references to secrets (@FILE, @env:NAME) on the host where the command runs."""
+
+from __future__ import annotations
+
+import os
+import shlex
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from raftmft.cli.common.inputs import read_text
+from raftmft.errors import ConfigError
+from raftmft.node.config.common.references import ENV, Reference, in_field, in_option, is_escaped
+
+_SECRET_FIELDS = ("totp", "password_hash", "bind_password", "client_secret", "identity", "password", "key",
+                  "key_passphrase", "access_key", "secret_key")
+
+
+def option_text(option: str, reference: Reference) -> str:
+    """Returns the value of a reference in `--do`. Raises ConfigError."""
+    if reference.source != ENV:
+        return _file_text(option, reference.name)
+    if os.path.exists(reference.key):  # a file whose name begins with "env:"
+        return _file_text(option, reference.key)
+    if not os.environ.get(reference.name):
+        raise ConfigError(f"{option}=: {reference} is empty or not set")
+    return os.environ[reference.name]
+
+
+def _file_text(option: str, file: str) -> str:
+    """Comments around certificates may be in a Windows encoding. Guessing one would corrupt a password."""
+    return read_text(file, other="cp1252" if option == "ca" else None).strip("\n")
+
+
+def resolve(document: dict[str, Any], directory: Path) -> dict[str, str]:
+    """Returns the values of the document's references, with paths relative to `directory`.
+
+    A file or variable that does not exist is omitted: the node decides whether it is needed. Raises ConfigError for a
+    file that cannot be read.
+    """
+    values = {}
+    for option, reference in _references(document):
+        if reference.source == ENV:
+            if reference.name in os.environ:
+                values[reference.key] = os.environ[reference.name]
+        elif not _is_absent(path := directory.absolute() / reference.name):
+            values[reference.key] = _file_text(option, str(path))
+    return values
+
+
+def _is_absent(path: Path) -> bool:
+    try:
+        path.stat()
+    except (FileNotFoundError, NotADirectoryError, ValueError):
+        return True
+    except OSError:  # reading it reports the cause
+        pass
+    return False
+
+
+def _references(document: dict[str, Any]) -> Iterator[tuple[str, Reference]]:
+    """A malformed part has none; the node reports it."""
+    resources: list[Any] = [document.get("oidc"), document.get("user_oidc"), document.get("syslog"),
+                            *_entries(document, "users"), *_entries(document, "directories"),
+                            *_entries(document, "connections")]
+    for fields in resources:
+        for name in _SECRET_FIELDS if isinstance(fields, dict) else ():
+            if (reference := in_field(fields.get(name))) is not None:
+                yield name, reference
+    for rule in _entries(document, "rules"):
+        actions = rule.get("actions") if isinstance(rule, dict) else None
+        for line in actions if isinstance(actions, list) else [actions]:
+            for option, _, value in (word.partition("=") for word in _words(line)):
+                if not is_escaped(value) and (reference := in_option(value)) is not None:
+                    yield option, reference
+
+
+def _entries(document: dict[str, Any], section: str) -> list[Any]:
+    return list(document[section].values()) if isinstance(document.get(section), dict) else []
+
+
+def _words(line: Any) -> list[str]:
+    with suppress(ValueError):
+        return shlex.split(line) if isinstance(line, str) else []
+    return []

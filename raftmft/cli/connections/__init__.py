@@ -1,0 +1,1 @@
+"""Commands for connections to partners' servers."""

@@ -1,0 +1,226 @@
+"""raftmft connection"""
+
+from __future__ import annotations
+
+from typing import Any
+from urllib.parse import quote
+
+import click
+
+from raftmft.cli.common import exit_codes
+from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.impact import Preview, previewed
+from raftmft.cli.common.output import print_json, print_table, progress, say
+from raftmft.cli.common.suggestions import CommandGroup
+from raftmft.cli.common.terms import print_terms
+from raftmft.cli.connections.options import body_of, connection_options, is_interactive, prompted, s3_defaults
+from raftmft.errors import ConfigError
+from raftmft.outbound.remote.endpoint import S3, SFTP
+from raftmft.text.addresses import address_text
+from raftmft.text.display import counted, one_line
+
+ROUTE = "/api/v1/connections"
+TEST_LIMIT_S = 100.0
+
+
+@click.group(cls=CommandGroup, epilog="Example: raftmft connection add bank sftp://acme@sftp.example.com/outbox "
+                                      "--key-file bank.key --host-key bank.pub")
+def connection() -> None:
+    """Manage connections to partners' servers.
+
+    A connection is an SFTP server, an FTPS server or an S3 bucket, with its login and the keys or CAs that identify it.
+    Jobs fetch files through it, and the action 'push' of a rule sends files through it.
+    """
+
+
+@connection.command(epilog="Example: raftmft connection add bank ftps://acme@ftp.example.com/outbox --password-file "
+                           "bank.password --ca-file bank-ca.pem")
+@click.argument("name")
+@click.argument("url")
+@connection_options
+@node_options
+def add(client: Client, output: str, name: str, url: str, dry_run: bool, **values: Any) -> None:
+    """Add a connection.
+
+    NAME identifies it in rules and jobs. URL is sftp://USER@HOST[:PORT]/PATH, ftps://USER@HOST[:PORT]/PATH or
+    s3://BUCKET/PREFIX. A PATH that begins with /~/ is relative to the login directory, which is also the default.
+
+    An SFTP connection needs the server's host key. Without --host-key, the command shows the fingerprint that the
+    server presents, so that you can confirm it with the server's operator.
+    """
+    from raftmft.features.connections.urls import kind_of
+
+    try:
+        kind = kind_of(url.strip())
+    except ValueError as error:
+        raise click.UsageError(f"{error}.") from None
+    body = {"name": name, "url": url, **body_of(values)}
+    if kind == S3:
+        body |= s3_defaults(url.strip(), body)
+    if kind == SFTP and not body.get("host_key") and not dry_run:
+        body["host_key"] = _confirmed_host_key(client, body)
+    if kind != S3 and not body.get("password") and not body.get("key") and is_interactive():
+        body["password"] = prompted("Password")
+    _save(client, output, "POST", ROUTE, body, dry_run, f"connection {name} added")
+
+
+@connection.command("set", epilog="Example: raftmft connection set bank --password-file new.password")
+@click.argument("name")
+@click.option("--url", metavar="URL", help="The server and the directory on it.")
+@connection_options
+@node_options
+def set_connection(client: Client, output: str, name: str, dry_run: bool, **values: Any) -> None:
+    """Change a connection.
+
+    NAME is the connection. Settings that you omit are kept, and 'none' removes one. If you change the server, the user
+    or the trusted keys or CAs, give the secrets again. The change applies to the next attempt of each push and job.
+    """
+    if not (body := body_of(values)):
+        raise click.UsageError("nothing to set: give at least one option.")
+    _save(client, output, "PATCH", _route(name), body, dry_run, f"connection {name} changed")
+
+
+@connection.command("list", epilog="Example: raftmft connection list")
+@node_options
+def list_connections(client: Client, output: str) -> None:
+    """List the connections, what uses them, and their latest use."""
+    found = client.get(ROUTE)["connections"]
+    if output == "json":
+        print_json(found)
+        return
+    print_table(("name", "url", "used by", "last use", "result"), [
+        (one["name"], one["url"], _used_by(one), _time(one["last_use"]), _result(one["last_use"])) for one in found])
+    for one in found:
+        _print_problems(one)
+
+
+@connection.command(epilog="Example: raftmft connection show bank")
+@click.argument("name")
+@node_options
+def show(client: Client, output: str, name: str) -> None:
+    """Show a connection, without its secrets.
+
+    NAME is the connection.
+    """
+    one = client.get(_route(name))
+    if output == "json":
+        print_json(one)
+        return
+    use = one["last_use"]
+    print_terms({
+        "name": one["name"], "url": one["url"], "protocol": one["protocol"],
+        "server": address_text(one["host"], one["port"]), "region": one["s3_region"],
+        "addressing": one["s3_addressing"], "trusts": "; ".join(one["trusts"]), "accepts_ssh-rsa": one["ssh_rsa"],
+        "client_certificate": one["client_certificate"] and counted(one["client_certificate"].count("-----BEGIN"),
+                                                                    "certificate"),
+        "secrets": ", ".join(one["secrets"]).replace("_", " "), "note": one["note"],
+        "used_by": _used_by(one) or "nothing",
+        "last_use": f"{_time(use)} on {use['member']}: {_result(use)}" if use else "none since it was last changed",
+        "last_error": use and use["error"]})
+    _print_problems(one)
+
+
+@connection.command(epilog="Example: raftmft connection test bank")
+@click.argument("name")
+@node_options
+def test(client: Client, output: str, name: str) -> None:
+    """Test a connection step by step.
+
+    NAME is the connection. The node that gets this command resolves the host, connects, verifies the server, logs in
+    and lists the directory. Nothing is written, so the permission to write is not tested. The exit code is 1 if a step
+    fails.
+    """
+    with progress(f"testing {name}"):
+        report = client.call("POST", f"{_route(name)}/test", timeout_s=TEST_LIMIT_S)
+    _finish_test(output, report, report)
+
+
+@connection.command(epilog="Example: raftmft connection remove bank")
+@click.argument("name")
+@node_options
+@previewed
+def remove(client: Client, output: str, preview: Preview, name: str) -> None:
+    """Remove a connection and its secrets.
+
+    NAME is the connection. It cannot be removed while a rule, a waiting event or a job uses it.
+    """
+    route = _route(name)
+    preview.confirm("connection remove", f"Remove the connection {name}?", name=name)
+    say(output, client.call("DELETE", route), f"connection {name} removed")
+
+
+def _confirmed_host_key(client: Client, body: dict[str, Any]) -> str:
+    """Returns the fingerprint that the server presents, if a person confirms it. The server gets no secrets."""
+    server: dict[str, Any] = {field: body[field] for field in ("name", "url", "ssh_rsa") if field in body}
+    with progress("fetching the host key"):
+        tried = client.call("POST", ROUTE, {**server, "dry_run": True}, timeout_s=TEST_LIMIT_S)
+    fingerprint, address = tried["test"]["presented"], address_text(tried["host"], tried["port"])
+    if not fingerprint:
+        raise ConfigError(f"--host-key is missing, and the server's key could not be fetched: {tried['test']['error']}")
+    advice = (f"{address} presents the host key {fingerprint}. Compare it with the fingerprint that the server's "
+              "operator gave you (ssh-keygen -lf on the server's host key prints it).")
+    if not is_interactive():
+        raise ConfigError(f"{advice} If they are equal, repeat the command with --host-key {fingerprint}")
+    click.echo(advice, err=True)
+    click.confirm("Are they equal?", abort=True, err=True)
+    return str(fingerprint)
+
+
+def _save(client: Client, output: str, method: str, route: str, body: dict[str, Any], dry_run: bool, done: str) -> None:
+    if dry_run:
+        with progress("testing"):
+            tried = client.call(method, route, {**body, "dry_run": True}, timeout_s=TEST_LIMIT_S)
+        _warn(tried["warnings"])
+        _finish_test(output, tried["test"], tried, " Dry run: nothing was saved.")
+        return
+    saved = client.call(method, route, body)
+    say(output, saved, f"{done}; to try it, run: raftmft connection test {saved['name']}")
+    _warn(saved["problems"] + saved["warnings"])
+
+
+def _warn(lines: list[str]) -> None:
+    for line in lines:
+        click.echo(f"warning: {one_line(line)}", err=True)
+
+
+def _finish_test(output: str, report: dict[str, Any], value: dict[str, Any], remark: str = "") -> None:
+    """Prints a test, or `value` as JSON, and exits with FAILED unless it passed."""
+    if output == "json":
+        print_json(value)
+    elif report["ok"] or report["failed_step"]:
+        print_table(("step", "result", "detail"), [  # the error follows on a line of its own
+            (one["step"], one["result"], one["detail"] * (one["result"] == "passed")) for one in report["steps"]])
+    if report["ok"]:
+        if output != "json":
+            click.echo(f"The connection works from {report['member']}.{remark}")
+        return
+    where = report["failed_step"] and f"the test from {report['member']} failed at the step {report['failed_step']}: "
+    click.echo(one_line(f"raftmft: {where}{report['error']}"), err=True)
+    if presented := report["presented"]:
+        option = "--host-key" if presented.startswith("SHA256:") else "--fingerprint"
+        click.echo(one_line(f"If the server's operator confirms this fingerprint, give {option} {presented} to "
+                            "raftmft connection add or set, together with the secrets."), err=True)
+    raise click.exceptions.Exit(exit_codes.FAILED)
+
+
+def _used_by(one: dict[str, Any]) -> str:
+    return ", ".join(f"{user['kind']} {user['name']}" for user in one["used_by"])
+
+
+def _time(use: dict[str, Any] | None) -> str:
+    return f"{use['time'][:19]}Z" if use else ""
+
+
+def _result(use: dict[str, Any] | None) -> str:
+    return f"{use['purpose']} {'failed' if use['error'] else 'succeeded'}" if use else ""
+
+
+def _print_problems(one: dict[str, Any]) -> None:
+    for line in one["problems"]:
+        click.echo(one_line(f"connection {one['name']} cannot be used: {line}"))
+
+
+def _route(name: str) -> str:
+    if "/" in name:
+        raise click.UsageError("a connection's name has no slash; see raftmft connection list.")
+    return f"{ROUTE}/{quote(name or ' ', safe='')}"

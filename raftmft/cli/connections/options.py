@@ -1,0 +1,169 @@
+"""The options of `raftmft connection add` and `set`, and the files that they name. Errors never repeat a secret."""
+
+from __future__ import annotations
+
+import base64
+import os
+import sys
+import textwrap
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+import click
+
+from raftmft.cli.backup.credentials import require_private, s3_credentials, secret_line
+from raftmft.cli.common.inputs import read_bytes, read_text
+from raftmft.errors import ConfigError
+from raftmft.text.encodings import text_of_bytes
+
+NONE = "none"
+_DER_SEQUENCE = b"\x30"
+_S3_VARIABLES = {"s3_endpoint": ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"),
+                 "s3_region": ("AWS_REGION", "AWS_DEFAULT_REGION")}
+# The longer spellings are those of backup targets.
+_OPTIONS = (
+    click.option("--password-file", "--sftp-password-file", "password", metavar="FILE",
+                 help="SFTP and FTPS: file (mode 0600) with the password, or - for standard input or a prompt."),
+    click.option("--key-file", "--sftp-key-file", "key", metavar="FILE",
+                 help="File (mode 0600) with the private key: an SSH key, or that of the FTPS client certificate."),
+    click.option("--key-passphrase-file", "--sftp-key-passphrase-file", "key_passphrase", metavar="FILE",
+                 help="File (mode 0600) with the passphrase of that key, or - for standard input or a prompt."),
+    click.option("--host-key", "--sftp-host-key", "host_key", multiple=True, metavar="KEY",
+                 help="SFTP: the server's SHA256: fingerprint or public key, or a file that contains it, such as "
+                      "known_hosts. Repeat it to trust several keys."),
+    click.option("--ssh-rsa/--no-ssh-rsa", "--sftp-ssh-rsa", "ssh_rsa", default=None,
+                 help="SFTP: accept RSA signatures with SHA-1, for an old server."),
+    click.option("--implicit-tls/--explicit-tls", "implicit_tls", default=None,
+                 help="FTPS: begin with TLS, or with AUTH TLS.  [default: implicit only on port 990]"),
+    click.option("--ca-file", "--s3-ca-file", "ca", metavar="FILE",
+                 help="FTPS and S3: file with the only CAs to trust, as PEM or DER.  [default: the system's CAs]"),
+    click.option("--fingerprint", multiple=True, metavar="SHA256",
+                 help="FTPS and S3: instead of a CA, the fingerprint of the server's certificate. Repeat it to trust "
+                      "several certificates."),
+    click.option("--client-certificate-file", "client_certificate", metavar="FILE",
+                 help="FTPS: file with the certificate to log in with. It needs --key-file."),
+    click.option("--s3-credentials-file", "--credentials-file", "credentials", metavar="FILE",
+                 help="S3: file (mode 0600) with the access key and the secret key.  [default for a new connection: "
+                      "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY]"),
+    click.option("--s3-endpoint", metavar="URL",
+                 help="S3: the service.  [default for a new connection: AWS_ENDPOINT_URL, or AWS]"),
+    click.option("--s3-region", metavar="NAME",
+                 help="S3: the bucket's region.  [default for a new connection: AWS_REGION, or us-east-1]"),
+    click.option("--s3-addressing", type=click.Choice(["path", "virtual", NONE]),
+                 help="S3: send the bucket's name in the path or in the host name.  [default: virtual at AWS, "
+                      "otherwise path]"),
+    click.option("--note", metavar="TEXT", help="A note for other administrators."),
+    click.option("--dry-run", is_flag=True, help="Test the connection with these settings, without saving them."),
+)
+
+
+def connection_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Adds the options. The command passes their values, except `dry_run`, to `body_of`."""
+    for option in reversed(_OPTIONS):
+        command = option(command)
+    return command
+
+
+def body_of(values: dict[str, Any]) -> dict[str, Any]:
+    """Returns the fields of the request for the options that were given, and reads their files. Raises ConfigError."""
+    given = {name: value for name, value in values.items() if value not in (None, ())}
+    if any(value in ("", ("",)) for name, value in given.items() if name != "note"):
+        raise click.UsageError("an option is empty; give it a value, or write none to remove it.")
+    if not is_interactive() and sum(value in ("-", ("-",)) for value in given.values()) > 1:
+        raise click.UsageError("only one option can read standard input; give files for the others.")
+    readers: dict[str, Callable[[Any], str]] = {
+        "password": lambda file: _secret("Password", file), "key_passphrase": lambda file: _secret("Passphrase", file),
+        "key": _private_key, "ca": _certificates, "client_certificate": _certificates, "fingerprint": "\n".join,
+        "host_key": lambda keys: "\n".join(map(_host_key, keys))}
+    body = {name: "" if value == NONE and name != "note" else readers[name](value) if name in readers else value
+            for name, value in given.items()}
+    if file := body.pop("credentials", ""):
+        body |= _permanent(s3_credentials(file, _variable("AWS_PROFILE")))
+    return body
+
+
+def s3_defaults(url: str, body: dict[str, Any]) -> dict[str, str]:
+    """Returns the fields that a new S3 connection takes from the usual variables, because `body` lacks them."""
+    from raftmft.repository.storage.urls import names_host
+
+    found = {name: _variable(*variables) for name, variables in _S3_VARIABLES.items()
+             if name not in body and not (name == "s3_endpoint" and names_host(url))}
+    if "access_key" not in body:
+        found |= _permanent({"access_key": _variable("AWS_ACCESS_KEY_ID"),
+                             "secret_key": _variable("AWS_SECRET_ACCESS_KEY"),
+                             "session_token": _variable("AWS_SESSION_TOKEN")})
+    return {name: value for name, value in found.items() if value}
+
+
+def is_interactive() -> bool:
+    """Whether a person can answer a prompt."""
+    return sys.stdin is not None and sys.stdin.isatty()
+
+
+def prompted(label: str) -> str:
+    """Asks for a secret without echo."""
+    return str(click.prompt(label, hide_input=True, err=True))
+
+
+def _variable(*names: str) -> str:
+    return next((value for name in names if (value := os.environ.get(name, "").strip())), "")
+
+
+def _permanent(credentials: dict[str, str]) -> dict[str, str]:
+    if credentials.pop("session_token", ""):
+        raise ConfigError("these S3 credentials have a session token, so they expire; give a permanent access key "
+                          "with --s3-credentials-file")
+    return credentials
+
+
+def _secret(label: str, file: str) -> str:
+    return prompted(label) if file == "-" and is_interactive() else secret_line(file)
+
+
+def _host_key(value: str) -> str:
+    file = os.path.expanduser(value.removeprefix("@"))
+    names_file = value.startswith(("@", "./", "../", "~/")) or (value.endswith(".pub") and " " not in value)
+    return read_text(file, other="cp1252") if value == "-" or names_file or os.path.exists(file) else value
+
+
+def _certificates(file: str) -> str:
+    """Returns only the certificates of a file, because it may also contain a private key."""
+    from cryptography import x509
+    from cryptography.hazmat.primitives.serialization import Encoding, pkcs7
+
+    from raftmft.outbound.tls import certificates_in
+
+    data = read_bytes(file)
+    loaders: tuple[Callable[[bytes], list[x509.Certificate]], ...] = (
+        lambda der: [x509.load_der_x509_certificate(der)], pkcs7.load_der_pkcs7_certificates,
+        pkcs7.load_pem_pkcs7_certificates)
+    with suppress(ValueError):
+        return certificates_in(text_of_bytes(data, other="cp1252"))
+    for load in loaders:
+        with suppress(ValueError):
+            return certificates_in("".join(one.public_bytes(Encoding.PEM).decode() for one in load(data)))
+    raise ConfigError(f"{file} contains no certificate in PEM, DER or PKCS #7 format; convert a PKCS #12 file with "
+                      "openssl pkcs12 -nodes")
+
+
+def _private_key(file: str) -> str:
+    from cryptography.exceptions import UnsupportedAlgorithm
+    from cryptography.hazmat.primitives import serialization
+
+    require_private(file)
+    data = read_bytes(file)
+    if data.startswith(_DER_SEQUENCE):
+        try:
+            return serialization.load_der_private_key(data, None).private_bytes(
+                serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()).decode()
+        except TypeError:  # it needs a passphrase
+            lines = textwrap.fill(base64.b64encode(data).decode(), 64)
+            return f"-----BEGIN ENCRYPTED PRIVATE KEY-----\n{lines}\n-----END ENCRYPTED PRIVATE KEY-----\n"
+        except (ValueError, UnsupportedAlgorithm):
+            pass
+    with suppress(ValueError):
+        text = text_of_bytes(data, other="cp1252")
+        if "PRIVATE KEY-----" in text or text.startswith("PuTTY"):  # the node says how to convert the latter
+            return text
+    raise ConfigError(f"{file} is not a private key in OpenSSH, PEM or DER format; give the file without .pub")

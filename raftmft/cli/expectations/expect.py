@@ -1,0 +1,252 @@
+"""raftmft expect"""
+
+from __future__ import annotations
+
+from typing import Any
+from urllib.parse import quote
+
+import click
+
+from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.impact import Preview, previewed
+from raftmft.cli.common.inputs import WHOLE_DAY, Moment, Read, Size, read_text
+from raftmft.cli.common.output import print_json, print_table, say, size_text
+from raftmft.cli.common.suggestions import CommandGroup
+from raftmft.cli.common.terms import given, print_terms
+from raftmft.core.expectations.records import MAX_COUNT, MISS_STATES
+from raftmft.text.amounts import duration_of, duration_text
+from raftmft.text.display import counted, one_line
+
+ROUTE = "/api/v1/expectations"
+MAX_HOLIDAY_FILE_BYTES = 2 << 20
+MAX_LISTED_HOLIDAYS = 30
+_ID = click.IntRange(min=1)
+
+
+class _Period(Read):
+    """A duration in seconds, or 0 for "none"."""
+
+    name = "duration"
+
+    def read(self, text: str) -> int:
+        """Returns the duration in seconds."""
+        return 0 if text.strip().lower() in ("none", "0") else duration_of(text)
+
+
+_OPTIONS = (
+    click.option("--names", "--pattern", metavar="PATTERNS",
+                 help="The file names, such as 'orders-*.csv'. {{date}}, {{yyyy}}, {{yy}}, {{mm}} and {{dd}} stand for "
+                      "the deadline's date.  [default: any name]"),
+    click.option("--folder", metavar="FOLDER",
+                 help="Where the files arrive, including subdirectories: a shared folder, /:FOLDER/path or /USER/path; "
+                      "'none' for anywhere."),
+    click.option("--user", metavar="NAME", help="The user who uploads the files; 'none' for anyone."),
+    click.option("--by", metavar="HH:MM", help="The deadline as a time of day. Separate several with commas."),
+    click.option("--days", metavar="DAYS", help="With --by: the days of the week, such as mon-fri.  [default: daily]"),
+    click.option("--schedule", metavar="CRON",
+                 help="Instead of --by: the deadlines as a cron expression, such as '0 6 1 * * Europe/Berlin'."),
+    click.option("--zone", metavar="ZONE", help="The time zone, such as Europe/Berlin.  [default: UTC]"),
+    click.option("--holiday", "--holidays", "holidays", multiple=True, metavar="DAY",
+                 help="A day without deadlines, such as 2027-12-24, 12-25 (every year), 12-24..12-31, easter+1 or "
+                      "05-last-mon. Repeat it to give the whole list; 'none' for no holidays."),
+    click.option("--holiday-file", metavar="FILE",
+                 help="Read the holidays from an iCalendar file, or from a file with one on each line. Together with "
+                      "any --holiday, they replace the whole list."),
+    click.option("--window", "window_s", type=_Period(), metavar="DURATION",
+                 help="Count only files that arrive within this time before a deadline, such as 6h; 'none' to count "
+                      "all since the previous deadline.  [default: none]"),
+    click.option("--min-count", type=click.IntRange(1, MAX_COUNT), metavar="N",
+                 help="The number of files that must arrive for each deadline.  [default: 1]"),
+    click.option("--min-size", "min_bytes", type=Size(), metavar="SIZE", help="Do not count smaller files."),
+    click.option("--date-offset", type=click.IntRange(-366, 366), metavar="DAYS",
+                 help="Days to add to the deadline's date in the names; -1 for the day before.  [default: 0]"),
+    click.option("--collect-within", "collect_s", type=_Period(), metavar="DURATION",
+                 help="Instead of deadlines: report each file that nobody has completely downloaded within this time, "
+                      "such as 4h."),
+    click.option("--enabled/--disabled", default=None, help="Whether the expectation is checked."),
+    click.option("--note", metavar="TEXT", help="A note for other administrators."),
+)
+
+
+def _options(command: Any) -> Any:
+    for option in reversed(_OPTIONS):
+        command = option(command)
+    return command
+
+
+@click.group(cls=CommandGroup, epilog="Example: raftmft expect add orders --user acme --names '*.csv' --by 06:00")
+def expect() -> None:
+    """Report files that do not arrive or are not collected.
+
+    An expectation says which files must arrive by a deadline, or must be downloaded within a time. A miss appears in
+    'raftmft status' and triggers the rules on file-missed. A late file resolves it.
+    """
+
+
+@expect.command(epilog="Example: raftmft expect add orders --folder inbox --names 'orders-{{date}}.csv' --by 06:00 "
+                       "--days mon-fri --zone Europe/Berlin")
+@click.argument("name")
+@_options
+@node_options
+def add(client: Client, output: str, name: str, **fields: Any) -> None:
+    """Add an expectation.
+
+    NAME is the name of the new expectation. Give --folder, --user or both, and one of --by, --schedule and
+    --collect-within.
+    """
+    _report(output, client.call("POST", ROUTE, {"name": name, **_body(fields)}), f"expectation {name} added")
+
+
+@expect.command("set", epilog="Example: raftmft expect set orders --by 07:30 --holiday-file holidays.ics")
+@click.argument("name")
+@_options
+@node_options
+def set_expectation(client: Client, output: str, name: str, **fields: Any) -> None:
+    """Change an expectation.
+
+    NAME is the expectation. Settings that you omit are kept, and so are its misses. A new schedule applies from now on.
+    """
+    _report(output, client.call("PATCH", _route(name), _body(fields, needed=True)), f"expectation {name} changed")
+
+
+@expect.command("list", epilog="Example: raftmft expect list")
+@node_options
+def list_expectations(client: Client, output: str) -> None:
+    """List the expectations, their states and their next deadlines."""
+    found = client.get(ROUTE)["expectations"]
+    if output == "json":
+        print_json(found)
+        return
+    print_table(("name", "state", "progress", "next deadline", "open misses", "files"), [
+        (one["name"], one["state"], _progress(one), one["deadline_local"], one["open_misses"], _files(one))
+        for one in found])
+    for one in found:
+        _print_problems(one)
+
+
+@expect.command(epilog="Example: raftmft expect show orders")
+@click.argument("name")
+@node_options
+def show(client: Client, output: str, name: str) -> None:
+    """Show an expectation's settings, progress and next deadlines.
+
+    NAME is the expectation.
+    """
+    one = client.get(_route(name))
+    if output == "json":
+        print_json(one)
+        return
+    holidays, more = one["holidays"][:MAX_LISTED_HOLIDAYS], len(one["holidays"]) - MAX_LISTED_HOLIDAYS
+    print_terms({
+        "name": one["name"], "state": one["state"], "files": _files(one), "when": one["when"],
+        "holidays": ", ".join(holidays) + f" and {more} more" * (more > 0),
+        "window": one["window_s"] and duration_text(one["window_s"]), "minimum_size_bytes": one["min_bytes"],
+        "date_offset": one["date_offset"], "note": one["note"], "disabled": not one["enabled"],
+        "progress": _progress(one), "expected_next": one["expected_names"] != one["names"] and one["expected_names"],
+        "last_file": one["last_file"] and f"{one['last_file']} at {_second(one['last_arrival'])}",
+        "misses": f"{one['open_misses']} open, {one['missed']} in total"})
+    for file in one["current_files"]:
+        when = f"to be collected by {_second(file['time'])}" if one["collect_s"] else f"at {_second(file['time'])}"
+        click.echo(one_line(f"{'waiting' if one['collect_s'] else 'arrived'}: {file['file']} "
+                            f"({size_text(file['size'])}) {when}"))
+    if one["next_deadlines"]:
+        click.echo("\n  ".join(["next deadlines:", *(deadline["local"] for deadline in one["next_deadlines"])]))
+    _print_problems(one)
+
+
+@expect.command(epilog="Example: raftmft expect remove orders")
+@click.argument("name")
+@node_options
+@previewed
+def remove(client: Client, output: str, preview: Preview, name: str) -> None:
+    """Remove an expectation and its misses.
+
+    NAME is the expectation. To keep its history, disable it with 'raftmft expect set' instead.
+    """
+    preview.confirm("expect remove", f"Remove the expectation {name}?", name=name)
+    say(output, client.call("DELETE", _route(name)), f"expectation {name} removed")
+
+
+@expect.command(epilog="Example: raftmft expect misses --state open")
+@click.argument("name", required=False)
+@click.option("--state", type=click.Choice(MISS_STATES), help="Only misses in this state.")
+@click.option("--open", "only_open", is_flag=True, help="The same as --state open.")
+@click.option("--user", metavar="NAME", help="Only misses that concern this user.")
+@click.option("--since", type=Moment(back=True), metavar="TIME",
+              help="Only deadlines from this time on, such as 2027-03-01, yesterday or 7d.")
+@click.option("--until", type=Moment(WHOLE_DAY, back=True), metavar="TIME", help="Only deadlines before this time.")
+@click.option("--before", type=_ID, metavar="ID", help="Only misses older than the one with this ID.")
+@click.option("--limit", type=click.IntRange(1, 10_000), default=100, show_default=True,
+              help="Maximum number of misses to list.")
+@node_options
+def misses(client: Client, output: str, only_open: bool, **query: Any) -> None:
+    """List misses, newest first.
+
+    With NAME, only those of that expectation. The last 500 misses of each expectation are kept.
+    """
+    value = client.get("/api/v1/misses", **query | ({"state": "open"} if only_open else {}))
+    if output == "json":
+        print_json(value["misses"])
+    else:
+        print_table(("id", "deadline", "expectation", "state", "what happened"), [
+            (one["id"], _second(one["deadline"]), one["name"], one["state"],
+             "; ".join(filter(None, (one["text"], one["resolution"])))) for one in value["misses"]])
+    if value["more"]:
+        click.echo(f"there are more: add --before {value['misses'][-1]['id']}", err=True)
+
+
+@expect.command(epilog="Example: raftmft expect dismiss 17")
+@click.argument("number", metavar="[ID]", type=_ID, required=False)
+@click.option("--all", "name", metavar="NAME", help="Instead of ID: dismiss all open misses of this expectation.")
+@node_options
+def dismiss(client: Client, output: str, number: int | None, name: str | None) -> None:
+    """Close a miss whose file is no longer expected.
+
+    ID is a number from 'raftmft expect misses'. The miss stays in the history, and the next file counts for the next
+    deadline.
+    """
+    if (number is None) == (name is None):
+        raise click.UsageError("give either an ID or --all NAME.")
+    value = client.call("POST", "/api/v1/misses/dismiss", given({"id": number, "name": name}))
+    nothing = f"miss {number} is already closed" if number else f"expectation {name} has no open misses"
+    say(output, value, f"{counted(value['dismissed'], 'miss', 'misses')} dismissed" if value["dismissed"] else nothing)
+
+
+def _body(fields: dict[str, Any], *, needed: bool = False) -> dict[str, Any]:
+    if empty := [name for name, value in fields.items() if value == "" and name != "note"]:
+        raise click.UsageError(f"--{empty[0].replace('_', '-')} is empty; give it a value, or write none to remove it.")
+    if (file := fields["holiday_file"]) is not None:
+        text = read_text(file, "the holiday file", other="cp1252", most_bytes=MAX_HOLIDAY_FILE_BYTES)
+        fields |= {"holiday_file": text or "\n", "holidays": fields["holidays"] or ("none",)}
+    return given(fields, needed=needed)
+
+
+def _report(output: str, value: dict[str, Any], text: str) -> None:
+    say(output, value, text + (value["deadline_local"] and f"; its next deadline is {value['deadline_local']}"))
+    for line in value["warnings"]:
+        click.echo(f"warning: {one_line(line)}", err=True)
+
+
+def _files(one: dict[str, Any]) -> str:
+    return str(one["names"] + (one["user"] and f" from {one['user']}") + (one["folder"] and f" in {one['folder']}"))
+
+
+def _progress(one: dict[str, Any]) -> str:
+    if not one["enabled"]:
+        return ""
+    return f"{one['files']} to collect" if one["collect_s"] else f"{one['files']} of {one['min_count']} arrived"
+
+
+def _print_problems(one: dict[str, Any]) -> None:
+    for line in one["problems"]:
+        click.echo(one_line(f"expectation {one['name']} is broken: {line}"))
+
+
+def _second(time: str) -> str:
+    return f"{time[:19]}Z"
+
+
+def _route(name: str) -> str:
+    if "/" in name:
+        raise click.UsageError("an expectation's name has no slash; see raftmft expect list.")
+    return f"{ROUTE}/{quote(name or ' ', safe='')}"

@@ -1,0 +1,208 @@
+"""raftmft bench"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import secrets
+import sys
+import time
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlencode
+
+import click
+
+from raftmft.bench import bottleneck
+from raftmft.bench.bottleneck import Sample, analyze
+from raftmft.bench.cpu import cpu_s
+from raftmft.bench.mix import DEFAULT, Mix
+from raftmft.bench.run import Load, Plan
+from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.inputs import Duration, Read
+from raftmft.cli.common.output import print_json, print_table, progress
+from raftmft.cli.load.target import Target, found_or_started
+from raftmft.cli.server.dev import MAX_NODES
+from raftmft.errors import ConfigError, RaftmftError
+from raftmft.node.host.usage import host_busy_s, process_cpu_s
+from raftmft.text.display import counted
+
+BARS = "▁▂▃▄▅▆▇█"
+RATES = ("up_mb_s", "down_mb_s", "puts_s", "gets_s")
+USAGE_COLUMNS = {bottleneck.NODE: "node process", bottleneck.WORKER: "busiest worker", bottleneck.HOST: "host CPUs",
+                 bottleneck.DISK: "disk"}
+OBSERVE_LIMIT_S = 4.0
+
+
+class Sizes(Read):
+    """File sizes with their relative frequencies."""
+
+    name = "sizes"
+
+    def read(self, text: str) -> Mix:
+        """Parses a mix such as 4k:80,1m:20."""
+        return Mix.of(text)
+
+
+@click.command(epilog="Example: raftmft bench --sessions 64 --duration 5m -o json > a.json")
+@click.option("--user", help="Log in as this existing user. Requires --key.  [default: a temporary user]")
+@click.option("--key", type=click.Path(exists=True, dir_okay=False), help="File with the private SSH key of --user.")
+@click.option("--sessions", type=click.IntRange(1, 1000), default=32, show_default=True,
+              help="Number of concurrent sessions.")
+@click.option("--sizes", type=Sizes(), default=DEFAULT, show_default=True,
+              help="File sizes and their relative frequencies, as SIZE:WEIGHT pairs.")
+@click.option("--read", "read_share", type=click.FloatRange(0, 1), default=0.5, show_default=True,
+              help="The fraction of transfers that are downloads.")
+@click.option("--duration", type=Duration(days=1), default="60s", show_default=True, help="How long to measure.")
+@click.option("--cipher", help="The SSH cipher, as for ssh -c.  [default: negotiated]")
+@click.option("--dev", "dev_nodes", type=click.IntRange(1, MAX_NODES),
+              help="Start a temporary local cluster with this many nodes, and benchmark it.")
+@click.option("--compare", nargs=2, type=click.Path(exists=True, dir_okay=False), metavar="A.json B.json",
+              help="Compare two results that were saved with -o json, instead of measuring.")
+@node_options(required=False)
+def bench(client: Client | None, output: str, user: str | None, key: str | None, sessions: int, sizes: Mix,
+          read_share: float, duration: int, cipher: str | None, dev_nodes: int | None,
+          compare: tuple[str, str] | None) -> None:
+    """Benchmark a cluster with real SFTP sessions.
+
+    The OpenSSH client must be installed on this host. Sessions connect to each member in turn and are load-balanced
+    like any other session. The clients run on this host, so its CPU can limit the results. The report names the
+    busiest process of the cluster and the bottleneck.
+
+    Transfers that are in progress at the end are aborted, and all uploaded files are removed.
+    """
+    if compare is not None:
+        _compare(_read_result(compare[0]), _read_result(compare[1]), output)
+        return
+    if (user is None) != (key is None):
+        raise click.UsageError("give --user and --key together, or neither of them")
+    with found_or_started(client, dev_nodes, "bench", user, key) as target:
+        found = _measure(target, Plan(target.commands(cipher), f"raftmft-bench-{secrets.token_hex(4)}", sessions, sizes,
+                                      read_share, float(duration)))
+    found = {"version": 1, "cipher": cipher or "", "read": read_share, "wanted_sessions": sessions,
+             "sizes": dict(zip(map(str, sizes.sizes), sizes.weights, strict=True)), **found}
+    print_json(found) if output == "json" else _show(found)
+
+
+class _Observer:
+    """Observes a run through the admin API and this host's /proc. A node that does not respond does not end the run."""
+
+    def __init__(self, target: Target) -> None:
+        self._target, self._known = target, set[int]()
+
+    def member_of_newest(self) -> str:
+        """Returns the member that serves the most recently opened session, or "?"."""
+        rows = [row for row in self._rows("sessions", "sessions", user=self._target.user)
+                if row["id"] not in self._known]
+        self._known.update(row["id"] for row in rows)
+        return str(max(rows, key=lambda row: row["id"])["member"]) if rows else "?"
+
+    def sample(self, client_pids: Sequence[int]) -> Sample:
+        """Returns the usage counters. Members of earlier versions do not report any."""
+        return Sample(self._rows("usage", "members"), time.monotonic(), host_busy_s(),
+                      {pid: process_cpu_s(pid) for pid in (os.getpid(), *client_pids)})
+
+    def cpu_s(self) -> float:
+        """Returns the CPU time of a temporary cluster, or 0 for any other."""
+        return cpu_s(self._target.pids)
+
+    def _rows(self, route: str, key: str, **query: str) -> list[Any]:
+        path = f"/api/v1/{route}?{urlencode(query)}".rstrip("?")
+        try:
+            return list(self._target.client.call("GET", path, timeout_s=OBSERVE_LIMIT_S)[key])
+        except RaftmftError:
+            return []
+
+
+def _measure(target: Target, plan: Plan) -> dict[str, Any]:
+    status = target.client.get("/api/v1/status")
+    with progress("measuring") as tell:
+        load = Load(plan, _Observer(target), tell)
+        found = asyncio.run(load.run()).document()
+    running = sum(member["state"] != "dead" for member in status["members"])
+    first, last = load.samples
+    return found | analyze(first, last, found["puts_s"] + found["gets_s"], running, status["leader"] or "")
+
+
+# --- what is shown ---------------------------------------------------------------------------------------------------
+def _show(found: dict[str, Any]) -> None:
+    click.echo(f"{found['up_mb_s']} MB/s up, {found['down_mb_s']} MB/s down, {found['puts_s']} uploads/s, "
+               f"{found['gets_s']} downloads/s in {found['seconds']:.0f} s"
+               + (f", {found['cpu_s_per_gb']} s of CPU per GB" if "cpu_s_per_gb" in found else ""))
+    for error, times in found["errors"].items():
+        click.echo(f"{times} times: {error}")
+    if unfinished := sum(found["unfinished"].values()):
+        click.echo(f"{counted(unfinished, 'unfinished transfer')} at the end: counted in MB/s, but not as files")
+    if found["sessions_at_start"] < found["wanted_sessions"]:
+        click.echo(f"only {found['sessions_at_start']} of {found['wanted_sessions']} sessions were open at the start; "
+                   "a longer --duration allows more time for the logins")
+    click.echo(f"\n{_plot([sum(moved) for moved in found['each_second_mb']])}\n")
+    print_table(("member", "sessions", "MB/s up", "MB/s down", "uploads/s", "downloads/s"),
+                [(row["name"], row["sessions"], *(f"{row[rate]:.1f}" for rate in RATES)) for row in found["members"]])
+    click.echo()
+    print_table(("operation", "count", "p50 ms", "p95 ms", "p99 ms", "max ms"),
+                [(name, row["count"], *(f"{row[part]:.1f}" for part in ("p50", "p95", "p99", "max")))
+                 for name, row in found["latency_ms"].items()])
+    click.echo()
+    _show_usage(found)
+
+
+def _show_usage(found: dict[str, Any]) -> None:
+    percent = {(row["member"], row["kind"]): f"{row['utilization']:.0%}" for row in found["usage"]}
+    if members := sorted({member for member, _ in percent if member}):
+        print_table(("member", *USAGE_COLUMNS.values()),
+                    [(member, *(percent.get((member, kind), "-") for kind in USAGE_COLUMNS)) for member in members])
+        click.echo()
+    click.echo(f"Load generator: {percent.get(('', bottleneck.GENERATOR), '-')} of a core in its busiest process, "
+               f"{percent.get(('', bottleneck.GENERATOR_HOST), '-')} of this host's CPUs")
+    if process := found["busiest_process"]:
+        kind = "the node process" if process["kind"] == bottleneck.NODE else "a worker"
+        role = " (the leader)" if process["is_leader"] else ""
+        per_file = f", {process['cpu_ms_per_file']:.2f} ms of CPU per file" if process["cpu_ms_per_file"] else ""
+        click.echo(f"Busiest process: {kind} of {process['member']}{role}, {process['utilization']:.0%} of a core"
+                   f"{per_file}")
+    click.echo(f"Bottleneck: {found['bottleneck']['text']}")
+
+
+def _plot(values: Sequence[float]) -> str:
+    """Returns a sparkline of MB/s over time, with one bar for one or more seconds."""
+    width = min(60, os.get_terminal_size().columns - 20 if sys.stdout.isatty() else 60)
+    step = max(1, -(-len(values) // max(1, width)))
+    means = [sum(part) / len(part) for part in (values[at : at + step] for at in range(0, len(values), step))]
+    most = max(means, default=0.0)
+    marks = "".join(BARS[round(mean / most * (len(BARS) - 1))] if most else BARS[0] for mean in means)
+    return f"0 to {most:.0f} MB/s, one bar per {'second' if step == 1 else f'{step} s'}: {marks}"
+
+
+def _read_result(file: str) -> dict[str, Any]:
+    try:
+        found = json.loads(Path(file).read_text())
+        _rows(found)
+    except (ValueError, KeyError, TypeError, AttributeError):
+        raise ConfigError(f"{file} is not a result of raftmft bench; save one with -o json") from None
+    return dict(found)
+
+
+def _rows(found: dict[str, Any]) -> dict[str, float]:
+    cpu = {"CPU s/GB": float(found["cpu_s_per_gb"])} if "cpu_s_per_gb" in found else {}
+    if per_file_ms := (found.get("busiest_process") or {}).get("cpu_ms_per_file"):
+        cpu["busiest process, CPU ms/file"] = float(per_file_ms)
+    return {"MB/s up": float(found["up_mb_s"]), "MB/s down": float(found["down_mb_s"]),
+            "uploads/s": float(found["puts_s"]), "downloads/s": float(found["gets_s"]), **cpu,
+            **{f"{name}, {part} ms": float(row[part]) for name, row in found["latency_ms"].items()
+               for part in ("p50", "p99")}}
+
+
+def _compare(one: dict[str, Any], other: dict[str, Any], output: str) -> None:
+    before, after = _rows(one), _rows(other)
+    rows = [(name, before[name], after[name], round(after[name] / before[name], 2) if before[name] else None)
+            for name in before if name in after]
+    if output == "json":
+        print_json([{"name": name, "a": a, "b": b, "ratio": ratio} for name, a, b, ratio in rows])
+        return
+    changed = [name for name in ("sizes", "read", "wanted_sessions", "cipher") if one.get(name) != other.get(name)]
+    if changed:
+        click.echo(f"warning: the runs used different settings for {', '.join(changed)}", err=True)
+    print_table(("", "A", "B", "B/A"), rows)

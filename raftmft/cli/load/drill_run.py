@@ -1,0 +1,128 @@
+"""Runs one drill: the clients run on the event loop while a thread injects the fault."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import threading
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+from raftmft.cli.common.client import Conflict
+from raftmft.cli.load.drill_restore import try_restore
+from raftmft.cli.load.target import Target
+from raftmft.drill.traffic import Traffic
+from raftmft.drill.verdict import judge
+from raftmft.errors import RaftmftError
+
+CALM_S, POLL_S = 1.5, 0.2
+WELL_LIMIT_S, REFUSED_LIMIT_S = 600.0, 10.0
+"""A member of a busy cluster is often briefly not ready, so a refused fault is retried for REFUSED_LIMIT_S."""
+
+
+class NotBegun(RaftmftError):
+    """The cluster refused the fault, so nothing was affected."""
+
+
+@dataclass(frozen=True, slots=True)
+class DrillSettings:
+    """The settings of a drill. `member` is None to fail each in turn. `restore_options` go to raftmft restore."""
+
+    rate: int
+    fault_s: int
+    max_gap_s: float
+    member: str | None
+    restore_options: tuple[str, ...]
+
+
+def utc_now() -> str:
+    """Returns the current time in the format of reports."""
+    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
+
+
+class Drill:
+    """One drill. `turn` counts the drills of this kind, and `tell` reports progress."""
+
+    def __init__(self, target: Target, kind: str, turn: int, settings: DrillSettings,
+                 tell: Callable[[str], None]) -> None:
+        self._target, self._kind, self._turn, self._settings, self._tell = target, kind, turn, settings, tell
+        self._traffic = Traffic(target.commands(), f"raftmft-drill-{secrets.token_hex(4)}", settings.rate)
+        self._events: list[dict[str, Any]] = []
+        self._is_interrupted = threading.Event()
+
+    async def run(self) -> dict[str, Any]:
+        """Runs the drill and returns its section of the report. Raises RaftmftError if it could not start."""
+        began, errors, damage = utc_now(), [], None
+        async with self._traffic.flowing():
+            await asyncio.sleep(CALM_S)
+            try:
+                await asyncio.to_thread(self._act)
+            except RaftmftError as error:
+                if isinstance(error, NotBegun) and not self._events:
+                    raise
+                errors.append(str(error))
+            finally:
+                self._is_interrupted.set()
+            await asyncio.sleep(CALM_S)
+        self._tell("verifying the uploaded files")
+        try:
+            damage = await self._traffic.damage()
+        except (RaftmftError, TimeoutError) as error:
+            errors.append(f"the files could not be read back: {str(error) or 'no answer in time'}")
+        lost, torn = damage or ([], [])
+        return {"kind": self._kind, "began": began, "events": self._events, "read_back": damage is not None,
+                **judge(self._kind, self._traffic.record, lost, torn, errors, self._settings.max_gap_s)}
+
+    def _act(self) -> None:
+        status = self._target.client.get("/api/v1/status")
+        leader = status["leader"]
+        if leader is None:
+            raise NotBegun("the cluster has no leader; see raftmft status")
+        # Voters come first, because the failure of a non-voter does not test the quorum.
+        members = sorted(status["members"], key=lambda member: member.get("role") == "non-voter")
+        followers = [member["name"] for member in members if member["name"] != leader]
+        if self._kind == "restore-backup":
+            try_restore(self._target, dict(self._traffic.record.stored), self._settings.restore_options, self._note)
+        elif self._kind == "rolling-restart":
+            for name in (*followers, leader):
+                self._fail(name, "restart")
+        elif self._kind == "kill-leader":
+            self._fail(leader, "kill")
+        else:
+            names = followers if self._kind == "kill-node" and followers else [leader, *followers]
+            self._fail(self._settings.member or names[self._turn % len(names)], self._kind.removesuffix("-node"))
+
+    def _fail(self, name: str, fault: str) -> None:
+        """Injects a fault, and returns when the member has recovered."""
+        client, path = self._target.client, f"/api/v1/members/{name}/fault"
+        deadline = time.monotonic() + REFUSED_LIMIT_S
+        while not self._is_interrupted.is_set():
+            try:
+                client.call("POST", path, {"kind": fault, "seconds": self._settings.fault_s})
+                break
+            except Conflict as refusal:
+                if time.monotonic() > deadline:
+                    raise NotBegun(str(refusal)) from None
+                time.sleep(5 * POLL_S)
+        self._note(f"{fault} of {name} begins")
+        deadline = time.monotonic() + self._settings.fault_s + WELL_LIMIT_S
+        while why := self._why_unwell(path):  # even if interrupted: the node may be needed for cleanup
+            if time.monotonic() > deadline:
+                raise RaftmftError(f"{name} has not recovered after {WELL_LIMIT_S:g} s: {why}")
+            time.sleep(POLL_S)
+        self._note(f"{name} has recovered")
+
+    def _why_unwell(self, path: str) -> str:
+        try:
+            told = self._target.client.get(path)
+            status = self._target.client.get("/api/v1/status")
+        except RaftmftError as error:
+            return str(error)
+        away = [f"{m['name']} is {m['state']}" for m in status["members"] if m["state"] != "alive"]
+        return str(told["fault"] or told["not_ready"] or ", ".join(away))
+
+    def _note(self, what: str) -> None:
+        self._events.append({"at_s": round(time.monotonic() - self._traffic.record.began, 1), "what": what})
+        self._tell(what)

@@ -1,0 +1,131 @@
+"""Provides the cluster and the user that `bench` and `drill` run their load against."""
+
+from __future__ import annotations
+
+import json
+import secrets
+import shutil
+import subprocess
+import tempfile
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+import click
+
+from raftmft.cli.common.client import Client
+from raftmft.cli.common.output import progress
+from raftmft.cli.server.dev import start_limit_s
+from raftmft.coordination.routing import SERVING
+from raftmft.core.identity.credentials.host_keys import PREVIOUS
+from raftmft.errors import ConfigError, RaftmftError
+from raftmft.interpreter import python_command
+from raftmft.node.keys.sshkeys import make_ssh_key
+
+DEV_GRACE_S = 30.0
+"""Added to the time limit of `raftmft dev`, so that it reports its own error first."""
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """A cluster and one of its users. `pids` are its node processes, if all of them run on this host."""
+
+    client: Client
+    user: str
+    key: Path
+    known_hosts: Path
+    addresses: Sequence[tuple[str, int]]
+    pids: Sequence[int] = ()
+
+    def commands(self, cipher: str | None = None) -> list[list[str]]:
+        """Returns an ssh command line for each address."""
+        return [_ssh(self, address, cipher) for address in self.addresses]
+
+
+@contextmanager
+def found_or_started(client: Client | None, dev_nodes: int | None, purpose: str, user: str | None = None,
+                     key: str | None = None) -> Iterator[Target]:
+    """Yields the client's cluster, or a temporary one of `dev_nodes`. Without `user`, creates a temporary user."""
+    require_ssh()
+    with tempfile.TemporaryDirectory(prefix=f"raftmft-{purpose}-") as name:
+        folder = Path(name)
+        with _dev(folder, dev_nodes) if dev_nodes else _running(client, folder, purpose, user, key) as target:
+            yield target
+
+
+def require_ssh() -> None:
+    """Raises ConfigError unless the OpenSSH client is installed."""
+    if shutil.which("ssh") is None:
+        raise ConfigError("ssh was not found on this host; install the OpenSSH client")
+
+
+def write_known_hosts(target: Target) -> None:
+    """Writes the cluster's host keys to the target's known_hosts file."""
+    lines = [row["line"] for row in target.client.get("/api/v1/hostkeys")["host_keys"] if row["state"] != PREVIOUS]
+    target.known_hosts.write_text("".join(
+        f"[{host}]:{port},{host} {line}\n" for host, port in target.addresses for line in lines))
+
+
+def _ssh(target: Target, address: tuple[str, int], cipher: str | None) -> list[str]:
+    host, port = address
+    options = {"BatchMode": "yes", "IdentitiesOnly": "yes", "StrictHostKeyChecking": "yes",
+               "UserKnownHostsFile": f'"{target.known_hosts}"', "GlobalKnownHostsFile": "/dev/null",
+               "LogLevel": "ERROR", "ConnectTimeout": "10"}
+    return ["ssh", "-F", "/dev/null", "-i", str(target.key), "-l", target.user, "-p", str(port),
+            *(word for name, value in options.items() for word in ("-o", f"{name}={value}")),
+            *(("-c", cipher) if cipher else ()), "-s", "--", host, "sftp"]
+
+
+@contextmanager
+def _running(client: Client | None, folder: Path, purpose: str, user: str | None, key: str | None) -> Iterator[Target]:
+    """Yields a cluster that is already running."""
+    if client is None:
+        raise click.UsageError("no cluster specified; give --data-dir or --admin of a running node, or --dev 3.")
+    addresses = [(str(member["host"]), int(member["sftp_port"])) for member in client.get("/api/v1/members")["members"]
+                 if member["mode"] in SERVING]
+    if not addresses:
+        raise RaftmftError("no member accepts sessions; see raftmft status")
+    target = Target(client, user or f"{purpose}-{secrets.token_hex(4)}", Path(key or folder / "key").absolute(),
+                    folder / "known_hosts", addresses)
+    write_known_hosts(target)
+    if key is not None:
+        yield target
+        return
+    private, public = make_ssh_key()
+    target.key.touch(0o600)
+    target.key.write_bytes(private)
+    client.call("POST", "/api/v1/users", {"name": target.user, "keys": [public]})
+    try:
+        yield target
+    finally:
+        try:
+            client.call("DELETE", f"/api/v1/users/{target.user}")
+        except RaftmftError as error:
+            raise RaftmftError(f"{error}; later run raftmft user remove {target.user}") from None
+
+
+@contextmanager
+def _dev(folder: Path, nodes: int) -> Iterator[Target]:
+    """Runs a local cluster for the duration of the block."""
+    about = folder / "cluster" / "cluster.json"
+    with open(folder / "dev.log", "wb") as log:
+        process = subprocess.Popen(python_command("-m", "raftmft", "dev", "--nodes", str(nodes), "--dir",
+                                                  str(about.parent)), stdout=log, stderr=log, start_new_session=True)
+    try:
+        with progress(f"starting {nodes} nodes"):
+            deadline = time.monotonic() + start_limit_s(nodes) + DEV_GRACE_S
+            while not about.exists():
+                if process.poll() is not None or time.monotonic() > deadline:
+                    said = (folder / "dev.log").read_text(errors="replace").strip().splitlines()
+                    raise RaftmftError(f"the cluster did not start: {said[-1] if said else 'it printed no error'}")
+                time.sleep(0.05)
+        table = json.loads(about.read_text())
+        yield Target(Client(table["nodes"][0]["data_dir"], None), table["users"][0]["name"],
+                     Path(table["users"][0]["key"]), Path(table["known_hosts"]),
+                     [(host, int(port)) for host, _, port in (node["sftp"].rpartition(":") for node in table["nodes"])],
+                     [node["pid"] for node in table["nodes"]])
+    finally:
+        process.terminate()
+        process.wait()

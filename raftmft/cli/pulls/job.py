@@ -1,0 +1,221 @@
+"""raftmft job: the settings of pull jobs. job_runs.py has the commands for their runs and files."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.impact import Preview, previewed
+from raftmft.cli.common.inputs import Read
+from raftmft.cli.common.output import print_json, print_table, say, size_text
+from raftmft.cli.common.suggestions import CommandGroup
+from raftmft.cli.common.terms import given, print_terms
+from raftmft.cli.pulls import job_runs
+from raftmft.cli.pulls.job_runs import JOBS, print_failures, route_of, second
+from raftmft.text.amounts import duration_of, duration_text
+from raftmft.text.display import counted, one_line
+
+
+class _Period(Read):
+    """A duration in seconds, or 0 for "none"."""
+
+    name = "duration"
+
+    def read(self, text: str) -> int:
+        """Returns the duration in seconds."""
+        return 0 if text.strip().lower() in ("none", "0") else duration_of(text)
+
+
+_OPTIONS = (
+    click.option("--connection", metavar="NAME", help="The partner's server; see 'raftmft connection list'."),
+    click.option("--from", "from", metavar="DIRECTORY",
+                 help="The directory on that server. A relative path begins at the connection's directory.  "
+                      "[default: .]"),
+    click.option("--names", "--pattern", metavar="PATTERNS",
+                 help="The file names, such as '*.xml,!test*' (! excludes). Temporary names are never taken.  "
+                      "[default: any name]"),
+    click.option("--recursive/--no-recursive", default=None,
+                 help="Whether to take the files of subdirectories too.  [default: no]"),
+    click.option("--user", metavar="NAME",
+                 help="The user whose uploads the files become. That user's rights, quota and rules apply."),
+    click.option("--to", metavar="DIRECTORY", help="The target directory, as that user sees it.  [default: /]"),
+    click.option("--every", metavar="DURATION", help="Run at this interval, such as 5m."),
+    click.option("--schedule", metavar="CRON",
+                 help="Instead of --every: a cron expression, such as '*/10 6-18 * * mon-fri Europe/Berlin'; "
+                      "'none' to run only with 'raftmft job run'."),
+    click.option("--stable-for", "stable_for_s", type=_Period(), metavar="DURATION",
+                 help="Take a file once it has not changed for this time; 0 to take it at once.  [default: 30s]"),
+    click.option("--marker", metavar="NAME",
+                 help="Take a file only once this file exists beside it, such as '{{name}}.done' or '{{stem}}.ok'; "
+                      "'none' for no marker."),
+    click.option("--after", type=click.Choice(["keep", "delete", "move"], case_sensitive=False),
+                 help="What to do with the remote file once it is stored here.  [default: keep]"),
+    click.option("--move-to", metavar="DIRECTORY", help="With --after move: the directory on the partner's server."),
+    click.option("--if-exists", type=click.Choice(["rename", "replace", "skip"], case_sensitive=False),
+                 help="What to do if the target directory has a file of that name. rename keeps both.  "
+                      "[default: rename]"),
+    click.option("--enabled/--disabled", default=None, help="Whether the job runs on its schedule."),
+)
+
+
+def _options(command: Any) -> Any:
+    for option in reversed(_OPTIONS):
+        command = option(command)
+    return command
+
+
+@click.group(cls=CommandGroup, epilog="Example: raftmft job add statements --connection bank --user acme --every 5m")
+def job() -> None:
+    """Fetch files from partners' servers on a schedule.
+
+    A pull job takes each remote file exactly once, and stores it as an upload of a user. Only then does it delete or
+    move the remote file, if you ask for that. Add the server first, with 'raftmft connection add'.
+    """
+
+
+@job.command(epilog="Example: raftmft job add statements --connection bank --from out --names '*.xml' --user acme "
+                    "--to /statements --every 5m --after delete")
+@click.argument("name")
+@_options
+@node_options
+def add(client: Client, output: str, name: str, **fields: Any) -> None:
+    """Add a pull job.
+
+    NAME is the name of the new job. It needs --connection and --user. Without --every or --schedule, it runs only with
+    'raftmft job run'. To check it before it takes anything, add it with --disabled and use 'raftmft job run --dry-run'.
+    """
+    _report(output, client.call("POST", JOBS, {"name": name, **_body(fields)}), name, "added")
+
+
+@job.command("set", epilog="Example: raftmft job set statements --after move --move-to done")
+@click.argument("name")
+@_options
+@node_options
+def set_job(client: Client, output: str, name: str, **fields: Any) -> None:
+    """Change a pull job.
+
+    NAME is the job. Settings that you omit are kept, and so are its runs and the records of the files that it has
+    taken.
+    """
+    _report(output, client.call("PATCH", route_of(name), _body(fields, needed=True)), name, "changed")
+
+
+@job.command(epilog="Example: raftmft job enable statements")
+@click.argument("name")
+@node_options
+def enable(client: Client, output: str, name: str) -> None:
+    """Let the pull job NAME run on its schedule."""
+    _report(output, client.call("PATCH", route_of(name), {"enabled": True}), name, "enabled")
+
+
+@job.command(epilog="Example: raftmft job disable statements")
+@click.argument("name")
+@node_options
+def disable(client: Client, output: str, name: str) -> None:
+    """Stop the scheduled runs of the pull job NAME.
+
+    A run in progress is cancelled. The job keeps its records, so it takes no file twice when you enable it again.
+    """
+    _report(output, client.call("PATCH", route_of(name), {"enabled": False}), name, "disabled")
+
+
+@job.command("list", epilog="Example: raftmft job list")
+@node_options
+def list_jobs(client: Client, output: str) -> None:
+    """List the pull jobs with their last and next runs."""
+    jobs = client.get(JOBS)["jobs"]
+    if output == "json":
+        print_json(jobs)
+        return
+    if not jobs:
+        click.echo("There are no pull jobs; add one with raftmft job add.")
+        return
+    print_table(("name", "state", "last run", "next run", "connection", "result"), [
+        (one["name"], one["state"], second(one["last_run"] and one["last_run"]["began"]),
+         "running" if one["running"] else second(one["next_run"]), one["connection"],
+         one["last_run"] and one["last_run"]["text"]) for one in jobs])
+    for one in jobs:
+        _print_problems(one)
+
+
+@job.command(epilog="Example: raftmft job show statements")
+@click.argument("name")
+@node_options
+def show(client: Client, output: str, name: str) -> None:
+    """Show the settings and the last run of the pull job NAME."""
+    one = client.get(route_of(name))
+    if output == "json":
+        print_json(one)
+        return
+    last, running = one["last_run"], one["running"]
+    print_terms({
+        "name": one["name"], "state": one["state"], "connection": one["connection"],
+        "from": (one["from"] or ".") + ", with subdirectories" * one["recursive"], "names": one["names"],
+        "user": one["user"], "to": one["to"] + (one["location"] and f" ({one['location']})"),
+        "schedule": one["schedule"] or "none", "takes_a_file": _readiness(one),
+        "afterwards": f"move to {one['move_to']}" if one["after"] == "move" else one["after"],
+        "if_exists": one["if_exists"],
+        "running": running and f"run {running['id']} on {running['member']}: {running['text']}",
+        "last_run": last and f"{second(last['began'])}, {last['state']}: {last['text']}",
+        "last_success": second(one["last_success"]), "next_run": second(one["next_run"]),
+        "taken_in_total": f"{counted(one['files'], 'file')}, {size_text(one['bytes'])}"})
+    if last:
+        print_failures(last)
+    _print_problems(one)
+
+
+@job.command(epilog="Example: raftmft job remove statements")
+@click.argument("name")
+@node_options
+@previewed
+def remove(client: Client, output: str, preview: Preview, name: str) -> None:
+    """Remove a pull job, its runs and its records.
+
+    NAME is the job. The files that it has fetched are kept. A new job takes again whatever is still on the partner's
+    server; to avoid that, use 'raftmft job disable' or 'raftmft job set' instead.
+    """
+    route = route_of(name)
+    preview.confirm("job remove", f"Remove the job {name}?", name=name)
+    say(output, client.call("DELETE", route), f"job {name} removed")
+
+
+for _command in job_runs.COMMANDS:
+    job.add_command(_command)
+
+
+def _body(fields: dict[str, Any], *, needed: bool = False) -> dict[str, Any]:
+    """An empty value is usually an unset shell variable, which must not select another directory."""
+    if empty := [name for name, value in fields.items() if value == ""]:
+        raise click.UsageError(f"--{empty[0].replace('_', '-')} is empty; give it a value.")
+    if (every := fields.pop("every")) is not None:
+        if fields["schedule"] is not None:
+            raise click.UsageError("give --every or --schedule, not both.")
+        fields["schedule"] = every
+    return given(fields, needed=needed)
+
+
+def _report(output: str, value: dict[str, Any], name: str, deed: str) -> None:
+    if value["next_run"]:
+        outlook = f"; its {'first' if deed == 'added' else 'next'} run is at {second(value['next_run'])}"
+    elif not value["enabled"]:
+        outlook = "" if deed == "disabled" else f"; it is disabled until you run: raftmft job enable {name}"
+    elif value["schedule"]:
+        outlook = "; it does not run while the cluster is paused (see raftmft status)"
+    else:
+        outlook = f"; it has no schedule, so start it with: raftmft job run {name}"
+    say(output, value, f"job {name} {deed}{outlook}")
+    for line in value["warnings"]:
+        click.echo(f"warning: {one_line(line)}", err=True)
+
+
+def _readiness(one: dict[str, Any]) -> str:
+    if one["marker"]:
+        return f"when {one['marker']} exists"
+    return f"when it has not changed for {duration_text(one['stable_for_s'])}" if one["stable_for_s"] else "at once"
+
+
+def _print_problems(one: dict[str, Any]) -> None:
+    for line in one["problems"]:
+        click.echo(one_line(f"job {one['name']} cannot run: {line}"))

@@ -1,0 +1,1 @@
+"""Commands for rules, their events and inspection."""

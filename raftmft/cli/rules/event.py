@@ -1,0 +1,117 @@
+"""raftmft event"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.impact import Preview, previewed
+from raftmft.cli.common.output import print_json, print_table, say
+from raftmft.cli.common.suggestions import CommandGroup
+from raftmft.cli.common.terms import given, print_terms
+from raftmft.cli.rules.rule import subject
+from raftmft.text.display import counted
+
+_ID = click.IntRange(min=1)
+LIMIT_S = 120.0
+
+
+def _which(command: Any) -> Any:
+    command = click.option("--waiting", is_flag=True,
+                           help="With --rule: include events that have not failed yet.")(command)
+    command = click.option("--rule", metavar="NAME", help="Select all failed events of this rule.")(command)
+    return click.argument("id", type=_ID, required=False)(command)
+
+
+@click.group(cls=CommandGroup, epilog="Example: raftmft event list --failed")
+def event() -> None:
+    """List, retry and drop the events of rules.
+
+    An event is one run of a rule's actions, such as for one uploaded file.
+    """
+
+
+@event.command("list", epilog="Example: raftmft event list --rule orders --waiting")
+@click.option("--failed", "state", flag_value="failed",
+              help="Only events that have failed and are not retried automatically.")
+@click.option("--waiting", "state", flag_value="waiting", help="Only events that are queued or being retried.")
+@click.option("--rule", metavar="NAME", help="Only events of this rule.")
+@click.option("--before", type=_ID, metavar="ID", help="Only events older than the one with this ID.")
+@click.option("--limit", type=click.IntRange(1, 10_000), default=100, show_default=True,
+              help="Maximum number of events to list.")
+@node_options
+def list_events(client: Client, output: str, **query: Any) -> None:
+    """List events, newest first.
+
+    If an event is blocked, the list shows what it is waiting for. The last 10,000 completed events are kept.
+    """
+    value = client.get("/api/v1/events", **{name: one or None for name, one in query.items()})
+    if output == "json":
+        print_json(value["events"])
+    else:
+        print_table(("id", "time", "rule", "state", "of", "error"), [
+            (one["id"], one["facts"]["time"][:19] + "Z", one["rule"], one["state"], subject(one["facts"]),
+             f"waits for {one['waits_for']}" if one.get("waits_for") else one["error"]) for one in value["events"]])
+    if value["more"]:
+        click.echo(f"there are more: add --before {value['events'][-1]['id']}", err=True)
+    if value["missed"]:
+        click.echo(f"{counted(value['missed'], 'event')} missed because of a full queue; see raftmft rule "
+                   "list", err=True)
+
+
+@event.command(epilog="Example: raftmft event show 17")
+@click.argument("number", metavar="ID", type=_ID)
+@node_options
+def show(client: Client, output: str, number: int) -> None:
+    """Show an event's details, member, progress and attempts.
+
+    ID is a number from 'raftmft event list'.
+    """
+    value = client.get(f"/api/v1/events/{number}")
+    if output == "json":
+        print_json(value)
+        return
+    print_terms({**value, **value["facts"], "owner": value["member"]}, ("facts", "date", "stem", "name", "history"))
+    if history := value.get("history"):  # an older node does not report it
+        click.echo()
+        print_table(("time", "step", "attempt", "action", "state", "answer"), [
+            (one["time"][:19] + "Z", one["step"], one["attempt"], one["action"], one["state"], one["answer"] or None)
+            for one in history])
+
+
+@event.command(epilog="Example: raftmft event retry --rule orders")
+@_which
+@node_options
+def retry(client: Client, output: str, **which: Any) -> None:
+    """Retry events now.
+
+    Select one event by its ID, or the failed events of a rule with --rule. They run with the rule's current actions.
+    """
+    _check(which)
+    _ask(client, output, "retry", which, "queued for retry")
+
+
+@event.command(epilog="Example: raftmft event drop 17")
+@_which
+@node_options
+@previewed
+def drop(client: Client, output: str, preview: Preview, **which: Any) -> None:
+    """Delete events without running their remaining actions.
+
+    Select one event by its ID, or the failed events of a rule with --rule. This cannot be undone.
+    """
+    _check(which)
+    preview.confirm("event drop", "Drop these events?", **which)
+    _ask(client, output, "drop", which, "dropped")
+
+
+def _check(which: dict[str, Any]) -> None:
+    if (which["id"] is None) == (which["rule"] is None):
+        raise click.UsageError("give either an ID or --rule.")
+
+
+def _ask(client: Client, output: str, verb: str, which: dict[str, Any], done: str) -> None:
+    value = client.call("POST", f"/api/v1/events/{verb}", given(which), timeout_s=LIMIT_S)
+    say(output, value, f"{counted(value['events'], 'event')} {done}")

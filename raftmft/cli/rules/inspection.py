@@ -1,0 +1,63 @@
+"""raftmft inspection"""
+
+from __future__ import annotations
+
+import click
+
+from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.impact import Preview, previewed
+from raftmft.cli.common.output import print_json, print_table
+from raftmft.cli.common.suggestions import CommandGroup
+
+_ID = click.argument("number", metavar="ID", type=click.IntRange(1, 1 << 53))
+
+
+@click.group(cls=CommandGroup, epilog="Example: raftmft inspection list")
+def inspection() -> None:
+    """Manage uploads that are pending inspection.
+
+    An inspection rule can keep an upload from being published until a scanner has accepted it.
+    """
+
+
+@inspection.command("list", epilog="Example: raftmft inspection list -o json")
+@click.option("--limit", type=click.IntRange(1, 10_000), default=100, show_default=True,
+              help="Maximum number of files to list.")
+@node_options
+def list_pending(client: Client, output: str, limit: int) -> None:
+    """List the files that are pending inspection, oldest first."""
+    found = client.get(f"/api/v1/inspections?limit={limit}")
+    if output == "json":
+        print_json(found["held"])
+    else:
+        print_table(("id", "since", "user", "file", "bytes", "rules", "error"), [
+            (one["id"], one["since"], one["user"], one["file"], one["size"], ",".join(one["rules"]), one["error"])
+            for one in found["held"]])
+    if found["total"] > limit:
+        click.echo(f"{found['total']} files are pending; raise --limit to see more", err=True)
+
+
+@inspection.command(epilog="Example: raftmft inspection release 4711")
+@_ID
+@node_options
+def release(client: Client, output: str, number: int) -> None:
+    """Publish a pending file without waiting for a verdict.
+
+    ID is a number from 'raftmft inspection list'.
+    """
+    done = client.call("POST", "/api/v1/inspections/release", {"id": number})
+    print_json(done) if output == "json" else click.echo(f"pending file {number} published")
+
+
+@inspection.command(epilog="Example: raftmft inspection drop 4711")
+@_ID
+@node_options
+@previewed
+def drop(client: Client, output: str, preview: Preview, number: int) -> None:
+    """Delete a pending file.
+
+    ID is a number from 'raftmft inspection list'. The uploader is not notified.
+    """
+    preview.confirm("inspection drop", f"Delete pending file {number}?", id=number)
+    done = client.call("POST", "/api/v1/inspections/drop", {"id": number})
+    print_json(done) if output == "json" else click.echo(f"pending file {number} deleted")

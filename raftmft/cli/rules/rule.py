@@ -1,0 +1,281 @@
+"""raftmft rule"""
+
+from __future__ import annotations
+
+import shlex
+from itertools import zip_longest
+from typing import Any
+from urllib.parse import quote
+
+import click
+
+from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.impact import Preview, previewed
+from raftmft.cli.common.inputs import Size
+from raftmft.cli.common.output import output_option, print_json, print_table, say
+from raftmft.cli.common.references import option_text
+from raftmft.cli.common.suggestions import CommandGroup
+from raftmft.cli.common.terms import given, print_terms
+from raftmft.core.rules.triggers import INSPECT, TRIGGERS
+from raftmft.errors import RaftmftError
+from raftmft.node.config.common.references import in_option
+from raftmft.text.display import one_line
+
+CONTACT_TIMEOUT_S = 90.0
+"""Longer than the node's limit for one test."""
+_OPTIONS = (
+    click.option("--on", multiple=True, type=click.Choice(TRIGGERS), metavar="TRIGGER",
+                 help=f"The trigger, one of: {', '.join(TRIGGERS)}. Can be repeated."),
+    click.option("--do", "actions", multiple=True, metavar="ACTION",
+                 help="An action with its options, such as 'webhook url=URL secret=@FILE' or 'move to=/:FOLDER/'. The "
+                      "other actions are command, mail, report, copy, rename, delete, push, amqp, kafka, decrypt and "
+                      "encrypt. Repeat the option to run several in order. @FILE is replaced by the content of a file, "
+                      "and @env:NAME by an environment variable."),
+    click.option("--schedule", metavar="CRON",
+                 help="When to run, as a cron expression with an optional time zone, such as '30 6 * * mon-fri "
+                      "Europe/Berlin'."),
+    *(click.option(f"--{what}", f"{what}s", multiple=True, metavar="NAME",
+                   help=f"Match only this {what}. Can be repeated; 'none' removes the condition.")
+      for what in ("user", "group", "folder")),
+    click.option("--names", metavar="PATTERNS",
+                 help="Match only these file names, such as *.csv,!tmp*; 'none' removes the condition."),
+    click.option("--min-size", "min_bytes", type=Size(), metavar="SIZE",
+                 help="Match only files of at least this size."),
+    click.option("--max-size", "max_bytes", type=Size(), metavar="SIZE", help="Match only files of at most this size."),
+    click.option("--networks", metavar="NETWORKS",
+                 help="Match only clients from these networks; 'none' removes the condition."),
+    click.option("--protocols", metavar="PROTOCOLS",
+                 help="Match only clients that use these protocols, such as https; 'none' removes the condition."),
+    click.option("--attempts", type=click.IntRange(1, 10_000), metavar="N",
+                 help="Maximum number of attempts for an action.  [default: 100, which takes about 17 hours]"),
+    click.option("--parallel", type=click.IntRange(1, 64), metavar="N",
+                 help="Number of events that each member processes concurrently. The events of one session run in "
+                      "order.  [default: 8]"),
+    click.option("--restorable", metavar="PERIOD",
+                 help="How long a file that the rule deletes or replaces after a download stays in the trash, even "
+                      "without a retention policy; 'off' leaves that to the policy.  [default: 7d]"),
+    click.option("--hold/--wait", default=None,
+                 help="For the inspect trigger, whose actions are command, http and icap: --hold acknowledges the "
+                      "upload and keeps the file pending until the verdict; --wait makes the client wait for the "
+                      "verdict.  [default: wait]"),
+    click.option("--quarantine", metavar="FOLDER",
+                 help="For the inspect trigger: the folder that receives rejected files; 'none' deletes them."),
+    click.option("--enabled/--disabled", default=None, help="Whether the rule creates events."),
+    click.option("--note", metavar="TEXT", help="A note for other administrators."),
+)
+
+
+def _rule_options(command: Any) -> Any:
+    for option in reversed(_OPTIONS):
+        command = option(command)
+    return command
+
+
+@click.group(cls=CommandGroup,
+             epilog="Example: raftmft rule add orders --on upload --do 'webhook url=https://example.com/in'")
+def rule() -> None:
+    """Manage rules that run actions on events or on a schedule.
+
+    A rule has triggers (such as an upload or a login), optional conditions, and actions. Each event is handled by one
+    member, not by every node.
+    """
+
+
+@rule.command(epilog="Example: raftmft rule add orders --on upload --folder inbox --do 'move to=/:work/{{user}}/'")
+@click.argument("name")
+@_rule_options
+@node_options
+def add(client: Client, output: str, name: str, **fields: Any) -> None:
+    """Add a rule.
+
+    NAME is the name of the new rule. Give its triggers with --on or --schedule, and its actions with --do.
+    """
+    _report(output, client.call("POST", "/api/v1/rules", {"name": name, **_body(fields)}), f"rule {name} added")
+
+
+@rule.command("list", epilog="Example: raftmft rule list")
+@node_options
+def list_rules(client: Client, output: str) -> None:
+    """List the rules, their event counts and any problems."""
+    rules = client.get("/api/v1/rules")["rules"]
+    if output == "json":
+        print_json(rules)
+        return
+    counts = ("waiting", "failed", "done", "missed")
+    print_table(("name", "on", "does", *counts), [
+        (one["name"], ",".join(one["on"]) if one["enabled"] else "(disabled)",
+         ",".join(line.split()[0] for line in one["actions"]), *map(one.get, counts)) for one in rules])
+    for one in rules:
+        _print_problems(one)
+
+
+@rule.command(epilog="Example: raftmft rule show orders")
+@click.argument("name")
+@node_options
+def show(client: Client, output: str, name: str) -> None:
+    """Show a rule without its secrets.
+
+    Prints the settings of the rule NAME, the file that each action receives, and any warnings.
+    """
+    value = client.get(_route(name))
+    if output == "json":
+        print_json(value)
+        return
+    print_terms({**value, "disabled": not value["enabled"]},
+                ("actions", "steps", "version", "inputs", "warnings", "problems", "enabled"))
+    _print_steps(value)
+    _print_problems(value)
+    _warn(value)
+
+
+@rule.command("set", epilog="Example: raftmft rule set orders --names '*.csv,*.xml'")
+@click.argument("name")
+@_rule_options
+@node_options
+def set_rule(client: Client, output: str, name: str, **fields: Any) -> None:
+    """Change a rule.
+
+    NAME is the rule. Settings that you omit are kept. Events that are already waiting keep their old actions until you
+    run 'raftmft event retry'.
+    """
+    _report(output, client.call("PATCH", _route(name), _body(fields)), f"rule {name} changed")
+
+
+@rule.command(epilog="Example: raftmft rule remove orders")
+@click.argument("name")
+@node_options
+@previewed
+def remove(client: Client, output: str, preview: Preview, name: str) -> None:
+    """Remove a rule.
+
+    All events of the rule NAME must be completed or dropped first.
+    """
+    preview.confirm("rule remove", f"Remove the rule {name}?", name=name)
+    say(output, client.call("DELETE", _route(name)), f"rule {name} removed")
+
+
+@rule.command(epilog="Example: raftmft rule test orders --index 4711")
+@click.argument("name")
+@click.option("--index", type=click.IntRange(min=1), metavar="INDEX",
+              help="The index of an audit record, from 'raftmft audit query'.")
+@click.option("--event", type=click.IntRange(min=1), metavar="ID",
+              help="The ID of an event of any rule, from 'raftmft event list'.")
+@click.option("--contact", is_flag=True,
+              help="Test the actions for real: send each receiver a message that is marked as a test, run programs and "
+                   "scanners on a sample, and check logins, keys and targets. No file is changed.")
+@click.option("--step", type=click.IntRange(min=1), metavar="N", help="With --contact: test only the Nth action.")
+@node_options
+def test(client: Client, output: str, name: str, index: int | None, event: int | None, contact: bool,
+         step: int | None) -> None:
+    """Show what a rule would do, or test its receivers.
+
+    Evaluates the rule NAME against an audit record (--index) or an event (--event), without running it. With --contact,
+    the node contacts the receiver of each action instead, and the exit status is 1 if a test fails.
+    """
+    if contact:
+        if index or event:
+            raise click.UsageError("--contact uses a sample file; omit --index and --event.")
+        _contact(client, output, name, step)
+        return
+    if step:
+        raise click.UsageError("--step needs --contact.")
+    if (index is None) == (event is None):
+        raise click.UsageError("give either --index or --event.")
+    tests = client.get(f"{_route(name)}/test", index=index, event=event)["tests"]
+    if output == "json":
+        print_json(tests)
+        return
+    for one in tests:
+        verdict = f"no action, because it does not meet '{one['unmet']}'" if one["unmet"] else "the rule would"
+        click.echo(one_line(f"{subject(one['facts'])}: {verdict}"))
+        _print_steps(one)
+
+
+@rule.command(epilog="Example: raftmft rule secret > hook.secret")
+@output_option
+def secret(output: str) -> None:
+    """Generate a secret for signing webhooks.
+
+    The secret has the whsec_ format of Standard Webhooks. This command does not need a cluster.
+    """
+    from raftmft.features.rules.actions.webhook import new_secret
+
+    text = new_secret()
+    say(output, {"secret": text}, text)
+
+
+def subject(facts: dict[str, Any]) -> str:
+    """Returns a short description of what an event is about."""
+    return f"{facts['event']} {facts['file'] or facts['user'] or facts['detail']}"
+
+
+def _contact(client: Client, output: str, name: str, only_step: int | None) -> None:
+    plans = {kind["name"]: kind["test"] for kind in client.get("/api/v1/rule-schema")["kinds"]}
+    value, results = client.get(_route(name)), []
+    if not (steps := [step for step in value["steps"] if only_step in (None, step["stored"])]):
+        raise click.UsageError(f"the rule has no action {only_step}; see raftmft rule show.")
+    for step in steps:
+        plan = plans[step["kind"]]
+        if output != "json":
+            click.echo(f"{step['stored']}. {step['kind']}: {plan or 'There is nothing to test.'}")
+        if plan:
+            body = {"step": step, "rule": value["name"], "inspect": INSPECT in value["on"]}
+            result = client.call("POST", "/api/v1/action-test", body, timeout_s=CONTACT_TIMEOUT_S)
+            results.append({"step": step["stored"], "kind": step["kind"], **result})
+            if output != "json":
+                click.echo(f"   {'ok' if result['ok'] else 'failed'}: {one_line(result['text'])}")
+    if output == "json":
+        print_json(results)
+    if failed := [str(result["step"]) for result in results if not result["ok"]]:
+        raise RaftmftError(f"the test of action {', '.join(failed)} failed")
+
+
+def _report(output: str, value: dict[str, Any], text: str) -> None:
+    say(output, value, text)
+    _warn(value)
+
+
+def _warn(value: dict[str, Any]) -> None:
+    for line in value.get("warnings", ()):  # a member of an earlier version has none
+        click.echo(f"warning: {one_line(line)}", err=True)
+
+
+def _print_problems(value: dict[str, Any]) -> None:
+    for line in value.get("problems", ()):  # earlier versions do not report them
+        click.echo(one_line(f"rule {value['name']} is broken: {line}"))
+
+
+def _print_steps(value: dict[str, Any]) -> None:
+    for number, (line, file) in enumerate(zip_longest(value["actions"], value.get("inputs", ())), 1):
+        click.echo(f"{number}. {one_line(line)}" + (f"\n   gets {file}" if file else ""))
+
+
+def _route(name: str) -> str:
+    return f"/api/v1/rules/{quote(name or ' ', safe='')}"
+
+
+def _body(fields: dict[str, Any]) -> dict[str, Any]:
+    if "" in (fields["names"], fields["networks"], fields.get("protocols")):
+        raise click.UsageError("a condition is empty; write none to remove it.")
+    secrets: dict[str, str] = {}
+    actions = tuple(_resolved(line, secrets) for line in fields["actions"])
+    return given({**fields, "actions": actions, "secrets": secrets or None}, needed=True)
+
+
+def _resolved(line: str, secrets: dict[str, str]) -> str:
+    """Replaces each @FILE and @env:NAME by its text.
+
+    The node refuses a secret that begins with @ as unresolved, so such a text is also added to `secrets`.
+    """
+    try:
+        pairs = [word.partition("=") for word in shlex.split(line)]
+    except ValueError:
+        raise click.UsageError("a quote in --do is not closed.") from None
+    words = []
+    for name, sign, value in pairs:
+        if (reference := in_option(value)) is not None:
+            value = option_text(name, reference)
+            if (lookalike := in_option(value)) is not None:
+                secrets[lookalike.key] = value
+        words.append(shlex.quote(name) + (sign and "=" + shlex.quote(value)))
+    return " ".join(words)

@@ -1,0 +1,1 @@
+"""Commands that create, join, run and recover the node of this host."""

@@ -1,0 +1,195 @@
+"""raftmft pre-stop: the preStop hook of a pod.
+
+A pod that was scaled in leaves the cluster. Any other pod will come back, and only has to stop at a safe moment: the
+StatefulSet controller deletes pods for an update without consulting the disruption budget, even while another pod is
+down. The hook cannot cancel the deletion, but the node keeps running until the hook returns.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any
+
+import click
+
+from raftmft.cli.cluster.member_waits import POLL_S, wait_until_copied
+from raftmft.cli.common.client import Client, NotFound
+from raftmft.cli.common.output import output_option, say
+from raftmft.cli.server.stateful_set import AccessDenied, StatefulSet
+from raftmft.errors import NodeUnreachable, RaftmftError
+from raftmft.node.host.datadir import DataDir
+from raftmft.node.host.settings import load
+from raftmft.server.auto.environment import numbered
+
+ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
+END_LIMIT_S = 30.0
+LEAST_REPLICAS = 2
+"""Scaling to fewer pods shuts the cluster down: no member leaves, and none waits."""
+MIN_MEMBERS_TO_SPARE_ONE = 3
+NO_QUORUM_LIMIT_S = 30.0
+"""After this long without a quorum there is no service left to protect, and the update may be what repairs it."""
+Document = Mapping[str, Any]
+
+
+@click.command("pre-stop", epilog="Example: raftmft pre-stop --data-dir /data/member")
+@click.option("--data-dir", envvar="RAFTMFT_DATA_DIR", required=True, type=click.Path(readable=False),
+              help="The data directory of this pod's node.  [env: RAFTMFT_DATA_DIR]")
+@click.option("--account", type=click.Path(path_type=Path), default=ACCOUNT, show_default=True,
+              help="The directory with the credentials of the pod's service account.")
+@click.option("--timeout", type=click.FloatRange(min=0), default=3600.0, show_default=True,
+              help="How long waiting or leaving may take, in seconds.")
+@output_option
+def pre_stop(data_dir: str, account: Path, timeout: float, output: str) -> None:
+    """Prepare a Kubernetes pod to stop (preStop hook).
+
+    If the pod's StatefulSet was scaled in, the member leaves the cluster once its content is copied. Otherwise, the
+    command waits until the cluster can tolerate the member being stopped.
+    """
+    settings, deadline = load(Path(data_dir)), time.monotonic() + timeout
+    name, (stem, number) = settings.name, numbered(settings.name)
+    has_left = False
+    if number is not None:
+        client, pods = Client(data_dir, None), StatefulSet(account, stem)
+        try:
+            pods.read_replicas()
+        except AccessDenied:
+            raise
+        except RaftmftError:
+            pass  # the member must not stop while it is needed, even if the API server is down
+        wait_while_needed(client, pods, name, deadline)
+        if pods.replicas is None:
+            pods.read_replicas()
+        if _is_scaled_in(pods, name) and not _is_shut_down(pods):
+            _leave(client, pods, name, deadline, settings.drain_timeout_s)
+            _until(time.monotonic() + END_LIMIT_S, name, lambda: _remove(client, _path(name), DataDir(data_dir)))
+            has_left = True
+    say(output, {"name": name, "left": has_left},
+        f"{name} has left the cluster" if has_left else f"{name} stays a member")
+
+
+def wait_while_needed(client: Client, pods: StatefulSet, name: str, deadline: float) -> None:
+    """Returns when the member can stop, when waiting cannot help, or when the pod is no longer wanted.
+
+    Raises RaftmftError at `deadline`, a value of time.monotonic().
+    """
+    had_quorum_at, reported = time.monotonic(), ""
+    while not _is_shut_down(pods) and not _is_scaled_in(pods, name):
+        try:
+            status = client.get("/api/v1/status")
+            if status["verdict"] != "no-quorum":
+                had_quorum_at = time.monotonic()
+            reason = _why_wait(client, pods, name, status)
+        except (NodeUnreachable, NotFound):
+            return  # a node that is not running, or not a member, serves nobody
+        except RaftmftError as error:
+            reason = str(error)
+        if not reason or time.monotonic() > had_quorum_at + NO_QUORUM_LIMIT_S:
+            return
+        if time.monotonic() >= deadline:
+            raise RaftmftError(f"{name} is stopping although it is still needed ({reason}); it remains a member, so "
+                               "keep its volume and bring the other pods back")
+        if reason != reported:
+            click.echo(f"{name} is still needed: {reason}", err=True)
+            reported = reason
+        time.sleep(POLL_S)
+        pods.refresh()
+
+
+def _why_wait(client: Client, pods: StatefulSet, name: str, status: Document) -> str:
+    """Returns why the member should not stop yet, or "" if it can stop or if waiting would change nothing."""
+    joined = [member for member in status["members"] if member["role"] != "learner"]
+    voters = {member["name"] for member in joined if member["role"] != "non-voter"}
+    if len(joined) < MIN_MEMBERS_TO_SPARE_ONE:
+        return ""
+    if status["verdict"] == "no-quorum":
+        return "the cluster has no quorum at the moment"
+    others = [member for member in joined if member["name"] != name]
+    storing = [member for member in others if member["mode"] != "witness"]
+    fetching = [member["name"] for member in storing if member["state"] == "alive" and member["missing_chunks"]]
+    if fetching and (len(storing) == 1 or not status["can_lose"]["disks"]):
+        return f"content is still being copied on {', '.join(fetching)}"
+    unavailable = [member["name"] for member in others if not _is_available(client, member)]
+    stem = numbered(name)[0]
+    awaited = [other for other in unavailable if numbered(other)[0] != stem or not _is_scaled_in(pods, other)]
+    if not awaited:
+        return ""
+    # Counted here because the node's answer includes members that are stopping: they vote until they have drained.
+    if 2 * len(voters - {name, *unavailable}) <= len(voters):
+        needed = "the others would have no quorum"
+    else:
+        needed = client.get(f"{_path(name)}/stopping")["needed"]
+    return f"{needed}; waiting for {', '.join(awaited)}" if needed else ""
+
+
+def _is_available(client: Client, member: Document) -> bool:
+    if member["state"] != "alive" or member["why"].startswith(("stopping", "starting")):
+        return False
+    # Gossip takes seconds to notice a failure. This route makes the node ask the member directly.
+    return "its answer" not in client.get(f"{_path(member['name'])}/stopping")["waiting_for"]
+
+
+def _is_shut_down(pods: StatefulSet) -> bool:
+    return pods.replicas is not None and pods.replicas < LEAST_REPLICAS
+
+
+def _is_scaled_in(pods: StatefulSet, name: str) -> bool:
+    number = numbered(name)[1]
+    return pods.replicas is not None and number is not None and number >= pods.replicas
+
+
+def _path(name: str) -> str:
+    return f"/api/v1/members/{name}"
+
+
+def _leave(client: Client, pods: StatefulSet, name: str, deadline: float, drain_timeout_s: float) -> None:
+    """Returns when the member's content is on the others and it can be removed. Raises RaftmftError."""
+    (stem, number), path = numbered(name), _path(name)
+    drained_at = time.monotonic() + drain_timeout_s
+
+    def copy() -> None:
+        client.call("PATCH", path, {"mode": "leaving"})
+        wait_until_copied(client, name, path, deadline - time.monotonic(), 0)
+
+    def hindrance() -> str:
+        """Pods leave one at a time, the highest first, because several at once could take the quorum with them."""
+        for other in client.get("/api/v1/status")["members"]:
+            theirs, place = numbered(other["name"])
+            if theirs == stem and (place or 0) > (number or 0) and other["state"] != "dead":
+                return f"{other['name']} must leave first"
+        found = client.get(f"{path}/stopping")
+        return str(found["needed"] or (", ".join(found["waiting_for"]) if time.monotonic() < drained_at else ""))
+
+    def is_abandoned() -> bool:
+        pods.refresh()
+        return _is_shut_down(pods)
+
+    _until(deadline, name, copy, is_abandoned)
+    _until(deadline, name, hindrance, is_abandoned)
+
+
+def _remove(client: Client, path: str, data_dir: DataDir) -> str:
+    """The node exits when it learns of its removal, possibly before it responds. With --auto it deletes its seed."""
+    try:
+        if data_dir.seed.exists():
+            client.call("DELETE", path)
+    except RaftmftError as error:
+        return "" if isinstance(error, NotFound) else str(error)
+    return ""
+
+
+def _until(deadline: float, name: str, step: Callable[[], str | None],
+           is_abandoned: Callable[[], bool] = lambda: False) -> None:
+    """Repeats a step until it reports no obstacle. Errors are retried, because nobody will run the hook again."""
+    while True:
+        try:
+            if not (why := step()):
+                return
+        except NodeUnreachable:
+            raise
+        except RaftmftError as error:
+            why = str(error)
+        if time.monotonic() > deadline or is_abandoned():
+            raise RaftmftError(f"{name} could not leave ({why}); keep its volume, and see raftmft member list")
+        time.sleep(POLL_S)

@@ -1,0 +1,157 @@
+"""raftmft systemd, and the timer of raftmft drill. Adapts the units in raftmft/units/ to this installation."""
+
+from __future__ import annotations
+
+import os
+import pwd
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Sequence
+from importlib.resources import files
+from pathlib import Path
+
+import click
+
+from raftmft.cli.common.output import output_option, say
+from raftmft.cli.common.suggestions import CommandGroup
+from raftmft.cluster.certificates import write_file
+from raftmft.core.sqlite_version import require_sqlite
+from raftmft.errors import ConfigError
+from raftmft.interpreter import python_command
+from raftmft.node.host.datadir import DataDir
+from raftmft.node.host.settings import COMMAND_USER, FILE_NAME, Settings, load
+from raftmft.node.host.systemd import STOP_EXTRA_S
+
+UNITS, DATA_DIR, USER = Path("/etc/systemd/system"), Path("/var/lib/raftmft"), "raftmft"
+SERVICE, DRILL, TIMER = "raftmft.service", "raftmft-drill.service", "raftmft-drill.timer"
+COMMAND, COMMAND_SOCKET = "raftmft-command@.service", "raftmft-command.socket"
+HIDDEN = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")
+"""The directories that the service cannot access (ProtectHome=, PrivateTmp=)."""
+
+
+@click.group(cls=CommandGroup, epilog="Example: raftmft systemd install")
+def systemd() -> None:
+    """Set up this host's node as a systemd service."""
+
+
+@systemd.command(epilog="Example: raftmft systemd install --data-dir /srv/raftmft")
+@click.option("--data-dir", envvar="RAFTMFT_DATA_DIR", default=DATA_DIR, show_default=True,
+              type=click.Path(readable=False, resolve_path=True, path_type=Path),
+              help="The member's data directory.  [env: RAFTMFT_DATA_DIR]")
+@click.option("--print", "only_print", is_flag=True, help="Print the service unit without installing anything.")
+@output_option
+def install(data_dir: Path, only_print: bool, output: str) -> None:
+    """Install the systemd units.
+
+    Also creates the system users and the data directory if they are missing. This requires root, and does not start the
+    service.
+
+    An existing unit that differs is saved as raftmft.service.old. To customize the unit, use 'systemctl edit raftmft'.
+    """
+    settings = load(data_dir) if os.access(data_dir / FILE_NAME, os.R_OK) else Settings("", "")
+    unit = _fitted(SERVICE, ExecStart=_command("node", "--data-dir", str(data_dir)),
+                   TimeoutStopSec=f"{settings.stop_notice_s + settings.drain_timeout_s + STOP_EXTRA_S:.0f}")
+    if data_dir != DATA_DIR:
+        where = _quoted(str(data_dir))
+        unit = unit.replace("\n\n[Service]\n", f"\nRequiresMountsFor={where}\n\n[Service]\nReadWritePaths={where}\n")
+    if only_print:
+        say(output, {"unit": unit}, unit.rstrip())
+        return
+    require_sqlite()
+    _check_root()
+    for path in (data_dir, Path(sys.executable), Path(sys.executable).resolve(), Path(__file__)):
+        if any(map(path.is_relative_to, HIDDEN)):
+            raise ConfigError(f"the service cannot access {path}: keep the program, Python and the data out of "
+                              f"{', '.join(HIDDEN)} (docs/getting-started/install.md)")
+    _make_home(data_dir)
+    _make_user(COMMAND_USER, DATA_DIR.with_name(COMMAND_USER))
+    supervisor = _line(*python_command("-I", "-m", "raftmft.node.actions.keeper"))
+    _write({SERVICE: unit, COMMAND: _fitted(COMMAND, ExecStart=supervisor), COMMAND_SOCKET: _fitted(COMMAND_SOCKET)})
+    first = "" if DataDir(data_dir).seed.exists() else "raftmft init or raftmft join, then "
+    if data_dir.stat().st_uid != pwd.getpwnam(USER).pw_uid:
+        first = f"chown -R {USER}: {data_dir}, then {first}"
+    say(output, {"file": str(UNITS / SERVICE), "unit": unit},
+        f"{UNITS / SERVICE} is installed. Next: {first}systemctl enable --now raftmft")
+
+
+def schedule_drill(when: str, words: Sequence[str], data_dir: Path | None) -> str:
+    """Installs a timer that runs `raftmft drill WORDS` as the owner of the data directory, or removes it for "off".
+
+    Returns the message to print.
+    """
+    _check_root()
+    if when == "off" or data_dir is None:
+        if (UNITS / TIMER).exists():
+            _run("systemctl", "disable", "--now", TIMER)
+        for name in (DRILL, TIMER):
+            (UNITS / name).unlink(missing_ok=True)
+        return "no drill is scheduled on this host"
+    when = " ".join(when.split())
+    if subprocess.run(["systemd-analyze", "calendar", "--", when], capture_output=True).returncode:
+        raise ConfigError(f"--schedule {when!r} is not a calendar expression of systemd.time(7); give monthly, 'Sun "
+                          "03:00', or off")
+    _write({TIMER: _fitted(TIMER, OnCalendar=when), DRILL: _fitted(
+        DRILL, User=str(data_dir.stat().st_uid), ExecStart=_command("drill", *words, f"--data-dir={data_dir}"))})
+    _run("systemctl", "enable", "--now", TIMER)
+    return f"the drill is scheduled ({when}); systemctl list-timers {TIMER} shows the next run"
+
+
+def _fitted(name: str, **values: str) -> str:
+    lines = (files("raftmft") / "units" / name).read_text().splitlines()
+    return "".join(f"{key}={values[key]}\n" if (key := line.partition("=")[0]) in values else f"{line}\n"
+                   for line in lines)
+
+
+def _command(*words: str) -> str:
+    script = Path(sys.executable).with_name("raftmft")
+    program = [str(script)] if script.exists() else python_command("-m", "raftmft")
+    return _line(*program, *words)
+
+
+def _line(*words: str) -> str:
+    return " ".join(_quoted(word.replace("$", "$$")) for word in words)
+
+
+def _quoted(word: str) -> str:
+    """Quotes one word for a unit file (systemd.syntax(7))."""
+    if not word.isprintable():
+        raise ConfigError(f"{word!r} cannot be used in a systemd unit; choose another name")
+    if re.fullmatch(r"[\w./=-]+", word):
+        return word
+    return '"' + word.replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%") + '"'
+
+
+def _make_user(name: str, home: Path) -> None:
+    try:
+        pwd.getpwnam(name)
+    except KeyError:
+        _run("useradd", "--system", "--user-group", "--home-dir", str(home), "--shell", "/usr/sbin/nologin", name)
+
+
+def _make_home(data_dir: Path) -> None:
+    _make_user(USER, data_dir)
+    if not data_dir.exists():
+        data_dir.mkdir(mode=0o700, parents=True)
+        shutil.chown(data_dir, USER, pwd.getpwnam(USER).pw_gid)
+
+
+def _write(units: dict[str, str]) -> None:
+    for name, text in units.items():
+        if (UNITS / name).is_file() and (UNITS / name).read_bytes() != text.encode():
+            shutil.copy(UNITS / name, UNITS / f"{name}.old")
+        write_file(UNITS / name, text.encode(), mode=0o644)
+    if Path("/run/systemd/system").is_dir():
+        _run("systemctl", "daemon-reload")
+
+
+def _check_root() -> None:
+    if os.geteuid() != 0:
+        raise ConfigError(f"only root may write to {UNITS}; run this with sudo")
+
+
+def _run(*words: str) -> None:
+    done = subprocess.run(words, capture_output=True, text=True)
+    if done.returncode:
+        raise ConfigError(f"{words[0]} failed: {' '.join(done.stderr.split())}")

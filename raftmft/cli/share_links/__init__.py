@@ -1,0 +1,1 @@
+"""Commands for share links and request links."""

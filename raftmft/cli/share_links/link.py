@@ -1,0 +1,93 @@
+"""raftmft link"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.impact import Preview, previewed
+from raftmft.cli.common.output import print_json, print_table, say
+from raftmft.cli.common.suggestions import CommandGroup
+from raftmft.text.display import counted, one_line
+
+PAGE_LINKS = 1000
+_ID = click.argument("number", metavar="ID", type=click.IntRange(min=1))
+
+
+@click.group(cls=CommandGroup, epilog="Example: raftmft link list --user acme")
+def link() -> None:
+    """List and revoke share links and request links.
+
+    Users create links in the web client. To allow that, use 'raftmft group set GROUP --links share,request'.
+    """
+
+
+@link.command("list", epilog="Example: raftmft link list --user acme -o json")
+@click.option("--user", help="Only this user's links.")
+@node_options
+def list_links(client: Client, output: str, user: str | None) -> None:
+    """List the links that have not expired, oldest first."""
+    links: list[dict[str, Any]] = []
+    while True:
+        page = client.get("/api/v1/links", user=user, after=links[-1]["id"] if links else 0, limit=PAGE_LINKS)["links"]
+        links += page
+        if len(page) < PAGE_LINKS:
+            break
+    if output == "json":
+        print_json(links)
+        return
+    print_table(("id", "user", "kind", "path", "expires", "protection", "used", "problem"), [
+        (one["id"], one["user"], one["kind"], one["path"], one["expires"], _protection(one), _use(one), one["problem"])
+        for one in links])
+    affected: dict[str, list[int]] = {}
+    for one in links:
+        for warning in one.get("warnings", ()):
+            affected.setdefault(warning, []).append(one["id"])
+    for warning, (first, *others) in affected.items():
+        more = f" and {len(others)} more" if others else ""
+        click.echo(f"warning: link {first}{more}: {one_line(warning)}", err=True)
+
+
+@link.command(epilog="Example: raftmft link show 4711")
+@_ID
+@node_options
+def show(client: Client, output: str, number: int) -> None:
+    """Show a link.
+
+    ID is a number from 'raftmft link list'. The link's URL cannot be shown, because only a hash of it is stored.
+    """
+    one = client.get(f"/api/v1/links/{number}")
+    facts = {"link": f"{one['id']} ({one['kind']})", "user": one["user"], one["type"]: one["path"],
+             "location": one["location"], "created": one["created"], "expires": one["expires"],
+             "protection": _protection(one), "addresses": ", ".join(one["emails"]), "used": _use(one),
+             "last used": one["last_used"] or "never", "problem": one["problem"]}
+    lines = [*facts.items(), *(("warning", warning) for warning in one.get("warnings", ()))]
+    say(output, one, "\n".join(f"{label:<12}{one_line(value)}" for label, value in lines if value))
+
+
+@link.command(epilog="Example: raftmft link revoke 4711")
+@_ID
+@node_options
+@previewed
+def revoke(client: Client, output: str, preview: Preview, number: int) -> None:
+    """Revoke a link.
+
+    ID is a number from 'raftmft link list'. The link stops working on all nodes, and its transfers are cut.
+    """
+    preview.confirm("link revoke", f"Revoke link {number}?", id=number)
+    done = client.call("DELETE", f"/api/v1/links/{number}")
+    say(output, done, f"link {number} revoked; {counted(len(done['sessions']), 'session')} ended")
+
+
+def _protection(one: dict[str, Any]) -> str:
+    return ", ".join(["password"] * one["has_password"] + ["code"] * bool(one["emails"])) or "none"
+
+
+def _use(one: dict[str, Any]) -> str:
+    if one["kind"] == "request":
+        return counted(one["uploads"], "upload")
+    if one["max_downloads"]:
+        return f"{one['downloads']} of {counted(one['max_downloads'], 'download')}"
+    return counted(one["downloads"], "download")

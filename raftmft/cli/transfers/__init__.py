@@ -1,0 +1,1 @@
+"""Commands for transfers, receipts and reports."""

@@ -1,0 +1,168 @@
+"""raftmft transfer"""
+
+from __future__ import annotations
+
+import time
+from datetime import datetime
+from typing import Any
+from urllib.parse import quote
+
+import click
+
+from raftmft.cli.common.client import Client, node_options
+from raftmft.cli.common.inputs import WHOLE_DAY, Moment
+from raftmft.cli.common.output import note_removed, print_json, print_table, progress, size_text
+from raftmft.cli.common.suggestions import CommandGroup
+from raftmft.cli.transfers.documents import COMMANDS
+from raftmft.errors import RaftmftError
+from raftmft.features.transfers.model import DEFAULT_LIMIT, FAILED, KINDS, MAX_LIMIT, OK, RESULTS, parse_id
+from raftmft.text.display import clipped, one_line
+
+POLL_S = 0.5
+MAX_REASON_CHARS = 120
+
+
+@click.group(cls=CommandGroup, epilog="Example: raftmft transfer list --user acme --failed")
+def transfer() -> None:
+    """Find transfers, and see what happened to a file."""
+
+
+def _check_id(text: str | None) -> None:
+    if text is not None and parse_id(text) is None:
+        raise click.UsageError(f"'{clipped(text, 64)}' is not the ID of a transfer, such as 1234 or 1234.2; find it "
+                               "with raftmft transfer list --name NAME")
+
+
+@transfer.command("list", epilog="Example: raftmft transfer list --user acme --name '*.csv' --since yesterday")
+@click.option("--user", help="Only transfers of this user.")
+@click.option("--name", metavar="GLOB",
+              help="Only files whose name matches, such as 'orders-*.csv'. A pattern with a slash matches the path. "
+                   "Case is ignored.")
+@click.option("--kind", type=click.Choice(KINDS), help="Only uploads or only downloads.")
+@click.option("--failed", is_flag=True, help="Only transfers that have failed, or whose delivery by a rule has failed.")
+@click.option("--result", type=click.Choice(RESULTS), help="Only transfers with this result.")
+@click.option("--folder", help="Only transfers in this shared folder.")
+@click.option("--since", type=Moment(back=True), metavar="TIME",
+              help="Only transfers from this time (UTC) on, such as 2026-01-31T08:00:00Z, yesterday, or 2h for two "
+                   "hours ago.")
+@click.option("--until", type=Moment(WHOLE_DAY, back=True), metavar="TIME",
+              help="Only transfers before this time (UTC). A day, such as 2026-01-31 or yesterday, is included to its "
+                   "end.")
+@click.option("--before", metavar="ID", help="Only transfers that are older than this one.")
+@click.option("--limit", type=click.IntRange(1, MAX_LIMIT), default=DEFAULT_LIMIT, show_default=True,
+              help="Maximum number of transfers to print.")
+@node_options
+def list_transfers(client: Client, output: str, failed: bool, **filters: Any) -> None:
+    """List uploads and downloads with their results, newest first.
+
+    A transfer is listed when it has ended. DELIVERY is the worst state of the rule actions that it has caused.
+    """
+    _check_id(filters["before"])
+    page = _complete(client, "/api/v1/transfers", accepts_recent=output != "json",
+                     failed="true" if failed else None, **filters)
+    if not page["next"]:
+        note_removed(page)
+    if output == "json":
+        print_json(page)
+        return
+    print_table(("id", "time", "kind", "protocol", "user", "path", "size", "result", "delivery", "reason"), [
+        [one["id"], one["time"], one["kind"], one.get("protocol") or None, _user(one), one["path"] or None,
+         _size(one), _result(one), one["delivery"] or None, clipped(_reason(one), MAX_REASON_CHARS) or None]
+        for one in page["transfers"]])
+    if page["next"]:
+        click.echo(f"there are older transfers: continue with --before {page['next']}", err=True)
+    elif not page["transfers"] and filters["name"] and not set("*?[") & set(filters["name"]):
+        click.echo(f"no file has exactly this name; to search for a part of a name, use --name "
+                   f"'*{one_line(filters['name'])}*'", err=True)
+
+
+@transfer.command(epilog="Example: raftmft transfer show 1234")
+@click.argument("id_", metavar="ID")
+@node_options
+def show(client: Client, output: str, id_: str) -> None:
+    """Show a transfer and everything that happened to its file.
+
+    ID is from 'raftmft transfer list'. The timeline follows the file across renames and rules. For a download, it is
+    the timeline of the upload that was downloaded.
+    """
+    _check_id(id_)
+    _complete(client, "/api/v1/transfers", warns=False, limit=1)
+    one = _complete(client, f"/api/v1/transfers/{quote(id_)}")
+    note_removed(one)
+    if output == "json":
+        print_json(one)
+        return
+    first = one["timeline"][0]["transfer"]
+    facts = {
+        "transfer": f"{one['id']} ({one['kind']})", "result": ": ".join(filter(None, (_result(one), _reason(one)))),
+        "delivery": one["delivery"], "time": one["time"], "user": _user(one), "path": one["path"], "size": _size(one),
+        "digest": one["digest"], "from": one["address"], "protocol": one.get("protocol"), "client": one["client"],
+        "member": one["member"], "upload": first if first != one["id"] else None,
+        "now at": ", ".join(one["locations"]) or (
+            "nowhere" if one["timeline"][0]["step"] == "uploaded" and one["result"] == OK and not one["more"] else "")}
+    for label, value in facts.items():
+        if value:
+            click.echo(f"{label + ':':<10}{one_line(value)}")
+    click.echo()
+    print_table(("time", "step", "state", "what happened"), [
+        [step["time"], step["step"], step["state"], _text(step, one["id"])] for step in one["timeline"]])
+    if one["more"]:
+        click.echo("the timeline is too long to show in full; raftmft audit query --path has all records", err=True)
+
+
+def _complete(client: Client, path: str, *, warns: bool = True, accepts_recent: bool = False, **query: Any) -> Any:
+    """Returns an answer of the node, after waiting until its index has all records. Prints the answer's warnings.
+
+    With `accepts_recent`, it does not wait for records that are older than the whole page.
+    """
+    def must_wait() -> bool:
+        if not accepts_recent or not (indexed := answer.get("indexed_since")):
+            return bool(answer["indexing"])
+        since = query.get("since")
+        return not (answer["next"] or (since and datetime.fromisoformat(since) > datetime.fromisoformat(indexed)))
+
+    answer = client.get(path, **query)
+    if must_wait():
+        click.echo("waiting for this node to index the audit log; Ctrl-C does not stop the indexing", err=True)
+        with progress("indexing") as tell:
+            while must_wait():
+                counts = "{done:,} of {total:,} audit records".format(**answer["indexing"])
+                if answer["indexing"]["error"]:
+                    raise RaftmftError(f"the transfer index of this node has only {counts}, and cannot be updated: "
+                                       f"{answer['indexing']['error']}; fix this, or ask another node")
+                tell(counts)
+                time.sleep(POLL_S)
+                answer = client.get(path, **query)
+    if answer["indexing"]:
+        click.echo(f"warning: this node is still indexing the audit records before {answer['indexed_since']}, so "
+                   "details of transfers that began earlier may be missing", err=True)
+    for warning in answer["warnings"] if warns else ():
+        click.echo(f"warning: {warning}", err=True)
+    return answer
+
+
+def _user(one: dict[str, Any]) -> str | None:
+    return f"{one['user']} (link {one['link']})" if one.get("link") else one["user"] or None
+
+
+def _size(one: dict[str, Any]) -> str | None:
+    return None if one["size"] is None else size_text(one["size"])
+
+
+def _result(one: dict[str, Any]) -> str:
+    return str(one["result"]) + (f" ({one['times']} times)" if one["times"] > 1 else "")
+
+
+def _reason(one: dict[str, Any]) -> str:
+    return ": ".join(filter(None, (one["reason"], one["detail"])))
+
+
+def _text(step: dict[str, Any], shown_id: str) -> str:
+    """Returns a step's sentence, with the ID of the transfer or failed event that it refers to."""
+    if step["transfer"] not in (None, shown_id):
+        return f"{step['text']} [transfer {step['transfer']}]"
+    return f"{step['text']} [event {step['event']}]" if step["event"] and step["state"] == FAILED else str(step["text"])
+
+
+for _command in COMMANDS:
+    transfer.add_command(_command)

@@ -1,0 +1,141 @@
+"""Feature levels. The level is a number in the replicated state that identifies what every member supports.
+
+During a rolling upgrade, members run two versions of the program, and `apply` must give the same results on all of
+them. Anything that an older version would not understand therefore belongs to a *level*, and is used only at or above
+that level: a command, a changed rule in `apply`, a change of the database layout, or a new file or message format.
+
+A member reports the highest level that it supports at every boot, and a joining host reports it when it is admitted.
+Once all members support a higher level, the leader proposes FeatureRaise (core/members/upgrade.py), and the new
+features can be used from the next entry on. The level never decreases. Below its level, a command is rejected by all
+members and leaves no trace in the state. A program that does not support the current level stops before it applies an
+entry that it does not understand.
+
+To add a level, append it to LEVELS, and declare its commands and tables in the domains (commands.py and tables.py). A
+command whose fields change is a new command with its own number. If a rule changes, `apply` implements both forms and
+chooses one by `settings.level`. Levels are never removed, because a log that is replayed from the beginning passes
+through all of them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+
+from raftmft.core.audit import tables as audit
+from raftmft.core.backup import tables as backup
+from raftmft.core.command import EIGHTH as EIGHTH
+from raftmft.core.command import ELEVENTH as ELEVENTH
+from raftmft.core.command import FIFTH as FIFTH
+from raftmft.core.command import FIRST as FIRST
+from raftmft.core.command import FOURTH as FOURTH
+from raftmft.core.command import NINTH as NINTH
+from raftmft.core.command import SECOND as SECOND
+from raftmft.core.command import SEVENTH as SEVENTH
+from raftmft.core.command import SIXTH as SIXTH
+from raftmft.core.command import TENTH as TENTH
+from raftmft.core.command import THIRD as THIRD
+from raftmft.core.command import THIRTEENTH as THIRTEENTH
+from raftmft.core.command import TWELFTH as TWELFTH
+from raftmft.core.command import Command
+from raftmft.core.connections import tables as connections
+from raftmft.core.expectations import tables as expectations
+from raftmft.core.fs import tables as fs
+from raftmft.core.identity import tables as identity
+from raftmft.core.inspection import tables as inspection
+from raftmft.core.links import tables as links
+from raftmft.core.machine import tables as machine
+from raftmft.core.members import tables as members
+from raftmft.core.pulls import tables as pulls
+from raftmft.core.retention import tables as retention
+from raftmft.core.rules import tables as rules
+from raftmft.core.web_accounts import tables as web_accounts
+
+LEVEL = "feature_level"
+"""The key of the current feature level in the `settings` table."""
+
+
+@dataclass(frozen=True, slots=True)
+class Level:
+    """A feature level. `brings` is a one-line description. `changes` is the SQL that the entry which raises the level
+    runs in its transaction. `tables` maps the tables that it adds, in digest order, to the order of their rows.
+    """
+
+    number: int
+    brings: str
+    changes: tuple[str, ...] = ()
+    tables: Mapping[str, str] = field(default_factory=dict)
+
+
+class Features:
+    """The levels that a program supports: FIRST and the following ones, without gaps."""
+
+    def __init__(self, levels: Sequence[Level]) -> None:
+        assert [level.number for level in levels] == list(range(FIRST, FIRST + len(levels))), "levels have no gaps"
+        assert not levels[0].changes, "all begin with the first level, without being raised"
+        self._levels = tuple(levels)
+
+    @property
+    def newest(self) -> int:
+        """The highest level that the program supports."""
+        return self._levels[-1].number
+
+    def level_of(self, command: type[Command]) -> int:
+        """Returns the lowest level at which a command may be used."""
+        return command.feature_level
+
+    def between(self, low: int, high: int) -> tuple[Level, ...]:
+        """Returns the levels above `low`, up to and including `high`."""
+        return tuple(level for level in self._levels if low < level.number <= high)
+
+    def tables(self, level: int) -> dict[str, str]:
+        """Maps all tables of a state at `level`, in digest order, to the order of their rows."""
+        return {name: order for step in (INITIAL, *self.between(FIRST, level)) for name, order in step.tables.items()}
+
+
+def _collect(number: int, brings: str) -> Level:
+    """Returns a level with the layouts that the domains declare for it."""
+    domains = (machine, members, identity, fs, audit, retention, rules, inspection, backup, expectations, links,
+               web_accounts, connections, pulls)
+    layouts = [domain.LAYOUTS[number] for domain in domains if number in domain.LAYOUTS]
+    changes = tuple(statement for layout in layouts for statement in layout.statements)
+    if number >= THIRTEENTH:
+        # SQLite parses the whole schema again for each added column, so these precede the level's many triggers.
+        # A table of the same level therefore needs all its columns in CREATE TABLE.
+        changes = tuple(sorted(changes, key=lambda statement: " ADD COLUMN " not in statement))
+    tables = sorted((table for layout in layouts for table in layout.tables),
+                    key=lambda table: (table.position, table.name))
+    return Level(number, brings, changes, {table.name: table.order_by for table in tables})
+
+
+INITIAL = _collect(FIRST, "the tables of a new state")
+"""A new state is created with this layout. The first level is never raised, so it has no changes in LEVELS."""
+LEVELS: tuple[Level, ...] = (
+    Level(FIRST, "all that the first release has"),
+    _collect(SECOND, "the option session.keepalive_s; exclusive create holds the name; zones; "
+                     "damaged members come back; content is encrypted on disks"),
+    _collect(THIRD, "administrators sign in to the control panel"),
+    _collect(FOURTH, "groups, shared folders, directories, limits, bans for guessing"),
+    _collect(FIFTH, "rules and events, inspection of uploads, retention, evidence"),
+    _collect(SIXTH, "temporary names, complete downloads, events in order, results of actions"),
+    _collect(SEVENTH, "safer trash and expiry, large changes in steps, per-user subdirectories, directory limits"),
+    _collect(EIGHTH, "small uploads in one log entry, read leases"),
+    _collect(NINTH, "backups with content, restores to a point in time"),
+    _collect(TENTH, "audit records of failures and deliveries, expected files, last logins"),
+    _collect(ELEVENTH, "HTTPS for users: protocols, API keys, resumable uploads, share links"),
+    _collect(TWELFTH, "FTPS for users, connections to partners' servers, pull jobs"),
+    _collect(THIRTEENTH, "confined symbolic links, restorable deletions after downloads"),
+)
+CURRENT = Features(LEVELS)
+"""The levels that this program supports."""
+
+
+def not_yet(level: int, present: int) -> str:
+    """Returns the error message for a request that needs a higher level than the cluster's."""
+    return (f"this needs feature level {level} and the cluster is at level {present}: upgrade the members that do not "
+            "know it first, see raftmft member list")
+
+
+def too_old(level: int, known: int) -> str:
+    """Returns the error message for a program that does not support the cluster's level."""
+    return (f"the cluster is at feature level {level} and this program knows level {known} only: run a version that "
+            f"knows level {level}, as the other members do (a cluster cannot go back)")

@@ -1,0 +1,1 @@
+"""The administration of users, groups, folders and credentials, their import, and users' self-service."""

@@ -1,0 +1,1 @@
+"""Admin API operations for accounts, one module for each area."""

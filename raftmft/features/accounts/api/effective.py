@@ -1,0 +1,47 @@
+"""A user's effective rights and limits, including those from groups, and the origin of each."""
+
+from __future__ import annotations
+
+import posixpath
+from typing import Any
+
+from raftmft.core.identity.access.fields import GROUP, USER
+from raftmft.core.identity.access.rights import ALL, LIST, READ, words_of
+from raftmft.core.identity.access.views import Rule
+from raftmft.core.machine.state_machine import Machine
+from raftmft.core.names import path_text
+from raftmft.core.options import DOWNLOAD_KEY, PROTOCOLS_KEY, SESSIONS_KEY, UPLOAD_KEY
+from raftmft.core.state import Refuse
+from raftmft.node.config.common.spelling import tidy_path
+
+EFFECTIVE = {"rules": [{"path": str, "folder": (str, None), "rights": [str], "rule": str, "groups": [str]}],
+             "limits": [{"limit": str, "value": None, "of": str}], "protocols": [str]}
+_LIMITS = ("expires", "quota_bytes", "max_files", "max_sessions", "max_upload_bytes", "upload_rate", "download_rate",
+           "names", "networks", "hours", "protocols", "links", "ftp_certificate_required", "ftp_allow_unclean_close",
+           "ftp_raw_names")
+_OF_CLUSTER = {"max_sessions": SESSIONS_KEY, "upload_rate": UPLOAD_KEY, "download_rate": DOWNLOAD_KEY}
+
+
+def effective(machine: Machine, user: str, path: str | None) -> dict[str, Any]:
+    """Returns the user's limits and protocols, with all access rules or only the rule that applies at `path`."""
+    profile, own = machine.profiles.of(user), machine.catalog.show(USER, user) or {}
+    most = LIST | READ if own["read_only"] else ALL
+    found = sorted(profile.view.rules.items()) if path is None else [_at(machine, user, path)]
+    holders = {USER: own, **{f"{GROUP} {name}": terms for name, terms in profile.groups.items()},
+               "cluster": {limit: machine.options.get(key) for limit, key in _OF_CLUSTER.items()}}
+    if not profile.protocol_lists and (option := machine.options.row(PROTOCOLS_KEY)) and option.is_set:
+        holders["cluster"]["protocols"] = option.value
+    return {"rules": [{"path": path_text(at), "folder": rule.mount.folder or None, "rule": path_text(rule.path),
+                       "rights": words_of(rule.rights & most), "groups": list(rule.groups)} for at, rule in found],
+            "limits": [{"limit": limit, "value": terms[limit], "of": holder}
+                       for limit in _LIMITS for holder, terms in holders.items() if terms.get(limit)],
+            "protocols": machine.profiles.protocols(user)}
+
+
+def _at(machine: Machine, user: str, text: str) -> tuple[tuple[bytes, ...], Rule]:
+    path = tuple(name for name in posixpath.normpath(tidy_path(text)).encode().split(b"/") if name)
+    try:
+        spot = machine.namespace.find(user, path)
+    except Refuse:  # it need not exist
+        return path, machine.namespace.view(user).rule(path)
+    return spot.path, spot.rule._replace(rights=spot.rights)

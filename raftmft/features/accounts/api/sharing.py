@@ -1,0 +1,165 @@
+"""Admin API operations for groups, shared folders, group memberships and grants."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+from raftmft.cluster.walks import Walk
+from raftmft.core.identity.access.catalog import missing
+from raftmft.core.identity.access.fields import FOLDER, GROUP, SECTIONS, SUBDIRECTORY, USER, Change, Fields
+from raftmft.core.identity.credentials.saslprep import composed
+from raftmft.core.outcome import Code
+from raftmft.core.paging import names_in
+from raftmft.features.accounts.api.terms import body_of, shape_of, tidied
+from raftmft.node.api.fields import Field, fields_of
+from raftmft.node.api.large_json import listing
+from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.config.common.spelling import tidy_path
+from raftmft.node.config.plans import run_plan
+from raftmft.node.config.tenants import Grant
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.errors import BadRequest, Rejected
+from raftmft.node.runtime.state import ReplicatedState
+from raftmft.server.impact.access import rule_warnings
+
+_MORE: dict[str, Fields] = {
+    GROUP: {"members": [str]},
+    FOLDER: {"files": int, "used_bytes": int, "partial_bytes": int,
+             "grants": [dict.fromkeys(("kind", "name", "at", "path", "rights", f"{SUBDIRECTORY}?"), str)]}}
+_HOLDER = (Field(USER, "text", "the user that the grant is for"),
+           Field(GROUP, "text", "instead of user: the group that the grant is for"))
+_GRANT = (*_HOLDER, *fields_of(Grant, without=(FOLDER,)))
+_WHICH = (*_HOLDER, *fields_of(Grant, without=(FOLDER, "rights", SUBDIRECTORY)))
+
+
+class SharingApi:
+    """The operations behind `raftmft group` and `raftmft folder`."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
+        self._catalog, self._managers, self._epoch = state.machine.catalog, state.machine.managers, epoch
+        self._state, self._machine = state, state.machine
+
+    def operations(self) -> list[Operation]:
+        """Returns the operations."""
+        members, grants = f"{V1}/groups/{{name}}/members", f"{V1}/folders/{{name}}/grants"
+        return [
+            *self._of_kind(GROUP), *self._of_kind(FOLDER),
+            Operation("POST", members, "Add users to a group", self._join, {}, OPERATOR,
+                      body=(Field("users", "texts", "the users' names", required=True),)),
+            Operation("DELETE", members, "Remove a user from a group", self._leave, {}, OPERATOR,
+                      query=(Field(USER, "text", "the user's name", required=True),)),
+            Operation("POST", grants, "Grant a user or group rights in a folder", self._grant,
+                      shape_of(USER)["grants"][0], OPERATOR, body=_GRANT),
+            Operation("DELETE", grants, "Revoke all grants of a user or group in a folder that match the given fields",
+                      self._revoke, {}, OPERATOR, query=_WHICH),
+        ]
+
+    def _of_kind(self, kind: str) -> list[Operation]:
+        every, one = f"{V1}/{SECTIONS[kind]}", f"{V1}/{SECTIONS[kind]}/{{name}}"
+        shape: dict[str, Any] = {"name": str, **shape_of(kind), **_MORE[kind]}
+        force = (Field("force", "flag", "also delete the files in the folder"),) if kind == FOLDER else ()
+        return [
+            Operation("GET", every, f"List the {SECTIONS[kind]}", partial(self._list, kind), {SECTIONS[kind]: [shape]},
+                      managers=kind == GROUP),
+            Operation("POST", every, f"Add a {kind}", partial(self._change, "add", kind), {}, OPERATOR,
+                      body=(Field("name", "text", f"the new {kind}'s name", required=True), *body_of(kind))),
+            Operation("GET", one, f"Show a {kind}", partial(self._show, kind), shape, managers=kind == GROUP),
+            Operation("PATCH", one, f"Change the given fields of a {kind}", partial(self._change, "set", kind), {},
+                      OPERATOR, body=body_of(kind)),
+            Operation("DELETE", one, f"Remove a {kind} and its grants", partial(self._remove, kind),
+                      {"warnings": [str]}, OPERATOR, query=force),
+        ]
+
+    async def _list(self, kind: str, call: Call) -> Any:
+        await self._epoch.barrier()
+        part = self._managers.part_of(call.actor)
+        names = names_in(self._catalog.rows, "terms", f"kind = '{kind}'") if part is None else sorted(part)
+        return await listing(SECTIONS[kind], names, partial(self._shown, kind, part))
+
+    async def _show(self, kind: str, call: Call) -> Any:
+        await self._epoch.barrier()
+        if (shown := await self._shown(kind, self._managers.part_of(call.actor), _name(call))) is None:
+            raise Rejected(Code.NOT_FOUND, missing(kind, _name(call)))
+        return shown
+
+    async def _change(self, verb: str, kind: str, call: Call) -> Any:
+        if verb == "set" and not call.body:
+            raise BadRequest("nothing to set; give at least one field")
+        return await self._make(call, Change(verb, kind, _name(call), tidied(kind, call.body) | call.query))
+
+    async def _remove(self, kind: str, call: Call) -> Any:
+        await self._change("remove", kind, call)
+        return {"warnings": await rule_warnings(self._machine, kind, _name(call), call.actor)}
+
+    async def _join(self, call: Call) -> Any:
+        if not call.body["users"]:
+            raise BadRequest("users is empty; name at least one")
+        return await self._make(call, *(Change("join", USER, self._known_as(USER, user), {GROUP: _name(call)})
+                                        for user in call.body["users"]))
+
+    async def _leave(self, call: Call) -> Any:
+        user = self._known_as(USER, call.query[USER])
+        return await self._make(call, Change("leave", USER, user, {GROUP: _name(call)}))
+
+    async def _grant(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        kind, name, given = self._holder(call.body)
+        at = given.get("at") or self._place(kind, name, _name(call))
+        if not given.get(SUBDIRECTORY):
+            # Changing only the rights must not widen a mount to the whole folder.
+            present = [grant for grant in self._grants_in(kind, name, _name(call)) if grant["at"] == tidy_path(at)]
+            given[SUBDIRECTORY] = present[0].get(SUBDIRECTORY, "") if present else ""
+        (grant,) = tidied(kind, {"grants": [{**given, FOLDER: _name(call), "at": at}]})["grants"]
+        if SUBDIRECTORY not in grant and any(SUBDIRECTORY in one and (one[FOLDER], one["at"]) == (
+                grant[FOLDER], grant["at"]) for one in self._catalog.grants(kind, name)):
+            raise BadRequest(f"{name} has a subdirectory at {grant['at']}; revoke it first to mount the whole folder")
+        await self._make(call, Change("grant", kind, name, grant))
+        return grant
+
+    async def _revoke(self, call: Call) -> Any:
+        kind, name, given = self._holder(call.query)
+        which = {FOLDER: _name(call)} | {part: tidy_path(text) for part, text in given.items()}
+        return await self._make(call, Change("revoke", kind, name, which))
+
+    def _place(self, kind: str, name: str, folder: str) -> str:
+        """Returns the folder's existing mount point, so that a grant meant to deny access adds no second mount."""
+        places = {grant["at"] for grant in self._grants_in(kind, name, folder)}
+        if len(places) > 1:
+            raise BadRequest(f"{name} sees {folder} at {' and '.join(sorted(places))}; choose one with --at")
+        return min(places, default=folder)
+
+    def _grants_in(self, kind: str, name: str, folder: str) -> list[Fields]:
+        """The grants of a folder that apply to a user or group: its own first, then those of a user's groups."""
+        holders = [(kind, name), *((GROUP, group) for group in self._catalog.groups_of(name) if kind == USER)]
+        return [grant for one in holders for grant in self._catalog.grants(*one) if grant[FOLDER] == folder]
+
+    def _holder(self, given: Fields) -> tuple[str, str, Fields]:
+        if (USER in given) == (GROUP in given):
+            raise BadRequest("give either a user or a group")
+        kind, rest = USER if USER in given else GROUP, dict(given)
+        return kind, self._known_as(kind, rest.pop(kind)), rest
+
+    def _known_as(self, kind: str, name: str) -> str:
+        return name if self._catalog.has(kind, name) else composed(name)
+
+    async def _make(self, call: Call, *changes: Change) -> Fields:
+        await run_plan(self._epoch, self._state, changes, call.actor)
+        return {}
+
+    async def _shown(self, kind: str, part: set[str] | None, name: str) -> Fields | None:
+        """Returns None if the caller cannot see the group or folder. All partners may be its members or grantees."""
+        catalog = self._catalog
+        if not (part is None or (kind == GROUP and name in part)) or (fields := catalog.show(kind, name)) is None:
+            return None
+        if kind == GROUP:
+            return {"name": name, **fields, "members": [
+                user async for user in Walk().over(catalog.each_member(name), 4) if self._managers.has(part, user)]}
+        files, size = catalog.stored(kind, name)
+        return {"name": name, **fields, "files": files, "used_bytes": size,
+                "partial_bytes": catalog.partial_bytes(kind, name),
+                "grants": [grant async for grant in Walk().over(catalog.each_grant_of(name), 4)]}
+
+
+def _name(call: Call) -> str:
+    return composed((call.path or call.body)["name"])

@@ -1,0 +1,35 @@
+"""Admin API operations for the one-time codes (TOTP) that users enter as a second factor."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from raftmft.node.api.fields import Field
+from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.auth.totp import Codes
+
+_NAME = Field("name", "text", "the user's name")
+
+
+class TotpApi:
+    """Turns a user's one-time codes on and off."""
+
+    def __init__(self, codes: Codes) -> None:
+        self._codes = codes
+
+    def operations(self) -> list[Operation]:
+        """Returns the operations."""
+        one = f"{V1}/users/{{name}}/totp"
+        secret = Field("secret", "text", "the seed in base32 or as an otpauth:// URI; omit it to generate one")
+        return [
+            Operation("POST", one, "Require one-time codes (TOTP) from a user; the seed is shown only in this response",
+                      self._enable, {"secret": str, "uri": str}, OPERATOR, (_NAME,), body=(secret,), managers=True),
+            Operation("DELETE", one, "Stop requiring one-time codes from a user", self._disable, {}, OPERATOR,
+                      (_NAME,), managers=True),
+        ]
+
+    async def _enable(self, call: Call) -> Any:
+        return await self._codes.enable(call.path["name"], call.body.get("secret"), call.actor)
+
+    async def _disable(self, call: Call) -> Any:
+        return await self._codes.disable(call.path["name"], call.actor)

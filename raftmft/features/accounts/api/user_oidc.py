@@ -1,0 +1,76 @@
+"""Admin API operations for the OpenID Connect provider through which users sign in to the web client."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from raftmft.core.identity.credentials.saslprep import composed
+from raftmft.core.options import PUBLIC_URL_KEY
+from raftmft.core.web_accounts.commands import UserProviderSet, UserUnbind
+from raftmft.features.accounts.model import USER_CLIENT_SECRET, UserProvider
+from raftmft.features.audit.api import iso
+from raftmft.node.api.fields import Field, fields_of, limit_field, read_resource
+from raftmft.node.api.operations import ADMIN, OPERATOR, V1, Call, Operation
+from raftmft.node.api.pasted import refuse_file_reference
+from raftmft.node.keys.vault import Vault
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.state import ReplicatedState
+from raftmft.wire.worker.accounts import OIDC_CALLBACK
+
+PROVIDER = {"provider": ({"issuer": str, "client_id": str, "scope": str, "claim": str}, None), "redirect_uri": str}
+BINDING = {"name": str, "issuer": str, "subject": str, "since": str}
+
+
+class UserOidcApi:
+    """The operations behind `raftmft user oidc`."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch, vault: Vault) -> None:
+        self._machine, self._epoch, self._vault = state.machine, epoch, vault
+
+    def operations(self) -> list[Operation]:
+        """Returns the operations."""
+        oidc = f"{V1}/user-oidc"
+        secret = Field("client_secret", "text", "the client secret; omit it for a public client", most=1024)
+        return [
+            Operation("GET", oidc, "Show the users' OpenID Connect provider and the redirect URI", self._show, PROVIDER,
+                      ADMIN),
+            Operation("PUT", oidc, "Set the OpenID Connect provider through which users sign in to the web client",
+                      self._set, PROVIDER, body=(*fields_of(UserProvider), secret)),
+            Operation("DELETE", oidc, "Remove the users' OpenID Connect provider", self._remove, {}),
+            Operation("GET", f"{oidc}/bindings", "List the identities that are bound to users, sorted by user name",
+                      self._bindings, {"bindings": [BINDING]},
+                      query=(Field("after", "text", "only users after this name"), limit_field("bindings"))),
+            Operation("DELETE", f"{oidc}/bindings/{{name}}",
+                      "Unbind a user from its identity, so that the next single sign-on binds it again", self._unbind,
+                      {}, OPERATOR, (Field("name", "text", "the user's name"),), managers=True),
+        ]
+
+    async def _show(self, _: Call) -> Any:
+        await self._epoch.barrier()
+        found = self._machine.user_sign_ins.provider.get()
+        origin = self._machine.options.get(PUBLIC_URL_KEY) or "https://HOST"
+        return {"redirect_uri": origin + OIDC_CALLBACK,
+                "provider": found and {field: getattr(found, field) for field in UserProvider.fields()}}
+
+    async def _set(self, call: Call) -> Any:
+        refuse_file_reference(call, "client_secret", "raftmft user oidc set --secret-file")
+        fields = UserProvider.defaults() | read_resource(UserProvider, call.body)
+        sealed = await self._vault.seal(USER_CLIENT_SECRET, call.body.get("client_secret", "").encode())
+        await self._epoch.value(UserProviderSet(**fields, sealed_secret=sealed, actor=call.actor))
+        return await self._show(call)
+
+    async def _remove(self, call: Call) -> Any:
+        await self._epoch.value(UserProviderSet(actor=call.actor))
+        return {}
+
+    async def _bindings(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        return {"bindings": [
+            {"name": one.user, "issuer": one.issuer, "subject": one.subject, "since": iso(one.since_ms)}
+            for one in self._machine.user_sign_ins.provider.bindings(**call.query)]}
+
+    async def _unbind(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        name = call.path["name"]
+        await self._epoch.value(UserUnbind(name if self._machine.users.get(name) else composed(name), call.actor))
+        return {}

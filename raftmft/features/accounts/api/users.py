@@ -1,0 +1,247 @@
+"""Admin API operations for users and their public keys."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import replace
+from typing import Any
+
+import trio
+
+from raftmft.cluster.walks import Walk
+from raftmft.core import commands as c
+from raftmft.core.identity.access import fields as terms
+from raftmft.core.identity.access.catalog import COLUMNS
+from raftmft.core.identity.credentials.key_restrictions import with_limits
+from raftmft.core.identity.credentials.public_keys import described
+from raftmft.core.identity.credentials.saslprep import composed, login_name
+from raftmft.core.identity.users import MAX_SESSIONS, ORDERS, KeyRow, UserRow, search_users
+from raftmft.core.levels import SEVENTH
+from raftmft.core.names import user_name_problem
+from raftmft.core.outcome import Code
+from raftmft.features.accounts.api.effective import EFFECTIVE, effective
+from raftmft.features.accounts.api.terms import body_of, shape_of, tidied
+from raftmft.features.audit.access import account_state
+from raftmft.features.audit.api import iso
+from raftmft.node.api.fields import Field, limit_field, sort_fields
+from raftmft.node.api.large_json import listing
+from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.auth.logins import MAX_PASSWORD_BYTES, hash_password, password_problem
+from raftmft.node.config.plans import run_plan
+from raftmft.node.config.proposing import arrange
+from raftmft.node.config.view import StateView, read_view
+from raftmft.node.host.clock import now_ms
+from raftmft.node.keys.publickeys import read_public_key, read_public_keys
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.errors import BadRequest, Rejected
+from raftmft.node.runtime.state import ReplicatedState
+from raftmft.server.impact.access import rule_warnings
+from raftmft.text.addresses import networks_text
+
+HASHING = 2
+KEY = {"fingerprint": str, "key": str, "from": [str], "expires": (str, None), "type": str, "bits": int,
+       "comment": str}
+USER = {"name": str, "uid": int, **shape_of(terms.USER),
+        "has_password": bool, "has_totp": bool, "files": int, "used_bytes": int, "partial_bytes": int,
+        "sessions": int, "keys": [KEY], "state": str, "last_login": (str, None), "last_address": (str, None)}
+_NAME = Field("name", "text", "the user's name")
+_FIELDS = {field.name: field for field in body_of(terms.USER)}
+_NEWER = body_of(terms.USER, (*COLUMNS, "keys", "directory"))
+"""A request without any of these fields becomes a command that every feature level supports."""
+_LIMITS = (
+    Field("password", "text", "the password; an empty string means no password", most=MAX_PASSWORD_BYTES),
+    _FIELDS["quota_bytes"], _FIELDS["read_only"],
+    replace(_FIELDS["max_sessions"], high=MAX_SESSIONS),  # the bound of UserAdd and UserSet
+    *_NEWER,
+)
+
+
+class UsersApi:
+    """The operations behind `raftmft user`. A manager can use them for the users in its groups."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
+        self._state, self._epoch = state, epoch
+        self._hashing = trio.CapacityLimiter(HASHING)
+
+    def operations(self) -> list[Operation]:
+        """Returns the operations."""
+        users, one = f"{V1}/users", f"{V1}/users/{{name}}"
+        keys, enabled = _FIELDS["keys"], _FIELDS["enabled"]
+        line = Field("key", "text", "an OpenSSH public key line", required=True, most=1 << 14)
+        limits = (Field("from", "text", "the networks from which the key is accepted, like 192.0.2.0/24,!192.0.2.7; "
+                                        "default: all"),
+                  Field("expires", "time", "when the key expires; default: never"))
+        fingerprint = Field("fingerprint", "text", "the key's fingerprint, SHA256:...", required=True)
+        name = Field("name", "text", "the new user's name", required=True)
+        return [
+            Operation("GET", users, "List the users, sorted by name", self._list, {"users": [USER]}, managers=True,
+                      query=(Field("contains", "text", "only users with this text in their name"),
+                             Field("after", "text", "only users after this name"), limit_field("users"),
+                             *sort_fields(ORDERS))),
+            Operation("POST", users, "Add a user", self._add, {"uid": int}, OPERATOR, body=(name, keys, *_LIMITS),
+                      managers=True),
+            Operation("GET", one, "Show a user", self._show, USER, where=(_NAME,), managers=True),
+            Operation("GET", f"{one}/effective", "Show a user's effective rights and limits, and where each comes from",
+                      self._effective, EFFECTIVE, where=(_NAME,), managers=True,
+                      query=(Field("path", "text", "only the rights at this path, as the user sees it"),)),
+            Operation("PATCH", one, "Change the given fields of a user", self._set, {}, OPERATOR, (_NAME,),
+                      body=(enabled, *_LIMITS), managers=True),
+            Operation("DELETE", one, "Remove a user, and delete the user's home with all its files", self._remove,
+                      {"sessions": [int], "warnings": [str]}, OPERATOR, (_NAME,), managers=True),
+            Operation("GET", f"{one}/keys", "List a user's public keys", self._list_keys, {"keys": [KEY]},
+                      where=(_NAME,), managers=True),
+            Operation("POST", f"{one}/keys", "Add a public key to a user", self._add_key, {"fingerprint": str},
+                      OPERATOR, (_NAME,), body=(line, *limits), managers=True),
+            Operation("DELETE", f"{one}/keys", "Remove a public key from a user", self._remove_key, {}, OPERATOR,
+                      (_NAME,), query=(fingerprint,), managers=True),
+        ]
+
+    async def _list(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        machine = self._state.machine
+        part = machine.managers.part_of(call.actor)
+        first, most = (0, None) if part is None else (call.query.pop("offset", 0), call.query.pop("limit", None))
+
+        def search(view: StateView) -> list[str]:
+            theirs = {name for group in part or () for name in view.catalog.members(group)}
+            return [name for name in search_users(view.db, view.level, **call.query) if part is None or name in theirs]
+
+        def describe(name: str) -> dict[str, Any] | None:
+            row = machine.users.get(name)
+            return self._user(row) if row is not None and machine.managers.has(part, name) else None
+
+        names = await read_view(machine.path, search)
+        if part is not None:
+            names = [name async for name in Walk().over(names, 4) if machine.managers.has(part, name)][first:][:most]
+        return await listing("users", names, describe)
+
+    def _is_seen(self, part: set[str] | None, name: str) -> bool:
+        return self._state.machine.catalog.has(terms.USER, name) and self._state.machine.managers.has(part, name)
+
+    async def _effective(self, call: Call) -> Any:
+        return effective(self._state.machine, (await self._show(call))["name"], call.query.get("path"))
+
+    async def _show(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        row = self._state.machine.users.get(await self._known_as(call))
+        if row is None or not self._is_seen(self._state.machine.managers.part_of(call.actor), row.name):
+            raise Rejected(Code.NO_USER, f"there is no user '{call.path['name'][:64]}'; see raftmft user list")
+        return self._user(row)
+
+    async def _add(self, call: Call) -> Any:
+        body, name, machine = call.body, _new_name(call.body["name"]), self._state.machine
+        if (part := machine.managers.part_of(call.actor)) is not None and not body.get("groups"):
+            body["groups"] = list(part) if len(part) == 1 else []
+        if await self._arranged("add", name, call):
+            return {"uid": getattr(machine.users.get(name), "uid", 0)}
+        return await self._epoch.value(c.UserAdd(
+            name, await self._hash(name, body), _key_lines(body.get("keys", ())),
+            body.get("quota_bytes", 0), body.get("max_sessions", 0), body.get("read_only", False), call.actor))
+
+    async def _set(self, call: Call) -> Any:
+        body = call.body
+        if not body:
+            raise BadRequest(
+                "nothing to set; give at least one of password, quota_bytes, max_sessions, read_only, enabled")
+        name = await self._known_as(call)
+        return {} if await self._arranged("set", name, call) else await self._epoch.value(c.UserSet(
+            name, await self._hash(name, body), body.get("quota_bytes"),
+            body.get("max_sessions"), body.get("read_only"), body.get("enabled"), call.actor))
+
+    async def _arranged(self, verb: str, name: str, call: Call) -> bool:
+        """Applies the request as a configuration change if it has a field in _NEWER. Returns whether it did."""
+        if not any(field.name in call.body for field in _NEWER):
+            return False
+        fields = tidied(terms.USER, call.body)
+        if "password" in call.body:
+            fields["password_hash"] = await self._hash(name, call.body)
+        await arrange(self._epoch, [terms.Change(verb, terms.USER, name, fields)], call.actor)
+        return True
+
+    async def _remove(self, call: Call) -> Any:
+        name = await self._known_as(call)
+        if self._epoch.level >= SEVENTH:  # a large home is emptied in steps
+            removal = terms.Change("remove", terms.USER, name, {"force": True})
+            removed = {"sessions": await run_plan(self._epoch, self._state, [removal], call.actor)}
+        else:
+            removed = await self._epoch.value(c.UserRemove(name, call.actor))
+        return {**removed, "warnings": await rule_warnings(self._state.machine, terms.USER, name, call.actor)}
+
+    async def _list_keys(self, call: Call) -> Any:
+        return {"keys": (await self._show(call))["keys"]}
+
+    async def _add_key(self, call: Call) -> Any:
+        body = call.body
+        sources = networks_text(body["from"]) if "from" in body else None
+        if sources == "":
+            raise BadRequest("from is empty; give networks like 192.0.2.0/24, or omit it to allow all addresses")
+        line = with_limits(key_line(body["key"]), sources, body.get("expires"))
+        return await self._epoch.value(c.UserKeyAdd(await self._known_as(call), line, call.actor))
+
+    async def _remove_key(self, call: Call) -> Any:
+        return await self._epoch.value(
+            c.UserKeyRemove(await self._known_as(call), call.query["fingerprint"], call.actor))
+
+    async def _known_as(self, call: Call) -> str:
+        """Returns the requested user's stored name. New names are normalized, but older ones may not be."""
+        name = str(call.path["name"])
+        if (usual := composed(name)) == name:
+            return name
+        await self._epoch.barrier()
+        return usual if self._state.machine.users.get(name) is None else name
+
+    def _user(self, row: UserRow) -> dict[str, Any]:
+        machine = self._state.machine
+        fields = machine.catalog.show(terms.USER, row.name) or {}
+        del fields["password_hash"]
+        last = machine.sessions.last_login(row.uid)
+        return {
+            "name": row.name, "uid": row.uid, **fields, "has_password": bool(row.password_hash),
+            "has_totp": machine.totp.get(row.name) is not None, "files": row.files, "used_bytes": row.used_bytes,
+            "partial_bytes": row.partial_bytes, "sessions": machine.sessions.count_of(row.uid),
+            "keys": [described_key(key) for key in machine.users.keys(row.name)],
+            "state": account_state(row.enabled, fields.get("expires"), now_ms()),
+            "last_login": last and iso(last.time_ms), "last_address": last and last.address,
+        }
+
+    async def _hash(self, name: str, body: dict[str, Any]) -> str | None:
+        password: str | None = body.get("password")
+        if not password:
+            return password
+        await self._epoch.barrier()
+        if problem := password_problem(self._state.machine.options, name, password):
+            raise BadRequest(problem)
+        return await trio.to_thread.run_sync(hash_password, password, limiter=self._hashing)
+
+
+def key_line(text: str) -> str:
+    """Converts a public key in any supported format to an OpenSSH line. Raises BadRequest unless it is one key."""
+    try:
+        return read_public_key(text)
+    except ValueError as error:
+        raise BadRequest(str(error)) from None
+
+
+def _key_lines(texts: Iterable[str]) -> tuple[str, ...]:
+    """Like `key_line`, for several texts, each of which may contain several keys."""
+    try:
+        return tuple(line for text in texts for line in read_public_keys(text))
+    except ValueError as error:
+        raise BadRequest(str(error)) from None
+
+
+def _new_name(name: str) -> str:
+    """Returns the normalized name. Raises Rejected if it could not be used to log in."""
+    if user_name_problem(name) is not None:
+        return name  # the state machine rejects it
+    try:
+        return login_name(name)
+    except ValueError as error:
+        raise Rejected(Code.BAD_NAME, str(error)) from None
+
+
+def described_key(key: KeyRow) -> dict[str, Any]:
+    """Returns a key in the shape KEY."""
+    kind, bits, comment = described(key.line)
+    return {"fingerprint": key.fingerprint, "key": key.line, "from": list(key.sources),
+            "expires": iso(key.expires_ms) if key.expires_ms else None, "type": kind, "bits": bits, "comment": comment}

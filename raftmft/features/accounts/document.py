@@ -1,0 +1,198 @@
+"""Plans the sections folders, groups, directories and users."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Callable, Container
+from functools import partial
+
+from raftmft.core.commands import UserTotp
+from raftmft.core.fs.resumable_store import unfinished_sql
+from raftmft.core.identity.access.fields import DIRECTORY, FOLDER, GROUP, SECTIONS, USER, Change, Fields
+from raftmft.core.identity.config_changes import not_empty
+from raftmft.core.levels import FIFTH
+from raftmft.node.auth import totp
+from raftmft.node.auth.directory.model import SEALED, DirectoryInFile, sealed_as
+from raftmft.node.config.common.references import Reference
+from raftmft.node.config.common.spelling import new_name
+from raftmft.node.config.impact import Impact
+from raftmft.node.config.plan import Phase, Plan, about, differences
+from raftmft.node.config.tenants import MODELS, User, UserInFile
+from raftmft.node.config.view import StateView
+from raftmft.node.runtime.errors import BadRequest
+from raftmft.server.documents.export import DEFAULTS, PASSWORD_FIELDS
+from raftmft.server.impact import data
+from raftmft.text.display import clipped, counted
+
+MISSING_SEED = b"\xff\xff"
+"""Stands for a seed that was not available. No vault can open it, so the user cannot log in even when enabled."""
+
+
+def plan_all(plan: Plan, guarded_homes: Container[str]) -> None:
+    """Also fills `plan.names`. The document has a retention policy for each of `guarded_homes`."""
+    catalog = plan.stored.catalog
+    planners: dict[str, Callable[[Plan, str, Fields], None]] = {
+        FOLDER: partial(_plan_simple, FOLDER, Phase.FOLDERS), GROUP: partial(_plan_simple, GROUP, Phase.GROUPS),
+        DIRECTORY: _plan_directory, USER: partial(_plan_user, guarded_homes)}
+    unlisted = []
+    for kind, section in SECTIONS.items():
+        present = set(catalog.names(kind))
+        listed = plan.entries(section, kind, present, partial(new_name, kind))
+        plan.names[kind] = set(listed) if plan.prunes(section) else present.union(listed)
+        for name, given in listed.items():
+            with about(kind, name):
+                if given is not None:
+                    planners[kind](plan, name, given)
+        unlisted += [(kind, name) for name in sorted(present - plan.names[kind], reverse=True)]
+    for kind, name in reversed(unlisted):
+        if kind == USER and plan.exists(DIRECTORY, catalog.terms(kind, name).get("directory", "")):
+            plan.names[USER].add(name)
+        else:
+            _plan_removal(plan, kind, name)
+
+
+def _plan_simple(kind: str, phase: Phase, plan: Plan, name: str, given: Fields) -> None:
+    wanted = DEFAULTS[kind] | MODELS[kind].read(given)
+    _check_named(plan, wanted)
+    present = plan.stored.catalog.show(kind, name)
+    before = present or DEFAULTS[kind]
+    fields = _changed(before, wanted)
+    if present is None or fields:
+        plan.add(phase, Change("add" if present is None else "set", kind, name, fields))
+        _describe(plan, kind, name, present is None, differences(before, wanted, is_new=present is None))
+
+
+def _plan_directory(plan: Plan, name: str, given: Fields) -> None:
+    wanted = DirectoryInFile.complete(given)
+    reference = wanted.pop("bind_password")
+    present = plan.stored.catalog.show(DIRECTORY, name)
+    before = DEFAULTS[DIRECTORY] | (present or {})
+    fields = wanted.copy() if present is None else _changed(before, wanted)
+    words = differences(before, wanted, is_new=present is None)
+    password, sealed = plan.secret(reference), before.get(SEALED, "")
+    if not wanted["bind_dn"]:
+        if reference is not None:
+            raise ValueError("a bind password needs bind_dn; give the account that it belongs to")
+        if sealed and "bind_dn" in fields:
+            fields[SEALED] = ""
+    elif password is None and not sealed:
+        remedy = f"provide {reference} and apply again, or run" if reference else "run"
+        plan.warn(f"directory {name} has no bind password, so none of its users can log in; {remedy} raftmft directory "
+                  f"set {name} --bind-password-stdin")
+    elif password is not None and password.encode() != plan.keyring.peek(sealed_as(name), base64.b64decode(sealed)):
+        fields[SEALED] = base64.b64encode(plan.keyring.seal(sealed_as(name), password.encode())).decode()
+        words.append("a new bind password")
+    if present is None or fields:
+        plan.add(Phase.DIRECTORIES, Change("add" if present is None else "set", DIRECTORY, name, fields))
+        _describe(plan, DIRECTORY, name, present is None, words)
+
+
+def _plan_user(guarded_homes: Container[str], plan: Plan, name: str, given: Fields) -> None:
+    if "password" in given:
+        raise ValueError("a password must not be in the file; set it with raftmft user set --password-stdin")
+    wanted = {field: value for field, value in DEFAULTS[USER].items() if field not in PASSWORD_FIELDS}
+    wanted |= UserInFile.read(given)
+    _check_named(plan, wanted)
+    present = plan.stored.catalog.show(USER, name)
+    before = present or DEFAULTS[USER]
+    if present and wanted["directory"] and wanted["directory"] == present["directory"]:
+        del wanted["groups"], wanted["keys"]
+    if isinstance(wanted.get("password_hash"), Reference):
+        wanted["password_hash"] = _password_hash(plan, name, wanted["password_hash"], before["password_hash"])
+
+    stored_seed = plan.stored.seeds.get(name, b"")
+    factor = wanted.pop("totp", None)
+    seed = _seed(plan, name, factor, stored_seed)
+    if seed == MISSING_SEED:
+        # Only an administrator's own command enables such a user, and no later apply undoes that.
+        wanted["enabled"] = wanted["enabled"] and seed == stored_seed and before["enabled"]
+        source = f"provide {factor}" if isinstance(factor, Reference) else "give its totp as {file: PATH}"
+        plan.warn(f"user {name} {'cannot log in' if wanted['enabled'] else 'is disabled'}, because the seed of its "
+                  f"second factor (one-time codes) is missing; {source}, or run raftmft user totp enable {name}, and "
+                  "apply again")
+
+    fields, words = _changed(before, wanted), differences(before, wanted, is_new=present is None)
+    if seed != stored_seed:
+        plan.add(Phase.PROTECTIONS if present else Phase.NEW_USERS_PROTECTIONS, UserTotp(name, seed, plan.actor))
+        words.append({b"": "no one-time codes", MISSING_SEED: "one-time codes, without a seed"}.get(
+            seed, "one-time codes with a new seed"))
+        if not seed:
+            plan.lose(f"change user {name}", ["it no longer needs a one-time code"])
+    elif factor is True and name in plan.stored.own_seeds:
+        plan.add(Phase.PROTECTIONS, UserTotp(name, seed, plan.actor))
+        words.append("one-time codes are required")
+    if present is None and wanted["enabled"] and (seed or name in guarded_homes):
+        plan.add(Phase.USERS, Change("add", USER, name, fields | {"enabled": False}))
+        plan.add(Phase.ENABLING, Change("set", USER, name, {"enabled": True}))
+    elif present is None or fields:
+        plan.add(Phase.USERS, Change("add" if present is None else "set", USER, name, fields))
+    if present is None or words:
+        _describe(plan, USER, name, present is None, words)
+
+
+def _password_hash(plan: Plan, name: str, reference: Reference, stored: str) -> str:
+    if (text := plan.secret(reference)) is not None:
+        return str(User.read({"password_hash": text})["password_hash"])
+    if not stored:
+        plan.warn(f"user {name} has no password; provide {reference} and apply again")
+    return stored
+
+
+def _seed(plan: Plan, name: str, factor: Reference | bool | None, stored: bytes) -> bytes:
+    """Returns the encrypted seed that the user has afterwards; b"" for none."""
+    if factor is None or factor is False:
+        return stored if factor is None else b""
+    if factor is True or (text := plan.secret(factor)) is None:
+        return stored or MISSING_SEED
+    try:
+        seed = totp.seed_of(text)
+    except BadRequest as error:
+        raise ValueError(f"totp in {factor}: {error}") from None
+    if seed == plan.keyring.peek(totp.sealed_as(name), stored):
+        return stored
+    return plan.keyring.seal(totp.sealed_as(name), seed)
+
+
+def _check_named(plan: Plan, fields: Fields) -> None:
+    named = [*((GROUP, name) for name in fields.get("groups", ())),
+             *((FOLDER, grant["folder"]) for grant in fields.get("grants", ()))]
+    for kind, name in named:
+        if not plan.exists(kind, name):
+            raise ValueError(f"the {kind} {clipped(name, 64)} would not exist; list it under {SECTIONS[kind]}")
+
+
+def _plan_removal(plan: Plan, kind: str, name: str) -> None:
+    view, catalog = plan.stored.view, plan.stored.catalog
+    if kind in (USER, FOLDER) and (files := catalog.stored(kind, name)[0]):
+        raise ValueError(not_empty(kind, name, files))
+    plan.add(Phase.REMOVED_TENANTS, Change("remove", kind, name, {}))
+    plan.describe("remove", kind, name)
+    if kind == USER:
+        lines = data.user_removal(view, name).lines
+    elif kind == FOLDER:
+        lines = _folder_losses(view, name)
+    elif kind == GROUP:
+        members = [user for user in catalog.members(name) if plan.exists(USER, user)]
+        lines = [f"its rights and limits no longer apply to {counted(len(members), 'user')}"] if members else []
+    else:
+        lines = ["its users can no longer log in"]
+    plan.lose(f"remove {kind} {name}", lines)
+
+
+def _folder_losses(view: StateView, name: str) -> list[str]:
+    """For a folder without files. Unlike `data.folder_removal`, this does not visit every user."""
+    ((tree,),) = view.rows("SELECT id FROM folders WHERE name = ?", name)
+    impact = Impact()
+    impact.lose("versions", view.total("kept WHERE tree = ? AND file > 0", tree, size="size", level=FIFTH))
+    impact.lose("trash", view.total("kept WHERE tree = ? AND file = 0", tree, size="size", level=FIFTH))
+    impact.lose("partials", view.total(f"{unfinished_sql(view.level)} p JOIN inodes directory ON "
+                                       "directory.id = p.parent WHERE directory.uid = ?", tree, size="p.size"))
+    return impact.lines
+
+
+def _changed(before: Fields, wanted: Fields) -> Fields:
+    return {field: value for field, value in wanted.items() if value != before.get(field)}
+
+
+def _describe(plan: Plan, kind: str, name: str, is_new: bool, words: list[str]) -> None:
+    plan.describe("add" if is_new else "change", kind, name, words)

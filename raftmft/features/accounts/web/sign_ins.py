@@ -1,0 +1,135 @@
+"""Signs users in to the web client and out again, and verifies their cookies (core/web_accounts/sign_ins.py).
+
+A password, a one-time code and a required password change are checked by the same code as for SSH. As there, all
+refusals look alike, and only the audit log has the reason. A cookie has the format of an admin token, and its hash is
+salted with the cluster ID, so that it is not valid in a cluster that is restored from a backup.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+
+import trio
+
+from raftmft.core import levels
+from raftmft.core.command import ELEVENTH, Command
+from raftmft.core.identity.commands import Login
+from raftmft.core.identity.credentials.bans import parse_host
+from raftmft.core.identity.credentials.password_policy import MUST_CHANGE
+from raftmft.core.outcome import Code
+from raftmft.core.protocols import HTTPS
+from raftmft.core.web_accounts.commands import UserSignIn, UserSignInsExpire, UserSignOut
+from raftmft.core.web_accounts.sign_ins import UserSignInRow
+from raftmft.errors import RaftmftError
+from raftmft.node.api.tokens import Tokens, hash_of_token, make_secret, render
+from raftmft.node.auth.directory.revocations import revoked_among
+from raftmft.node.auth.failed_logins import NO_SECOND_FACTOR
+from raftmft.node.auth.logins import CREDENTIAL_ATTEMPTS, Logins
+from raftmft.node.host.clock import now_ms
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.errors import Rejected
+from raftmft.node.runtime.state import ReplicatedState
+from raftmft.node.services.https.logins import Verified
+from raftmft.node.workers.workers import Worker
+from raftmft.wire.worker.accounts import SignInByPassword, SignOut
+from raftmft.wire.worker.https_logins import PASSWORD, UNAUTHENTICATED, UNAVAILABLE
+from raftmft.wire.worker.routing import handles
+
+REFUSED = "the user name, password or one-time code is incorrect, or you may not sign in here at this time"
+ENDED = "the sign-in has ended; sign in again"
+RETRY_S = 1.0
+
+
+class SignIns:
+    """Issues, verifies and ends sign-ins. Keep `run` running."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch, logins: Logins) -> None:
+        self._state, self._epoch, self._logins = state, epoch, logins
+        self._tokens = Tokens(b"", state, epoch.barrier)
+        self._next_expiry_ms: float = math.inf
+        self._waiting = trio.CancelScope()
+
+    def check_open(self, user: str, address: str) -> None:
+        """Raises Rejected below the feature level, or for a banned address, whose older connections may be open."""
+        if self._epoch.level < ELEVENTH:
+            raise Rejected(UNAVAILABLE, levels.not_yet(ELEVENTH, self._epoch.level))
+        if self._state.machine.bans.match(parse_host(address), now_ms()):
+            self._logins.record_refusal(user, address, "address banned", HTTPS)
+            raise Rejected(Code.PERMISSION, "this address is banned")
+
+    async def issue(self, commit: Callable[[str], Awaitable[int]]) -> str:
+        """Returns a new cookie, after `commit(ticket)` has stored its sign-in and returned the sign-in's id."""
+        secret, ticket = make_secret(self._state.machine.settings.cluster_id)
+        return render(await commit(ticket), secret)
+
+    async def begin(self, user: str, address: str, method: str, credential: int, code: str | None,
+                    new_password: str | None = None, provider: int = 0, subject: str = "") -> str:
+        """Completes a sign-in as `Logins.login` completes a login, and returns its cookie. Raises Rejected."""
+        async def commit(ticket: str) -> int:
+            def command(login: Login) -> Command:
+                return UserSignIn(login.member, login.epoch, login.user, address, login.method, login.credential,
+                                  login.step, ticket, provider, subject)
+
+            value = await self._logins.login(user, address, method, credential, code=code, new=new_password,
+                                             sign_in=command)
+            return int(value["id"])
+
+        return await self.issue(commit)
+
+    @handles
+    async def _sign_in(self, _: Worker, request: SignInByPassword) -> str:
+        self.check_open(request.user, request.address)
+        for _attempt in range(CREDENTIAL_ATTEMPTS):
+            user = self._logins.known_as(request.user)
+            verdict = await self._logins.check(user, request.password, request.address, HTTPS)
+            if verdict.credential and verdict.needs_code and not request.code:
+                self._logins.refused(user, request.address, NO_SECOND_FACTOR, HTTPS)
+                break
+            try:
+                return await self.begin(user, request.address, PASSWORD, verdict.credential,
+                                        request.code if verdict.needs_code else None, request.new_password)
+            except Rejected as refusal:
+                if refusal.code == MUST_CHANGE:
+                    raise
+                if refusal.code != Code.STALE_CREDENTIAL:
+                    break
+        raise Rejected(UNAUTHENTICATED, REFUSED)
+
+    @handles
+    async def _sign_out(self, _: Worker, request: SignOut) -> None:
+        if ticket := await self._ticket_of(request.cookie):
+            await self._epoch.value(UserSignOut(ticket))
+
+    async def verify(self, _user: str, cookie: str, _address: str) -> Verified:
+        """The verifier of sign-in cookies. It ends the sign-in of a user whom their directory has disabled."""
+        # The caller's barrier has made the state current. Waiting for the cookie's index would let forged cookies
+        # occupy a worker's logins.
+        ticket = hash_of_token(cookie.encode(), self._state.machine.settings.cluster_id)
+        if (found := self._find(ticket)) is None:
+            raise Rejected(UNAUTHENTICATED, ENDED)
+        if reason := (await revoked_among(self._logins.directories, [found.user])).get(found.user):
+            await self._epoch.value(UserSignOut(ticket, reason))
+            raise Rejected(UNAUTHENTICATED, ENDED)
+        if found.until_ms < self._next_expiry_ms:
+            self._next_expiry_ms = found.until_ms
+            self._waiting.cancel()
+        return Verified(found.user, found.method, found.source, found.until_ms)
+
+    async def _ticket_of(self, cookie: str) -> str:
+        return await self._tokens.confirmed(cookie.encode(), self._find, self._state.machine.settings.cluster_id)
+
+    def _find(self, ticket: str) -> UserSignInRow | None:
+        return self._state.machine.user_sign_ins.find(ticket, now_ms())
+
+    async def run(self) -> None:
+        """Ends the sign-ins that reach their maximum lifetime while they have sessions, until cancelled."""
+        while True:
+            with trio.CancelScope() as self._waiting:
+                await trio.sleep(max(RETRY_S, (self._next_expiry_ms - now_ms()) / 1000))
+            due_ms = self._state.machine.user_sign_ins.next_expiry_ms(now_ms())
+            self._next_expiry_ms = math.inf if due_ms is None else due_ms
+            if self._next_expiry_ms <= now_ms():
+                with suppress(RaftmftError):  # it is tried again
+                    await self._epoch.execute(UserSignInsExpire())

@@ -1,0 +1,151 @@
+"""Signs existing users in through their OpenID Connect provider (core/web_accounts/provider.py).
+
+The provider replaces the password and nothing else. A user who has a second factor here must also enter a one-time
+code, and until then the confirmed identity is only sealed into a cookie. No node keeps any state between the steps.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+
+from raftmft.cluster.limited_log import LimitedLog
+from raftmft.core.identity.admins.accounts import Provider
+from raftmft.core.identity.credentials.saslprep import composed
+from raftmft.core.options import PUBLIC_URL_KEY
+from raftmft.core.outcome import Code
+from raftmft.core.protocols import HTTPS
+from raftmft.core.state import Refuse
+from raftmft.core.web_accounts.sign_ins import OIDC
+from raftmft.features.accounts.model import USER_CLIENT_SECRET
+from raftmft.features.accounts.web.sign_ins import SignIns
+from raftmft.node.api.operations import TOO_OFTEN
+from raftmft.node.auth.claims import user_in
+from raftmft.node.auth.failed_logins import BY_DIRECTORY
+from raftmft.node.auth.logins import Logins
+from raftmft.node.auth.oidc_flow import Flow
+from raftmft.node.auth.sign_in_attempts import Attempts
+from raftmft.node.keys.vault import Vault
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.errors import Rejected
+from raftmft.node.runtime.state import ReplicatedState
+from raftmft.node.workers.workers import Worker
+from raftmft.text.display import clipped
+from raftmft.wire.worker.accounts import OIDC_CALLBACK, BeginOidc, EnterOidcCode, FinishOidc, HasProvider, OidcStep
+from raftmft.wire.worker.https_logins import UNAUTHENTICATED, UNAVAILABLE
+from raftmft.wire.worker.routing import handles
+
+log = logging.getLogger(__name__)
+
+_CONFIRMED = "identity confirmed"
+_REFUSED = "your identity may not sign in here; ask an administrator"
+_FAILED = "single sign-on failed; try again, or ask an administrator"
+_CODE_REFUSED = "the one-time code is incorrect or already used, or you may not sign in here at this time"
+
+
+class SingleSignOn:
+    """The steps of single sign-on. The audit log has the reason for a refusal, and the browser only its kind."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch, logins: Logins, sign_ins: SignIns, vault: Vault,
+                 cluster_key: Callable[[], bytes]) -> None:
+        self._state, self._epoch, self._logins, self._sign_ins = state, epoch, logins, sign_ins
+        self._flow = Flow(vault, cluster_key, USER_CLIENT_SECRET, "user oidc sign-in")
+        self._attempts = Attempts(partial(logins.record_refusal, protocol=HTTPS))
+        self._failures = LimitedLog(log)
+
+    @handles
+    def _has_provider(self, _: Worker, __: HasProvider) -> bool:
+        return self._state.machine.user_sign_ins.provider.get() is not None
+
+    @handles
+    async def _begin(self, _: Worker, request: BeginOidc) -> OidcStep:
+        self._sign_ins.check_open("", request.address)
+        provider = await self._provider()
+        origin = self._state.machine.options.get(PUBLIC_URL_KEY) or request.origin
+        with self._asking_provider(request.address):
+            url, sealed = await self._flow.begin(provider, origin + OIDC_CALLBACK)
+        return OidcStep(url, sealed)
+
+    @handles
+    async def _finish(self, _: Worker, request: FinishOidc) -> OidcStep:
+        address = request.address
+        self._sign_ins.check_open("", address)
+        provider = await self._provider()
+        with self._asking_provider(address):
+            claims = await self._flow.finish(provider, request.sealed, request.query)
+            user, subject = self._account(user_in(claims, provider)), str(claims["sub"])
+            if not subject.isprintable():  # a lone surrogate could be neither looked up nor stored
+                raise Rejected(Code.PERMISSION, "single sign-on: the identity's subject is not printable text")
+        credential = await self._admitted(user, address, provider.since, subject)
+        if self._logins.codes.is_needed(user):
+            confirmed = {"user": user, "subject": subject, "uid": self._uid(user), "provider": provider.since}
+            return OidcStep(sealed=self._flow.seal(confirmed, _CONFIRMED))
+        try:
+            return OidcStep(cookie=await self._sign_ins.begin(
+                user, address, OIDC, credential, None, provider=provider.since, subject=subject))
+        except Rejected:
+            raise Rejected(Code.PERMISSION, _REFUSED) from None
+
+    @handles
+    async def _enter_code(self, _: Worker, request: EnterOidcCode) -> OidcStep:
+        address, confirmed = request.address, self._flow.open(request.sealed, _CONFIRMED)
+        user, since, subject = confirmed["user"], confirmed["provider"], confirmed["subject"]
+        self._sign_ins.check_open(user, address)
+        await self._epoch.barrier()
+        if self._uid(user) != confirmed["uid"]:
+            raise Rejected(Code.PERMISSION, _REFUSED)
+        credential = await self._admitted(user, address, since, subject)
+        try:
+            return OidcStep(cookie=await self._sign_ins.begin(
+                user, address, OIDC, credential, request.code, provider=since, subject=subject))
+        except Rejected:
+            raise Rejected(UNAUTHENTICATED, _CODE_REFUSED) from None
+
+    async def _provider(self) -> Provider:
+        await self._epoch.barrier()
+        provider = self._state.machine.user_sign_ins.provider.get()
+        if provider is None:
+            raise Rejected(Code.NOT_FOUND, "single sign-on is not set up; sign in with your password")
+        return provider
+
+    @contextmanager
+    def _asking_provider(self, address: str) -> Iterator[None]:
+        """Limits the requests that an anonymous client causes at the provider, and hides the provider's errors."""
+        try:
+            with self._attempts.from_address(address):
+                yield
+        except Rejected as refusal:
+            if refusal.code == TOO_OFTEN:
+                raise Rejected(Code.LIMIT, str(refusal)) from None
+            self._failures.say("a user's single sign-on failed: %s", refusal)
+            raise (Rejected(Code.PERMISSION, _REFUSED) if refusal.code == Code.PERMISSION
+                   else Rejected(UNAVAILABLE, _FAILED)) from None
+
+    def _account(self, name: str) -> str:
+        """Returns the account for the name in a claim, which is spelled as for a login."""
+        return self._logins.directories.account(self._logins.known_as(composed(clipped(name))))
+
+    def _uid(self, user: str) -> int | None:
+        row = self._state.machine.users.get(user)
+        return None if row is None else row.uid
+
+    async def _admitted(self, user: str, address: str, since: int, subject: str) -> int:
+        """Returns the user's credential number if the identity may use the account. Otherwise raises Rejected."""
+        machine, directories = self._state.machine, self._logins.directories
+        problem = ""
+        try:
+            machine.user_sign_ins.provider.check(user, since, subject)
+        except Refuse as refusal:
+            problem = str(refusal)
+        if not problem and directories.owner(user):
+            vouched = await directories.authenticate(user, None, address)
+            await directories.follow(user, vouched, may_add=False)
+            problem = vouched.entry.problem and BY_DIRECTORY + vouched.entry.problem
+        row = machine.users.get(user)
+        if row is not None and row.enabled and not problem:
+            return row.credential
+        problem = "unknown user" if row is None else problem or "disabled"
+        self._logins.refused(user, address, f"single sign-on: {problem}", HTTPS)
+        raise Rejected(Code.PERMISSION, _REFUSED)

@@ -1,0 +1,34 @@
+"""Previews which audit records a retention period removes."""
+
+from __future__ import annotations
+
+from raftmft.core.audit.log import AuditLog
+from raftmft.core.audit.query import END
+from raftmft.core.command import THIRTEENTH
+from raftmft.core.retention.audit_expiry import is_shorter
+from raftmft.node.config.impact import Amount, Impact
+from raftmft.node.config.view import StateView
+from raftmft.text.amounts import duration_text
+from raftmft.text.display import counted
+
+
+def period_change(view: StateView, period_s: int, before_s: int, now_ms: int) -> Impact:
+    """Previews a new value of `audit.delete_after_s`."""
+    impact = Impact()
+    if is_shorter(period_s, before_s):
+        impact.warnings.append(f"Audit records and transfers are deleted permanently after {duration_text(period_s)}. "
+                               "This begins 24 hours after two keepers have made this request.")
+        add_due(impact, view, period_s, now_ms)
+    return impact
+
+
+def add_due(impact: Impact, view: StateView, period_s: int, now_ms: int) -> None:
+    """Adds the records that are older than a period. It goes by their dates, so the number is an estimate."""
+    if not period_s or view.level < THIRTEENTH:
+        return
+    through_ms = now_ms - 1000 * period_s
+    ((packed,),) = view.rows("SELECT coalesce(sum(records), 0) FROM audit_packs WHERE last_ms <= ?", through_ms)
+    if records := packed + AuditLog(view.db).count_unpacked(END, through_ms, END):
+        impact.count("audit_records", Amount(records))
+        impact.lines.append(f"Retention deletes about {counted(records, 'audit record')} older than "
+                            f"{duration_text(period_s)} once there is no legal hold.")

@@ -1,0 +1,192 @@
+"""Sends the audit log from the leader to a syslog receiver over TLS (RFC 5425). Each record is sent at least once.
+
+The audit log itself is the queue, and the cursor is in the replicated state. Syslog has no acknowledgments, and a
+successful write proves only that the kernel has the bytes. The way a connection ends proves more, because a receiver
+that closes with unread bytes resets the connection.
+
+Records are therefore sent immediately, but in *rounds* of one connection each. The cursor advances only when a round
+ends cleanly: the receiver has closed its side, and TCP has acknowledged all bytes without a reset. A receiver that
+closes without TLS close_notify cannot be distinguished from one that read everything and then crashed, so it must also
+accept another connection before the cursor advances.
+
+A paused cluster (core/pause.py) sends nothing, because its log forks from the one that the receiver has.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import logging
+import os
+import socket
+import ssl
+import termios
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+
+import trio
+
+from raftmft import __version__
+from raftmft.cluster.certificates import SealBroken
+from raftmft.core.audit.archive import Receiver
+from raftmft.core.audit.commands import SyslogSent, SyslogSet
+from raftmft.core.audit.formats import cef_line, json_line, syslog_frame
+from raftmft.core.audit.log import AuditLog
+from raftmft.core.identity.commands import PlanStep
+from raftmft.errors import ConfigError, RaftmftError
+from raftmft.features.audit.reading import AuditReader
+from raftmft.logs.lines import fields
+from raftmft.memory_file import memory_file
+from raftmft.node.keys.vault import Vault
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.errors import Rejected
+from raftmft.node.runtime.state import ReplicatedState
+from raftmft.outbound import tls
+from raftmft.text.addresses import address_of
+from raftmft.text.display import clipped
+
+log = logging.getLogger(__name__)
+
+IDENTITY = "syslog identity"
+"""The name under which the client's certificate and key are sealed."""
+ROUND_S, LOOK_S, LEADS_S = 2.0, 0.1, 0.5
+FIRST_RETRY_S, MAX_RETRY_S = 0.5, 30.0
+CONNECT_LIMIT_S, ROUND_LIMIT_S = 10.0, 120.0
+PAGE, MAX_PAGES = 2000, 20
+"""The records per read, and the reads per round. Their product limits how many are sent again after a failure."""
+MAX_ERROR_CHARS = 400
+
+Stream = trio.SSLStream[trio.SocketStream]
+
+
+def tls_context(ca: str, identity: bytes) -> ssl.SSLContext:
+    """Returns a TLS context that trusts only `ca` and presents `identity`, if any. Raises ConfigError.
+
+    `identity` is a client certificate with its key. Both arguments are in PEM format.
+    """
+    try:
+        context = tls.client_context(ca, require_close_notify=True)
+    except ValueError:
+        raise ConfigError("ca contains no certificate; give the receiver's CA certificate in PEM format") from None
+    if identity:
+        with memory_file(identity) as path:
+            try:
+                context.load_cert_chain(path, password="")
+            except ssl.SSLError:
+                raise ConfigError("identity must contain a certificate and its key, in PEM format and without a "
+                                  "passphrase") from None
+    return context
+
+
+class Sender:
+    """Sends records while this node is the leader. Every node must call `run`."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch, reader: AuditReader, vault: Vault,
+                 leads: Callable[[], bool]) -> None:
+        self._machine, self._epoch, self._reader, self._vault, self._leads = state.machine, epoch, reader, vault, leads
+        self._setting = trio.CancelScope()
+        state.subscribe(lambda *_: self._setting.cancel(), (SyslogSet, PlanStep))
+        state.on_installed(lambda: self._setting.cancel())
+
+    async def run(self) -> None:
+        """Runs until cancelled. The next leader repeats a round that was interrupted."""
+        while True:
+            with trio.CancelScope() as self._setting:
+                await self._serve()
+                await trio.sleep_forever()
+
+    async def _serve(self) -> None:
+        retry_s = FIRST_RETRY_S
+        while (receiver := self._machine.audit_archive.receiver()) is not None:
+            is_due = self._machine.audit.last_index > receiver.sent and not self._machine.settings.is_paused
+            if not is_due or not self._leads():
+                await trio.sleep(LEADS_S)
+                continue
+            try:
+                with trio.fail_after(ROUND_LIMIT_S):
+                    through = await self._round(receiver)
+                await self._epoch.value(SyslogSent(receiver.version, through))
+                retry_s = FIRST_RETRY_S
+            except (RaftmftError, Rejected, SealBroken, OSError, trio.BrokenResourceError, trio.TooSlowError) as error:
+                await self._report_error(receiver, _reason(error))
+                await trio.sleep(retry_s)
+                retry_s = min(2 * retry_s, MAX_RETRY_S)
+
+    async def _report_error(self, receiver: Receiver, reason: str) -> None:
+        if reason != receiver.error:
+            log.warning("cannot send audit records to the syslog receiver %s, will retry: %s", receiver.address, reason,
+                        extra=fields(address=receiver.address, reason=reason))
+            with suppress(RaftmftError, Rejected):  # the next failure records it again
+                await self._epoch.value(SyslogSent(receiver.version, receiver.sent, reason))
+
+    async def _round(self, receiver: Receiver) -> int:
+        """Sends records over one connection, and returns the last index that the receiver has read."""
+        identity = receiver.sealed_identity and self._vault.open(IDENTITY, receiver.sealed_identity)
+        context, at = await trio.to_thread.run_sync(tls_context, receiver.ca, identity), receiver.sent
+        async with _connected(receiver.address, context) as stream:
+            until = trio.current_time() + ROUND_S
+            for _ in range(MAX_PAGES):
+                if self._machine.audit.last_index > at:
+                    data, at = await self._reader.read(partial(_frames, receiver, self._machine.settings.cluster, at))
+                    await stream.send_all(data)
+                if trio.current_time() >= until:
+                    break
+                await trio.sleep(LOOK_S)
+            has_answered = await _close(stream)
+        if not has_answered:
+            async with _connected(receiver.address, context) as stream:
+                await _close(stream)
+        return at
+
+
+def _frames(receiver: Receiver, cluster: str, after: int, audit: AuditLog) -> tuple[bytes, int]:
+    records = audit.with_protocols(audit.query(after_index=after, limit=PAGE))
+    frames = [syslog_frame(one, cluster, cef_line(one, __version__) if receiver.format == "cef" else json_line(one))
+              for one in records]
+    return b"".join(frames), records[-1]["index"] if records else after
+
+
+@asynccontextmanager
+async def _connected(address: str, context: ssl.SSLContext) -> AsyncIterator[Stream]:
+    host, port = address_of(address)
+    with trio.fail_after(CONNECT_LIMIT_S):
+        tcp = await trio.open_tcp_stream(host, port)
+    with tcp.socket:
+        stream = trio.SSLStream(tcp, context, server_hostname=host)
+        with trio.fail_after(CONNECT_LIMIT_S):
+            await stream.do_handshake()
+        yield stream
+
+
+async def _close(stream: Stream) -> bool:
+    """Closes the connection, and returns whether the receiver replied with close_notify.
+
+    Raises an error unless the receiver has read all data.
+    """
+    tcp, has_answered = stream.transport_stream, True
+    try:
+        await stream.unwrap()
+    except trio.BrokenResourceError as error:
+        # The exception for a missing close_notify depends on the versions of Python and OpenSSL.
+        cause = error.__cause__
+        if not (isinstance(cause, ssl.SSLEOFError | ssl.SSLSyscallError) or "UNEXPECTED_EOF" in str(cause)):
+            raise
+        has_answered = False
+    await tcp.send_eof()
+    while await tcp.receive_some():
+        pass
+    # The receiver may have closed while the last bytes were in flight. It then never acknowledges them, and sends a
+    # reset.
+    while not (code := tcp.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)):
+        if not any(fcntl.ioctl(tcp.socket.fileno(), termios.TIOCOUTQ, bytes(4))):
+            return has_answered
+        await trio.sleep(LOOK_S)
+    raise OSError(code, os.strerror(code))
+
+
+def _reason(error: BaseException) -> str:
+    if isinstance(error, trio.TooSlowError):
+        return "the receiver does not respond, or does not read"
+    if isinstance(error, SealBroken):
+        return "the client key cannot be decrypted; provide it again with raftmft audit syslog set"
+    return clipped(str(error) or str(error.__cause__), MAX_ERROR_CHARS)

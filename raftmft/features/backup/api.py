@@ -1,0 +1,286 @@
+"""Admin API operations for backup targets, their snapshots and their jobs.
+
+A run, a prune and a verification are jobs: the request queues one and returns, and the caller follows it by its id. A
+job continues if its caller or any node goes away.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+import trio
+
+from raftmft.cluster.keyexport import LEAST_PASSPHRASE_CHARS, MAX_PASSPHRASE_BYTES
+from raftmft.core import levels
+from raftmft.core.backup.commands import BackupBegin, BackupCancel, BackupTargetRemove, BackupTargetSet
+from raftmft.core.backup.jobs import PRUNE, RUN, RUNNING, VERIFY, Job
+from raftmft.core.backup.registry import MAX_TARGETS
+from raftmft.core.backup.targets import GENERATIONS, NAME, NAME_RULE, Target, TargetSettings
+from raftmft.core.machine.state_machine import Machine
+from raftmft.core.outcome import Code
+from raftmft.errors import ConfigError, RaftmftError
+from raftmft.features.audit.api import iso
+from raftmft.features.backup.agent import Agent
+from raftmft.features.backup.service import CLAIM, BackupService
+from raftmft.features.rules.model import runs
+from raftmft.node.api.fields import Field, limit_field
+from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.host.clock import now_ms
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.errors import BadRequest, Rejected
+from raftmft.repository.storage.locations import Location
+
+TARGETS = f"{V1}/backup-targets"
+OWNERSHIP, SNAPSHOTS = "raftmft.features.backup.tasks.ownership", "raftmft.features.backup.tasks.snapshots"
+TARGET_LIMIT_S = 180.0
+"""How long a request may wait for a target."""
+MIN_BANDWIDTH = 64 << 10
+MAX_KEPT, DEFAULT_SNAPSHOTS, MAX_SNAPSHOTS, MAX_WAIT_MS = 100_000, 1000, 10_000, 10_000
+MAX_SETTINGS_BYTES = 128 << 10
+
+JOB = {"id": int, "target": str, "kind": str, "state": str, "actor": str, "member": str, "attempt": int, "began": str,
+       "ended": (str, None), "error": str, "result": None,
+       "progress": ({"phase": str, "done": int, "total": int, "unit": str}, None)}
+TARGET = {"name": str, "location": str, "options": None, "schedule": str, "next_run": (str, None),
+          "keep": {name: int for name in GENERATIONS}, "append_only": bool, "bandwidth": int, "added": str,
+          "last_good": ({"snapshot": str, "time": str, "age_s": int}, None), "error": str, "job": (JOB, None)}
+SNAPSHOT = {"id": str, "time": str, "state": str, "cluster": str, "cluster_id": str, "index": int, "users": int,
+            "files": int, "file_bytes": int, "audit_records": int, "audit_head": str, "missing_chunks": int}
+
+_LOCATION = Field("location", "text", "a directory, s3://BUCKET/PREFIX or sftp://USER@HOST/PATH", most=1024)
+_SETTINGS = (
+    Field("options", "object", "the options of the location: endpoint, region, addressing and ca for S3; host_key and "
+                               "ssh_rsa for SFTP"),
+    Field("credentials", "object", "access_key, secret_key and session_token for S3; key, key_passphrase and password "
+                                   "for SFTP"),
+    Field("schedule", "text", "when to run, in cron syntax with an optional time zone; empty for never", most=200),
+    *(Field(f"keep_{name}", "whole", f"how many {'of the latest' if name == 'last' else name} snapshots to keep; if "
+                                     "all counts are 0, every snapshot is kept", high=MAX_KEPT)
+      for name in GENERATIONS),
+    Field("append_only", "flag", "never delete anything at the location; it cannot be turned off"),
+    Field("bandwidth", "whole", "the limit for the whole cluster in bytes per second; 0 for none"),
+    Field("take_over", "flag", "claim a repository that belongs to another cluster"))
+
+
+class BackupTargetsApi:
+    """The operations behind `raftmft backup target`, `run`, `list`, `prune`, `verify`, `jobs` and `cancel`."""
+
+    def __init__(self, machine: Machine, epoch: Epoch, service: BackupService) -> None:
+        self._machine, self._epoch, self._service, self._access = machine, epoch, service, service.access
+
+    def operations(self) -> list[Operation]:
+        """Returns the operations."""
+        one = f"{TARGETS}/{{name}}"
+        new = (Field("name", "text", "the target's name", required=True, most=64), replace(_LOCATION, required=True),
+               Field("passphrase", "text", "encrypts a new repository, or opens an existing one; it is not stored",
+                     required=True, most=MAX_PASSPHRASE_BYTES), *_SETTINGS)
+        return [
+            Operation("GET", TARGETS, "List the backup targets", self._list, {"targets": [TARGET]}),
+            Operation("POST", TARGETS, "Add a backup target, and create its repository if there is none", self._add,
+                      {**TARGET, "is_new": bool}, body=new),
+            Operation("PATCH", one, "Change a backup target. A location replaces the options and credentials too",
+                      self._set, TARGET, body=(_LOCATION, *_SETTINGS)),
+            Operation("DELETE", one, "Remove a backup target, without deleting anything at its location", self._remove,
+                      {"name": str, "location": str}),
+            Operation("GET", f"{one}/snapshots", "List the newest snapshots on a backup target, oldest first",
+                      self._snapshots, {"snapshots": [SNAPSHOT], "total": int, "problems": [str]},
+                      query=(limit_field("snapshots", DEFAULT_SNAPSHOTS, MAX_SNAPSHOTS),)),
+            Operation("POST", f"{one}/run", "Start a backup", partial(self._begin, RUN), JOB, OPERATOR),
+            Operation("POST", f"{one}/prune", "Start deleting the snapshots that are not kept, and their data",
+                      partial(self._begin, PRUNE), JOB,
+                      body=(Field("dry_run", "flag", "only report what would be deleted"),
+                            Field("forget", "texts", "the ids of further snapshots to delete", most=64))),
+            Operation("POST", f"{one}/verify", "Start verifying a backup target", partial(self._begin, VERIFY), JOB,
+                      OPERATOR, body=(Field("read_percent", "whole", "the share of the data to read; default: 0",
+                                            high=100),)),
+            Operation("POST", f"{one}/cancel", "Cancel the unfinished jobs of a backup target", self._cancel,
+                      {"jobs": [int]}),
+            Operation("GET", f"{one}/jobs", "List the unfinished and recent jobs of a backup target", self._jobs,
+                      {"jobs": [JOB]}),
+            Operation("GET", f"{V1}/backup-jobs/{{id}}", "Show a backup job", self._job, JOB,
+                      where=(Field("id", "whole", "the job's id", required=True),),
+                      query=(Field("wait_ms", "whole", "how long to wait for the job to end; default: 0",
+                                   high=MAX_WAIT_MS),))]
+
+    # --- targets ---------------------------------------------------------------------------------
+    async def _list(self, _: Call) -> Any:
+        await self._epoch.barrier()
+        return {"targets": [await self._shown(target) for target in self._machine.backups.targets()]}
+
+    async def _add(self, call: Call) -> Any:
+        body, name = call.body, call.body["name"]
+        location = self._location(body)
+        settings = _changed(TargetSettings(location.url, location.options), body)
+        if len(body["passphrase"]) < LEAST_PASSPHRASE_CHARS:
+            raise BadRequest(f"the passphrase must have at least {LEAST_PASSPHRASE_CHARS} characters")
+        await self._epoch.barrier()
+        self._check_new(name)  # before anything is written to the location
+        async with self._opened(location, b"") as agent:
+            keys, is_new = await agent.call(f"{OWNERSHIP}:initialize", {
+                "passphrase": body["passphrase"], "take_over": body.get("take_over", False), **self._identity()},
+                background=False)
+        self._check_unused(name, keys)
+        await self._epoch.value(BackupTargetSet(name, 0, settings.encode(),
+                                                await self._access.seal(name, location, keys), True, call.actor))
+        return {**await self._shown(self._access.require(name)), "is_new": is_new}
+
+    def _check_new(self, name: str) -> None:
+        backups, level = self._machine.backups, self._machine.settings.level
+        if level < levels.NINTH:
+            raise Rejected(Code.CONFLICT, levels.not_yet(levels.NINTH, level))
+        if not NAME.fullmatch(name):
+            raise BadRequest(NAME_RULE)
+        if backups.target(name) is not None:
+            raise Rejected(Code.EXISTS, f"the backup target {name} exists; change it with raftmft backup target set")
+        if len(backups.targets()) >= MAX_TARGETS:
+            raise BadRequest(f"a cluster can have at most {MAX_TARGETS} backup targets; remove one first")
+
+    def _check_unused(self, name: str, keys: bytes) -> None:
+        """Two targets would run their jobs on one repository at the same time, possibly with different generations."""
+        for target in self._machine.backups.targets():
+            try:
+                is_same = self._access.unseal(target)[1] == keys
+            except RaftmftError:
+                continue
+            if is_same and target.name != name:
+                raise Rejected(Code.EXISTS, f"the backup target {target.name} already uses this repository, or the one "
+                                            "that it was copied from; use that target, or an empty location")
+
+    async def _set(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        body, target = call.body, self._access.require(call.path["name"])
+        settings, sealed, take_over = _changed(target.settings, body), target.sealed, body.get("take_over", False)
+        if "location" in body:
+            location, keys = self._location(body), self._access.unseal(target)[1]
+            async with self._opened(location, keys) as agent:
+                await agent.call(f"{OWNERSHIP}:check", background=False)
+            settings = replace(settings, location=location.url, options=location.options)
+            sealed = await self._access.seal(target.name, location, keys)
+        elif "options" in body or "credentials" in body:
+            raise BadRequest("options and credentials belong to a location; give the location too")
+        if take_over:
+            async with self._opened(*self._access.unseal(replace(target, settings=settings, sealed=sealed))) as agent:
+                await agent.call(CLAIM, {"name": target.name, "predecessor": "", "take_over": True, **self._identity()},
+                                 background=False)
+        await self._epoch.value(BackupTargetSet(target.name, target.version, settings.encode(), sealed, take_over,
+                                                call.actor))
+        return await self._shown(self._access.require(target.name))
+
+    async def _remove(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        target = self._access.require(call.path["name"])
+        await self._epoch.value(BackupTargetRemove(target.name, call.actor))
+        return {"name": target.name, "location": target.settings.location}
+
+    async def _snapshots(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        target = self._access.require(call.path["name"])
+        async with self._opened(*self._access.unseal(target)) as agent:
+            return await agent.call(f"{SNAPSHOTS}:listing", {
+                "newest": call.query.get("limit", DEFAULT_SNAPSHOTS), "damaged": target.damaged}, background=False)
+
+    def _location(self, body: dict[str, Any]) -> Location:
+        options, credentials = body.get("options", {}), body.get("credentials", {})
+        if any(type(value) is not str for value in (*options.values(), *credentials.values())):
+            raise BadRequest("the values of options and credentials must be strings")
+        if len(json.dumps([options, credentials])) > MAX_SETTINGS_BYTES:
+            raise BadRequest(f"the options and credentials are larger than {MAX_SETTINGS_BYTES >> 10} KiB")
+        location = Location(body["location"], options, credentials)
+        try:
+            location.check()
+            self._access.check_outside(location)
+        except ConfigError as error:
+            raise BadRequest(str(error)) from None
+        return location
+
+    def _identity(self) -> dict[str, str]:
+        return {"cluster": self._machine.settings.cluster, "cluster_id": self._machine.settings.cluster_id}
+
+    @asynccontextmanager
+    async def _opened(self, location: Location, keys: bytes) -> AsyncIterator[Agent]:
+        """Opens a location for one request. Its errors are the caller's to fix, so they are not reported as 503."""
+        try:
+            with trio.fail_after(TARGET_LIMIT_S):
+                async with self._access.open_location(location, keys) as agent:
+                    yield agent
+        except trio.TooSlowError:
+            raise Rejected(Code.CONFLICT, f"{location} did not respond within {TARGET_LIMIT_S:.0f} s; check the "
+                                          "target and the connection to it") from None
+        except RaftmftError as error:
+            raise Rejected(Code.CONFLICT, str(error)) from None
+
+    async def _shown(self, target: Target) -> dict[str, Any]:
+        settings, now = target.settings, now_ms()
+        job = next((job for job in self._machine.backups.running() if job.target == target.name), None)
+        good = {"snapshot": target.good_snapshot, "time": iso(target.good_ms),
+                "age_s": max(0, now - target.good_ms) // 1000} if target.good_snapshot else None
+        try:
+            next_ms = runs(settings.schedule, now) if settings.schedule else 0
+        except ValueError:
+            next_ms = 0
+        return {"name": target.name, "location": settings.location, "options": settings.options,
+                "schedule": settings.schedule, "next_run": iso(next_ms) if next_ms else None,
+                "keep": {name: settings.keep.get(name, 0) for name in GENERATIONS},
+                "append_only": settings.append_only, "bandwidth": settings.bandwidth, "added": iso(target.added_ms),
+                "last_good": good, "error": target.error, "job": await self._shown_job(job) if job else None}
+
+    # --- jobs ------------------------------------------------------------------------------------
+    async def _begin(self, kind: str, call: Call) -> Any:
+        await self._epoch.barrier()
+        target = self._access.require(call.path["name"])
+        member = self._service.scheduler.coordinator(target.name)
+        value = await self._epoch.value(BackupBegin(target.name, kind, member, json.dumps(call.body), 0, call.actor))
+        return await self._shown_job(self._require_job(value["job"]), with_progress=False)
+
+    async def _cancel(self, call: Call) -> Any:
+        return await self._epoch.value(BackupCancel(call.path["name"], call.actor))
+
+    async def _jobs(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        target = self._access.require(call.path["name"])
+        return {"jobs": [await self._shown_job(job) for job in self._machine.backups.jobs(target.name)]}
+
+    async def _job(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        with trio.move_on_after(call.query.get("wait_ms", 0) / 1000):
+            while not self._require_job(call.path["id"]).is_over:
+                await self._service.changed.wait()
+        return await self._shown_job(self._require_job(call.path["id"]))
+
+    def _require_job(self, number: int) -> Job:
+        if (job := self._machine.backups.job(number)) is None:
+            raise Rejected(Code.NOT_FOUND, f"there is no backup job {number}, or its target has been removed; see "
+                                           "raftmft backup jobs")
+        return job
+
+    async def _shown_job(self, job: Job, *, with_progress: bool = True) -> dict[str, Any]:
+        row = self._machine.members.get(job.member)
+        progress = await self._service.progress_of(job) if with_progress and job.state == RUNNING else None
+        return {"id": job.id, "target": job.target, "kind": job.kind, "state": job.state, "actor": job.actor,
+                "member": row.name if row else job.member, "attempt": job.attempt, "began": iso(job.began_ms),
+                "ended": iso(job.ended_ms) if job.is_over else None, "error": job.error, "result": job.result,
+                "progress": progress}
+
+
+def _changed(settings: TargetSettings, body: dict[str, Any]) -> TargetSettings:
+    """Applies the fields of a request, other than the location. Raises BadRequest."""
+    counts = {name: body.get(f"keep_{name}", settings.keep.get(name, 0)) for name in GENERATIONS}
+    settings = replace(settings, schedule=" ".join(body.get("schedule", settings.schedule).split()),
+                       keep={name: count for name, count in counts.items() if count},
+                       append_only=body.get("append_only", settings.append_only),
+                       bandwidth=body.get("bandwidth", settings.bandwidth))
+    try:
+        if body.get("schedule", "").strip() and not runs(settings.schedule, now_ms()):
+            raise ValueError(f"the schedule '{settings.schedule}' never occurs")
+    except ValueError as error:
+        raise BadRequest(str(error)) from None
+    if 0 < settings.bandwidth < MIN_BANDWIDTH:
+        raise BadRequest(f"the bandwidth must be at least {MIN_BANDWIDTH >> 10} KiB per second, or 0 for no limit")
+    if settings.append_only and settings.keep:
+        raise BadRequest("an append-only target keeps every snapshot; omit the --keep options, or set them to 0")
+    return settings

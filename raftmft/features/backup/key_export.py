@@ -1,0 +1,63 @@
+"""Says whether the key export is still valid, for `status`, `doctor` and `backup create`.
+
+The cluster as a whole depends on an export only while it has no good backup on a target, because such a backup contains
+its own key. The file of `backup create` always depends on one.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from raftmft.core.audit.formats import iso
+from raftmft.core.levels import NINTH
+from raftmft.core.members.key_exports import CURRENT, NONE, OUTDATED, UNKNOWN, export_state, exported_ms
+from raftmft.core.settings import Settings
+from raftmft.node.api.finding import OK, WARNING, Finding
+
+KEY_EXPORT = {"state": str, "made": (str, None), "rotation_due": bool, "warning": str}
+CHECK, ADVICE = "key export", "create a new one with raftmft key export"
+_UNRECORDED = "the cluster key has been rotated, so a key export from before the rotation cannot restore new backups"
+
+
+def key_export_status(settings: Settings, has_good_backup: bool) -> dict[str, Any]:
+    """Returns a document of the form KEY_EXPORT. `warning` is empty unless the operator has to act."""
+    finding, made_ms = key_export_finding(settings, has_good_backup), exported_ms(settings)
+    return {"state": export_state(settings), "made": iso(made_ms) if made_ms else None,
+            "rotation_due": bool(settings.owes_rotation),
+            "warning": f"{finding.found} ({finding.advice})" if finding.verdict != OK else ""}
+
+
+def key_export_finding(settings: Settings, has_good_backup: bool) -> Finding:
+    """Returns the line of `raftmft doctor`."""
+    state = export_state(settings)
+    if state == CURRENT:
+        return Finding(CHECK, OK, f"the export of {_day(settings)} contains the current cluster key")
+    if has_good_backup:
+        return Finding(CHECK, OK, "none is needed to restore from a backup target")
+    if state == OUTDATED:
+        return Finding(CHECK, WARNING, _outdated(settings), ADVICE)
+    # Below level 9, a new export cannot be recorded, so nothing would end the warning.
+    if state == UNKNOWN and settings.key and settings.level >= NINTH:
+        return Finding(CHECK, WARNING, _UNRECORDED, f"if you keep one, {ADVICE}", is_advisory=True)
+    return Finding(CHECK, OK, "none is recorded; only the files of raftmft backup create need one")
+
+
+def backup_file_warning(settings: Settings) -> str:
+    """Returns why a file of `backup create` may not be restorable with its secrets, or "" if it is."""
+    state = export_state(settings)
+    if state == CURRENT:
+        return ""
+    if state == OUTDATED:
+        return f"{_outdated(settings)} ({ADVICE})"
+    if state == UNKNOWN and settings.key:
+        return f"{_UNRECORDED} (unless you have a later one, {ADVICE})"
+    known = "the cluster key has never been exported" if state == NONE else "none is recorded"
+    return f"restoring the secrets in this backup needs a key export, and {known} (create one with raftmft key export)"
+
+
+def _outdated(settings: Settings) -> str:
+    return f"the key export of {_day(settings)} cannot restore new backups, because the cluster key has been rotated"
+
+
+def _day(settings: Settings) -> str:
+    return iso(exported_ms(settings)).partition("T")[0]

@@ -1,0 +1,88 @@
+"""The leader's part: starts the jobs that are due, and moves jobs away from members that are gone."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from raftmft.core.backup.commands import BackupAssign, BackupBegin
+from raftmft.core.backup.jobs import PRUNE, RUN
+from raftmft.core.backup.targets import Target
+from raftmft.core.machine.state_machine import Machine
+from raftmft.errors import RaftmftError
+from raftmft.features.rules.model import runs
+from raftmft.features.rules.scheduler import CUT_OFF_AFTER_S, DEAD_AFTER_S
+from raftmft.node.host.clock import now_ms
+from raftmft.node.members.view import ClusterView
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.raft.driver import RaftDriver
+from raftmft.wakeups import beat
+
+LOOK_EVERY_S = 1.0
+PRUNE_EVERY_MS = 3600_000
+RETRY_AFTER_MS, MAX_RETRIES = 600_000, 3
+"""A target with a schedule repeats a failed run, so that a short outage does not cost a whole day's backup."""
+_ARGUMENTS = {RUN: "{}", PRUNE: '{"incremental": true}'}
+
+
+def due(target: Target, now: int) -> tuple[str, int] | None:
+    """Returns the kind of job that is due at `now`, and when it became due. Times are Unix milliseconds.
+
+    After an outage, only the most recent missed run is due. A prune comes first, because runs that take longer than
+    their interval are always due.
+    """
+    settings = target.settings
+    if not settings.schedule:
+        return None
+    if settings.keep and target.good_ms > target.pruned_ms and now >= target.pruned_ms + PRUNE_EVERY_MS:
+        return PRUNE, now
+    with suppress(ValueError):  # A time zone that this host does not know must not stop the node.
+        if (scheduled := runs(settings.schedule, now + 1000, back=True)) > target.due_ms:
+            return RUN, scheduled
+    retry = target.failed_ms + RETRY_AFTER_MS
+    return (RUN, retry) if 0 < target.failed_runs <= MAX_RETRIES and target.due_ms < retry <= now else None
+
+
+class BackupScheduler:
+    """Runs on every member, and acts only on the leader."""
+
+    def __init__(self, machine: Machine, epoch: Epoch, driver: RaftDriver, view: ClusterView) -> None:
+        self._machine, self._epoch, self._driver, self._view = machine, epoch, driver, view
+
+    async def run(self) -> None:
+        """Checks every second until cancelled."""
+        while True:
+            await beat(LOOK_EVERY_S)
+            if self._driver.status().role == "leader":
+                with suppress(RaftmftError):  # The next round checks everything again.
+                    await self._reassign()
+                    await self._begin_due()
+
+    def coordinator(self, target: str, gone: frozenset[str] = frozenset()) -> str:
+        """Chooses the member for a job: preferably the previous one, whose cache is current. Raises RaftmftError."""
+        able = [row.id for row in self._view.members()
+                if row.stores and row.joined and row.id not in gone and self._view.is_here(row.id)]
+        if not able:
+            raise RaftmftError("no member that stores content is available; see raftmft status")
+        recent = [job.member for job in self._machine.backups.jobs(target) if job.member in able]
+        return recent[-1] if recent else able[0]
+
+    def _gone(self) -> frozenset[str]:
+        return frozenset([*(member for member, silent_s in self._view.dead().items() if silent_s >= DEAD_AFTER_S),
+                          *(member for member, silent_s in self._driver.status().contacts.items()
+                            if silent_s >= CUT_OFF_AFTER_S)])
+
+    async def _reassign(self) -> None:
+        for job in self._machine.backups.running():
+            row, gone = self._machine.members.get(job.member), self._gone()
+            if row is None or row.epoch != job.epoch or row.id in gone:
+                await self._epoch.execute(BackupAssign(job.id, job.attempt, self.coordinator(job.target, gone)))
+
+    async def _begin_due(self) -> None:
+        backups = self._machine.backups
+        for target in backups.targets():
+            if (job := due(target, now_ms())) is None or self._machine.settings.is_paused:
+                continue
+            if all(running.target != target.name for running in backups.running()):
+                kind, due_ms = job
+                await self._epoch.execute(BackupBegin(target.name, kind, self.coordinator(target.name, self._gone()),
+                                                      _ARGUMENTS[kind], due_ms))

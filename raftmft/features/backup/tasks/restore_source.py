@@ -1,0 +1,161 @@
+"""Reads one path of a snapshot, for a restore into the running cluster (node/from_backup/).
+
+The node calls `select` first. The other functions then use the state that it has loaded into the scratch directory.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack
+from dataclasses import dataclass
+from itertools import islice
+from typing import Any
+
+from raftmft.core.audit.formats import iso
+from raftmft.core.identity.access.catalog import Catalog
+from raftmft.core.identity.access.fields import USER
+from raftmft.core.identity.restored_trees import EMPTY, Lineage, lineage_of
+from raftmft.core.levels import CURRENT
+from raftmft.core.retention.enforcement.policies import Policies
+from raftmft.core.settings import Settings
+from raftmft.core.state import State
+from raftmft.errors import RaftmftError
+from raftmft.features.backup.tasks.saved_account import owner_of, read_account, root_path
+from raftmft.features.backup.tasks.task import Task
+from raftmft.repository.errors import BlobUnavailable, NoSnapshot, ObjectDamaged
+from raftmft.repository.snapshots import Snapshot, load_state, select_snapshot, snapshot_ids
+from raftmft.repository.trees import DIRECTORY, Entry, StateTrees
+from raftmft.text.display import clipped, counted
+
+MAX_SEARCHED = 1000
+"""The number of snapshots that are searched for a path. Only the changed blocks of each state are downloaded."""
+HANDOVER_BYTES = 4 << 20
+"""The size of the chunks that are passed to the node at a time."""
+
+
+@dataclass
+class _Loaded:
+    """A snapshot that contains the path. `entries` yields those that the node has not received yet."""
+
+    snapshot: Snapshot
+    trees: StateTrees
+    catalog: Catalog
+    policies: Policies
+    path: str
+    lineage: Lineage
+    top: Entry
+    entries: Iterator[Entry]
+
+
+def select(task: Task, target: str, path: str, names: list[bytes], time_ms: int | None, snapshot: str,
+           preferred: str) -> dict[str, Any] | str:
+    """Loads the snapshot that a Selection describes, and returns its description, or else why there is none.
+
+    `names` are the names of `path` within its home or folder.
+    """
+    task.repository.check_identity()
+    try:
+        loaded = _search(task, target, path, names, time_ms, snapshot, preferred)
+    except NoSnapshot as error:
+        return str(error)
+    task.shared[__name__] = loaded
+    chosen, notes = loaded.snapshot, []
+    if chosen.missing:
+        notes.append(f"this snapshot is incomplete: the cluster could not supply {counted(chosen.missing, 'chunk')}")
+    is_empty = loaded.top.kind == DIRECTORY and next(loaded.trees.children(loaded.top), None) is None
+    if is_empty:
+        notes.append(f"{clipped(path)} is empty in this snapshot; to select an earlier one, give --as-of TIME")
+    return {"id": chosen.id, "time_ms": chosen.info.time_ms, "cluster_id": chosen.info.cluster_id,
+            "origin": loaded.lineage.origin, "notes": notes}
+
+
+def account(task: Task) -> Any:
+    """Returns the fields of the path's SavedAccount."""
+    loaded: _Loaded = task.shared[__name__]
+    return read_account(loaded.catalog, loaded.policies, *owner_of(loaded.path))
+
+
+def next_entries(task: Task, limit: int) -> Any:
+    """Returns the fields of the next SavedEntry objects, and (uid, name, origin) of those makers that still existed."""
+    loaded: _Loaded = task.shared[__name__]
+    page, depth = list(islice(loaded.entries, limit)), len(loaded.top.path)
+    makers = [(uid, name, lineage.origin) for uid in {entry.maker for entry in page}
+              for name, in loaded.catalog.rows("SELECT name FROM users WHERE uid = ?", uid)
+              if (lineage := lineage_of(loaded.catalog, USER, name)) is not None]
+    return [(entry.path[depth:], entry.kind, entry.mode, entry.mtime, entry.maker, entry.version, entry.digest,
+             entry.target, entry.manifest.size, entry.manifest.depth, entry.manifest.ids) for entry in page], makers
+
+
+def absent(task: Task, ids: list[bytes]) -> list[bytes]:
+    """Returns the chunks that are in no pack. Unlike a backup run, a restore can also use retired packs."""
+    found = {place.id for place in task.repository.catalog.use(lambda cache: cache.places(ids))}
+    return [chunk_id for chunk_id in ids if chunk_id not in found]
+
+
+def download(task: Task, ids: list[bytes]) -> list[tuple[bytes, str]]:
+    """Passes the chunks to the callback "take" in pack order, and returns (id, error) for the unreadable ones."""
+    errors: list[tuple[bytes, str]] = []
+    chunks: list[tuple[bytes, bytes]] = []
+    size = 0
+    for chunk in task.repository.read_many(ids, lambda chunk_id, error: errors.append((chunk_id, str(error)))):
+        chunks.append(chunk)
+        size += len(chunk[1])
+        if size >= HANDOVER_BYTES:
+            task.ask("take", chunks)
+            chunks, size = [], 0
+    if chunks:
+        task.ask("take", chunks)
+    return errors
+
+
+def _search(task: Task, target: str, path: str, names: Sequence[bytes], time_ms: int | None, snapshot: str,
+            preferred: str) -> _Loaded:
+    """Raises NoSnapshot. A snapshot that cannot be read ends the search, because it may have had the path."""
+    repository = task.repository
+    ids = snapshot_ids(repository)
+    if time_ms is None and not snapshot and preferred in ids:
+        snapshot = preferred
+    if snapshot or time_ms is not None or not ids:
+        chosen = select_snapshot(repository, as_of_ms=time_ms, snapshot_id=snapshot or None, incomplete=True)
+        if (loaded := _load(task, chosen, ids, path, names)) is None:
+            raise NoSnapshot(f"{clipped(path)} is not in snapshot {chosen.id} of {iso(chosen.info.time_ms)}; check the "
+                             f"path, or choose another snapshot from raftmft backup list {target}")
+        return loaded
+    searched = ids[::-1][:MAX_SEARCHED]
+    for snapshot_id in searched:
+        chosen = select_snapshot(repository, snapshot_id=snapshot_id, incomplete=True)
+        loaded = _load(task, chosen, ids, path, names)
+        if loaded is not None and loaded.lineage.stage != EMPTY:  # a restore in progress has only a part of the tree
+            return loaded
+        if loaded is not None:
+            loaded.trees.close()
+    if len(searched) < len(ids):
+        raise NoSnapshot(f"{clipped(path)} is not in the newest {len(searched)} snapshots of {target}; check the path, "
+                         "or select an older snapshot with --as-of TIME")
+    raise NoSnapshot(f"{clipped(path)} is in no snapshot of {target} ({len(ids)} searched); check the name and the "
+                     "target")
+
+
+def _load(task: Task, snapshot: Snapshot, ids: list[str], path: str, names: Sequence[bytes]) -> _Loaded | None:
+    """Replaces the loaded state with that of `snapshot`. Returns None if it does not contain the path."""
+    if snapshot.info.level > CURRENT.newest:
+        raise RaftmftError(f"snapshot {snapshot.id} was made by a newer version of raftmft; upgrade this cluster, or "
+                           "choose an earlier snapshot")
+    file = task.scratch / "state.db"
+    try:
+        load_state(task.repository, snapshot, file)
+    except (BlobUnavailable, ObjectDamaged) as error:
+        earlier = [other for other in ids if other < snapshot.id]
+        remedy = f"; to use the previous one, give --snapshot {earlier[-1]}" if earlier else ""
+        raise RaftmftError(f"snapshot {snapshot.id} cannot be read: {error}{remedy}") from None
+    with ExitStack() as cleanup:
+        trees = StateTrees(file)
+        cleanup.callback(trees.close)
+        state, owner = State(trees.db), owner_of(path)
+        settings = Settings(state)
+        catalog = Catalog(state, settings)
+        tree, lineage = trees.tree(root_path(*owner)[1:]), lineage_of(catalog, *owner)
+        if tree is None or lineage is None or (top := trees.lookup(tree, names)) is None:
+            return None
+        cleanup.pop_all()
+        return _Loaded(snapshot, trees, catalog, Policies(state, settings), path, lineage, top, trees.walk(top))

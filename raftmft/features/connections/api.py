@@ -1,0 +1,164 @@
+"""Admin API operations for connections. Changes need the role admin, because a connection decides where files go."""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from typing import Any
+
+from raftmft.core.connections.commands import ConnectionSet, ConnectionUsed
+from raftmft.core.connections.store import Connection, missing
+from raftmft.core.identity.credentials.saslprep import composed
+from raftmft.core.levels import TWELFTH, not_yet
+from raftmft.core.machine.state_machine import Machine
+from raftmft.core.names import NAME_RULE, user_name_problem
+from raftmft.core.outcome import Code
+from raftmft.errors import RaftmftError
+from raftmft.features.audit.api import iso
+from raftmft.features.connections import descriptions, endpoints, specs
+from raftmft.features.connections import model as resources
+from raftmft.features.connections.problems import problems_of
+from raftmft.features.connections.tester import REPORT, Busy, ConnectionTester
+from raftmft.features.pulls.impact import of_connection_change
+from raftmft.features.rules.actions.base import Failed
+from raftmft.node.api.fields import Field, fields_of
+from raftmft.node.api.large_json import listing
+from raftmft.node.api.operations import OPERATOR, TOO_OFTEN, V1, Call, Operation
+from raftmft.node.api.pasted import refuse_file_reference
+from raftmft.node.host.settings import Settings
+from raftmft.node.keys.vault import Vault
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.errors import BadRequest, Rejected
+from raftmft.outbound.remote.endpoint import Endpoint
+from raftmft.text.display import clipped
+
+_DEFAULTS = resources.Connection.defaults()
+_BODY = (*fields_of(resources.Connection),
+         *(Field(name, "text", f"{text}; it is never shown, and an empty text removes it", most=resources.MAX_KEY_CHARS)
+           for name, text in resources.SECRETS.items()),
+         Field("dry_run", "flag", "test the connection with these fields, without saving them"))
+_USE = {"time": str, "purpose": str, "member": str, "error": str}
+_CONNECTION = {"name": str, "kind": str, "host": str, "port": int, "protocol": str, "trusts": [str],
+               **{name: type(value) for name, value in _DEFAULTS.items()}, "secrets": [str],
+               "used_by": [{"kind": str, "name": str}], "last_use": (_USE, None), "problems": [str], "version": int}
+_SET = {**_CONNECTION, "test": (REPORT, None), "warnings": [str]}
+
+
+class ConnectionsApi:
+    """The operations behind `raftmft connection`."""
+
+    def __init__(self, machine: Machine, epoch: Epoch, vault: Vault, settings: Settings) -> None:
+        self._machine, self._epoch, self._vault = machine, epoch, vault
+        self._tester = ConnectionTester(machine, epoch, settings)
+
+    def operations(self) -> list[Operation]:
+        """Returns the operations. As with rules, viewers cannot see connections."""
+        every, one = f"{V1}/connections", f"{V1}/connections/{{name}}"
+        return [
+            Operation("GET", every, "List the connections", self._list, {"connections": [_CONNECTION]}, OPERATOR),
+            Operation("POST", every, "Add a connection to a partner's server", self._set, _SET,
+                      body=(Field("name", "text", "the new connection's name", required=True), *_BODY)),
+            Operation("GET", one, "Show a connection", self._show, _CONNECTION, OPERATOR),
+            Operation("PATCH", one, "Change the given fields of a connection; another server, user or trusted key "
+                      "needs the secrets again", self._set, _SET, body=_BODY),
+            Operation("DELETE", one, "Remove a connection that nothing uses", self._remove, {}),
+            Operation("POST", f"{one}/test", "Test a connection from this member, step by step", self._test, REPORT),
+        ]
+
+    async def _list(self, _: Call) -> Any:
+        await self._epoch.barrier()
+        store = self._machine.connections
+        return await listing("connections", store.names(), lambda name: (one := store.get(name)) and self._shown(one))
+
+    async def _show(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        return self._shown(self._known(call.path["name"]))
+
+    async def _set(self, call: Call) -> Any:
+        await self._begin(call)
+        before = self._known(call.path["name"]) if call.path else None
+        name = before.name if before else self._new_name(call.body.pop("name"))
+        is_dry_run = call.body.pop("dry_run", False)
+        stored = specs.secrets_of(before, self._vault) if before else None
+        try:
+            if is_dry_run and resources.lacks_host_key(spec := specs.fields_from(before, call.body)):
+                draft = specs.Draft(spec | {"secrets": []}, {})  # the test ends once it has seen the host key
+            else:
+                draft = specs.from_request(before, stored, call.body)
+        except ValueError as error:
+            raise BadRequest(str(error)) from None
+        warnings = {"warnings": of_connection_change(self._machine.pulls, before, draft.spec)}
+        if is_dry_run:
+            return await self._try(name, draft, call.actor) | warnings
+        sealed = specs.kept_seal(before, stored, draft)
+        if sealed is None:
+            sealed = await self._vault.seal(specs.SEALED_AS, json.dumps(draft.secrets).encode())
+        await self._epoch.value(draft.command(name, before, sealed, call.actor))
+        return self._shown(self._known(name)) | {"test": None} | warnings
+
+    async def _try(self, name: str, draft: specs.Draft, actor: str) -> Any:
+        if draft.secrets is None:
+            raise BadRequest(f"connection {name}: {specs.NO_SECRETS}")
+        report = await self._run_test(name, endpoints.assembled(draft.spec, draft.secrets), actor)
+        shown = self._shown(Connection(name, 0, 0, draft.spec, b""))
+        return shown | {"problems": [], "test": report}
+
+    async def _test(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        connection = self._known(call.path["name"])
+        try:
+            endpoint = endpoints.unsealed(connection, self._vault)
+        except Failed as error:
+            raise Rejected(Code.CONFLICT, str(error)) from None
+        report = await self._run_test(connection.name, endpoint, call.actor)
+        if report["ok"] or report["failed_step"]:
+            with suppress(RaftmftError):  # the caller gets the result even if the cluster cannot store it
+                await self._epoch.value(ConnectionUsed(connection.name, connection.version, "test", report["member"],
+                                                       report["error"]))
+        return report
+
+    async def _run_test(self, name: str, endpoint: Endpoint, actor: str) -> dict[str, Any]:
+        try:
+            return await self._tester.test(name, endpoint, actor)
+        except Busy as error:
+            raise Rejected(TOO_OFTEN, str(error)) from None
+        except Failed as error:
+            raise RaftmftError(str(error)) from None
+
+    async def _remove(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        connection = self._known(call.path["name"])
+        return await self._epoch.value(ConnectionSet(connection.name, "", b"", connection.version, call.actor))
+
+    async def _begin(self, call: Call) -> None:
+        await self._epoch.barrier()
+        if (level := self._machine.settings.level) < TWELFTH:
+            raise Rejected(Code.CONFLICT, not_yet(TWELFTH, level))
+        for secret in resources.SECRETS:
+            refuse_file_reference(call, secret, "raftmft connection add or set")
+
+    def _new_name(self, given: str) -> str:
+        """Checks what the state machine would, so that a dry run reports it too."""
+        name = composed(given)
+        if user_name_problem(name) is not None:
+            raise BadRequest(f"a connection's name must have {NAME_RULE}")
+        if self._machine.connections.get(name) is not None:
+            raise Rejected(Code.EXISTS, f"the connection {clipped(name)} already exists; change it with raftmft "
+                                        "connection set")
+        return name
+
+    def _known(self, name: str) -> Connection:
+        if (connection := self._machine.connections.get(composed(name))) is None:
+            raise Rejected(Code.NOT_FOUND, missing(name))
+        return connection
+
+    def _shown(self, connection: Connection) -> dict[str, Any]:
+        server, use = endpoints.assembled(connection.spec, {}), self._machine.connections.last_use(connection.name)
+        return {"name": connection.name, "kind": server.kind, "host": server.host, "port": server.port,
+                "protocol": descriptions.protocol_of(server), "trusts": descriptions.trust_of(server),
+                **connection.spec, "version": connection.version,
+                "problems": problems_of(connection, self._machine, self._vault),
+                "used_by": [{"kind": one.kind, "name": one.name}
+                            for one in self._machine.connections.references(connection.name)],
+                "last_use": use and {"time": iso(use.time_ms), "purpose": use.purpose, "member": use.member,
+                                     "error": use.error}}

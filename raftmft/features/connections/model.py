@@ -1,0 +1,168 @@
+"""A connection to a partner's SFTP server, FTPS server or S3 bucket.
+
+specs.py turns it into the form that the state keeps, with its secrets sealed.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Collection, Mapping
+from typing import Annotated, ClassVar, Literal
+
+from pydantic import Field
+
+from raftmft.features.connections import pins, urls
+from raftmft.node.config.common import values
+from raftmft.node.config.common.model import Fields, Resource
+from raftmft.node.config.common.values import Flag, Line, Secret
+from raftmft.outbound import tls
+from raftmft.outbound.remote.endpoint import FTPS, S3, SFTP
+
+MAX_PEM_CHARS = 64 << 10
+MAX_KEY_CHARS = 16 << 10
+KIND_NAMES = {SFTP: "SFTP", FTPS: "FTPS", S3: "S3"}
+APPLIES_TO = {
+    "host_key": (SFTP,), "ssh_rsa": (SFTP,), "implicit_tls": (FTPS,), "client_certificate": (FTPS,),
+    "ca": (FTPS, S3), "fingerprint": (FTPS, S3), "s3_endpoint": (S3,), "s3_region": (S3,), "s3_addressing": (S3,),
+    "password": (SFTP, FTPS), "key": (SFTP, FTPS), "key_passphrase": (SFTP, FTPS), "access_key": (S3,),
+    "secret_key": (S3,)}
+"""The fields and secrets that only some kinds of connection have."""
+SECRETS = {"password": "the password", "key": "the private key, for SFTP or for the client certificate of FTPS",
+           "key_passphrase": "the passphrase of the private key", "access_key": "the access key ID of S3",
+           "secret_key": "the secret access key of S3"}
+
+
+def _unless_none(read: Callable[[str], str]) -> values.Read:
+    """Reads a text or a list of lines, where "none" removes the value."""
+    def convert(lines: list[str]) -> str:
+        text = "\n".join(lines).strip()
+        if len(text) > 4 * MAX_PEM_CHARS:
+            raise ValueError("it is too long; give only what belongs to this server")
+        return "" if text.lower() in ("", "none") else read(text)
+
+    return values.from_texts(convert)
+
+
+def _certificates(text: str) -> str:
+    """Only the certificates are kept, because the text may also contain a private key."""
+    tls.client_context(text)
+    return tls.certificates_in(text)
+
+
+_Word = Annotated[values.Text, _unless_none(str)]
+_Certificates = Annotated[str, Field(max_length=MAX_PEM_CHARS), _unless_none(_certificates)]
+
+
+class Connection(Resource):
+    """A partner's server, and how it is recognized."""
+
+    unknown: ClassVar[str] = "a connection has no field"
+
+    url: Line = Field("", description="sftp://USER@HOST[:PORT]/PATH, ftps://USER@HOST[:PORT]/PATH or s3://BUCKET/PREFIX")
+    host_key: Annotated[str, Field(max_length=MAX_PEM_CHARS), _unless_none(str)] = Field(
+        "", description="SFTP: the server's SHA256: fingerprints, public keys or known_hosts lines")
+    ssh_rsa: Flag = Field(False, description="SFTP: accept RSA signatures with SHA-1, for an old server")
+    implicit_tls: Flag = Field(False, description="FTPS: begin with TLS instead of AUTH TLS; port 990 implies it")
+    ca: _Certificates = Field("", description="FTPS and S3: the only trusted CAs, in PEM format; default: the system's")
+    fingerprint: Annotated[values.Text, _unless_none(lambda text: ",".join(pins.fingerprints_in(text)))] = Field(
+        "", description="FTPS and S3: instead of a CA, the SHA-256 fingerprints of the server's certificates")
+    client_certificate: _Certificates = Field("", description="FTPS: the certificate to log in with, in PEM format")
+    s3_endpoint: _Word = Field("", description="S3: the URL of the service; default: AWS")
+    s3_region: _Word = Field("", description="S3: the bucket's region; default: us-east-1")
+    s3_addressing: Annotated[Literal["", "path", "virtual"], _unless_none(str)] = Field(
+        "", description="S3: whether the bucket's name is sent in the path or in the host name; default: virtual at "
+                        "AWS, otherwise path")
+    note: values.Text = Field("", description="a one-line comment")
+
+
+class ConnectionInFile(Connection):
+    """A connection with references to its secrets."""
+
+    password: Secret = Field(None, description=SECRETS["password"])
+    key: Secret = Field(None, description=SECRETS["key"])
+    key_passphrase: Secret = Field(None, description=SECRETS["key_passphrase"])
+    access_key: Secret = Field(None, description=SECRETS["access_key"])
+    secret_key: Secret = Field(None, description=SECRETS["secret_key"])
+
+
+def applies(name: str, kind: str) -> bool:
+    """Whether a kind of connection has this field or secret."""
+    return kind in APPLIES_TO.get(name, (kind,))
+
+
+def changed(before: Fields, fields: Fields) -> Fields:
+    """Returns all fields of the connection `before` with these canonical ones. Raises ValueError.
+
+    A change of the kind of URL drops the stored fields that the new kind does not have. A new CA replaces the
+    stored fingerprints, and the reverse.
+    """
+    if not (url := fields.get("url", before.get("url"))):
+        raise ValueError(f"a connection needs a URL; {urls.FORMS}")
+    kind, defaults = urls.kind_of(url), Connection.defaults()
+    kept = {name: before[name] for name in defaults if name in before and applies(name, kind)}
+    if fields.get("ca") or fields.get("fingerprint"):
+        kept |= {"ca": "", "fingerprint": ""}
+    spec = defaults | kept | fields
+    _check_kind([name for name, value in spec.items() if value], kind)
+    server = urls.server_of(spec)
+    if spec["host_key"]:
+        spec["host_key"] = "\n".join(pins.host_keys_in(spec["host_key"], server.host, server.port))
+    if spec["ca"] and spec["fingerprint"]:
+        raise ValueError("give either a CA or a fingerprint, not both")
+    if (spec["ca"] or spec["fingerprint"]) and not server.uses_tls:
+        raise ValueError("a CA or fingerprint is given, but the endpoint does not use TLS; use https://, or omit it")
+    return spec
+
+
+def lacks_host_key(spec: Fields) -> bool:
+    """Whether this is an SFTP connection that does not pin its server."""
+    return urls.kind_of(spec["url"]) == SFTP and not spec["host_key"]
+
+
+def check_login(spec: Fields, secrets: Collection[str]) -> None:
+    """Raises ValueError unless the secrets with these names are what the connection needs to log in."""
+    kind = urls.kind_of(spec["url"])
+    _check_kind(secrets, kind)
+    if kind == S3 and len(secrets) < 2:
+        raise ValueError("an S3 connection needs an access key and a secret key (--s3-credentials-file)")
+    if "key_passphrase" in secrets and "key" not in secrets:
+        raise ValueError("a passphrase is given without a private key; give the key (--key-file), or omit it")
+    if kind == FTPS and ("key" in secrets) != bool(spec["client_certificate"]):
+        raise ValueError("give a client certificate (--client-certificate-file) and its private key (--key-file) "
+                         "together")
+    if not secrets:
+        other = "a private key (--key-file)" if kind == SFTP else "a client certificate"
+        raise ValueError(f"an {KIND_NAMES[kind]} connection needs a password (--password-file) or {other}")
+
+
+def read_secrets(given: Mapping[str, str]) -> dict[str, str]:
+    """Returns secrets without what editors add. Raises ValueError, which does not repeat them."""
+    return {name: value and _secret(name, value.removeprefix("\ufeff")) for name, value in given.items()}
+
+
+def _secret(name: str, text: str) -> str:
+    if len(text) > MAX_KEY_CHARS:
+        raise ValueError(f"{name} must have at most {MAX_KEY_CHARS} characters")
+    if name == "key":
+        return _private_key(text)
+    text = text.strip() if name in ("access_key", "secret_key") else text.strip("\r\n")
+    allowed = {"access_key": r"[!-~]+", "secret_key": r"[ -~]+"}.get(name, r"[^\x00-\x08\x0a-\x1f\x7f]+")
+    if not re.fullmatch(allowed, text):
+        raise ValueError(f"{name} is blank, or contains a line break or another invalid character; copy it again")
+    return text
+
+
+def _private_key(text: str) -> str:
+    if text.lstrip().startswith("PuTTY-User-Key-File"):
+        raise ValueError("the private key is in PuTTY's format; convert it with puttygen KEY.ppk -O private-openssh "
+                         "-o KEY")
+    text = "\n".join(line.strip() for line in text.splitlines())
+    if not (match := re.search(r"(?s)-----BEGIN ([A-Z0-9 ]*PRIVATE KEY)-----.*?-----END \1-----", text)):
+        raise ValueError("key is not a private key in OpenSSH or PEM format; give the file without .pub")
+    return match[0]
+
+
+def _check_kind(names: Collection[str], kind: str) -> None:
+    for name in names:
+        if not applies(name, kind):
+            raise ValueError(f"{name} does not apply to an {KIND_NAMES[kind]} connection; omit it")

@@ -1,0 +1,82 @@
+"""Tests a connection from this member, with the code and the restrictions of a real transfer."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import trio
+
+from raftmft.core.identity.admins.commands import AdminDid
+from raftmft.core.machine.state_machine import Machine
+from raftmft.features.connections import endpoints
+from raftmft.features.connections.probe import Findings, probe
+from raftmft.features.rules.actions.base import Failed
+from raftmft.node.host.settings import Settings
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.outbound.remote.base import Step
+from raftmft.outbound.remote.endpoint import Endpoint
+
+MAX_RUNNING = 4
+MAX_RESOLVE_S = 15
+MAX_PROBE_S = 70
+"""The process ends by itself after 60 s, and then reports the step that it had reached."""
+PASSED, FAILED, SKIPPED = "passed", "failed", "skipped"
+REPORT = {"ok": bool, "steps": [{"step": str, "result": str, "detail": str}], "failed_step": str, "error": str,
+          "presented": str, "member": str}
+_STEPS = [step.value for step in Step if step != Step.TRANSFER]
+
+
+class Busy(Exception):
+    """MAX_RUNNING tests are in progress."""
+
+
+class ConnectionTester:
+    """Runs the tests of one member."""
+
+    def __init__(self, machine: Machine, epoch: Epoch, settings: Settings) -> None:
+        self._machine, self._epoch, self._settings = machine, epoch, settings
+        self._running = 0
+
+    async def test(self, name: str, endpoint: Endpoint, actor: str) -> dict[str, Any]:
+        """Records the test in the audit log, runs it, and returns a REPORT. `endpoint` has no addresses yet.
+
+        Raises Busy, Failed if the test process fails, or RaftmftError if the test cannot be recorded.
+        """
+        if refusal := endpoints.refusal(self._machine, self._settings):
+            return self._report(endpoint, Findings(error=refusal))
+        if self._running >= MAX_RUNNING:
+            raise Busy(f"{MAX_RUNNING} tests are already running on this member; try again when one has ended")
+        self._running += 1
+        try:
+            await self._epoch.value(AdminDid(f"connection test {name}: {endpoints.server_text(endpoint)}", actor))
+            return self._report(endpoint, await self._findings(endpoint))
+        finally:
+            self._running -= 1
+
+    async def _findings(self, endpoint: Endpoint) -> Findings:
+        try:
+            with trio.fail_after(MAX_RESOLVE_S):
+                endpoint = await endpoints.resolved(endpoint, self._machine, self._settings)
+        except Failed as error:
+            return Findings(failed=Step.RESOLVE.value, error=str(error))
+        except trio.TooSlowError:
+            return Findings(failed=Step.RESOLVE.value, error=f"{endpoint.host} was not resolved within {MAX_RESOLVE_S} "
+                                                             "s; check this member's DNS settings")
+        with trio.move_on_after(MAX_PROBE_S):
+            findings = await probe(endpoint)
+            return replace(findings, passed={Step.RESOLVE.value: ", ".join(endpoint.addresses), **findings.passed})
+        raise Failed(f"the test process did not finish within {MAX_PROBE_S} s; check the load of {self._settings.name}")
+
+    def _report(self, endpoint: Endpoint, findings: Findings) -> dict[str, Any]:
+        def outcome(step: str) -> dict[str, str]:
+            if step == findings.failed:
+                return {"step": step, "result": FAILED, "detail": findings.error}
+            result = PASSED if step in findings.passed else SKIPPED
+            return {"step": step, "result": result, "detail": findings.passed.get(step, "")}
+
+        steps = [step for step in _STEPS
+                 if endpoint.uses_tls or step == findings.failed or step not in (Step.HANDSHAKE, Step.VERIFY)]
+        return {"ok": not findings.error and not findings.failed, "steps": list(map(outcome, steps)),
+                "failed_step": findings.failed, "error": findings.error, "presented": findings.presented,
+                "member": self._settings.name}

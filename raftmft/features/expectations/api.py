@@ -1,0 +1,246 @@
+"""Admin API operations for expected files and their misses."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from datetime import datetime
+from typing import Any
+from zoneinfo import ZoneInfo
+
+import trio
+
+from raftmft.core.audit.formats import iso
+from raftmft.core.expectations.collection import MAX_UNCOLLECTED
+from raftmft.core.expectations.commands import ExpectationSet, MissDismiss
+from raftmft.core.expectations.records import MISS_STATES, Expectation, Miss, Progress, Terms
+from raftmft.core.expectations.registry import missing
+from raftmft.core.identity.access import catalog
+from raftmft.core.identity.access.fields import FOLDER
+from raftmft.core.identity.credentials.saslprep import composed
+from raftmft.core.levels import TENTH, not_yet
+from raftmft.core.names import bytes_of
+from raftmft.core.outcome import Code
+from raftmft.features.expectations import model as resources
+from raftmft.features.expectations import references
+from raftmft.features.expectations.schedule import Schedule, set_command
+from raftmft.node.api.fields import Field, fields_of, limit_field
+from raftmft.node.api.large_json import listing
+from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.config.common.model import Fields
+from raftmft.node.config.impact import SHAPE, Amount, Impact
+from raftmft.node.host.clock import now_ms
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.errors import BadRequest, Rejected
+from raftmft.node.runtime.state import ReplicatedState
+from raftmft.text.amounts import duration_text
+from raftmft.text.display import counted
+from raftmft.text.holidays import holidays_in_file, holidays_of
+
+MAX_HOLIDAY_FILE_CHARS = 2 << 20
+MAX_SHOWN_DEADLINES, MAX_SHOWN_FILES = 5, 20
+WAITING, ARRIVED, MISSED, COLLECTED, DISABLED = "waiting", "arrived", "missed", "collected", "disabled"
+
+_BODY = (*fields_of(resources.Expectation),
+         Field("holiday_file", "text", "further holidays: the text of an iCalendar file, or one holiday on each line",
+               most=MAX_HOLIDAY_FILE_CHARS))
+MISS = {"id": int, "name": str, "user": str, "deadline": str, "text": str, "state": str, "resolved": (str, None),
+        "resolution": str, "file": str}
+EXPECTATION = {
+    "name": str, **{name: [str] if value == [] else type(value)
+                    for name, value in resources.Expectation.defaults().items()},
+    "when": str, "state": str, "files": int, "expected_names": str, "opens": (str, None), "deadline": (str, None),
+    "deadline_local": str, "last_file": str, "last_arrival": (str, None), "open_misses": int, "missed": int,
+    "problems": [str]}
+_DETAILS = {"next_deadlines": [{"time": str, "local": str}],
+            "current_files": [{"file": str, "size": int, "time": str}]}
+_SET = {"warnings": [str], "deadline": (str, None), "deadline_local": str}
+
+
+class ExpectationsApi:
+    """The operations behind `raftmft expect`. `clock` returns the Unix time in milliseconds."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch, clock: Callable[[], int] = now_ms) -> None:
+        self._machine, self._epoch, self._clock = state.machine, epoch, clock
+        self._expectations = state.machine.expectations
+
+    def operations(self) -> list[Operation]:
+        """Returns the operations."""
+        every, one, most_bytes = f"{V1}/expectations", f"{V1}/expectations/{{name}}", 4 * MAX_HOLIDAY_FILE_CHARS
+        return [
+            Operation("GET", every, "List the expectations with their states", self._list,
+                      {"expectations": [EXPECTATION]}),
+            Operation("POST", every, "Add an expectation", self._set, _SET, OPERATOR, most_bytes=most_bytes,
+                      body=(Field("name", "text", "the new expectation's name", required=True), *_BODY)),
+            Operation("GET", one, "Show an expectation with its next deadlines and current files", self._show,
+                      EXPECTATION | _DETAILS),
+            Operation("PATCH", one, "Change the given fields of an expectation", self._set, _SET, OPERATOR,
+                      body=_BODY, most_bytes=most_bytes),
+            Operation("DELETE", one, "Remove an expectation and its misses", self._remove, {}, OPERATOR),
+            Operation("GET", f"{V1}/impact/expect-remove",
+                      "Preview the effects of `raftmft expect remove`, without changing anything", self._preview, SHAPE,
+                      OPERATOR, query=(Field("name", "text", "the expectation's name", required=True),)),
+            Operation("GET", f"{V1}/misses", "List the misses of expected files, newest first", self._misses,
+                      {"misses": [MISS], "more": bool}, query=(
+                          Field("state", "text", "only misses in this state", choices=MISS_STATES),
+                          Field("name", "text", "only misses of this expectation"),
+                          Field("user", "text", "only misses that concern this user"),
+                          Field("since", "time", "only misses whose deadline is at or after this time"),
+                          Field("until", "time", "only misses whose deadline is before this time"),
+                          Field("before", "whole", "only misses before this id"), limit_field("misses", 100))),
+            Operation("POST", f"{V1}/misses/dismiss", "Close misses whose files are no longer expected", self._dismiss,
+                      {"dismissed": int}, OPERATOR, body=(
+                          Field("id", "whole", "the id of a miss", low=1),
+                          Field("name", "text", "instead of id: select all open misses of this expectation"))),
+        ]
+
+    async def _list(self, _: Call) -> Any:
+        await self._epoch.barrier()
+        store, exists = self._expectations.store, self._machine.catalog.has
+        return await listing("expectations", store.names(),
+                             lambda name: (one := store.get(name)) and self._shown(one, exists))
+
+    async def _show(self, call: Call) -> Any:
+        expectation = await self._known(call.path["name"])
+        progress, upcoming = self._expectations.store.progress(expectation.name), []
+        if progress.deadline_ms and not _zone_problems(expectation.spec):
+            schedule = Schedule(expectation.spec)
+            upcoming = [{"time": iso(moment), "local": schedule.label(moment)}
+                        for moment in schedule.upcoming(progress.deadline_ms - 1, MAX_SHOWN_DEADLINES)]
+        files = self._expectations.collection.waiting(expectation.name, MAX_SHOWN_FILES) or [
+            (one.file, one.size, one.time_ms)
+            for one in self._expectations.deadlines.counted(progress, MAX_SHOWN_FILES)]
+        return self._shown(expectation, self._machine.catalog.has) | {
+            "next_deadlines": upcoming,
+            "current_files": [{"file": file, "size": size, "time": iso(time_ms)} for file, size, time_ms in files]}
+
+    async def _set(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        if (level := self._machine.settings.level) < TENTH:
+            raise Rejected(Code.CONFLICT, not_yet(TENTH, level))
+        before = await self._known(call.path["name"]) if call.path else None
+        name = before.name if before else composed(call.body.pop("name"))
+        try:
+            spec = await trio.to_thread.run_sync(_spec, before.spec if before else {}, call.body, self._clock())
+            command = set_command(name, spec, before.version if before else 0, self._clock(), call.actor)
+        except ValueError as error:
+            raise BadRequest(str(error)) from None
+        terms, exists = Terms.of(spec), self._machine.catalog.has
+        for kind, called in references.references(terms):  # not users: an LDAP directory may create them later
+            if kind == FOLDER and (before is None or before.terms.folder != terms.folder) and not exists(kind, called):
+                raise BadRequest(catalog.missing(kind, called))
+        if before is None or spec != before.spec:
+            await self._epoch.value(command)
+        return {"warnings": [*references.problems(terms, exists), *self._warnings(terms)],
+                "deadline": _time(command.deadline_ms), "deadline_local": command.label}
+
+    async def _remove(self, call: Call) -> Any:
+        expectation = await self._known(call.path["name"])
+        return await self._epoch.value(ExpectationSet(expectation.name, "", expectation.version, actor=call.actor))
+
+    async def _preview(self, call: Call) -> Any:
+        name, impact = (await self._known(call.query["name"])).name, Impact()
+        if misses := len(self._expectations.history.page(name=name)):
+            impact.count("misses", Amount(misses))
+            impact.lines.append(f"Deletes its history of {counted(misses, 'miss', 'misses')} "
+                                f"({self._expectations.history.open_count(name)} open). The audit log keeps them.")
+        return impact.document()
+
+    async def _misses(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        query, limit = call.query, call.query.pop("limit", 100)
+        if "name" in query:
+            query["name"] = (await self._known(query["name"])).name
+        if "user" in query:
+            query["user"] = composed(query["user"])
+        times = {f"{end}_ms": query.pop(end) for end in ("since", "until") if end in query}
+        misses = self._expectations.history.page(**query, **times, limit=limit + 1)
+        return {"misses": [shown_miss(miss) for miss in misses[:limit]], "more": len(misses) > limit}
+
+    async def _dismiss(self, call: Call) -> Any:
+        if len(call.body) != 1:
+            raise BadRequest("give either the id of a miss or the name of an expectation")
+        if "id" in call.body:
+            return await self._epoch.value(MissDismiss((call.body["id"],), "", call.actor))
+        return await self._epoch.value(MissDismiss((), (await self._known(call.body["name"])).name, call.actor))
+
+    async def _known(self, name: str) -> Expectation:
+        await self._epoch.barrier()
+        if (expectation := self._expectations.store.get(composed(name))) is None:
+            raise Rejected(Code.NOT_FOUND, missing(name))
+        return expectation
+
+    def _warnings(self, terms: Terms) -> list[str]:
+        """Returns lines about what is valid but probably not meant."""
+        is_temporary = self._machine.namespace.fresh.is_temporary
+        patterns = [one for one in terms.names.split(",") if not one.startswith("!") and "\\" not in one]
+        lines = [f"{one} is a temporary name (see the option upload.temporary_names), and such files never count"
+                 for one in patterns if is_temporary(bytes_of(one))]
+        if terms.user and terms.folder.startswith("/:") and (profile := self._machine.profiles.get(terms.user)):
+            folder = terms.folder[2:].partition("/")[0]
+            if all(mount.folder != folder for mount in profile.view.mounts.values()):
+                lines.append(f"{terms.user} has no access to the folder {folder}, so only files that a rule delivers "
+                             "there can count")
+        return lines
+
+    def _shown(self, expectation: Expectation, exists: Callable[[str, str], bool]) -> dict[str, Any]:
+        name, spec, terms = expectation.name, expectation.spec, expectation.terms
+        progress, open_misses = self._expectations.store.progress(name), self._expectations.history.open_count(name)
+        problems = [*references.problems(terms, exists), *_zone_problems(spec)]
+        if terms.collect_s and progress.dropped_ms > self._clock() - 1000 * terms.collect_s:
+            problems.append(f"more than {MAX_UNCOLLECTED} files were waiting, so some are not tracked")
+        deadline_ms, label = progress.deadline_ms, progress.label
+        for _, _, deadline_ms in self._expectations.collection.waiting(name, 1):
+            label = iso(deadline_ms) if _zone_problems(spec) else Schedule(spec).label(deadline_ms)
+        return {
+            "name": name, **resources.Expectation.defaults(), **spec, "when": _when(spec),
+            "state": _state(terms, progress, open_misses), "files": progress.files,
+            "expected_names": progress.names or terms.names, "opens": _time(progress.opens_ms),
+            "deadline": _time(deadline_ms), "deadline_local": label, "last_file": progress.last_file,
+            "last_arrival": _time(progress.last_ms), "open_misses": open_misses, "missed": progress.missed,
+            "problems": problems}
+
+
+def shown_miss(miss: Miss) -> dict[str, Any]:
+    """Returns a miss in the form MISS."""
+    return {"id": miss.id, "name": miss.name, "user": miss.user, "deadline": iso(miss.deadline_ms), "text": miss.text,
+            "state": miss.state, "resolved": _time(miss.resolved_ms), "resolution": miss.resolution, "file": miss.file}
+
+
+def _spec(before: Fields, body: Fields, moment_ms: int) -> Fields:
+    """Returns the stored spec `before`, changed by the body of a request. Raises ValueError."""
+    spec = resources.changed(before, {name: value for name, value in body.items() if name != "holiday_file"})
+    if not body.get("holiday_file"):
+        return spec
+    zone = ZoneInfo(spec["zone"])
+    try:
+        more = holidays_in_file(body["holiday_file"], zone, datetime.fromtimestamp(moment_ms / 1000, zone).date())
+    except ValueError as error:
+        raise ValueError(f"holiday file: {error}") from None
+    return resources.changed(spec, {"holidays": holidays_of([*spec["holidays"], *more])})
+
+
+def _state(terms: Terms, progress: Progress, open_misses: int) -> str:
+    if open_misses or not terms.enabled:
+        return MISSED if open_misses else DISABLED
+    if terms.collect_s:
+        return COLLECTED if progress.last_ms and not progress.files else WAITING
+    return ARRIVED if progress.files >= terms.min_count else WAITING
+
+
+def _when(spec: Fields) -> str:
+    if spec["collect_s"]:
+        return f"collected within {duration_text(spec['collect_s'])}"
+    deadlines = spec["schedule"] or f"by {spec['by']} {spec['days'] or 'daily'}"
+    return f"{deadlines} {spec['zone']}"
+
+
+def _zone_problems(spec: Fields) -> list[str]:
+    try:
+        Schedule(spec)
+    except ValueError as error:
+        return [str(error)]
+    return []
+
+
+def _time(moment_ms: int) -> str | None:
+    return iso(moment_ms) if moment_ms else None

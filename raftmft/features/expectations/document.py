@@ -1,0 +1,59 @@
+"""Plans the section expectations."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from raftmft.core.expectations.commands import ExpectationSet
+from raftmft.core.expectations.records import Terms
+from raftmft.core.identity.access.fields import Fields
+from raftmft.core.levels import TENTH, not_yet
+from raftmft.features.expectations import references
+from raftmft.features.expectations.model import Expectation, changed
+from raftmft.features.expectations.schedule import set_command
+from raftmft.node.config.common.spelling import new_name
+from raftmft.node.config.plan import Phase, Plan, about, differences
+from raftmft.text.display import counted
+
+KIND, SECTION = "expectation", "expectations"
+
+
+def plan_all(plan: Plan) -> None:
+    """Needs `plan.names`. Also reports each expectation that names something that is missing afterwards."""
+    stored = plan.stored.expectations
+    listed = plan.entries(SECTION, KIND, stored, partial(new_name, KIND))
+    remaining = {name: one.spec for name, one in stored.items() if name in listed or not plan.prunes(SECTION)}
+    for name, given in listed.items():
+        with about(KIND, name):
+            if given is not None:
+                remaining[name] = _plan_one(plan, name, given)
+    for name in sorted(stored.keys() - remaining.keys()):
+        plan.add(Phase.EXPECTATIONS, ExpectationSet(name, "", stored[name].version, actor=plan.actor))
+        plan.describe("remove", KIND, name)
+        if misses := plan.stored.view.total("misses WHERE name = ?", name).number:
+            plan.lose(f"remove {KIND} {name}", [f"its history of {counted(misses, 'miss', 'misses')} is deleted"])
+    for name, spec in sorted(remaining.items()):
+        _report_missing(plan, name, Terms.of(spec), is_listed=listed.get(name) is not None)
+
+
+def _plan_one(plan: Plan, name: str, given: Fields) -> Fields:
+    if plan.stored.level < TENTH:
+        raise ValueError(not_yet(TENTH, plan.stored.level))
+    present, spec = plan.stored.expectations.get(name), changed({}, given)
+    if present is None or spec != present.spec:
+        plan.add(Phase.EXPECTATIONS, set_command(name, spec, present.version if present else 0, plan.now_ms,
+                                                 plan.actor))
+        plan.describe("change" if present else "add", KIND, name,
+                      differences(present.spec if present else Expectation.defaults(), spec, is_new=present is None))
+    return spec
+
+
+def _report_missing(plan: Plan, name: str, terms: Terms, *, is_listed: bool) -> None:
+    for kind, missing in references.references(terms) if terms.enabled else ():
+        if plan.exists(kind, missing):
+            continue
+        if plan.stored.catalog.has(kind, missing):
+            plan.lose(f"remove {kind} {missing}",
+                      [f"{KIND} {name} names it; without it, {references.consequence(terms)}"])
+        elif is_listed:
+            plan.warn(f"{KIND} {name}: {kind} {missing} does not exist, so {references.consequence(terms)}")

@@ -1,0 +1,127 @@
+"""Admin API operations for the settings of pull jobs. runs_api.py has those for their runs and files.
+
+A job uses a connection's login and can delete a partner's files, so only an admin may change one.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from raftmft.core.connections.store import missing as no_connection
+from raftmft.core.identity.access.catalog import missing
+from raftmft.core.identity.access.fields import USER
+from raftmft.core.levels import TWELFTH, not_yet
+from raftmft.core.machine.state_machine import Machine
+from raftmft.core.outcome import Code
+from raftmft.core.pulls.commands import PullJobRemove, PullJobSet
+from raftmft.core.pulls.jobs import Job, JobSettings, no_job
+from raftmft.features.pulls import impact
+from raftmft.features.pulls.descriptions import STATUS, Document, progress_of, shown_status
+from raftmft.features.pulls.health import JobHealth
+from raftmft.features.pulls.model import PullJob, changed, fields_in
+from raftmft.features.pulls.service import PullService
+from raftmft.features.pulls.targets import current_target, is_retargeted
+from raftmft.features.pulls.warnings import warnings_of
+from raftmft.node.api.fields import Field, fields_of
+from raftmft.node.api.large_json import listing
+from raftmft.node.api.operations import ADMIN, V1, Call, Operation
+from raftmft.node.config.impact import SHAPE
+from raftmft.node.host.clock import now_ms
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.errors import BadRequest, Rejected
+
+_BODY = fields_of(PullJob)
+JOB = {"name": str, **{name: type(value) for name, value in PullJob.defaults().items()}, "location": str, **STATUS}
+
+
+async def known_job(machine: Machine, epoch: Epoch, name: str) -> Job:
+    """Returns the current job with this name. Raises Rejected(NOT_FOUND)."""
+    await epoch.barrier()
+    if (job := machine.pulls.job(name)) is None:
+        raise Rejected(Code.NOT_FOUND, no_job(name))
+    return job
+
+
+class PullJobsApi:
+    """The operations behind `raftmft job add`, `set`, `list`, `show` and `remove`."""
+
+    def __init__(self, machine: Machine, epoch: Epoch, service: PullService) -> None:
+        self._machine, self._epoch, self._service = machine, epoch, service
+
+    def operations(self) -> list[Operation]:
+        """Returns the operations."""
+        every, one, saved = f"{V1}/jobs", f"{V1}/jobs/{{name}}", JOB | {"warnings": [str]}
+        return [
+            Operation("GET", every, "List the pull jobs with their last and next runs", self._list, {"jobs": [JOB]}),
+            Operation("POST", every, "Add a pull job", self._set, saved,
+                      body=(Field("name", "text", "the new job's name", required=True), *_BODY)),
+            Operation("GET", one, "Show a pull job", self._show, JOB),
+            Operation("PATCH", one, "Change the given fields of a pull job", self._set, saved, body=_BODY),
+            Operation("DELETE", one, "Remove a pull job, its runs and the records of its files", self._remove, {}),
+            Operation("GET", f"{V1}/impact/job-remove",
+                      "Preview the effects of `raftmft job remove`, without changing anything", self._preview, SHAPE,
+                      ADMIN, query=(Field("name", "text", "the job's name", required=True),)),
+        ]
+
+    async def _list(self, _: Call) -> Any:
+        await self._epoch.barrier()
+        pulls = self._machine.pulls
+        progress = await progress_of(self._service, pulls.running())
+        return await listing("jobs", pulls.names(),
+                             lambda name: (job := pulls.job(name)) and self._shown(job, progress))
+
+    async def _show(self, call: Call) -> Any:
+        job = await known_job(self._machine, self._epoch, call.path["name"])
+        running = self._machine.pulls.unfinished(job.id)
+        progress = await progress_of(self._service, [running] if running else [])
+        return self._shown(self._machine.pulls.job(job.name) or job, progress)
+
+    async def _set(self, call: Call) -> Any:
+        machine = self._machine
+        await self._epoch.barrier()
+        if machine.settings.level < TWELFTH:
+            raise Rejected(Code.CONFLICT, not_yet(TWELFTH, machine.settings.level))
+        before = await known_job(machine, self._epoch, call.path["name"]) if call.path else None
+        name = before.name if before else call.body.pop("name")
+        try:
+            settings = changed(before.settings if before else None, call.body)
+        except ValueError as error:
+            raise BadRequest(str(error)) from None
+        self._check(settings, before, names_user="user" in call.body)
+
+        account = machine.users.get(settings.user)
+        binds_user = "user" in call.body and before is not None and account is not None and account.uid != before.uid
+        target = current_target(machine, settings)
+        location = target.location if target and "to" in call.body else ""  # naming the target confirms it
+        if before is None or settings != before.settings or binds_user or location not in ("", before.location):
+            await self._epoch.value(PullJobSet(name, before.version if before else 0, settings.encode(), binds_user,
+                                               call.actor, location))
+        job = await known_job(machine, self._epoch, name)
+        shown = self._shown(job, {})
+        doubts = await warnings_of(machine, name, job.settings, current_target(machine, job.settings))
+        return shown | {"warnings": [*shown["problems"], *impact.of_change(before, settings), *doubts]}
+
+    def _check(self, settings: JobSettings, before: Job | None, *, names_user: bool) -> None:
+        """Refuses only problems that the request introduces, so that a broken job can still be disabled."""
+        if self._machine.connections.get(settings.connection) is None:
+            raise BadRequest(no_connection(settings.connection))
+        target = current_target(self._machine, settings)
+        if target is None and names_user:
+            raise BadRequest(missing(USER, settings.user))
+        if target and target.problem and is_retargeted(before, settings):
+            raise BadRequest(target.problem)
+
+    async def _remove(self, call: Call) -> Any:
+        job = await known_job(self._machine, self._epoch, call.path["name"])
+        return await self._epoch.value(PullJobRemove(job.name, call.actor))
+
+    async def _preview(self, call: Call) -> Any:
+        job = await known_job(self._machine, self._epoch, call.query["name"])
+        return impact.job_removal(self._machine.pulls, job).document()
+
+    def _shown(self, job: Job, progress: dict[int, Document | None]) -> Document:
+        health = JobHealth(self._machine, job, now_ms())
+        of_run = progress.get(health.running.id) if health.running else None
+        location = health.target.location if health.target else ""
+        return {"name": job.name, **fields_in(job.settings), "location": location,
+                **shown_status(self._machine, health, of_run)}

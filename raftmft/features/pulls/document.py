@@ -1,0 +1,119 @@
+"""Plans the section jobs."""
+
+from __future__ import annotations
+
+import functools
+
+from raftmft.core.identity.access.fields import DEFAULTS, FOLDER, GROUP, USER, Change, Fields
+from raftmft.core.identity.credentials.saslprep import composed
+from raftmft.core.levels import TWELFTH, not_yet
+from raftmft.core.pulls.commands import PullJobRemove, PullJobSet
+from raftmft.core.pulls.jobs import NAME, NAME_RULE, Job, JobSettings
+from raftmft.core.pulls.locations import has_other_target, moved_text
+from raftmft.features.pulls import impact
+from raftmft.features.pulls.model import PullJob, changed, fields_in
+from raftmft.features.pulls.targets import Lookup, is_retargeted, target_of
+from raftmft.features.pulls.warnings import of_home
+from raftmft.node.config.plan import Phase, Plan, about, differences
+from raftmft.text.display import clipped
+
+KIND, SECTION = "job", "jobs"
+
+
+def plan_all(plan: Plan) -> None:
+    """Needs `plan.names`, and the steps for users, groups and folders. Also reports the jobs that those steps stop."""
+    pulls = plan.stored.view.pulls
+    stored = {job.name: job for job in pulls.jobs()}
+    listed = plan.entries(SECTION, KIND, stored, _new_name)
+    if not stored and not listed:
+        return
+    afterwards, unchanged = _accounts_afterwards(plan), []
+    for name, job in stored.items():
+        if name not in listed and plan.prunes(SECTION):
+            plan.add(Phase.JOBS, PullJobRemove(name, plan.actor))
+            plan.describe("remove", KIND, name)
+            plan.lose(f"remove {KIND} {name}", impact.job_removal(pulls, job).lines)
+        elif listed.get(name) is None:
+            unchanged.append(job)
+    for name, given in listed.items():
+        with about(KIND, name):
+            if given is not None and not _plan_one(plan, name, stored.get(name), given, afterwards):
+                unchanged.append(stored[name])
+    for job in unchanged:
+        with about(KIND, job.name):
+            _check_connection(plan, job.settings)
+    plan.lose("pull jobs", impact.target_changes(unchanged, functools.cache(plan.stored.catalog.show), afterwards))
+
+
+def _new_name(name: str) -> str:
+    if not NAME.fullmatch(name):
+        raise ValueError(NAME_RULE)
+    return name
+
+
+def _plan_one(plan: Plan, name: str, present: Job | None, given: Fields, afterwards: Lookup) -> bool:
+    """Returns whether the job is added or changed. One that is already broken stays, since an export contains it."""
+    if plan.stored.level < TWELFTH:
+        raise ValueError(not_yet(TWELFTH, plan.stored.level))
+    settings = changed(None, given)
+    _check_connection(plan, settings)
+    target = target_of(settings, afterwards)
+    if target is None and (present is None or present.settings.user != settings.user):
+        raise ValueError(f"the user {clipped(settings.user, 64)} would not exist; list it under users")
+    if target and target.problem and settings.enabled and is_retargeted(present, settings):
+        raise ValueError(target.problem)
+
+    words = differences(fields_in(present.settings) if present else PullJob.defaults(), fields_in(settings),
+                        is_new=present is None)
+    has_other_account = present is not None and target is not None and _has_other_account(plan, present, settings)
+    binds_user = has_other_account and settings.user in map(composed, plan.section("users"))
+    if binds_user:
+        words.append(f"it passes to the new account {settings.user}")
+    elif target is None or has_other_account:
+        plan.warn(f"{KIND} {name} cannot run, because its user {settings.user} was removed; list that user under "
+                  "users, or choose another")
+    elif target.problem:
+        plan.warn(f"{KIND} {name} cannot run: {target.problem}")
+    keeps_target = present is not None and not has_other_target(present.settings, settings)
+    if present and target and keeps_target and (problem := moved_text(present, target.location)):
+        plan.warn(f"{KIND} {name} cannot run: {problem}")
+    if target and not keeps_target:
+        for line in of_home(settings, target, functools.partial(plan.exists, FOLDER)):
+            plan.warn(f"{KIND} {name}: {line}")
+    if words:
+        # Later steps may still remove a folder or a group, so the state cannot derive the location at this step.
+        location = target.location if target and not keeps_target else ""
+        plan.add(Phase.JOBS, PullJobSet(name, present.version if present else 0, settings.encode(), binds_user,
+                                        plan.actor, location))
+        plan.describe("change" if present else "add", KIND, name, words)
+        for line in impact.of_change(present, settings):
+            plan.warn(f"{KIND} {name}: {line}")
+    return bool(words)
+
+
+def _has_other_account(plan: Plan, job: Job, settings: JobSettings) -> bool:
+    """Returns whether the job keeps its user's name, although the account that had the name was removed."""
+    return settings.user == job.settings.user and not plan.stored.view.rows(
+        "SELECT 1 FROM users WHERE uid = ? AND name = ?", job.uid, settings.user)
+
+
+def _check_connection(plan: Plan, settings: JobSettings) -> None:
+    if not plan.exists("connection", settings.connection):
+        raise ValueError(f"the connection {clipped(settings.connection, 64)} would not exist; list it under "
+                         "connections, or remove the job")
+
+
+def _accounts_afterwards(plan: Plan) -> Lookup:
+    """Returns the users and groups as they are after the steps that have been planned."""
+    planned: dict[tuple[str, str], Fields] = {}
+    for step in plan.steps:
+        if isinstance(step, Change) and step.kind in (USER, GROUP):
+            planned.setdefault((step.kind, step.name), {}).update(step.fields)
+
+    @functools.cache
+    def lookup(kind: str, name: str) -> Fields | None:
+        if not plan.exists(kind, name):
+            return None
+        return (plan.stored.catalog.show(kind, name) or DEFAULTS[kind]) | planned.get((kind, name), {})
+
+    return impact.without_grants(lookup, lambda _kind, _name, grant: not plan.exists(FOLDER, grant["folder"]))

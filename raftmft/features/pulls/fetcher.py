@@ -1,0 +1,211 @@
+"""The node's side of a fetch process (process.py): starts it, calls its functions and limits their time.
+
+The process connects when it is first needed. After any error other than a FileError, it is killed, and the next call
+starts another one. A lost connection, a hung server, a crashed worker and an ended session are thus all handled alike.
+"""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import asdict, dataclass
+from typing import Any
+
+import trio
+
+from raftmft.core.pulls.files import RemoteFile
+from raftmft.features.rules.actions.base import Failed
+from raftmft.interpreter import python_command
+from raftmft.node.egress.running import client_environment
+from raftmft.outbound.remote.base import Changed, Entry, FileError, NotFound, RemoteError, Step
+from raftmft.outbound.remote.endpoint import Endpoint
+from raftmft.text.addresses import address_text
+from raftmft.wire import pull
+from raftmft.wire.pull import Kind, Offer, Result
+
+COMMAND = python_command("-W", "ignore", "-m", "raftmft.features.pulls.process")
+MAX_STALL_S, MIN_PROGRESS_BYTES = 600.0, 64 << 10
+"""A call fails unless it ends, or transfers this much, in this time. A client's own limits apply to single replies."""
+MAX_STORING_S = 3600.0
+"""The limit for publishing a file, which includes its inspection."""
+MAX_RESOLVE_S, MAX_EXIT_S = 60.0, 2.0
+_FILE_ERRORS = {kind.__name__: kind for kind in (NotFound, Changed, FileError)}
+OpenSession = Callable[[socket.socket, str], Awaitable[None]]
+"""Passes a socket to a worker, with a new session for the server at an address. It does not close the socket."""
+
+
+@dataclass(slots=True)
+class Progress:
+    """What a run is doing. `done` and `total` are the bytes of `file`, which is a remote path."""
+
+    phase: str = "queued"
+    file: str = ""
+    done: int = 0
+    total: int = 0
+    files_left: int = 0
+
+    def begin(self, phase: str, file: str = "", total: int = 0) -> None:
+        """Starts the next phase."""
+        self.phase, self.file, self.done, self.total = phase, file, 0, total
+
+
+@dataclass(slots=True)
+class _Process:
+    """`for_worker` is the other end of the process's stream, until a worker has it."""
+
+    handle: trio.Process
+    link: trio.SocketStream
+    for_worker: socket.socket | None
+    address: str
+
+
+class Fetcher:
+    """Methods raise RemoteError. `close` must follow, even after a cancellation.
+
+    The process holds one of the `slots` while it exists. `endpoint` raises Failed or RaftmftError.
+    """
+
+    def __init__(self, endpoint: Callable[[], Awaitable[Endpoint]], slots: trio.Semaphore, progress: Progress) -> None:
+        self._endpoint, self._slots, self._progress = endpoint, slots, progress
+        self._process: _Process | None = None
+
+    async def entries(self, directory: bytes, limit: int) -> list[Entry]:
+        """Returns the entries of a directory. If there are more than `limit`, some may be missing."""
+        entries: list[Entry] = []
+
+        def add(batch: list[list[Any]]) -> bool:
+            entries.extend(map(Entry._make, batch))
+            return len(entries) <= limit
+
+        await self._call("entries", directory, on_entries=add)
+        return entries
+
+    async def fetch(self, file: RemoteFile, offer: Offer, open_session: OpenSession) -> tuple[Result, int]:
+        """Stores a file. Returns the worker's result and the offset at which the file was resumed."""
+        process = await self._connected()
+        if process.for_worker is not None:
+            await open_session(process.for_worker, process.address)
+            process.for_worker.close()
+            process.for_worker = None
+        result, offset = await self._call("fetch", file, offer)
+        return Result(*result), offset
+
+    async def digest(self, file: RemoteFile) -> str:
+        """Reads a file, and returns its BLAKE3."""
+        return str(await self._call("digest", file))
+
+    async def remove(self, file: RemoteFile, target: bytes | None, number: int) -> None:
+        """Deletes an unchanged file, or moves it to `target`. If another file is there, the name gets the `number`."""
+        await self._call("remove", file, target, number)
+
+    async def log_out(self) -> None:
+        """Ends the connection in an orderly way, if there is one, and then the process. Raises nothing."""
+        if self._process is not None:
+            with trio.move_on_after(MAX_EXIT_S), suppress(RemoteError):
+                await self._call("close")
+        await self.close()
+
+    async def close(self) -> None:
+        """Kills the process, if there is one. Its session ends when the worker notices that."""
+        if (process := self._process) is None:
+            return
+        self._process = None
+        process.handle.kill()
+        process.link.socket.close()
+        if process.for_worker is not None:
+            process.for_worker.close()
+        self._slots.release()
+        with trio.move_on_after(MAX_EXIT_S, shield=True):
+            await process.handle.wait()
+
+    async def _connected(self) -> _Process:
+        if self._process is None:
+            phase, self._progress.phase = self._progress.phase, "queued"
+            await self._slots.acquire()
+            try:
+                self._progress.phase = "connecting"
+                endpoint = await self._resolved()
+                self._process = await _start(address_text(endpoint.addresses[0], endpoint.port))
+            except BaseException:
+                self._slots.release()
+                raise
+            try:
+                await self._call("connect", asdict(endpoint))
+            except FileError as error:
+                await self.close()
+                raise RemoteError(Step.CONNECT, str(error)) from None
+            self._progress.phase = phase
+        assert self._process is not None
+        return self._process
+
+    async def _resolved(self) -> Endpoint:
+        with trio.move_on_after(MAX_RESOLVE_S):
+            try:
+                return await self._endpoint()
+            except Failed as error:
+                raise RemoteError(Step.RESOLVE, str(error)) from None
+        raise RemoteError(Step.RESOLVE, "the server's name was not resolved in time; check the DNS servers")
+
+    async def _call(self, *call: Any, on_entries: Callable[[Any], bool] = lambda batch: True) -> Any:
+        """Returns the result of a function, or None if `on_entries` has ended it by returning False."""
+        link, reached = (await self._connected()).link, 0
+        step = Step.CONNECT if call[0] == "connect" else Step.TRANSFER
+        error = RemoteError(step, f"the server has made no progress for {MAX_STALL_S:g} s; check it with raftmft "
+                                  "connection test")
+        try:
+            with trio.move_on_after(MAX_STALL_S) as limit:
+                await link.send_all(pull.encode(Kind.CALL, call))
+                while (frame := await _receive(link))[0] not in (Kind.RETURN, Kind.ERROR):
+                    kind, value = frame
+                    if kind == Kind.STORING:
+                        limit.deadline = trio.current_time() + MAX_STORING_S
+                    elif kind == Kind.PROGRESS:
+                        self._progress.done = value
+                        self._progress.total = max(self._progress.total, value)
+                        if abs(value - reached) >= MIN_PROGRESS_BYTES:
+                            reached, limit.deadline = value, trio.current_time() + MAX_STALL_S
+                    elif not on_entries(value):
+                        return await self.close()
+                if frame[0] == Kind.RETURN:
+                    return frame[1]
+                name, failed_step, text = frame[1]
+                if name in _FILE_ERRORS:
+                    raise _FILE_ERRORS[name](text)
+                error = RemoteError(Step(failed_step), text)
+        except (EOFError, ValueError, trio.BrokenResourceError):
+            error = RemoteError(step, "the fetch process has ended unexpectedly; see the node's standard error and the "
+                                      "system log")
+        await self.close()
+        raise error
+
+
+async def _start(address: str) -> _Process:
+    sockets: list[socket.socket] = []
+    try:
+        sockets += socket.socketpair()
+        sockets += socket.socketpair()
+        link, stdin, for_worker, stdout = sockets
+        handle = await trio.lowlevel.open_process(COMMAND, stdin=stdin.fileno(), stdout=stdout.fileno(), cwd="/",
+                                                  env=client_environment())
+        sockets = [stdin, stdout]
+    except OSError as error:
+        raise RemoteError(Step.CONNECT, f"the fetch process cannot be started: {error.strerror}") from None
+    finally:
+        for one in sockets:
+            one.close()
+    return _Process(handle, trio.SocketStream(trio.socket.from_stdlib_socket(link)), for_worker, address)
+
+
+async def _receive(link: trio.SocketStream) -> tuple[Kind, Any]:
+    kind, length = pull.head_of(await _exactly(link, pull.HEAD.size))
+    return kind, pull.decode(await _exactly(link, length))
+
+
+async def _exactly(link: trio.SocketStream, size: int) -> bytearray:
+    data = bytearray()
+    while len(data) < size:
+        if not (piece := await link.receive_some(size - len(data))):
+            raise EOFError
+        data += piece
+    return data

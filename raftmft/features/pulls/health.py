@@ -1,0 +1,116 @@
+"""The health of pull jobs, as the API, the status and the metrics report it. Nothing here waits."""
+
+from __future__ import annotations
+
+from functools import cached_property
+from typing import NamedTuple
+
+from raftmft.core.machine.state_machine import Machine
+from raftmft.core.pulls.jobs import Job
+from raftmft.core.pulls.locations import moved_text
+from raftmft.core.pulls.runs import DONE, FAILED, Run
+from raftmft.features.pulls.schedule import next_run
+from raftmft.features.pulls.targets import Target, current_target
+
+NEW, OK, INCOMPLETE, BROKEN, DISABLED = "new", "ok", "incomplete", "broken", "disabled"
+FAILING_AFTER_RUNS = 3
+NEXT_CHANCE_MS = 15 * 60_000
+"""A job that has failed less often needs attention only if it does not run again within this time."""
+
+
+class JobHealth:
+    """The health of one job. Each part is read when it is first needed."""
+
+    def __init__(self, machine: Machine, job: Job, now_ms: int) -> None:
+        self._machine, self._pulls, self._now_ms = machine, machine.pulls, now_ms
+        self.job = job
+
+    @cached_property
+    def running(self) -> Run | None:
+        """The unfinished run."""
+        return self._pulls.unfinished(self.job.id)
+
+    @cached_property
+    def last(self) -> Run | None:
+        """The latest run that has ended."""
+        return self._pulls.last_finished(self.job.id)
+
+    @cached_property
+    def target(self) -> Target | None:
+        """The target directory, or None if the user does not exist."""
+        return current_target(self._machine, self.job.settings)
+
+    @cached_property
+    def problems(self) -> list[str]:
+        """Why the job cannot store files as it is configured."""
+        problem = self._pulls.user_problem(self.job, self._now_ms)
+        if not problem and self.target is not None:
+            problem = moved_text(self.job, self.target.location) or self.target.problem
+        return [problem] if problem else []
+
+    @cached_property
+    def failed_files(self) -> int:
+        """The number of files that failed in the last run that examined all files."""
+        rows = self._pulls.rows("SELECT json_extract(report, '$.failed') FROM pull_runs WHERE job = ? AND state = ? "
+                                "ORDER BY id DESC LIMIT 1", self.job.id, DONE)
+        return (rows[0][0] or 0) if rows else 0
+
+    @property
+    def state(self) -> str:
+        """DISABLED, BROKEN, FAILED, INCOMPLETE, OK or NEW, whichever applies first."""
+        job = self.job
+        if not job.settings.enabled:
+            return DISABLED
+        if self.problems:
+            return BROKEN
+        if job.error:
+            return FAILED
+        if self.failed_files:
+            return INCOMPLETE
+        return OK if job.succeeded_ms else NEW
+
+    @property
+    def keeps_failing(self) -> bool:
+        """Whether the job is enabled and has failed, and the next run is unlikely to fix that soon."""
+        job = self.job
+        if not job.settings.enabled or not job.error or self.last is None:
+            return False
+        if job.failed_runs >= FAILING_AFTER_RUNS:
+            return True
+        is_retrying = job.retry_ms or (job.retries and self.running)
+        next_ms = next_run(job, self.last.ended_ms)
+        return not is_retrying and not 0 < next_ms <= self.last.ended_ms + NEXT_CHANCE_MS
+
+
+class JobSummary(NamedTuple):
+    """What the status and the metrics report about a job. `problem` says why it is broken, and `error` why it keeps
+    failing otherwise. Both are empty, and `failed_files` is 0, if it is disabled.
+    """
+
+    problem: str
+    error: str
+    failed_files: int
+    is_enabled: bool
+    is_running: bool
+    succeeded_ms: int
+    taken_ms: int
+    failures: int
+    taken_files: int
+    taken_bytes: int
+
+    @property
+    def needs_attention(self) -> bool:
+        """Whether the status reports the job."""
+        return bool(self.problem or self.error or self.failed_files)
+
+
+def summary_of(machine: Machine, name: str, now_ms: int) -> JobSummary | None:
+    """Returns the summary of a job, or None if it does not exist."""
+    if (job := machine.pulls.job(name)) is None:
+        return None
+    health = JobHealth(machine, job, now_ms)
+    problem = health.problems[0] if health.state == BROKEN else ""
+    return JobSummary(problem, job.error if not problem and health.keeps_failing else "",
+                      health.failed_files if job.settings.enabled else 0, job.settings.enabled,
+                      health.running is not None, job.succeeded_ms, job.taken_ms, job.failures, job.taken_files,
+                      job.taken_bytes)

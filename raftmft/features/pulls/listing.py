@@ -1,0 +1,111 @@
+"""Lists the remote directory of a job, and those below it."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import AsyncIterator, Iterable
+from dataclasses import dataclass, field
+from typing import TypeVar
+
+import trio
+
+from raftmft.core.identity.access.patterns import name_fits
+from raftmft.core.manifest import MAX_FILE_SIZE
+from raftmft.core.names import MAX_PATH_BYTES, text_of
+from raftmft.core.pulls.files import MAX_MTIME, RemoteFile, name_problem
+from raftmft.core.pulls.jobs import JobSettings, joined
+from raftmft.features.pulls.fetcher import Fetcher
+from raftmft.features.pulls.selection import Selection
+from raftmft.outbound.remote.base import Entry, FileError, NotFound, RemoteError, Step
+
+MAX_ENTRIES = 100_000
+MAX_DEPTH = 32
+MAX_ETAG_CHARS = 256
+MAX_LISTING_S = 1800.0
+SLICE = 200
+"""The number of files that are handled before yielding to other tasks."""
+_T = TypeVar("_T")
+
+
+@dataclass(slots=True)
+class Listing:
+    """What the server has shown between `began_s` and `ended_s`, on trio's clock.
+
+    `files` are by their keys, and `markers` by their paths in lower case. `problems` has the path and the reason for
+    everything that cannot be used. `unlisted` are the directories whose content is not completely known.
+    """
+
+    began_s: float
+    ended_s: float = 0.0
+    files: dict[bytes, RemoteFile] = field(default_factory=dict)
+    markers: dict[bytes, RemoteFile] = field(default_factory=dict)
+    problems: list[tuple[str, str]] = field(default_factory=list)
+    unlisted: set[bytes] = field(default_factory=set)
+    is_cut: bool = False
+
+    def covers(self, path: bytes) -> bool:
+        """Returns whether the listing would have shown a file at this path."""
+        while self.unlisted and path:
+            if (path := path.rpartition(b"/")[0]) in self.unlisted:
+                return False
+        return not self.is_cut
+
+
+async def list_source(fetcher: Fetcher, settings: JobSettings, selection: Selection) -> Listing:
+    """Returns the job's remote files. Raises RemoteError, also if its directory cannot be listed."""
+    listing, count = Listing(trio.current_time()), 0
+    directories = deque([(settings.source_path, 0)])
+    while directories and not listing.is_cut:
+        directory, depth = directories.popleft()
+        entries = await _entries(fetcher, listing, directory, MAX_ENTRIES - count, is_top=not depth)
+        count += len(entries)
+        async for entry in sliced(entries):
+            path = joined(directory, entry.name)
+            if entry.is_directory and (not settings.recursive or selection.is_archive(path)):
+                continue
+            if problem := _problem(entry, path, depth):
+                if entry.is_directory or name_fits(settings.patterns, entry.name):
+                    listing.problems.append((text_of(path), problem))
+            elif entry.is_directory:
+                directories.append((path, depth + 1))
+            else:
+                file = RemoteFile(path, entry.size, entry.mtime, entry.etag)
+                listing.files[file.key(settings.connection)] = file
+                if selection.is_marker(entry.name):
+                    listing.markers[path.lower()] = file
+        if count > MAX_ENTRIES or (directories and trio.current_time() - listing.began_s > MAX_LISTING_S):
+            listing.is_cut = True
+            listing.problems.append((text_of(directory) or ".", (
+                f"the listing was cut off here, at {MAX_ENTRIES} entries or {MAX_LISTING_S / 60:g} minutes; remove old "
+                "files from the server, or give the job a smaller directory")))
+    listing.problems.sort()
+    listing.ended_s = trio.current_time()
+    return listing
+
+
+async def sliced(items: Iterable[_T]) -> AsyncIterator[_T]:
+    """Yields the items, and lets other tasks run in between."""
+    for number, item in enumerate(items, 1):
+        if number % SLICE == 0:
+            await trio.lowlevel.checkpoint()
+        yield item
+
+
+async def _entries(fetcher: Fetcher, listing: Listing, directory: bytes, limit: int, *, is_top: bool) -> list[Entry]:
+    try:
+        return await fetcher.entries(directory, limit)
+    except FileError as error:
+        if is_top:
+            raise RemoteError(Step.DIRECTORY, str(error)) from None
+        listing.unlisted.add(directory)
+        if not isinstance(error, NotFound):
+            listing.problems.append((text_of(directory), str(error)))
+        return []
+
+
+def _problem(entry: Entry, path: bytes, depth: int) -> str:
+    if len(path) > MAX_PATH_BYTES or (entry.is_directory and depth >= MAX_DEPTH):
+        return f"the path has more than {MAX_PATH_BYTES} bytes or {MAX_DEPTH} directories; shorten it on the server"
+    is_plausible = (0 <= entry.size <= MAX_FILE_SIZE and abs(entry.mtime or 0) <= MAX_MTIME
+                    and len(entry.etag) <= MAX_ETAG_CHARS)
+    return name_problem(entry.name) or ("" if is_plausible else "the server reports an impossible size, time or etag")

@@ -1,0 +1,169 @@
+"""A pull job: which files to fetch from a partner's server, when, and as whose uploads."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Annotated, ClassVar, Literal
+
+from pydantic import Field
+
+from raftmft.core.identity.credentials.saslprep import composed
+from raftmft.core.pulls.jobs import (
+    DEFAULT_STABLE_FOR_S,
+    MAX_TEXT_CHARS,
+    MOVE,
+    InvalidSetting,
+    JobSettings,
+)
+from raftmft.features.expectations.model import zone_of
+from raftmft.features.rules.model import runs
+from raftmft.node.config.common import spelling, values
+from raftmft.node.config.common.form import ADVANCED, REQUIRED, Form, picker
+from raftmft.node.config.common.model import Fields, Resource
+from raftmft.node.config.common.values import Flag
+from raftmft.text.amounts import duration_of
+from raftmft.text.display import clipped
+
+_SETTING_OF = {"from": "source", "to": "target", "names": "patterns"}
+"""The fields that have another name in JobSettings."""
+_FIELD_OF = {setting: field for field, setting in _SETTING_OF.items()}
+_UNITS = ((86_400, "d"), (3600, "h"), (60, "m"), (1, "s"))
+_NO_SCHEDULE = ("", "none", "off", "never")
+_CRON_FIELDS = 5
+_ZONE = re.compile(r"utc|[a-z_]+(/[a-z][\w+-]*)+", re.IGNORECASE)
+
+
+def schedule_of(text: str) -> str:
+    """Reads an interval, like "5m" or "every 2 hours", or a cron expression. Returns "" for "none"."""
+    words = text.split()
+    if " ".join(words).lower() in _NO_SCHEDULE:
+        return ""
+    if len(words) > _CRON_FIELDS and _ZONE.fullmatch(words[-1]):
+        words[-1] = zone_of(words[-1])
+    schedule = " ".join(words)
+    with suppress(ValueError):
+        if words[0].lower() == "every" or len(words) < _CRON_FIELDS:
+            return _interval(re.sub("(?i)^every", "", schedule).strip())
+        if runs(schedule, 0):
+            return schedule
+    raise ValueError(f"'{clipped(schedule, 64)}' is not a schedule like 'every 5m' or "
+                     "'30 6 * * mon-fri Europe/Berlin'")
+
+
+def _interval(text: str) -> str:
+    if not (seconds := duration_of(f"1{text}" if text.isalpha() else text)):  # "every hour"
+        raise ValueError(text)
+    unit_s, unit = next(one for one in _UNITS if seconds % one[0] == 0)
+    return f"every {seconds // unit_s}{unit}"
+
+
+def _remote_directory(text: str) -> str:
+    """Returns "" for the connection's own directory."""
+    if "://" in text:
+        raise ValueError("give only a directory, like out; the server belongs to the connection")
+    if re.search(r"[*?]|\{\{", text):
+        raise ValueError("a directory has no wildcards or placeholders; select files with --names, like '*.csv'")
+    tidy = spelling.tidy_path(text)
+    return tidy if text.startswith("/") else tidy[1:]
+
+
+def _move_directory(text: str) -> str:
+    return "" if text.lower() in ("", "none") else _remote_directory(text) or "."
+
+
+def _target_directory(text: str) -> str:
+    path = spelling.tidy_path(text)
+    if path.startswith("/:"):
+        raise ValueError("give the directory as the user sees it, without the colon; raftmft user show lists where "
+                         "the user's folders are")
+    if "{{" in path:
+        raise ValueError("a directory has no placeholders; to sort files by date, add a rule with the action move")
+    return path
+
+
+def _marker(text: str) -> str:
+    if text.lower() == "none":
+        return ""
+    if re.fullmatch(r"\*?\.\w+", text):
+        suffix = text.removeprefix("*")
+        raise ValueError(f"write {{{{name}}}}{suffix} if a.csv has the marker a.csv{suffix}, or {{{{stem}}}}{suffix} "
+                         f"if it has a{suffix}")
+    return re.sub(r"\{\{\s*(\w+)\s*\}\}", lambda match: "{{" + match[1].lower() + "}}", text)
+
+
+def _names(text: str) -> str:
+    if "{{" in text:
+        raise ValueError("a job's patterns have no placeholders; write * for the part that changes, like orders-*.csv")
+    return "*" if text.lower() in ("", "none") else spelling.patterns_of(text)
+
+
+def _text(read: Callable[[str], str]) -> values.Read:
+    return values.from_text(read, values.SCALAR)
+
+
+_Text = Annotated[str, Field(max_length=MAX_TEXT_CHARS)]
+
+
+class PullJob(Resource):
+    """The files to fetch from a partner's server."""
+
+    unknown: ClassVar[str] = "a job has no field"
+
+    connection: Annotated[_Text, _text(composed), picker("connections"), REQUIRED] = Field(
+        "", description="the connection to the partner's server")
+    source: Annotated[_Text, _text(_remote_directory), Form(emptied=".")] = Field(
+        "", alias="from", description="the directory on the server; a relative path begins at the connection's "
+                                      "directory, which is the default")
+    names: Annotated[_Text, values.from_text(_names, values.STRINGS), Form(emptied="none")] = Field(
+        "*", description="the file names, like *.xml,!test*; default: any name that is not a temporary one")
+    user: Annotated[_Text, _text(composed), picker("users"), REQUIRED] = Field(
+        "", description="the user whose uploads the files become")
+    to: Annotated[_Text, _text(_target_directory), Form(emptied="/")] = Field(
+        "/", description="the target directory, as the user sees it; default: /")
+    schedule: Annotated[str, Field(max_length=256), _text(schedule_of), Form(emptied="none")] = Field(
+        "", description="an interval like every 5m, or a cron expression like 30 6 * * mon-fri Europe/Berlin; "
+                        "default: the job runs only on request")
+    after: Annotated[Literal["keep", "delete", "move"], _text(str.lower)] = Field(
+        "keep", description="what happens to the remote file once it is stored here; default: keep")
+    move_to: Annotated[_Text, _text(_move_directory), Form(emptied="none")] = Field(
+        "", description="if after is move: the directory on the server that files are moved to")
+    recursive: Annotated[Flag, ADVANCED] = Field(False, description="also take the files in subdirectories")
+    stable_for_s: Annotated[int, Field(ge=0), values.from_text(spelling.or_no_limit(spelling.seconds_in, 0)),
+                            Form("duration", option="--stable-for {}"), ADVANCED] = Field(
+        DEFAULT_STABLE_FOR_S, description="seconds for which a file must be unchanged before it is taken; default: "
+                                          f"{DEFAULT_STABLE_FOR_S}")
+    marker: Annotated[_Text, _text(_marker), Form(emptied="none"), ADVANCED] = Field(
+        "", description="take a file once this file exists beside it, like {{name}}.done or {{stem}}.ok")
+    if_exists: Annotated[Literal["rename", "replace", "skip"], _text(str.lower), ADVANCED] = Field(
+        "rename", description="what happens if the target directory has a file of that name; default: rename, which "
+                              "keeps both")
+    enabled: Annotated[Flag, Form(otherwise="--disabled")] = Field(
+        True, description="whether the job runs on its schedule; default: true")
+
+
+def fields_in(settings: JobSettings) -> Fields:
+    """Returns stored settings as the fields of PullJob."""
+    return {field: getattr(settings, _SETTING_OF.get(field, field)) for field in PullJob.fields()}
+
+
+def changed(before: JobSettings | None, given: Fields) -> JobSettings:
+    """Returns the settings that result from giving fields to a job, or to a new one. Raises ValueError."""
+    fields = PullJob.read(given)
+    resets = {"move_to": ""} if fields.get("after", MOVE) != MOVE else {}
+    spec: Fields = (PullJob.defaults() if before is None else fields_in(before)) | resets | fields
+    if not spec["connection"]:
+        raise ValueError("a job needs a connection (--connection); see raftmft connection list")
+    if not spec["user"]:
+        raise ValueError("a job needs the user whose uploads the files become (--user); see raftmft user list")
+    if spec["after"] == MOVE and not spec["move_to"]:
+        raise ValueError("--after move needs --move-to, the directory on the server that files are moved to")
+    if spec["after"] != MOVE and spec["move_to"]:
+        raise ValueError(f"--move-to needs --after move, but after is {spec['after']}; give both, or omit --move-to")
+    settings = JobSettings(**{_SETTING_OF.get(field, field): value for field, value in spec.items()})
+    try:
+        settings.check()
+    except InvalidSetting as error:
+        raise ValueError(f"{_FIELD_OF.get(error.field, error.field)}: {error}") from None
+    return settings

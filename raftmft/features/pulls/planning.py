@@ -1,0 +1,155 @@
+"""Decides what to do with each file of a listing. It only reads the state, so runs and dry runs share it."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import NamedTuple
+
+from raftmft.core.machine.state_machine import Machine
+from raftmft.core.pulls.files import FAILED, HELD, REFUSED, SKIPPED, TAKEN, FileRecord, RemoteFile
+from raftmft.core.pulls.jobs import KEEP, MOVE, SKIP, Job
+from raftmft.core.pulls.records import MAX_PAUSE_MS
+from raftmft.core.state import Refuse
+from raftmft.features.pulls.listing import Listing
+from raftmft.features.pulls.selection import Selection
+from raftmft.node.host.clock import now_ms
+from raftmft.text.amounts import duration_text
+
+EXISTS = "a file with its name exists in the target directory"
+AWAITS_INSPECTION = "it awaits its inspection"
+BEFORE_RESTORE = ("it was taken before the cluster was restored, so it is left on the server; check the stored copy "
+                  "and remove it there, or fetch it again with raftmft job forget")
+MAX_OLD_MARKER_S = 86_400
+"""A file of this age whose marker is still older is reported. The server's clock may be wrong by hours."""
+OLD_MARKER = ("its marker is older than the file, so the file is not taken; ask the partner to write the marker last, "
+              "or use --stable-for instead of --marker")
+
+
+class Action(StrEnum):
+    """What a run does with a file. REMOVE and DONE are for files that were taken earlier."""
+
+    TAKE = "take"
+    REMOVE = "remove"
+    WAIT = "wait"
+    PROBLEM = "problem"
+    SKIP = "skip"
+    DONE = "done"
+    IGNORE = "ignore"
+
+
+class Decision(NamedTuple):
+    """With `must_settle`, a file is taken only if a later listing shows it unchanged. `file` has its marker's key."""
+
+    file: RemoteFile
+    action: Action
+    reason: str
+    must_settle: bool = False
+
+
+class Planner:
+    """The decisions for one job. With `retries_at_once`, the pauses after failures do not apply."""
+
+    def __init__(self, machine: Machine, job: Job, *, retries_at_once: bool) -> None:
+        self._machine, self._store, self._job, self._settings = machine, machine.pulls, job, job.settings
+        self._retries_at_once = retries_at_once
+        self.selection = Selection(job.settings, machine.namespace.fresh.names)
+        self._sharing: list[tuple[Job, Selection]] = []
+        self._sharing_as_of = -1
+        self.failed: set[bytes] = set()
+        """The keys of the files that have failed in this run, and are not tried again in it."""
+
+    def decide(self, listing: Listing, key: bytes) -> Decision:
+        """Returns the decision for a listed file."""
+        file = listing.files[key]
+        if reason := self.selection.reason_to_ignore(file.name):
+            return Decision(file, Action.IGNORE, reason)
+        record = self._store.file(self._job.id, key)
+        if record is not None and (decision := self.by_record(file, record)) is not None:
+            return decision
+        return self._by_marker(listing, file) if self._settings.marker else self._when_stable(file)
+
+    def by_record(self, file: RemoteFile, record: FileRecord) -> Decision | None:
+        """Returns the decision that follows from a file's record, or None if the file is to be taken."""
+        if record.state == HELD:
+            return Decision(file, Action.WAIT, AWAITS_INSPECTION)
+        if record.state == REFUSED:
+            return Decision(file, Action.PROBLEM, f"{record.detail}; to fetch it again, run raftmft job forget")
+        if record.state == SKIPPED and self._settings.if_exists == SKIP:
+            return Decision(file, Action.SKIP, record.detail)
+        if record.state == TAKEN and self._settings.after == KEEP:
+            return Decision(file, Action.DONE, "it has been taken")
+        if record.state in (TAKEN, FAILED) and self._is_pausing(record):
+            return Decision(file, Action.PROBLEM, record.detail)
+        if record.state != TAKEN:
+            return None
+        return self._needed_by_others(file, record) or Decision(
+            file, Action.REMOVE, BEFORE_RESTORE if self.is_from_backup(record) else
+            f"it has been taken, and is {self.removal} on the server if its content is the same")
+
+    @property
+    def removal(self) -> str:
+        """What happens to a taken file, as a participle."""
+        return "moved" if self._settings.after == MOVE else "deleted"
+
+    def is_from_backup(self, record: FileRecord) -> bool:
+        """Returns whether a file was taken before a restore, which may not have brought its content back."""
+        return record.time_ms <= self._job.restored_ms
+
+    def is_skipped(self, file: RemoteFile) -> bool:
+        """Returns whether the job skips a new file because its name is in use."""
+        if self._settings.if_exists != SKIP:
+            return False
+        try:
+            return self._machine.namespace.find(self._settings.user, self.selection.local_path(file.path),
+                                                follow=False).kind is not None
+        except Refuse:
+            return False
+
+    def sharing(self) -> list[tuple[Job, Selection]]:
+        """Returns all jobs on the same connection, including this one and those that are disabled."""
+        if self._sharing_as_of != self._machine.applied:
+            names, self._sharing_as_of = self._machine.namespace.fresh.names, self._machine.applied
+            self._sharing = [(job, Selection(job.settings, names))
+                             for job in self._store.using(self._settings.connection)]
+        return self._sharing
+
+    def records_of_others(self, file: RemoteFile, key: bytes) -> list[tuple[Job, FileRecord | None]]:
+        """Returns the other jobs that want a file, each with its record of it."""
+        return [(job, self._store.file(job.id, key)) for job, selection in self.sharing()
+                if job.id != self._job.id and selection.selects(file.path)]
+
+    def _is_pausing(self, record: FileRecord) -> bool:
+        is_early = 0 < record.retry_ms - now_ms() <= 2 * MAX_PAUSE_MS  # a later time comes from a wrong clock
+        return record.key in self.failed or (is_early and not self._retries_at_once)
+
+    def _needed_by_others(self, file: RemoteFile, own: FileRecord) -> Decision | None:
+        for job, record in self.records_of_others(file, own.key):
+            if record is None or record.state != TAKEN:
+                is_stuck = not job.settings.enabled or (record is not None and record.state in (REFUSED, SKIPPED))
+                return Decision(file, Action.PROBLEM if is_stuck else Action.WAIT,
+                                f"it has been taken, but is not {self.removal} until the job {job.name} has it too")
+        return None
+
+    def _when_stable(self, file: RemoteFile) -> Decision:
+        if not (stable_for_s := self._settings.stable_for_s):
+            return Decision(file, Action.TAKE, "it is new")
+        return Decision(file, Action.TAKE, f"it is new, and is taken if it does not change for "
+                                           f"{duration_text(stable_for_s)}", must_settle=True)
+
+    def _by_marker(self, listing: Listing, file: RemoteFile) -> Decision:
+        """Both times are the server's, so they can be compared however wrong its clock is."""
+        if (marker := listing.markers.get(self.selection.marker_of(file.path))) is None:
+            return Decision(file, Action.WAIT, "its marker does not exist")
+        if marker.mtime is not None and file.mtime is not None and marker.mtime < file.mtime:
+            if now_ms() // 1000 - file.mtime > MAX_OLD_MARKER_S:
+                return Decision(file, Action.PROBLEM, OLD_MARKER)
+            return Decision(file, Action.WAIT, "its marker is older than the file")
+        file = file._replace(marker=marker.key(self._settings.connection))
+        if marker.mtime is None or self._store.is_marker_used(self._job.id, file.marker, file.path):
+            return self._when_stable(file)  # the marker may belong to an earlier file with this name
+        return Decision(file, Action.TAKE, "it is new, and its marker exists")
+
+
+def oldest_first(decision: Decision) -> tuple[int, bytes]:
+    """The order in which files are taken."""
+    return decision.file.mtime or 0, decision.file.path

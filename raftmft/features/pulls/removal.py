@@ -1,0 +1,124 @@
+"""Deletes or moves taken files on the server, and then their markers.
+
+The key of a file does not prove its content: a partner can write another file with the same name, size and mtime. A
+file is therefore read again and compared with the stored digest, unless it has an etag or has just been read in full
+with its listed size. Where that size is wrong, it cannot show that the file has grown since.
+"""
+
+from __future__ import annotations
+
+import trio
+
+from raftmft.core.names import text_of
+from raftmft.core.pulls.files import TAKEN, FileRecord, Mark, RemoteFile
+from raftmft.core.pulls.jobs import Job
+from raftmft.core.pulls.runs import Report, Run
+from raftmft.core.pulls.store import PullStore
+from raftmft.features.pulls.fetcher import Fetcher, Progress
+from raftmft.features.pulls.listing import Listing, sliced
+from raftmft.features.pulls.planning import BEFORE_RESTORE, Planner
+from raftmft.features.pulls.recorder import LONG_PAUSE_MS, Recorder
+from raftmft.outbound.remote.base import Changed, FileError, NotFound
+
+TRUST_READ_S = 60.0
+"""For this long after a file was read from start to end, the server is assumed to have that content."""
+RECORD_EVERY_S = 1.0
+"""Removals are recorded in batches. One that is never recorded leaves a record that ages like that of a kept file."""
+READS_DIFFERENTLY = ("it has been taken, but is left on the server, which lists a wrong size and now sends other "
+                     "content; check the stored copy and remove it there, or fetch it again with "
+                     "raftmft job forget")
+
+
+class Removal:
+    """The removals of one attempt. Methods raise RaftmftError, but no FileError."""
+
+    def __init__(self, store: PullStore, job: Job, run: Run, planner: Planner, fetcher: Fetcher, recorder: Recorder,
+                 progress: Progress) -> None:
+        self._store, self._job, self._run, self._planner = store, job, run, planner
+        self._fetcher, self._recorder, self._progress = fetcher, recorder, progress
+        self._read_s: dict[bytes, float] = {}
+        self._unrecorded: list[bytes] = []
+        self._recorded_s = trio.current_time()
+
+    def was_read(self, key: bytes) -> None:
+        """Notes that the stored content of a file has just been read from the server in one piece."""
+        self._read_s[key] = trio.current_time()
+
+    async def remove(self, file: RemoteFile, record: FileRecord) -> bool:
+        """Removes a taken file, or records why it stays. Returns False if the server has another file in its place."""
+        try:
+            if not await self._is_stored(file, record):
+                if record.size != file.size:  # a file that is generated for each download would be taken forever
+                    await self.give_up(file, READS_DIFFERENTLY)
+                    return True
+                await self._recorder.mark(Mark.DIFFERENT, [record.key])
+                return False
+            if reason := self._reason_to_keep(file, record):
+                await self.give_up(file, reason)
+                return True
+            self._progress.begin("removing", text_of(file.path))
+            await self._fetcher.remove(file, self._planner.selection.moved_path(file.path), self._run.id)
+        except NotFound:
+            return True
+        except Changed:
+            return False
+        except FileError as error:
+            await self.give_up(file, f"it has been taken, but cannot be {self._planner.removal}: {error}")
+            return True
+        self._unrecorded.append(record.key)
+        if trio.current_time() - self._recorded_s >= RECORD_EVERY_S:
+            await self.record()
+        return True
+
+    async def give_up(self, file: RemoteFile, reason: str) -> None:
+        """Records why a taken file stays on the server for now."""
+        await self._recorder.note(file, TAKEN, reason, LONG_PAUSE_MS)
+        self._planner.failed.add(file.key(self._job.settings.connection))
+
+    async def record(self) -> None:
+        """Records the removals so far. Call it before the next listing, which could show new files with their keys."""
+        await self._recorder.mark(Mark.REMOVED, self._unrecorded)
+        self._unrecorded, self._recorded_s = [], trio.current_time()
+
+    async def remove_markers(self, listing: Listing, report: Report) -> None:
+        """Removes the markers that the job has used and that no listed file of any job needs."""
+        with_markers = [selection for job, selection in self._planner.sharing() if job.settings.marker]
+        needed = {selection.marker_of(file.path) async for file in sliced(listing.files.values())
+                  for selection in with_markers if selection.selects(file.path)}
+        removed = []
+        async for path, marker in sliced(sorted(listing.markers.items())):
+            key = marker.key(self._job.settings.connection)
+            if path in needed or not listing.covers(marker.path) or not self._store.is_marker_used(self._job.id, key):
+                continue
+            self._progress.begin("removing", text_of(marker.path))
+            try:
+                await self._fetcher.remove(marker, self._planner.selection.moved_path(marker.path), self._run.id)
+                removed.append(key)
+            except (NotFound, Changed):
+                pass
+            except FileError as error:
+                report.add_problem(text_of(marker.path), f"the marker cannot be {self._planner.removal}: {error}")
+        await self._recorder.mark(Mark.MARKER_REMOVED, removed)
+
+    async def _is_stored(self, file: RemoteFile, record: FileRecord) -> bool:
+        """Returns whether the server has the content that was stored. Raises FileError."""
+        was_just_read = trio.current_time() - self._read_s.pop(record.key, float("-inf")) < TRUST_READ_S
+        if was_just_read and record.size == file.size:
+            return True
+        await self._recorder.confirm()
+        if file.etag and record.size == file.size:
+            return True
+        self._progress.begin("comparing", text_of(file.path), record.size)
+        return await self._fetcher.digest(file) == record.digest
+
+    def _reason_to_keep(self, file: RemoteFile, record: FileRecord) -> str:
+        if self._planner.is_from_backup(record):
+            return BEFORE_RESTORE
+        if record.size < file.size and self._planner.selection.moved_path(file.path) is None:
+            return (f"it has been taken, but is not deleted, because the server sent {record.size} of the {file.size} "
+                    "bytes that it lists; check the stored copy and remove it there, or use --after move")
+        for job, other in self._planner.records_of_others(file, record.key):
+            if other is None or other.digest != record.digest:
+                return (f"the job {job.name} has taken other content with this name, size and time; to fetch it again, "
+                        f"run raftmft job forget {job.name}")
+        return ""

@@ -1,0 +1,81 @@
+"""The leader's part: starts the runs that are due, and moves runs away from members that are gone or draining."""
+
+from __future__ import annotations
+
+from collections import Counter
+from contextlib import suppress
+
+from raftmft.core.machine.state_machine import Machine
+from raftmft.core.pulls.commands import PullAssign, PullBegin
+from raftmft.errors import RaftmftError
+from raftmft.features.pulls.schedule import next_run
+from raftmft.features.rules.scheduler import CUT_OFF_AFTER_S, DEAD_AFTER_S, UNKNOWN_ZONE_PAUSE_MS
+from raftmft.node.host.clock import now_ms
+from raftmft.node.members.view import ClusterView
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.timetable import Timetable
+from raftmft.raft.driver import RaftDriver
+from raftmft.wakeups import beat
+
+LOOK_EVERY_S = 1.0
+MAX_UNFINISHED_RUNS = 1000
+"""While the cluster has this many runs, further due jobs wait, and then start in the order of their due times."""
+
+
+class PullScheduler:
+    """Runs on every member, and acts only on the leader."""
+
+    def __init__(self, machine: Machine, epoch: Epoch, driver: RaftDriver, view: ClusterView) -> None:
+        self._machine, self._epoch, self._driver, self._view = machine, epoch, driver, view
+        self._timetable = Timetable(machine.pulls.changed_since)
+
+    async def run(self) -> None:
+        """Checks every second until cancelled."""
+        while True:
+            await beat(LOOK_EVERY_S)
+            if self._driver.status().role == "leader" and not self._machine.settings.is_paused:
+                with suppress(RaftmftError):  # The next round checks everything again.
+                    await self._reassign()
+                    await self.begin_due(now_ms())
+            else:
+                self._timetable.clear()
+
+    def choose_member(self) -> str:
+        """Returns the available member with the fewest runs. Raises RaftmftError."""
+        if not (available := [member for member in self._available() if self._view.is_here(member)]):
+            raise RaftmftError("no member that stores content is available to run the job; see raftmft status")
+        runs, loads = Counter(one.member for one in self._machine.pulls.assignments()), self._view.loads()
+        # A member that is still starting, or has lost its quorum, comes last.
+        return min(available, key=lambda member: (not loads.get(member, {}).get("has_quorum"), runs[member]))
+
+    def _available(self) -> list[str]:
+        """Returns the members that may have runs."""
+        gone = {member for member, silent_s in self._view.dead().items() if silent_s >= DEAD_AFTER_S}
+        gone |= {member for member, silent_s in self._driver.status().contacts.items() if silent_s >= CUT_OFF_AFTER_S}
+        gone |= {member for member, load in self._view.loads().items() if load["mode"] == "draining"}
+        return [row.id for row in self._view.members() if row.stores and row.mode != "draining" and row.id not in gone]
+
+    async def _reassign(self) -> None:
+        assignments = self._machine.pulls.assignments()
+        available = self._available() if assignments else []
+        for one in assignments:
+            if one.member not in available or self._machine.members.epoch(one.member) != one.epoch:
+                await self._epoch.execute(PullAssign(one.run, one.attempt, self.choose_member()))
+
+    async def begin_due(self, now: int) -> None:
+        """Starts the runs that are due at `now`, in Unix milliseconds. Raises RaftmftError."""
+        pulls = self._machine.pulls
+
+        async def visit(name: str) -> int:
+            if (job := pulls.job(name)) is None:
+                return 0
+            if pulls.unfinished(job.id) is None:
+                if not 0 < (next_ms := next_run(job, now)) <= now:
+                    is_scheduled = job.settings.enabled and job.settings.schedule
+                    return next_ms or (now + UNKNOWN_ZONE_PAUSE_MS if is_scheduled else 0)
+                if len(pulls.assignments()) >= MAX_UNFINISHED_RUNS:
+                    raise RaftmftError("too many runs are in progress")
+                await self._epoch.execute(PullBegin(job.name, self.choose_member(), next_ms))
+            return now  # the end of the run may add a retry
+
+        await self._timetable.visit_due(now, visit)

@@ -1,0 +1,125 @@
+"""Settings of a job that are valid, but probably not meant."""
+
+from __future__ import annotations
+
+import json
+import posixpath
+from collections.abc import Callable, Iterator
+from functools import partial
+from itertools import islice
+
+from raftmft.core.identity.access import rights
+from raftmft.core.identity.access.fields import FOLDER
+from raftmft.core.identity.access.patterns import name_fits
+from raftmft.core.machine.state_machine import Machine
+from raftmft.core.names import bytes_of, text_of
+from raftmft.core.pulls.jobs import DELETE, KEEP, REPLACE, JobSettings, below
+from raftmft.core.state import Refuse
+from raftmft.features.connections.urls import server_of
+from raftmft.features.pulls.targets import Target
+from raftmft.node.config.view import StateView, plain_part, read_view
+from raftmft.outbound.remote.endpoint import Endpoint
+
+MAX_OVERLAPS = 5
+
+
+async def warnings_of(machine: Machine, name: str, settings: JobSettings, target: Target | None) -> list[str]:
+    """Returns one line for each doubtful setting of the job with this name."""
+    return [*_of_settings(machine, settings), *(_of_target(machine, settings, target) if target else ()),
+            *await read_view(machine.path, lambda view: list(islice(_overlaps(view, name, settings), MAX_OVERLAPS)))]
+
+
+def of_home(settings: JobSettings, target: Target, is_folder: Callable[[str], bool]) -> Iterator[str]:
+    """Yields a line if the target has the name of a shared folder, but leads into the user's home."""
+    path = settings.target_path
+    if path and not target.location.startswith("/:") and is_folder(folder := text_of(path[0])):
+        yield (f"the files go to {target.location} in the home of {settings.user}, not to the shared folder {folder}; "
+               "to change that, use raftmft folder grant, and then give --to again")
+
+
+def _of_settings(machine: Machine, settings: JobSettings) -> Iterator[str]:
+    for pattern in _wanted(settings):
+        if "\\" not in pattern and machine.namespace.fresh.is_temporary(bytes_of(pattern)):
+            yield f"{pattern} is a temporary name (see the option upload.temporary_names), so such files are not taken"
+    if settings.after != KEEP and not settings.marker and not settings.stable_for_s:
+        yield (f"the job may take and {settings.after} a file that the partner is still writing; unless files appear "
+               "there complete, give --stable-for or --marker")
+    if settings.after == DELETE and settings.if_exists == REPLACE:
+        yield ("a file replaces an earlier one of the same name, which is also deleted on the server; to keep both, "
+               "use --if-exists rename")
+
+
+def _of_target(machine: Machine, settings: JobSettings, target: Target) -> Iterator[str]:
+    user = settings.user
+    yield from of_home(settings, target, partial(machine.catalog.has, FOLDER))
+    if not target.rights & rights.MKDIR:
+        if not _exists(machine, settings):
+            yield (f"{settings.target} does not exist, and {user} has no mkdir right there; create the directory, or "
+                   "add the right with raftmft folder grant")
+        elif settings.recursive:
+            yield f"{user} has no mkdir right in {settings.target}, so files in new subdirectories will fail"
+
+
+def _exists(machine: Machine, settings: JobSettings) -> bool:
+    try:
+        return not settings.target_path or machine.namespace.find(settings.user, settings.target_path).kind is not None
+    except Refuse:
+        return False
+
+
+def _overlaps(view: StateView, name: str, settings: JobSettings) -> Iterator[str]:
+    """Yields a line for each other job that may take the same files, if either of them deletes or moves files."""
+    if not (servers := _same_servers(view, settings.connection)):
+        return
+    source_of = partial(_source_of, servers)
+    directory = source_of(settings)
+    for job in sorted((job for one in servers for job in view.pulls.using(one)), key=lambda job: job.name):
+        other = job.settings
+        if job.name == name or (settings.after, other.after) == (KEEP, KEEP) or not _may_share_names(settings, other):
+            continue
+        other_directory = source_of(other)
+        if not (directory == other_directory or (settings.recursive and below(directory, other_directory))
+                or (other.recursive and below(other_directory, directory))):
+            continue
+        verb = "takes" if other.after == KEEP else f"takes and {other.after}s"
+        if other.connection != settings.connection:
+            yield (f"the job {job.name} {verb} the same files through the connection {other.connection}, so one job "
+                   "may remove a file before the other has taken it; let both use one connection")
+        else:
+            yield (f"the job {job.name}{' (disabled)' * (not other.enabled)} {verb} the same files; each job stores "
+                   "its own copy, and a file stays on the server until both have taken it")
+
+
+def _same_servers(view: StateView, connection: str) -> dict[str, Endpoint]:
+    """Returns the connections that have the same server and account as this one, including itself."""
+    if not (rows := view.rows("SELECT spec FROM connections WHERE name = ?", connection)):
+        return {}
+    own = server_of(json.loads(rows[0][0]))
+    rows = view.rows("SELECT name, spec FROM connections WHERE instr(lower(spec), ?) OR instr(spec, '%') OR name = ?",
+                     plain_part(own.bucket or own.user).lower(), connection)
+    return {name: server for name, spec in rows if _account(server := server_of(json.loads(spec))) == _account(own)}
+
+
+def _account(server: Endpoint) -> tuple[object, ...]:
+    return server.kind, server.host, server.port, server.user, server.bucket
+
+
+def _source_of(servers: dict[str, Endpoint], settings: JobSettings) -> bytes:
+    """Returns the job's directory on its server."""
+    directory = posixpath.join(servers[settings.connection].directory.encode(), settings.source_path)
+    return directory.rstrip(b"/") or directory
+
+
+def _wanted(settings: JobSettings) -> list[str]:
+    return [pattern for pattern in settings.patterns.split(",") if not pattern.startswith("!")] or ["*"]
+
+
+def _may_share_names(one: JobSettings, other: JobSettings) -> bool:
+    """An estimate: it tries names that are made from one pattern of each job."""
+    for first in _wanted(one):
+        for second in _wanted(other):
+            names = (first.replace("*", second), second.replace("*", first), first, second)
+            if any(name_fits(one.patterns, name.encode()) and name_fits(other.patterns, name.encode())
+                   for name in names):
+                return True
+    return False

@@ -1,0 +1,1 @@
+"""Expiry, versions, trash and legal holds, and restores to a point in time."""

@@ -1,0 +1,130 @@
+"""Admin API operations for retention: policies, legal holds, keepers, former versions and the trash."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+from raftmft.core.outcome import Rejection
+from raftmft.core.retention import commands as c
+from raftmft.core.retention.enforcement.policies import OFF
+from raftmft.core.retention.trash import ORDERS
+from raftmft.features.audit.api import iso
+from raftmft.features.retention.model import RetentionPolicy
+from raftmft.features.rules.reuse import ReuseChecks
+from raftmft.node.api.fields import Field, fields_of, limit_field, sort_fields
+from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.config.view import StateView, read_view
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.errors import BadRequest, Rejected
+from raftmft.node.runtime.state import ReplicatedState
+
+MAX_LISTED = 1000
+DONE = {"done": bool}
+POLICY = {"path": str, **{term: type(off) for term, off in OFF.items()},
+          **dict.fromkeys(("holds", "kept_files", "kept_bytes", "overdue"), int)}
+HOLD = dict.fromkeys(("name", "path", "reason", "by", "since"), str)
+REQUEST = {"id": int, "what": str, "by": str, "since": str}
+KEPT = {"version": int, "path": str, "state": str, "index": int, "since": str, "size": int, "digest": str,
+        "replaced": bool}
+TREE = Field("path", "text", "/:FOLDER for a shared folder, or /USER for a home", required=True)
+_PATH = Field("path", "text", "/:FOLDER/path or /USER/path, escaped as in the audit log", required=True)
+POLICY_TERMS = fields_of(RetentionPolicy)
+_PAGE = (_PATH, Field("after", "whole", "only entries after this version"),
+         limit_field("entries", MAX_LISTED, high=MAX_LISTED),
+         Field("contains", "text", "only entries with this text in their path"), *sort_fields(ORDERS))
+
+
+class RetentionApi:
+    """The retention operations. A response with "done": false means that a second keeper must repeat the request."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch, checks: ReuseChecks) -> None:
+        self._checks, self._path = checks, state.machine.path
+        self._retention, self._epoch = state.machine.retention, epoch
+
+    def operations(self) -> list[Operation]:
+        """Returns the operations."""
+        top, holds = f"{V1}/retention", f"{V1}/holds"
+        return [
+            Operation("GET", top, "List the retention policies", self._policies, {"policies": [POLICY]}),
+            Operation("PATCH", top, "Create a retention policy or change the given fields; `done` is false if a second "
+                                    "keeper must repeat the request", self._set, DONE, body=(TREE, *POLICY_TERMS)),
+            Operation("DELETE", top, "Remove a retention policy, and delete its former versions and trash",
+                      partial(self._do, partial(c.RetentionSet, **OFF)), DONE, query=(TREE,)),
+            Operation("GET", f"{top}/keepers", "List the keepers, who approve changes under the two-person rule",
+                      self._keepers, {"keepers": [{"name": str, "counts": bool}]}),
+            Operation("PUT", f"{top}/keepers", "Replace the list of keepers; `done` is false if a second keeper must "
+                                               "repeat the request", self._set_keepers, DONE, body=(
+                Field("keepers", "texts", "names of administrators, and admin tokens as token:NAME", required=True),)),
+            Operation("GET", f"{top}/requests", "List the requests that are waiting for a second keeper",
+                      self._requests, {"requests": [REQUEST]}),
+            Operation("DELETE", f"{top}/requests/{{request}}", "Cancel a request that is waiting for a second keeper",
+                      partial(self._do, c.RequestCancel), {}, where=(Field("request", "whole", "the request's id"),)),
+            Operation("GET", holds, "List the legal holds", self._holds, {"holds": [HOLD]}),
+            Operation("POST", holds, "Place a legal hold on a path", partial(self._do, c.HoldAdd), {}, body=(
+                Field("name", "text", "the new legal hold's name", required=True), _PATH,
+                Field("reason", "text", "the reason for the hold", most=256))),
+            Operation("DELETE", f"{holds}/{{name}}", "Release a legal hold; `done` is false until two keepers have "
+                                                     "made this request", partial(self._do, c.HoldRelease), DONE),
+            Operation("GET", f"{V1}/versions", "List the retained versions of a file", partial(self._kept, "versions"),
+                      {"versions": [KEPT]}, query=_PAGE),
+            Operation("GET", f"{V1}/trash", "List the files in the trash at and below a path",
+                      partial(self._kept, "trash"), {"trash": [KEPT]}, query=_PAGE),
+            Operation("POST", f"{V1}/file/restore", "Restore a former version, or a file from the trash",
+                      self._restore, {"path": str, "version": int}, OPERATOR, body=(
+                          _PATH, Field("version", "whole", "the version; default: the one deleted or replaced last"),
+                          Field("to", "text", "restore to this path instead of the original one"),
+                          Field("overwrite", "flag", "replace a file that exists at the destination"))),
+        ]
+
+    async def _do(self, command: Any, call: Call) -> Any:
+        return await self._epoch.value(command(**call.path, **call.query, **call.body, actor=call.actor))
+
+    async def _restore(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        return await self._epoch.value(await self._checks.restore(c.FileRestore(**call.body, actor=call.actor)))
+
+    async def _set(self, call: Call) -> Any:
+        if not call.body.keys() & OFF.keys():
+            raise BadRequest("nothing to set; give at least one period or number")
+        return await self._do(c.RetentionSet, call)
+
+    async def _set_keepers(self, call: Call) -> Any:
+        return await self._epoch.value(c.KeepersSet(tuple(call.body["keepers"]), call.actor))
+
+    async def _policies(self, _: Call) -> Any:
+        await self._epoch.barrier()
+        return {"policies": await read_view(self._path, _policies)}
+
+    async def _keepers(self, _: Call) -> Any:
+        await self._epoch.barrier()
+        return {"keepers": [{"name": name, "counts": counts} for name, counts in self._retention.keepers.all().items()]}
+
+    async def _requests(self, _: Call) -> Any:
+        await self._epoch.barrier()
+        return {"requests": _dated(REQUEST, self._retention.keepers.requests())}
+
+    async def _holds(self, _: Call) -> Any:
+        await self._epoch.barrier()
+        return {"holds": await read_view(self._path, lambda view: _dated(HOLD, view.retention.holds()))}
+
+    async def _kept(self, what: str, call: Call) -> Any:
+        await self._epoch.barrier()
+        query: dict[str, Any] = {"after": 0, "limit": MAX_LISTED, **call.query}
+        found = await read_view(self._path, lambda view: view.retention.trash_store.kept(
+            query.pop("path"), trash=what == "trash", **query))
+        if isinstance(found, Rejection):
+            raise Rejected(found.code, found.text)
+        return {what: [{**{key: row[key] for key in KEPT if key in row}, "index": row["at"],
+                        "state": "version" if row["file"] else "trash", "since": iso(row["time_ms"])} for row in found]}
+
+
+def _policies(view: StateView) -> list[dict[str, Any]]:
+    overdue = view.retention.overdue()
+    return [{"path": one.path, **one.terms, "holds": one.holds, "kept_files": one.kept_files,
+             "kept_bytes": one.kept_bytes, "overdue": overdue.get(one.tree, 0)}
+            for one in view.policies.all() if one.holds or one.terms != OFF]
+
+
+def _dated(shape: dict[str, Any], rows: list[Any]) -> list[dict[str, Any]]:
+    return [dict(zip(shape, (*row[:-1], iso(row[-1])), strict=True)) for row in rows]

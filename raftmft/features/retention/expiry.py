@@ -1,0 +1,147 @@
+"""Expires files even if no client is active: the leader advances the retention clock and proposes the steps that are
+due.
+
+The task uses the monotonic clock, and proposes nothing while no home or folder has a retention policy or trash.
+
+While a restored cluster is paused (core/pause.py), nothing expires, but the clock keeps running. Otherwise, the hour in
+which a sender may still change a new write-once file would last for the whole pause.
+"""
+
+from __future__ import annotations
+
+import heapq
+import logging
+from collections.abc import Callable, Sequence
+from contextlib import closing
+from typing import Any
+
+import trio
+
+from raftmft.core.identity.commands import PlanStep
+from raftmft.core.machine.database import open_reader
+from raftmft.core.members.commands import ClusterResume
+from raftmft.core.outcome import Outcome
+from raftmft.core.retention import eviction
+from raftmft.core.retention.commands import (
+    HoldAdd,
+    HoldRelease,
+    RetentionCheck,
+    RetentionSet,
+    RetentionStep,
+    RetentionTick,
+    TrashEvict,
+)
+from raftmft.core.retention.enforcement.policies import TICK_MS, Policies
+from raftmft.core.retention.expiry import FILES_AT_ONCE, TREES_AT_ONCE
+from raftmft.core.rules.actions.commands import EventAction, EventFileAttempt
+from raftmft.errors import RaftmftError
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.state import ReplicatedState
+
+log = logging.getLogger(__name__)
+
+LOOK_EVERY_S = 5.0
+"""How often to check whether this member has become the leader, or to retry after an error."""
+LEAST_PAUSE_S = 1.0
+EVICT_EVERY_S = 30.0
+"""Rounds are frequent during a backlog, but choosing what to evict reads a tree's whole trash, so it is done less
+often.
+"""
+REST_FACTOR = 3
+"""During a backlog, the pause after a round is this many times as long as the round, so that clients have priority."""
+_CHANGES = (RetentionSet, HoldAdd, HoldRelease, ClusterResume)
+
+
+class TreeSchedule:
+    """The leader's record of when each tree has to be checked again, which is within TICK_MS of its last check."""
+
+    def __init__(self, policies: Policies) -> None:
+        self._policies = policies
+        self._times_s: dict[int, float] = {}
+
+    def next_check(self, now_s: float) -> RetentionCheck:
+        """Returns a check of the trees that come next, even if their time has not come: that costs no further entry."""
+        if self._policies.count() != len(self._times_s):
+            self._times_s = {tree: self._times_s.get(tree, now_s) for tree in self._policies.trees()}
+        for tree in self._policies.trees(only_changed=True):
+            self._times_s[tree] = min(now_s, self._times_s.get(tree, now_s))
+        return RetentionCheck(tuple(heapq.nsmallest(TREES_AT_ONCE, self._times_s, key=self._times_s.__getitem__)))
+
+    def record(self, check: RetentionCheck, value: dict[str, Any], now_s: float) -> dict[str, Any]:
+        """Records the value of a check, and returns it in the form of the value of a RetentionTick."""
+        for tree in check.trees:
+            del self._times_s[tree]
+        self._times_s |= {tree: now_s + wait_ms / 1000 for tree, wait_ms in value["waits"]}
+        return {"due": [tree for tree, wait_ms in value["waits"] if not wait_ms], "full": value["full"],
+                "wait_ms": 1000 * max(0, min(self._times_s.values(), default=now_s) - now_s)}
+
+
+class RetentionDuty:
+    """Runs on every member, but acts only on the leader."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch, leads: Callable[[], bool]) -> None:
+        self._retention, self._epoch, self._leads = state.machine.retention, epoch, leads
+        self._path, self._evicted_s = state.machine.path, -EVICT_EVERY_S
+        self._settings, self._changed = state.machine.settings, trio.Event()
+        state.subscribe(lambda *_: self._wake(), _CHANGES)
+        state.subscribe(self._plan_advanced, (PlanStep,))
+        self._is_idle = False
+        self._schedule = TreeSchedule(self._retention.policies)
+        self._full: set[int] = set()
+        # A rule can create the cluster's first trash.
+        state.subscribe(lambda *_: self._wake() if self._is_idle else None, (EventAction, EventFileAttempt))
+        state.on_installed(self._wake)
+
+    async def run(self) -> None:
+        """Performs the retention work that is due, until cancelled."""
+        while True:
+            self._changed, pause_s = trio.Event(), LOOK_EVERY_S
+            self._is_idle = not self._retention.is_in_use()
+            if self._is_idle:
+                pause_s = float("inf")
+            elif self._leads():
+                try:
+                    pause_s = await self._round()
+                except RaftmftError as error:
+                    log.info("retention is postponed: %s", error)
+            with trio.move_on_after(pause_s):
+                await self._changed.wait()
+
+    async def _round(self) -> float:
+        began = trio.current_time()
+        found = await self._find_work()
+        if self._settings.is_paused:
+            return TICK_MS / 1000
+        self._full.update(found.get("full", ()))
+        if self._full and (not found["due"] or began > self._evicted_s + EVICT_EVERY_S):
+            while self._full:
+                await self._evict(self._full.pop())
+            self._evicted_s = trio.current_time()
+        if found["wait_ms"]:
+            return max(LEAST_PAUSE_S, float(found["wait_ms"]) / 1000)
+        outcomes = [await self._epoch.execute(RetentionStep(tree)) for tree in found["due"]]
+        rest_s = REST_FACTOR * (trio.current_time() - began)
+        return min(rest_s, LOOK_EVERY_S) if all(outcome.ok for outcome in outcomes) else LOOK_EVERY_S
+
+    async def _find_work(self) -> dict[str, Any]:
+        if not self._retention.policies.is_level_13:
+            return await self._epoch.value(RetentionTick())
+        check = self._schedule.next_check(trio.current_time())
+        return self._schedule.record(check, await self._epoch.value(check), trio.current_time())
+
+    async def _evict(self, tree: int) -> None:
+        def choose() -> list[tuple[int, int]]:
+            with closing(open_reader(self._path)) as reader:
+                return eviction.choose_now(reader, tree)
+
+        versions = [version for version, _ in await trio.to_thread.run_sync(choose)]
+        for at in range(0, len(versions), FILES_AT_ONCE):
+            await self._epoch.execute(TrashEvict(tree, tuple(versions[at : at + FILES_AT_ONCE])))
+
+    def _plan_advanced(self, _: object, outcomes: Sequence[Outcome]) -> None:
+        """A round after each of a plan's thousands of steps would cost more than the plan."""
+        if self._is_idle or any(outcome.value.get("finished", True) for outcome in outcomes):
+            self._wake()
+
+    def _wake(self) -> None:
+        self._changed.set()

@@ -1,0 +1,231 @@
+"""One restore to a point in time: it is planned, waits to be started, and runs."""
+
+from __future__ import annotations
+
+import logging
+import secrets
+import sqlite3
+from collections.abc import Callable
+from contextlib import closing, suppress
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any, NamedTuple, TypeVar
+
+import trio
+
+from raftmft.core.command import Path as Names
+from raftmft.core.machine.database import open_reader
+from raftmft.core.machine.state_machine import Machine
+from raftmft.core.manifest import Manifest
+from raftmft.core.retention.commands import RestoreRecord
+from raftmft.core.retention.restore.entries import RestoreRequest
+from raftmft.core.retention.restore.plan import CHANGES, Places, Plan, Step
+from raftmft.core.retention.restore.planner import DELETING, Planner
+from raftmft.core.sqlite_errors import describe, log_sql_error
+from raftmft.core.state import Refuse
+from raftmft.errors import RaftmftError
+from raftmft.features.retention.file_restore.execution import MAX_BATCH_FILES, Executor, batches
+from raftmft.features.retention.file_restore.source import OpenSource, Source
+from raftmft.features.retention.file_restore.support import for_each, scratch_database
+from raftmft.features.rules.inspection import InspectionRunner
+from raftmft.node.chunks.presence import ContentLost, ContentUnreachable, Presence
+from raftmft.node.runtime.epoch import Epoch
+
+log = logging.getLogger(__name__)
+
+PLANNING, PLANNED, RUNNING, FINISHED, FAILED = "planning", "planned", "running", "finished", "failed"
+START_LIMIT_S = 900.0
+"""How long a plan waits to be started."""
+NOT_DELETED = "it was not deleted, because another step has failed; run the command again"
+_LAST_MS = 253_402_300_799_000  # the end of the year 9999, which a wrong clock can exceed
+_T = TypeVar("_T")
+
+
+class Services(NamedTuple):
+    """The parts of the node that a restore uses. `directory` is for temporary files."""
+
+    machine: Machine
+    epoch: Epoch
+    presence: Presence
+    inspection: InspectionRunner
+    directory: Path
+
+
+def time_text(time_ms: int) -> str:
+    """Formats a time in UTC, with milliseconds only if it has any."""
+    moment = datetime.fromtimestamp(min(time_ms, _LAST_MS) / 1000, UTC)
+    return moment.isoformat(timespec="milliseconds" if time_ms % 1000 else "seconds").replace("+00:00", "Z")
+
+
+class RestoreJob:
+    """The attributes describe the job for the admin API. `done` of `total` is the progress of the current state."""
+
+    def __init__(self, services: Services, request: RestoreRequest, open_source: OpenSource) -> None:
+        self._services, self._open_source, self.request = services, open_source, request
+        self.id, self.state, self.error = secrets.token_hex(8), PLANNING, ""
+        self.source_name, self.time_ms, self.notes = "", request.time_ms, list[str]()
+        self.done = self.total = 0
+        self.totals: dict[str, int] = {}
+        self.places: Places | None = None
+        self._db = scratch_database(services.directory)
+        self._plan, self._lock = Plan(self._db), trio.Lock()
+        self._started, self._settled, self._scope = trio.Event(), trio.Event(), trio.CancelScope()
+        self._pinned: tuple[int, ...] = ()
+
+    # --- for the admin API ---------------------------------------------------------------------------------------
+    def start(self) -> None:
+        """Lets a planned job run."""
+        if self.state == PLANNED:
+            self.state, self._settled = RUNNING, trio.Event()
+            self.done, self.total = 0, sum(self.totals[action] for action in CHANGES)
+            self._started.set()
+
+    def cancel(self) -> None:
+        """Stops the job. The steps that are done stay done."""
+        self._scope.cancel()
+
+    async def settled(self) -> None:
+        """Waits until the job is neither planning nor running."""
+        await self._settled.wait()
+
+    async def steps(self, after: int, limit: int, *, only_undone: bool) -> list[Step]:
+        """Returns a page of the steps."""
+        return await self._blocking(self._plan.listed, after, limit, only_undone)
+
+    async def close(self) -> None:
+        """Deletes the plan. Call it after `run` has ended."""
+        await self._blocking(self._db.close)
+
+    # --- the work ------------------------------------------------------------------------------------------------
+    async def run(self) -> None:
+        """Plans the restore, and carries it out once it is started. Failures end up in `error`."""
+        with self._scope:
+            self.error = await self._guarded()
+        if self._scope.cancelled_caught:
+            self.error = "the restore was canceled"
+        if self._pinned:
+            await self._record_end()
+        self.state = FAILED if self.error else FINISHED
+        self._settled.set()
+
+    async def _guarded(self) -> str:
+        try:
+            async with self._open_source(self.request) as source:
+                places = await self._make_plan(source)
+                self.state = PLANNED
+                self._settled.set()
+                with trio.move_on_after(START_LIMIT_S):
+                    await self._started.wait()
+                if not self._started.is_set():
+                    return f"the plan was not started within {START_LIMIT_S / 60:.0f} minutes; run the command again"
+                await self._execute(source, places)
+        except Exception as error:  # a restore that fails must not stop the node
+            return self._reason(error)
+        return ""
+
+    def _reason(self, error: BaseException) -> str:
+        while isinstance(error, BaseExceptionGroup):
+            error = error.exceptions[0]
+        if isinstance(error, Refuse | RaftmftError):
+            return str(error)
+        if isinstance(error, sqlite3.Error):
+            log_sql_error(error, "the plan of a restore")
+            return describe(error, f"the plan in {self._services.directory}", if_disk="check the disk's free space")
+        if isinstance(error, OSError):
+            return f"the plan cannot be stored in {self._services.directory} ({error}); check the disk's free space"
+        log.error("the restore of %s failed with an internal error", self.request.path, exc_info=error)
+        return "internal error; see the node's log"
+
+    async def _blocking(self, function: Callable[..., _T], *values: Any) -> _T:
+        async with self._lock:
+            return await trio.to_thread.run_sync(function, *values)
+
+    async def _make_plan(self, source: Source) -> Places:
+        self.source_name, self.time_ms, self.notes = source.name, source.time_ms, list(source.notes)
+        while page := await source.next_page():
+            await self._blocking(self._plan.add_wanted, page)
+            self.done += len(page)
+        await self._services.epoch.barrier()
+        with closing(open_reader(self._services.machine.path)) as reader:
+            reader.execute("BEGIN")
+            planner = Planner(reader, self._plan, self.request,
+                              f"as of {time_text(source.time_ms)} from {source.name}", trio.from_thread.check_cancelled)
+            await self._blocking(planner.compare)
+            if await self._find_lost():
+                await self._blocking(planner.compare)
+            await self._mark_missing(source)
+            await self._blocking(planner.check_limits)
+        self.totals, self.places = await self._blocking(self._plan.totals), planner.places
+        return planner.places
+
+    async def _find_lost(self) -> bool:
+        """Marks the files that have the wanted content only by name, and returns whether there are any."""
+        lost: list[Names] = []
+        has_lost = False
+
+        async def check(file: tuple[int, Names, Manifest]) -> None:
+            try:
+                with suppress(ContentUnreachable):
+                    await self._services.presence.require(file[2], "the file")
+            except ContentLost:
+                lost.append(file[1])
+
+        after = 0
+        while page := await self._blocking(self._plan.matching, after):
+            await for_each(page, check)
+            await self._blocking(self._plan.add_lost, lost)
+            after, has_lost = page[-1][0], has_lost or bool(lost)
+            lost.clear()
+        return has_lost
+
+    async def _mark_missing(self, source: Source) -> None:
+        last = None
+        while page := await self._blocking(self._plan.runnable, last):
+            last = page[-1][0]
+            files = [(step, wanted) for step, wanted, _ in page if wanted is not None and step.needs_content]
+            for at in range(0, len(files), MAX_BATCH_FILES):
+                part = files[at : at + MAX_BATCH_FILES]
+                if reasons := await source.missing([wanted for _, wanted in part]):
+                    await self._blocking(self._plan.update, [
+                        step._replace(problem=reasons[step.path]) for step, _ in part if step.path in reasons])
+
+    async def _execute(self, source: Source, places: Places) -> None:
+        machine, epoch = self._services.machine, self._services.epoch
+        origin = [] if self.request.backup else [machine.browser.locate(self.request.path)[1].uid]
+        trees = tuple(sorted({places.tree, *origin}))
+        await epoch.value(RestoreRecord(f"{self._title()}: started", pin=trees, actor=self.request.actor))
+        self._pinned = trees
+        executor = Executor(machine, epoch, self._services.inspection, source, places)
+        last, has_failures = None, False
+        while page := await self._blocking(self._plan.runnable, last):
+            last = page[-1][0]
+            for batch in batches([(step, wanted) for step, wanted, _ in page]):
+                ended: list[Step] = []
+                try:
+                    # A newer file can be the last copy of one that could not be restored, under another name.
+                    if has_failures and last.phase >= DELETING:
+                        ended += [step._replace(problem=NOT_DELETED) for step, _ in batch]
+                    else:
+                        await executor.run(batch, ended)
+                finally:
+                    with trio.CancelScope(shield=True):
+                        await self._blocking(self._plan.update, ended)
+                    self.done += len(ended)
+                has_failures = has_failures or (last.phase < DELETING and any(step.problem for step in ended))
+
+    async def _record_end(self) -> None:
+        """Audits the result. Unless everything is back, the trash stays pinned for another attempt."""
+        try:
+            totals = self.totals = await self._blocking(self._plan.totals, True)
+            counts = ", ".join(f"{name}={count}" for name, count in totals.items() if count) or "nothing to do"
+            result = f"stopped ({self.error})" if self.error else "finished"
+            await self._services.epoch.value(RestoreRecord(
+                f"{self._title()}: {result}, {counts}", unpin=() if self.error or totals["problems"] else self._pinned,
+                actor=self.request.actor))
+        except (RaftmftError, sqlite3.Error) as error:
+            self.error = self.error or f"the end of the restore could not be recorded: {error}"
+
+    def _title(self) -> str:
+        places = self.places
+        assert places is not None
+        return f"{places.origin}{f' to {places.destination}' if self.request.to else ''} {places.source}"

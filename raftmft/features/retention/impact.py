@@ -1,0 +1,117 @@
+"""Previews of retention changes: policies, the release of a legal hold, and a restore that overwrites a file."""
+
+from __future__ import annotations
+
+from raftmft.core.command import FIFTH
+from raftmft.core.machine.state_machine import Machine
+from raftmft.core.outcome import Code
+from raftmft.core.retention.commands import RetentionSet
+from raftmft.core.retention.enforcement.policies import FOREVER_S, MAX_GAP_MS, Policy
+from raftmft.core.retention.forecast import forecast
+from raftmft.core.state import Refuse
+from raftmft.features.audit import impact as history
+from raftmft.node.config.impact import Amount, Impact
+from raftmft.node.config.view import StateView
+from raftmft.text.amounts import duration_text, size_text
+from raftmft.text.display import clipped, counted
+
+# The files at or below one hold (?1) that no other hold of the tree (?2) covers, and that were published before ?4.
+# A file that the policy has not scanned yet has no row in `ages`, and is as old as its ctime.
+_RELEASED_AND_DUE = """
+    WITH RECURSIVE
+        released(id) AS (SELECT inode FROM holds WHERE id = ?1
+                         UNION SELECT inode FROM released JOIN dentries ON parent = released.id),
+        covered(id) AS (SELECT inode FROM holds WHERE id <> ?1 AND tree = ?2
+                        UNION SELECT inode FROM covered JOIN dentries ON parent = covered.id)
+    SELECT count(*), coalesce(sum(size), 0) FROM released CROSS JOIN inodes USING (id) LEFT JOIN ages ON file = id
+    WHERE version > 0 AND nlink > 0 AND id NOT IN covered AND coalesce(since_ms, 1000 * (ctime + 1) + ?3) <= ?4"""
+
+
+def policy_change(view: StateView, command: RetentionSet, now_ms: int) -> Impact:
+    """Previews setting or removing a policy. The caller has checked its paths."""
+    expected = forecast(view.db, command, now_ms)
+    impact = Impact(lines=_terms_in_words(command))
+    impact.count("archived_files" if expected.is_archived else "files",
+                 Amount(expected.expiring_files, expected.expiring_bytes))
+    impact.count("trash_and_versions", Amount(expected.purged_files, expected.purged_bytes))
+    if command.expire_s and not expected.expiring_files:
+        impact.lines.append("0 files will expire immediately.")
+    impact.lines += [f"{line}." for line in expected.lines()]
+    return impact
+
+
+def hold_release(view: StateView, name: str, now_ms: int, audit_period_s: int = 0) -> Impact:
+    """Previews what expires once a legal hold is released. Raises Refuse if it does not exist."""
+    found = view.rows("SELECT id, tree, path FROM holds WHERE name = ?", name, level=FIFTH)
+    if not found:
+        raise Refuse(Code.NOT_FOUND, f"there is no hold {clipped(name, 64)}; see raftmft hold list")
+    hold, tree, path = found[0]
+    policy = view.policies.get(tree)
+    assert policy is not None, "a tree with a hold has a policy"
+    ((clock_ms, stamp_ms),) = view.rows("SELECT clock_ms, stamp_ms FROM retention")
+    clock_ms += max(0, min(now_ms - stamp_ms, MAX_GAP_MS))
+    impact = Impact(lines=[f"Once two keepers have released the hold, it no longer protects {path}."])
+    if policy.life_ms:
+        due = Amount(*view.rows(_RELEASED_AND_DUE, hold, tree, policy.offset_ms, clock_ms - policy.life_ms)[0])
+        if policy.archive:
+            impact.count("archived_files", due)
+            impact.lines.append(f"The policy then immediately moves {due.text('files')} to {policy.archive}.")
+        else:
+            impact.count("files", due)
+            impact.lines.append(f"The policy then immediately deletes {due.text('files')}."
+                                + (f" {_what_is_kept(policy)}" if due.number else ""))
+    if policy.holds == 1:  # any hold stops all purging in its tree
+        impact.lose("trash", _purged(view, policy, clock_ms), "The policy then purges")
+    history.add_due(impact, view, audit_period_s, now_ms)
+    return impact
+
+
+def overwriting_restore(machine: Machine, target: str) -> Impact:
+    """Previews a restore in place of the file at `target`. Raises Refuse if the home or folder does not exist."""
+    _, tree, names = machine.browser.locate(target)
+    inode = machine.retention.trash_store.inode_at(tree, names)
+    policy = machine.retention.policies.get(tree.uid)
+    impact = Impact()
+    for size, in machine.catalog.rows("SELECT size FROM inodes WHERE id = ? AND version > 0", inode):
+        impact.lose("files", Amount(1, size), "Replaces")
+        impact.lines.append(_what_is_kept(policy))
+    return impact
+
+
+def _what_is_kept(policy: Policy | None) -> str:
+    if policy is None or not policy.trash_ms:
+        return "No trash or versions are kept there."
+    if not policy.trash_s:
+        return f"The policy keeps {counted(policy.versions, 'former version')} of each file."
+    return f"The trash keeps deleted and replaced files {_for(policy.trash_s)}."
+
+
+def _purged(view: StateView, policy: Policy, clock_ms: int) -> Amount:
+    """The trash that is overdue, and the oldest trash beyond the policy's size limit."""
+    excess = policy.kept_bytes - policy.max_kept_bytes if policy.max_kept_bytes else 0
+    return view.total("(SELECT size, gone_ms, sum(size) OVER (ORDER BY gone_ms, version) - size AS older FROM kept "
+                      "WHERE tree = ? AND file = 0 AND gone_ms <= ?) WHERE gone_ms <= ? OR older < ?",
+                      policy.tree, clock_ms, clock_ms - policy.trash_ms, excess, size="size")
+
+
+def _terms_in_words(command: RetentionSet) -> list[str]:
+    lines = []
+    if command.expire_s:
+        fate = "expire" if command.archive is None else (
+            f"are moved to {command.archive}" if command.archive else "are deleted")
+        lines.append(f"Files {fate} {duration_text(command.expire_s)} after they were published.")
+        if command.expire_s < 3600 and command.expire_s % 60 == 0:
+            lines.append(f"The unit m means minutes. For months, write {command.expire_s // 60}mo.")
+    if command.trash_s:
+        lines.append(f"Deleted and replaced files stay in the trash {_for(command.trash_s)}.")
+    if command.versions:
+        lines.append(f"Each file keeps {counted(command.versions, 'former version')}.")
+    if command.max_kept_bytes:
+        lines.append(f"Trash is purged early while trash and versions exceed {size_text(command.max_kept_bytes)}.")
+    if command.write_once_s:
+        lines.append(f"Published files are write-once {_for(command.write_once_s)}.")
+    return lines
+
+
+def _for(seconds: int) -> str:
+    return "forever" if seconds == FOREVER_S else f"for {duration_text(seconds)}"

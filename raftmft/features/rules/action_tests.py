@@ -1,0 +1,158 @@
+"""Tests one action against its real receiver, before or after its rule is saved.
+
+A test runs on the member that gets the request, with the code and the restrictions of a real delivery. It works on a
+sample file that exists only in memory, creates no event, and cannot write to the cluster's files.
+"""
+
+from __future__ import annotations
+
+import logging
+import secrets
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+
+import trio
+from blake3 import blake3
+
+from raftmft.core.identity.admins.commands import AdminDid
+from raftmft.core.levels import FIFTH, not_yet
+from raftmft.core.machine.state_machine import Machine
+from raftmft.errors import RaftmftError
+from raftmft.features.connections import endpoints
+from raftmft.features.rules import specs, steps
+from raftmft.features.rules.actions import push
+from raftmft.features.rules.actions.base import TEST_EVENT, Failed, Job, Kind, Options, UnknownHostKey
+from raftmft.features.rules.actions.inspectors import INSPECTORS, Objection
+from raftmft.features.rules.facts import placeholder_values
+from raftmft.features.rules.specs import Sealer, Spec
+from raftmft.features.transfers.service import Transfers
+from raftmft.logs.lines import fields
+from raftmft.node.host.clock import now_ms
+from raftmft.node.host.settings import Settings
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.text.amounts import duration_of
+from raftmft.text.display import clipped
+
+log = logging.getLogger(__name__)
+
+MAX_RUNNING = 4
+MAX_TEST_S = 60
+MAX_ANSWER_CHARS = 500
+SAMPLE = b"This is a test by raftmft. No file was transferred.\n"
+_NAME, _USER = "raftmft-test.txt", "raftmft-test"
+
+
+class Busy(Exception):
+    """MAX_RUNNING tests are in progress."""
+
+
+@dataclass(frozen=True, slots=True)
+class Result:
+    """`text` is the receiver's answer or the error. `host_key` is the fingerprint of a server that is not pinned."""
+
+    ok: bool
+    text: str
+    host_key: str = ""
+
+
+class ActionTester:
+    """Runs the tests of one member."""
+
+    def __init__(self, machine: Machine, epoch: Epoch, vault: Sealer, settings: Settings,
+                 transfers: Transfers | None = None) -> None:
+        self._machine, self._epoch, self._vault, self._settings = machine, epoch, vault, settings
+        self._transfers, self._running = transfers, 0
+
+    async def test(self, step: Mapping[str, Any], rule: str, stored: Sequence[Spec], actor: str, *,
+                   inspects: bool) -> Result:
+        """Records the test in the audit log, and runs it. `stored` has the actions whose secrets the step may keep.
+
+        Raises ValueError if the test is refused, Busy, or RaftmftError if it cannot be recorded.
+        """
+        self._check_member()
+        name, kind, options = self._opened(step, stored, inspects)
+        job, subject = self._job(rule), f"rule {clipped(rule, 64)}" if rule else "a new rule"
+        try:
+            record = f"test of {subject}: {name} {kind.destination(options, job.facts)}".strip()
+        except Failed as error:
+            raise ValueError(str(error)) from None
+        if self._running >= MAX_RUNNING:
+            raise Busy(f"{MAX_RUNNING} tests are already running on this member; try again when one has ended")
+        self._running += 1
+        try:
+            await self._epoch.value(AdminDid(record, actor))
+            result = await self._run(kind, options, job, inspects)
+        finally:
+            self._running -= 1
+        return Result(result.ok, clipped(result.text.encode(errors="replace").decode(), MAX_ANSWER_CHARS),
+                      result.host_key)
+
+    def _check_member(self) -> None:
+        settings, name = self._machine.settings, self._settings.name
+        if settings.level < FIFTH:
+            raise ValueError(not_yet(FIFTH, settings.level))
+        if settings.is_paused:
+            raise ValueError("the cluster is paused after a restore and contacts no receivers; run raftmft resume")
+        if any(member.name == name and not member.stores for member in self._machine.members.list()):
+            raise ValueError(f"{name} stores no files and runs no actions; run the test on another member")
+
+    def _opened(self, step: Mapping[str, Any], stored: Sequence[Spec], inspects: bool) -> tuple[str, Kind, Options]:
+        given = step.get("options")
+        if step.get("kind") == "push" and isinstance(given, dict) and not (
+                given.get("host_key") or given.get("connection")):
+            # Credentials are sent only to a pinned host, so this test needs none.
+            server = {option: given[option] for option in ("server", "ssh_rsa", "timeout") if option in given}
+            step = {"kind": "push", "options": {**server, "host_key": push.NO_PIN, "user": _USER, "password": "none"}}
+        wanted = steps.wanted(step, stored)
+        if wanted.stored is None:
+            wanted.action.check()
+            name, kind, options = wanted.action.name, wanted.action.kind, wanted.action.options()
+        elif specs.lacks_secrets(wanted.stored):
+            raise ValueError(f"{wanted.action.name}: {specs.NO_SECRETS}")
+        else:
+            name, kind, options = specs.opened(wanted.stored, self._vault)
+        specs.check_level(wanted.action, self._machine.settings.level)
+        if inspects and name not in INSPECTORS:
+            raise ValueError(f"a rule on inspect can have only the actions {', '.join(INSPECTORS)}")
+        if kind.form is None or not kind.form.test:
+            raise ValueError(f"{name} has no receiver or target to test")
+        return name, INSPECTORS[name] if inspects else kind, endpoints.for_action(options, self._machine)
+
+    async def _run(self, kind: Kind, options: Options, job: Job, inspects: bool) -> Result:
+        limit_s, attempt = min(duration_of(options["timeout"]), MAX_TEST_S), kind.test or kind.perform
+        assert attempt is not None
+        try:
+            with trio.move_on_after(limit_s):
+                answer = await attempt(options, job)
+                return Result(True, "the sample was accepted as clean" if inspects else answer or "it succeeded")
+        except UnknownHostKey as error:
+            return Result(False, str(error), error.fingerprint)
+        except Objection as objection:
+            return Result(False, f"the scanner refused the harmless sample: {objection}")
+        except (Failed, RaftmftError, OSError) as error:
+            return Result(False, str(error) or type(error).__name__)
+        except Exception:  # A receiver's answer can make a library raise anything.
+            log.exception("the test of an action failed with an internal error", extra=fields())
+            return Result(False, f"internal error; see the log of {self._settings.name}")
+        return Result(False, f"the test did not finish within {limit_s:g} s; check the address and any firewall")
+
+    def _job(self, rule: str) -> Job:
+        machine = self._machine
+        key = f"{machine.settings.cluster_id[:12]}-test-{secrets.token_hex(8)}"
+        facts = placeholder_values(machine, rule or TEST_EVENT, {
+            "event": TEST_EVENT, "key": key, "index": machine.applied, "time": now_ms(), "user": _USER, "name": _NAME,
+            "path": f"/{_NAME}", "file": f"/{_USER}/{_NAME}", "size": len(SAMPLE), "digest": blake3(SAMPLE).hexdigest(),
+            "detail": SAMPLE.decode().strip()})
+        return Job(key, {**facts, "member": self._settings.name}, machine, self._settings, _sample, _no_write,
+                   transfers=self._transfers,
+                   endpoint=partial(endpoints.endpoint_of, machine=machine, vault=self._vault, settings=self._settings))
+
+
+async def _sample() -> AsyncGenerator[bytes, None]:
+    yield SAMPLE
+
+
+async def _no_write(_path: str, _content: AsyncIterator[bytes]) -> None:
+    raise AssertionError("a test must not write files")

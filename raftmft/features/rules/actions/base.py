@@ -1,0 +1,162 @@
+"""The interface of an action: its definition (`Kind`), its input (`Job`), and placeholders in its options."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from raftmft.core.machine.state_machine import Machine
+from raftmft.features.rules.actions.forms import Form
+from raftmft.features.transfers.service import Transfers
+from raftmft.node.config.common.spelling import flag_of
+from raftmft.node.host.settings import Settings
+from raftmft.outbound.remote.endpoint import Endpoint
+from raftmft.text.display import clipped
+
+Options = Mapping[str, str]
+Facts = Mapping[str, Any]
+PLACEHOLDERS = ("event", "key", "rule", "time", "date", "index", "user", "address", "member", "folder", "path", "file",
+                "name", "stem", "before", "size", "digest", "detail", "protocol")
+"""The facts of an event. `index` and `size` are integers. The others are strings, empty if they do not apply."""
+TEST_EVENT = "test"
+"""The fact `event` of a job that tests an action."""
+_PLACEHOLDER = re.compile(r"\{\{\s*(\w+)\s*\}\}")
+
+
+class Failed(Exception):
+    """An action has failed. The message is one line without secrets.
+
+    The action is retried unless the failure is `final`. The next attempt waits for at least `retry_after_s` seconds,
+    but this request is capped at one day. The audit log gets `answer` instead of the message, if there is one.
+    """
+
+    def __init__(self, text: str, *, final: bool = False, retry_after_s: float = 0, answer: str = "") -> None:
+        super().__init__(text)
+        self.final, self.retry_after_s, self.answer = final, retry_after_s, answer
+
+
+class UnknownHostKey(Failed):
+    """A test has reached an SSH server whose host key, with this `fingerprint`, is not pinned."""
+
+    def __init__(self, text: str, fingerprint: str) -> None:
+        super().__init__(text)
+        self.fingerprint = fingerprint
+
+
+class Invalid(ValueError):
+    """A ValueError that names its cause: a `field` of the rule, or with a `step` (from 1) an option of that action."""
+
+    def __init__(self, text: str, field: str = "", step: int = 0) -> None:
+        super().__init__(text)
+        self.field, self.step = field, step
+
+
+async def _discard_progress(_text: str) -> None:
+    pass
+
+
+async def _no_endpoint(_name: str) -> Endpoint:
+    raise Failed("this kind of action cannot use a connection", final=True)
+
+
+def _discard_answer(_text: str) -> None:
+    pass
+
+
+def _no_destination(_options: Options, _facts: Facts) -> str:
+    return ""
+
+
+def _no_warnings(_options: Options) -> list[str]:
+    return []
+
+
+@dataclass(frozen=True, slots=True)
+class Job:
+    """The input of one attempt at one action.
+
+    `key` is the same in all attempts. `content` reads the action's input file. `write(path, content)` publishes a file
+    at "/USER/path" or "/:FOLDER/path"; an action may call it once, as its last step. Publishing ends the attempt, so
+    such an action passes its answer to `set_answer` before its content ends.
+
+    `save_progress(text)` commits up to 16,000 characters to the replicated state, or raises RaftmftError. Later
+    attempts at this action get them as `progress`, on any member and also after `event retry`. Below feature level 6
+    nothing is saved.
+
+    `endpoint(name)` returns a connection as it is now, with its secrets and checked addresses, or raises Failed.
+    """
+
+    key: str
+    facts: Facts
+    machine: Machine
+    settings: Settings
+    content: Callable[[], AsyncGenerator[bytes, None]]
+    write: Callable[[str, AsyncIterator[bytes]], Awaitable[None]]
+    progress: str = ""
+    save_progress: Callable[[str], Awaitable[None]] = _discard_progress
+    set_answer: Callable[[str], None] = _discard_answer
+    transfers: Transfers | None = None
+    endpoint: Callable[[str], Awaitable[Endpoint]] = _no_endpoint
+
+
+@dataclass(frozen=True, slots=True)
+class Kind:
+    """The definition of a kind of action, which a rule writes as `NAME option=value ...`.
+
+    - `options` maps each option to its default, or to None if it is required. Every kind also has the option `timeout`,
+      after which `perform` is cancelled.
+    - `check` validates the options when a rule is set, and raises a one-line ValueError.
+    - `describe` returns what the action would do, without doing it.
+    - `perform` does it, and returns the receiver's answer as one line, such as "HTTP 200 OK".
+    - `destination` returns the words that follow the action's name in the audit log, such as "to example.com". Viewers
+      read that log, so they must not include the path of a URL or the arguments of a program.
+    - `secrets` names the options that are stored encrypted and never shown.
+    - `warnings` returns lines for an administrator who sets an action that is valid but probably not what was meant.
+    - `expands` means that the sender of the file controls the size of the result, so the sender's maximum upload size
+      applies to it.
+    - `form` describes the action and each of its options for the rule editor.
+    - `test` tries the options with a sample job, as `form.test` announces. It returns the receiver's answer or what was
+      checked, and raises Failed. Without it, a test calls `perform`.
+    - `replaced_by` maps an option to another one that can be given instead. It is then neither required nor allowed.
+    """
+
+    options: Mapping[str, str | None]
+    check: Callable[[Options], object]
+    describe: Callable[[Options, Facts], str]
+    perform: Callable[[Options, Job], Awaitable[str | None]] | None
+    secrets: tuple[str, ...] = ()
+    timeout_s: int = 30
+    needs_file: bool = False
+    warnings: Callable[[Options], list[str]] = _no_warnings
+    expands: bool = False
+    form: Form | None = None
+    test: Callable[[Options, Job], Awaitable[str]] | None = None
+    destination: Callable[[Options, Facts], str] = _no_destination
+    replaced_by: Mapping[str, str] = field(default_factory=dict)
+
+
+def fill(template: str, facts: Facts, quote: Callable[[str], str]) -> str:
+    """Replaces each {{name}} with its fact, escaped by `quote`. Placeholders inside a fact are not expanded."""
+    return _PLACEHOLDER.sub(lambda match: quote(str(facts[match[1]])), template)
+
+
+def before_placeholders(template: str) -> str:
+    """Returns the part of a template that is the same for all events."""
+    return _PLACEHOLDER.split(template, 1)[0]
+
+
+def check_template(template: str) -> None:
+    """Raises ValueError if the template contains an unknown placeholder."""
+    for name in _PLACEHOLDER.findall(template):
+        if name not in PLACEHOLDERS:
+            raise ValueError(f"unknown placeholder '{clipped(name, 32)}'; use one of {', '.join(PLACEHOLDERS)}")
+
+
+def is_yes(options: Options, name: str) -> bool:
+    """Returns a boolean option. Raises ValueError."""
+    try:
+        return flag_of(options[name])
+    except ValueError:
+        raise ValueError(f"{name} must be yes or no") from None

@@ -1,0 +1,103 @@
+"""The actions of rules on `inspect`. Each has one of three outcomes.
+
+    clean         it returns             the file is published
+    refused       it raises Objection    the file is deleted or quarantined; this needs a positive verdict
+    inconclusive  it raises Failed       the file is neither published nor deleted
+"""
+
+from __future__ import annotations
+
+from contextlib import aclosing
+from dataclasses import replace
+from urllib.parse import urlsplit
+
+from raftmft.features.rules.actions import command, icap, scan_results, webhook
+from raftmft.features.rules.actions.base import Facts, Failed, Job, Kind, Options
+from raftmft.features.rules.actions.forms import CA, Form, Input
+from raftmft.features.rules.actions.scan_results import Outcome
+from raftmft.node.egress import allowed_addresses, http
+
+REFUSING_STATUS = (406, 422)
+_HEADER_FACTS = ("user", "file", "name", "digest")
+_NO_REASON = "the inspector gives no reason"
+
+
+class Objection(Exception):
+    """The reason why an inspector refuses a file. The client can read it."""
+
+
+async def _command(options: Options, job: Job) -> None:
+    ran = await command.run(options, job)
+    # A script that crashes also exits with 1, but it writes only to standard error.
+    if ran.status == 1 and ran.output.strip():
+        if scan_results.is_unscanned_by_clamav(ran.output.decode(errors="replace")):
+            raise Failed(f"the command could not scan the file: {_first_line(ran.output)}")
+        raise Objection(_first_line(ran.output))
+    if ran.status < 0:
+        raise Failed(f"the command was killed by signal {-ran.status}: {ran.last_line or 'no error message'}")
+    if ran.status:
+        raise Failed(f"the command exited with status {ran.status}: {ran.last_line or 'no error message'}")
+
+
+def _check_http(options: Options) -> None:
+    allowed_addresses.check_ca(options["ca"], http.check_url(options["url"]).scheme == "https")
+    webhook.headers_of(options["headers"])
+    if "{{" in options["url"] + options["headers"]:
+        raise ValueError("url and headers cannot contain placeholders; the headers Raftmft-Name and Raftmft-User "
+                         "identify the file")
+
+
+async def _http(options: Options, job: Job) -> None:
+    headers = {name: value.strip() for name, value in webhook.headers_of(options["headers"]).items()}
+    headers |= {f"raftmft-{fact}": http.header_text(job.facts[fact]) for fact in _HEADER_FACTS}
+    headers |= {"content-type": "application/octet-stream", "content-length": str(job.facts["size"])}
+    async with aclosing(job.content()) as content:
+        answer = await http.request(job.machine, job.settings, "POST", options["url"], headers, content,
+                                    ca=options["ca"])
+    if answer.status in REFUSING_STATUS:
+        raise Objection(_first_line(answer.body) or _NO_REASON)
+    if answer.status not in (200, 204):
+        raise Failed(f"{urlsplit(options['url']).netloc} answered {answer.status}, which is not a verdict; see its log")
+
+
+def _check_icap(options: Options) -> None:
+    allowed_addresses.check_ca(options["ca"], icap.check_url(options["url"]).scheme == "https")
+
+
+async def _icap(options: Options, job: Job) -> None:
+    result = await icap.scan(options, job)
+    if result.outcome is Outcome.REFUSED:
+        raise Objection(result.reason)
+    if result.outcome is not Outcome.CLEAN:
+        raise Failed(f"{urlsplit(options['url']).netloc}: {result.reason}")
+
+
+def _describe(options: Options, facts: Facts) -> str:
+    return f"send {facts['file']} to {options['url']} for inspection"
+
+
+def _destination(options: Options, _facts: Facts) -> str:
+    return f"to {urlsplit(options['url']).netloc}"
+
+
+def _first_line(text: bytes) -> str:
+    return text.strip().partition(b"\n")[0].strip().decode(errors="replace")
+
+
+_TEST = "Sends a short, harmless text file to the scanner, which must report it as clean."
+_HTTP_FORM = Form("Scan with an HTTP service", "Posts the file. Status 200 or 204 accepts it; 406 or 422 refuses it.", {
+    "url": Input("URL", "The headers Raftmft-Name and Raftmft-User identify the file.",
+                 example="https://scanner.example.com/scan"),
+    "headers": webhook.HEADERS,
+    "ca": CA,
+}, _TEST)
+_ICAP_FORM = Form("Scan with an ICAP server", "Sends the file to a virus scanner or a data loss prevention system.", {
+    "url": Input("URL", "icap://HOST[:PORT]/SERVICE, or icaps:// for TLS.", example="icap://av.example.com/avscan"),
+    "ca": CA,
+}, _TEST)
+INSPECTORS = {
+    "command": replace(command.KIND, perform=_command),
+    "http": Kind({"url": None, "headers": "", "ca": ""}, _check_http, _describe, _http, secrets=("headers",),
+                 destination=_destination, form=_HTTP_FORM),
+    "icap": Kind({"url": None, "ca": ""}, _check_icap, _describe, _icap, destination=_destination, form=_ICAP_FORM),
+}

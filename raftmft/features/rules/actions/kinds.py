@@ -1,0 +1,17 @@
+"""The registry of all kinds of action, by name."""
+
+from __future__ import annotations
+
+from raftmft.features.rules.actions import command, files, mail, pgp, push, queues, report, webhook
+from raftmft.features.rules.actions.base import Kind
+
+KINDS: dict[str, Kind] = {
+    "webhook": webhook.KIND,
+    "command": command.KIND,
+    "mail": mail.KIND,
+    "report": report.KIND,
+    "push": push.KIND,
+    **queues.KINDS,
+    **files.KINDS,
+    **pgp.KINDS,
+}

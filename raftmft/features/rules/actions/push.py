@@ -1,0 +1,270 @@
+"""The action `push`: uploads the file to another server, using a child process.
+
+It either names a connection (outbound/push/main.py), or describes an SFTP server itself (outbound/sftp/main.py).
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import posixpath
+import re
+from collections.abc import AsyncGenerator
+from contextlib import aclosing, suppress
+from dataclasses import asdict
+
+import trio
+
+from raftmft.core.names import bytes_of, text_of
+from raftmft.errors import RaftmftError
+from raftmft.features.connections.probe import probe, safe_text
+from raftmft.features.rules.actions.base import (
+    Facts,
+    Failed,
+    Job,
+    Kind,
+    Options,
+    UnknownHostKey,
+    check_template,
+    fill,
+    is_yes,
+)
+from raftmft.features.rules.actions.forms import CONNECTION, FILE, FLAG, Form, Input
+from raftmft.interpreter import python_command
+from raftmft.node.egress import allowed_addresses, running
+from raftmft.outbound.remote.endpoint import S3, Endpoint
+from raftmft.outbound.sftp.pins import pins_in
+from raftmft.text.amounts import duration_of
+
+TIMEOUT_S = 600
+MAX_LAST_SAVE_S = 5
+_FINAL_STATUS = os.EX_DATAERR
+_PUSHER = python_command("-W", "ignore", "-m", "raftmft.outbound.sftp.main")
+_CONNECTION_PUSHER = python_command("-W", "ignore", "-m", "raftmft.outbound.push.main")
+_PROBE = python_command("-W", "ignore", "-m", "raftmft.outbound.sftp.probe")
+_SERVER_OPTIONS = ("server", "user", "host_key", "key", "passphrase", "password", "ssh_rsa")
+"""The options that a connection replaces."""
+NO_PIN = "SHA256:" + "A" * 43
+"""A fingerprint that matches no key. A test uses it to learn the server's host key, and sends no credentials."""
+
+
+def _target(template: str, facts: Facts) -> bytes:
+    """Returns the remote path, with the original bytes of file names.
+
+    Only {{path}}, {{file}} and {{before}} can insert slashes. No fact can lead to a parent directory, to the root or to
+    another user's home.
+    """
+    names = {name: re.sub(r"[/\\]", "_", str(value)) for name, value in facts.items()}
+    names |= {name: facts[name] for name in ("path", "file", "before", "name", "stem")}
+    path = bytes_of(fill(template + "{{name}}" * template.endswith("/"), names, lambda text: text or "_"))
+    steps = [step for step in path.replace(b"\\", b"_").split(b"/") if step]  # On Windows, a backslash is a separator.
+    if not steps or {b".", b".."} & set(steps):
+        raise Failed(f"{text_of(path)} contains a name that consists only of dots; change to=", final=True)
+    return (b"/" if template.startswith("/") else b"./" * steps[0].startswith(b"~")) + b"/".join(steps)
+
+
+def _check(options: Options) -> None:
+    if not options["connection"]:
+        allowed_addresses.server_of(options["server"], 22)
+    for name in ("overwrite", "temporary", "ssh_rsa"):
+        is_yes(options, name)
+    check_template(to := options["to"])
+    if not to or "\\" in to or {".", ".."} & set(to.split("/")):
+        raise ValueError("to must be a path on the server, like in/ or /in/{{date}}/{{name}}, without . or .. or "
+                         "backslashes")
+    if options["connection"]:
+        return
+    if not pins_in(options["host_key"]):
+        raise ValueError("host_key must be the server's public key, as ssh-keyscan prints it, or its SHA256: "
+                         "fingerprint")
+    if not options["key"] and not options["password"]:
+        raise ValueError("give key=@FILE or password=@FILE to log in with")
+    if options["key"] and "PRIVATE KEY-----" not in options["key"]:
+        raise ValueError("key is not a private key in OpenSSH or PEM format; give the file without .pub as key=@FILE")
+
+
+def _server(options: Options) -> str:
+    """With a connection, `server` is the description that features/connections/endpoints.py has added."""
+    if name := options["connection"]:
+        return f"{options['server']} (connection {name})" if options["server"] else f"connection {name}"
+    return f"{options['user']}@{options['server']}"
+
+
+def _describe(options: Options, facts: Facts) -> str:
+    return f"push {facts['file']} to {text_of(_target(options['to'], facts))} at {_server(options)}"
+
+
+class _Link:
+    """Serves the requests of the push process, which outbound/sftp/link.py describes."""
+
+    def __init__(self, job: Job) -> None:
+        self.is_delivered = False
+        self._job = job
+        self._latest = job.progress
+        self._saved: str | None = job.progress
+        self._partial_line = b""
+        # The process waits for each reply, so at most a rewind and one other request are queued.
+        self._enqueue, self._requests = trio.open_memory_channel[str](2)
+
+    async def receive(self, output: bytes) -> None:
+        """Handles the process's standard output. Raises RaftmftError if progress that must be saved was not."""
+        *lines, self._partial_line = (self._partial_line + output).split(b"\n")
+        for line in lines:
+            request, _, progress = line.decode().partition(" ")
+            if request == "save":
+                await self.save(progress)
+            if progress:
+                self._latest = progress
+            if request == "checkpoint":
+                with suppress(RaftmftError):
+                    await self.save(progress)
+            elif request == "done":
+                self.is_delivered = True
+            elif request != "note":
+                await self._enqueue.send(request)
+
+    async def replies(self, order: bytes) -> AsyncGenerator[bytes, None]:
+        """Yields the process's standard input."""
+        yield order + b"\n"
+        while True:
+            async with aclosing(self._job.content()) as content:
+                while (request := await self._requests.receive()) != "rewind":
+                    piece = await _next_piece(content) if request == "read" else b""
+                    yield len(piece).to_bytes(4) + piece
+
+    async def save(self, progress: str) -> None:
+        """Commits the progress unless it is unchanged. Raises RaftmftError."""
+        if progress != self._saved:
+            self._saved = None  # if the commit fails, its outcome is unknown
+            await self._job.save_progress(progress)
+            self._saved = progress
+
+    async def save_for_next_attempt(self) -> None:
+        """Tries to commit the latest progress, even if the action has timed out."""
+        with trio.move_on_after(MAX_LAST_SAVE_S, shield=True), suppress(RaftmftError):
+            await self.save(self._latest)
+
+
+async def _next_piece(content: AsyncGenerator[bytes, None]) -> bytes:
+    async for piece in content:
+        if piece:
+            return piece
+    return b""
+
+
+def _hashed(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()[:24]
+
+
+def _placement(options: Options, job: Job, server: list[object], path: bytes) -> dict[str, object]:
+    """Returns the fields that both kinds of order have. Saved progress applies only to the same `server`."""
+    target = path.hex()
+    is_temporary = is_yes(options, "temporary")
+    scope = _hashed(json.dumps([job.key, *server, target, is_temporary]))
+    return {"target": target, "overwrite": is_yes(options, "overwrite"),
+            "temporary": f".raftmft-{_hashed(f'{job.key} {job.settings.name}')}.part" if is_temporary else "",
+            "backup": f".raftmft-{scope}.old.part", "scope": scope, "progress": job.progress,
+            "timeout_s": duration_of(options.get("timeout", f"{TIMEOUT_S}s"))}
+
+
+async def _order(options: Options, job: Job) -> bytes:
+    """Returns the Order of outbound/sftp/link.py as JSON."""
+    host, port = allowed_addresses.server_of(options["server"], 22)
+    return json.dumps({
+        **_placement(options, job, [host, port, options["user"]], _target(options["to"], job.facts)),
+        "addresses": await allowed_addresses.resolve(job.machine, job.settings, host, port), "port": port,
+        "pins": pins_in(options["host_key"]), "ssh_rsa": is_yes(options, "ssh_rsa"),
+        **{name: options[name].rstrip("\r\n") for name in ("user", "password", "key", "passphrase")}}).encode()
+
+
+def _connection_order(options: Options, job: Job, endpoint: Endpoint) -> bytes:
+    """Returns the order of outbound/push/main.py as JSON."""
+    path = _target(options["to"], job.facts)
+    if endpoint.kind == S3:
+        path = path.removeprefix(b"./")  # it guards a leading ~, which means nothing in a key
+    return json.dumps({**_placement(options, job, endpoint.place, path), "endpoint": asdict(endpoint),
+                       "size": job.facts["size"]}).encode()
+
+
+async def _perform(options: Options, job: Job) -> str:
+    link = _Link(job)
+    endpoint = await job.endpoint(options["connection"]) if options["connection"] else None
+    try:
+        order = _connection_order(options, job, endpoint) if endpoint else await _order(options, job)
+        async with aclosing(link.replies(order)) as stdin:
+            ran = await running.run(_CONNECTION_PUSHER if endpoint else _PUSHER, stdin,
+                                    env=running.client_environment(), sink=link.receive)
+    except BaseException:
+        await link.save_for_next_attempt()
+        raise
+    if link.is_delivered:
+        return f"stored as {_stored_as(_target(options['to'], job.facts), endpoint)}"
+    is_final = ran.status == _FINAL_STATUS
+    if is_final:
+        await link.save("")  # so that `event retry` sends the file again
+    else:
+        await link.save_for_next_attempt()
+    reason = ran.last_line or f"the push process exited with status {ran.status}"
+    if endpoint:
+        raise Failed(f"connection {options['connection']}: {safe_text(reason, endpoint)}", final=is_final)
+    raise Failed(f"{options['server']}: {reason}", final=is_final)
+
+
+def _stored_as(target: bytes, endpoint: Endpoint | None) -> str:
+    path = text_of(target)
+    return posixpath.normpath(posixpath.join(endpoint.directory, path)) if endpoint else path
+
+
+async def _test_connection(options: Options, job: Job) -> str:
+    subject, findings = f"connection {options['connection']}", await probe(await job.endpoint(options["connection"]))
+    if findings.failed:
+        raise Failed(f"{subject} fails at the step {findings.failed}: {findings.error}")
+    return f"{subject}: logged in to {options['server']}, and listed the connection's directory"
+
+
+async def _test(options: Options, job: Job) -> str:
+    if options["connection"]:
+        return await _test_connection(options, job)
+    order = await _order(options, job)
+
+    async def stdin() -> AsyncGenerator[bytes, None]:
+        yield order + b"\n"
+
+    async with aclosing(stdin()) as pieces:
+        ran = await running.run(_PROBE, pieces, env=running.client_environment())
+    if ran.status:
+        raise Failed(f"the test process exited with status {ran.status}: {ran.last_line}")
+    result = json.loads(ran.output)
+    text, fingerprint = f"{options['server']}: {result['text']}", result["host_key"]
+    if fingerprint and options["host_key"] == NO_PIN:
+        text = f"{options['server']} has the host key {fingerprint}; confirm it with the server's operator"
+    if not result["ok"]:
+        raise UnknownHostKey(text, fingerprint) if fingerprint else Failed(text)
+    return text
+
+
+FORM = Form("Push to a server", "Uploads the file to an SFTP server, an FTPS server or an S3 bucket.", {
+    "connection": Input("Connection", "A server from the Connections page. Without one, describe an SFTP server here.",
+                        CONNECTION),
+    "server": Input("Server", "HOST or HOST:PORT.", example="sftp.example.com"),
+    "user": Input("User", "Your account on that server."),
+    "host_key": Input("Host key", "The server's public keys or SHA256: fingerprints. If this is empty, Test shows the "
+                      "server's fingerprint.", FILE),
+    "key": Input("Private key", "In OpenSSH or PEM format. Give a key, a password, or both.", FILE),
+    "passphrase": Input("Passphrase", "Only if the private key has one."),
+    "password": Input("Password", "The password of your account."),
+    "to": Input("Remote path", "End it with a slash to keep the file's name. Missing directories are created.",
+                has_placeholders=True),
+    "overwrite": Input("Replace an existing file", "Otherwise a different file with the same name is never replaced.",
+                       FLAG),
+    "temporary": Input("Upload under a temporary name", "Turn this off if the server does not allow renaming.", FLAG,
+                       is_advanced=True),
+    "ssh_rsa": Input("Allow SHA-1 signatures", "For old servers that support only ssh-rsa.", FLAG, is_advanced=True),
+}, test="Verifies the server, logs in, and looks at the remote directory. Nothing is written, so the permission to "
+        "write is not tested.")
+KIND = Kind({"server": None, "user": None, "host_key": None, "key": "", "passphrase": "", "password": "",
+             "to": "{{name}}", "overwrite": "no", "temporary": "yes", "ssh_rsa": "no", "connection": ""}, _check,
+            _describe, _perform, secrets=("key", "passphrase", "password"), timeout_s=TIMEOUT_S, needs_file=True,
+            form=FORM, test=_test, destination=lambda options, _: f"to {_server(options)}",
+            replaced_by=dict.fromkeys(_SERVER_OPTIONS, "connection"))

@@ -1,0 +1,140 @@
+"""The action `webhook`: one POST, signed as the Standard Webhooks specification says. Any 2xx is success."""
+
+from __future__ import annotations
+
+import base64
+import hmac
+import re
+import secrets
+import time
+from dataclasses import replace
+from functools import partial
+from urllib.parse import quote, urlsplit
+
+from raftmft.features.rules.actions import bodies
+from raftmft.features.rules.actions.base import Facts, Failed, Job, Kind, Options, check_template, fill
+from raftmft.features.rules.actions.forms import CA, LINES, Form, Input
+from raftmft.node.egress import allowed_addresses, http, proxies
+
+SECRET_BYTES = 32
+"""The specification asks for 24 to 64."""
+_SECRET_PREFIX = "whsec_"
+_HEADER = re.compile(r"([A-Za-z0-9_-]+):([ -~]*)")
+_OWN_HEADERS = re.compile(r"host|connection|upgrade|transfer-encoding|content-(length|type)|idempotency-key|webhook-.*")
+
+
+def new_secret() -> str:
+    """Returns a random signing secret in the format that Standard Webhooks libraries expect."""
+    return _SECRET_PREFIX + base64.b64encode(secrets.token_bytes(SECRET_BYTES)).decode()
+
+
+def _signing_key(secret: str) -> bytes:
+    if not secret.startswith(_SECRET_PREFIX):
+        return secret.encode()
+    text = secret.removeprefix(_SECRET_PREFIX)
+    try:
+        return base64.b64decode(text + "=" * (-len(text) % 4), validate=True)
+    except ValueError:
+        raise ValueError("the secret has invalid base64 after whsec_; copy it again") from None
+
+
+def headers_of(text: str) -> dict[str, str]:
+    """Parses the option `headers`. Raises ValueError."""
+    found = {}
+    for line in filter(None, map(str.strip, text.splitlines())):
+        if not (match := _HEADER.fullmatch(line)):
+            raise ValueError("headers must have one ASCII line per header, like 'Authorization: Bearer TOKEN'")
+        if _OWN_HEADERS.fullmatch(match[1].lower()):
+            raise ValueError(f"the webhook sets {match[1]} itself; remove it from headers")
+        found[match[1]] = match[2]
+    return found
+
+
+def _url(options: Options, facts: Facts) -> str:
+    url = fill(options["url"], facts, partial(quote, safe=""))
+    if {".", ".."} & set(urlsplit(url).path.split("/")):  # receivers resolve these, however they are encoded
+        raise Failed("the url's path contains a name that consists only of dots; move the placeholder to the query",
+                     final=True)
+    return url
+
+
+def _check(options: Options) -> None:
+    http.check_url(options["url"])
+    for template in (options["url"], *headers_of(options["headers"]).values()):
+        check_template(template)
+    _signing_key(options["secret"].strip())
+    proxies.parse(options["proxy"])
+    bodies.check(options)
+    allowed_addresses.check_ca(options["ca"], options["url"].lower().startswith("https:"))
+
+
+def _warnings(options: Options) -> list[str]:
+    secret = options["secret"].strip()
+    if secret == _SECRET_PREFIX:
+        return ["the secret has no key after whsec_, so anyone can forge signatures; generate one with "
+                "raftmft rule secret"]
+    if secret and not secret.startswith(_SECRET_PREFIX):
+        return ["the secret does not begin with whsec_, so Standard Webhooks libraries reject the signatures; generate "
+                "one with raftmft rule secret, or give the receiver whsec_ followed by the base64 of the current one "
+                "(without its trailing newline)"]
+    return []
+
+
+def _describe(options: Options, facts: Facts) -> str:
+    return f"POST to {_url(options, facts)}: {bodies.body(options, facts).decode()}"
+
+
+def _destination(options: Options, _facts: Facts) -> str:
+    parts = urlsplit(options["url"])
+    return f"to {parts.scheme}://{parts.netloc}"
+
+
+async def _perform(options: Options, job: Job) -> str:
+    url, body = _url(options, job.facts), bodies.body(options, job.facts)
+    key, now = http.header_text(job.key), str(int(time.time()))
+    headers = {name: fill(value, job.facts, http.header_text).strip()
+               for name, value in headers_of(options["headers"]).items()}
+    headers |= {"content-type": options["type"], "idempotency-key": key, "webhook-id": key, "webhook-timestamp": now}
+    if secret := options["secret"].strip():
+        mac = hmac.digest(_signing_key(secret), f"{key}.{now}.".encode() + body, "sha256")
+        headers["webhook-signature"] = "v1," + base64.b64encode(mac).decode()
+    # The response body is not read, so that a rule cannot be used to view pages in a private network.
+    proxy = proxies.parse(options["proxy"])
+    answer = await http.request(job.machine, job.settings, "POST", url, headers, body, ca=options["ca"], most_bytes=0,
+                                proxy=proxy)
+    if answer.status // 100 != 2:
+        raise Failed(_error_message(url, answer.status, proxy), final=answer.status == 410,
+                     retry_after_s=answer.retry_after_s, answer=answer.status_text)
+    return answer.status_text
+
+
+def _error_message(url: str, status: int, proxy: proxies.Proxy | None) -> str:
+    parts = urlsplit(url)
+    if status // 100 == 3:
+        return f"{parts.netloc} answered {status}; redirects are not followed, so give the final url"
+    if proxy and parts.scheme == "http":  # without a tunnel, the proxy's own answers look like the receiver's
+        hint = {401: "check the credentials in proxy= and headers=",
+                403: "check that the proxy allows this host and port, and the receiver's log",
+                502: "check that the proxy can reach the receiver"}.get(status, "see the logs of both")
+        return f"{proxy} or {parts.netloc} behind it answered {status}; {hint}"
+    return f"{parts.netloc} answered {status}; see its log"
+
+
+async def _test(options: Options, job: Job) -> str:
+    return await _perform({**options, "headers": options["headers"] + "\nRaftmft-Test: true"}, job)
+
+
+HEADERS = Input("Additional headers", "One per line, such as Authorization: Bearer TOKEN.", LINES, is_advanced=True)
+FORM = Form("Call a webhook", "Sends a signed HTTP POST request that describes the event.", {
+    "url": Input("URL", "Anyone who can view the rule can see the URL, so put credentials in the headers.",
+                 example="https://erp.example.com/orders", has_placeholders=True),
+    "secret": Input("Signing secret", "A Standard Webhooks secret, which begins with whsec_. Without one, requests are "
+                    "not signed."),
+    "headers": replace(HEADERS, has_placeholders=True),
+    **bodies.INPUTS,
+    "proxy": Input("Proxy", "An HTTP proxy, as http://[USER:PASSWORD@]HOST:PORT.", is_advanced=True),
+    "ca": CA,
+}, test="Sends one request to the URL, with the event \"test\" and the header Raftmft-Test: true.")
+KIND = Kind({"url": None, "secret": "", "headers": "", "ca": "", "proxy": "", **bodies.OPTIONS},
+            _check, _describe, _perform, secrets=("secret", "headers", "proxy"), warnings=_warnings,
+            destination=_destination, form=FORM, test=_test)

@@ -1,0 +1,246 @@
+"""Admin API operations for rules. Changes need the role admin, because a rule can send any file anywhere."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Sequence
+from dataclasses import asdict
+from typing import Any
+
+from raftmft.core.audit.query import AuditQuery
+from raftmft.core.connections import store as connections
+from raftmft.core.identity.access.catalog import missing
+from raftmft.core.identity.access.fields import FOLDER, GROUP, SECTIONS
+from raftmft.core.identity.credentials.saslprep import composed
+from raftmft.core.names import NAME_RULE, user_name_problem
+from raftmft.core.outcome import Code
+from raftmft.core.rules.commands import RuleSet
+from raftmft.core.rules.registry import COUNTS, Facts, Rule
+from raftmft.core.rules.triggers import INSPECT, WITH_FILE
+from raftmft.features.audit.api import iso
+from raftmft.features.audit.reading import AuditReader
+from raftmft.features.connections.endpoints import for_action
+from raftmft.features.rules import drafts, schema, specs, steps
+from raftmft.features.rules import model as resources
+from raftmft.features.rules.action_tests import ActionTester, Busy
+from raftmft.features.rules.actions.base import Failed, Invalid
+from raftmft.features.rules.actions.files import target_of
+from raftmft.features.rules.facts import placeholder_values
+from raftmft.features.rules.inputs import CONVERSIONS, input_text
+from raftmft.features.rules.problems import RuleChecker
+from raftmft.features.transfers.service import Transfers
+from raftmft.node.api.fields import SECRETS, Field, fields_of
+from raftmft.node.api.large_json import listing
+from raftmft.node.api.operations import OPERATOR, TOO_OFTEN, V1, Call, Operation
+from raftmft.node.host.clock import now_ms
+from raftmft.node.host.settings import Settings
+from raftmft.node.keys.vault import Vault
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.errors import BadRequest, Rejected
+from raftmft.node.runtime.state import ReplicatedState
+from raftmft.text.display import clipped
+
+_STEP = 'like {"kind": "move", "options": {"to": "/:done/"}}; with "stored" and "secrets" it keeps stored secrets'
+STEPS = Field("steps", "objects", f"instead of actions: the actions in structured form, each {_STEP}")
+VERSION = Field("version", "whole", "refuse the change unless the rule still has this version", low=1)
+BODY = (*fields_of(resources.Rule), SECRETS, STEPS)
+RULE = {"name": str, **{name: [str] if value == [] else type(value) for name, value in specs.DEFAULTS.items()},
+        "inputs": [str], "warnings": [str], "problems": [str], "next_run": (str, None),
+        "steps": [steps.SHAPE], "version": int, **dict.fromkeys(COUNTS, int)}
+_SET = {"warnings": [str]}
+_CHECKED = {"errors": [{"step": int, "field": str, "text": str}], "warnings": [str], "next_run": (str, None),
+            "command": str}
+_TESTED = {"ok": bool, "text": str, "host_key": str, "member": str}
+
+
+class RulesApi:
+    """The operations behind `raftmft rule`."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch, vault: Vault, reader: AuditReader,
+                 settings: Settings | None = None, transfers: Transfers | None = None) -> None:
+        self._machine, self._epoch, self._vault, self._reader = state.machine, epoch, vault, reader
+        self._settings = settings
+        self._tester = None if settings is None else ActionTester(self._machine, epoch, vault, settings, transfers)
+
+    def operations(self) -> list[Operation]:
+        """Returns the operations. Viewers cannot see rules, because some URLs are as sensitive as a password."""
+        every, one = f"{V1}/rules", f"{V1}/rules/{{name}}"
+        return [
+            Operation("GET", every, "List the rules", self._list, {"rules": [RULE]}, OPERATOR),
+            Operation("POST", every, "Add a rule", self._set, _SET,
+                      body=(Field("name", "text", "the new rule's name", required=True), *BODY)),
+            Operation("GET", one, "Show a rule", self._show, RULE, OPERATOR),
+            Operation("PATCH", one, "Change the given fields of a rule; waiting events keep their original actions",
+                      self._set, _SET, body=(*BODY, VERSION)),
+            Operation("DELETE", one, "Remove a rule", self._remove, {}),
+            Operation("GET", f"{one}/test",
+                      "Show what a rule would do for an audit record or event, without running its actions", self._test,
+                      {"tests": [{"facts": None, "unmet": str, "actions": [str], "inputs": [str]}]}, OPERATOR, query=(
+                          Field("index", "whole", "the index of the audit records to test with", low=1),
+                          Field("event", "whole", "instead of index: the id of an event to test with", low=1))),
+            Operation("GET", f"{V1}/rule-schema", "Describe the triggers, the kinds of action and the placeholders",
+                      self._schema, schema.SHAPE, OPERATOR),
+            Operation("POST", f"{V1}/rule-check", "Check a new rule, or a change of a rule, without saving it",
+                      self._check, _CHECKED, body=(
+                          Field("name", "text", "the rule's name"), Field("new", "flag", "whether the rule is new"),
+                          *fields_of(resources.Rule, ("actions",)), STEPS)),
+            Operation("POST", f"{V1}/action-test", "Test one action by contacting its receiver from this member",
+                      self._contact, _TESTED, body=(
+                          Field("step", "object", f"the action, {_STEP}", required=True),
+                          Field("rule", "text", "the rule that the action is for, which need not exist yet"),
+                          Field("inspect", "flag", "whether that rule's trigger is inspect"))),
+        ]
+
+    async def _list(self, _: Call) -> Any:
+        await self._epoch.barrier()
+        rules, checker = self._machine.rules.all, self._checker()
+        return await listing("rules", rules, lambda name: (rule := rules.read(name)) and self._shown(rule, checker))
+
+    async def _show(self, call: Call) -> Any:
+        return self._shown(await self._known(call), self._checker())
+
+    async def _set(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        rule = await self._known(call) if call.path else Rule(composed(call.body.pop("name")), 0, 0, {})
+        if call.body.pop("version", rule.version) != rule.version:
+            raise Rejected(Code.CONFLICT, f"the rule {rule.name} was changed meanwhile; load it again")
+        for error in self._missing(rule.name, call.body):
+            raise BadRequest(str(error))
+        try:
+            spec = await self._changed(rule, call.body)
+        except ValueError as error:
+            raise BadRequest(str(error)) from None
+        await self._epoch.value(RuleSet(rule.name, json.dumps(spec), rule.version, call.actor))
+        problems = [f"rule {rule.name}: {line}" for line in self._checker().diagnose(spec).problems]
+        return {"warnings": [*problems, *specs.warnings_of(spec, self._vault)]}
+
+    async def _changed(self, rule: Rule, body: dict[str, Any]) -> specs.Spec:
+        level = self._machine.settings.level
+        if "steps" not in body:
+            return await specs.changed(rule.spec, body, self._vault, level)
+        if "actions" in body or "secrets" in body:
+            raise ValueError("give steps without actions and secrets")
+        draft = await drafts.checked(rule.spec, body, self._vault, level)
+        if draft.spec is None:
+            raise draft.errors[0]
+        return draft.spec
+
+    def _missing(self, rule: str, body: dict[str, Any]) -> Iterator[Invalid]:
+        for kind in (GROUP, FOLDER):  # not users: an LDAP directory may create them later
+            for name in body.get(SECTIONS[kind], ()):
+                if not self._machine.catalog.has(kind, composed(name)):
+                    yield Invalid(f"rule {clipped(rule, 64)}: {missing(kind, name)}", SECTIONS[kind])
+        quarantine = body.get("quarantine") or "none"
+        if quarantine != "none" and not self._machine.catalog.has(FOLDER, composed(quarantine)):
+            yield Invalid(f"quarantine of rule {clipped(rule, 64)}: {missing(FOLDER, quarantine)}", "quarantine")
+
+    def _missing_connections(self, given: Sequence[dict[str, Any]]) -> Iterator[Invalid]:
+        """The state machine refuses such a rule, too, but does not name the field."""
+        for number, step in enumerate(given, 1):
+            name = step["options"].get("connection") if isinstance(step.get("options"), dict) else None
+            if name and isinstance(name, str) and self._machine.connections.get(name) is None:
+                yield Invalid(connections.missing(name), "connection", number)
+
+    async def _schema(self, _: Call) -> Any:
+        return schema.rule_schema()
+
+    async def _check(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        name, is_new = composed(call.body.pop("name", "")), call.body.pop("new", False)
+        rule, errors = self._machine.rules.all.get(name), list(self._missing(name, call.body))
+        if not is_new and rule is None:
+            raise Rejected(Code.NOT_FOUND, missing("rule", name))
+        if is_new and (rule or user_name_problem(name)):
+            errors.insert(0, Invalid(f"the rule {name} exists already" if rule else f"a rule's name has {NAME_RULE}",
+                                     "name"))
+        before, sealer = rule.spec if rule and not is_new else {}, drafts.DryRunSealer(self._vault)
+        draft = await drafts.checked(before, call.body, sealer, self._machine.settings.level)
+        errors += self._missing_connections(call.body.get("steps", ()))
+        schedule = draft.fields.get("schedule") if "schedule" in call.body else before.get("schedule")
+        due = schedule and resources.runs(schedule, now_ms())
+        warnings = [] if draft.spec is None else [*self._checker().diagnose(draft.spec).problems,
+                                                  *specs.warnings_of(draft.spec, sealer)]
+        return {"errors": [{"step": one.step, "field": one.field, "text": str(one)} for one in errors + draft.errors],
+                "warnings": warnings, "next_run": iso(due) if due else None,
+                "command": drafts.command_of(name, draft, is_new=is_new)}
+
+    async def _contact(self, call: Call) -> Any:
+        assert self._tester is not None and self._settings is not None
+        await self._epoch.barrier()
+        name = composed(call.body.get("rule", ""))
+        stored = rule.spec["actions"] if (rule := self._machine.rules.all.get(name)) else []
+        try:
+            result = await self._tester.test(call.body["step"], name, stored, call.actor,
+                                             inspects=call.body.get("inspect", False))
+        except ValueError as error:
+            raise BadRequest(str(error)) from None
+        except Busy as error:
+            raise Rejected(TOO_OFTEN, str(error)) from None
+        return {**asdict(result), "member": self._settings.name}
+
+    async def _remove(self, call: Call) -> Any:
+        rule = await self._known(call)
+        return await self._epoch.value(RuleSet(rule.name, "", rule.version, call.actor))
+
+    async def _test(self, call: Call) -> Any:
+        rule, machine, index = await self._known(call), self._machine, call.query.get("index")
+        if len(call.query) != 1:
+            raise BadRequest("give the index of an audit record, or the id of an event")
+        if index is None:
+            past = [event.facts] if (event := machine.events.get(call.query["event"])) else []
+        else:
+            wanted = AuditQuery(after=index - 1, before=index + 1)
+            records = await self._reader.scan(lambda audit: audit.with_protocols(audit.page(wanted, 1)[0]))
+            past = [{**facts, "event": trigger, "time": record["time"], "index": index, "key": "test"}
+                    for record in records for trigger, facts in [machine.triggers.read(record)] if trigger]
+        if not past:
+            raise Rejected(Code.NOT_FOUND, "no recent event or audit record that can trigger a rule has this number; "
+                                           "see raftmft audit query --kind publish, or raftmft event list")
+        return {"tests": [self._simulate(rule, facts) for facts in past]}
+
+    def _simulate(self, rule: Rule, past: Facts) -> dict[str, Any]:
+        trigger, unmet = self._machine.triggers.heard_as(rule, past["event"], past)
+        facts = placeholder_values(self._machine, rule.name, {**past, "event": trigger})
+        if unmet:
+            return {"facts": facts, "unmet": unmet, "actions": [], "inputs": []}
+        lines, files, steps = [], {0: facts}, specs.inputs_of(rule.spec)
+        try:
+            for step, (name, kind, options) in enumerate(map(specs.opened, rule.spec["actions"]), 1):
+                now = files[steps[step - 1]]
+                lines.append(kind.describe(for_action(options, self._machine), now))
+                if name in ("move", "rename", *CONVERSIONS):
+                    changed = step if name in CONVERSIONS else steps[step - 1]
+                    files[changed] = self._at(now, target_of(options["to"], now))
+        except Failed as error:
+            lines.append(f"fail: {error}")
+        return {"facts": facts, "unmet": "", "actions": lines, "inputs": _inputs(rule.spec)[:len(lines)]}
+
+    def _at(self, facts: Facts, file: str) -> Facts:
+        """Returns the facts of a file after a step has placed it at the path `file`."""
+        moved = self._machine.rules.facts(path="/" + file.split("/", 2)[-1], file=file)
+        return {**facts, **{fact: moved[fact] for fact in ("path", "file", "name", "folder")},
+                "before": facts["file"], "stem": moved["name"].rpartition(".")[0] or moved["name"]}
+
+    async def _known(self, call: Call) -> Rule:
+        await self._epoch.barrier()
+        if (rule := self._machine.rules.all.get(composed(call.path["name"]))) is None:
+            raise Rejected(Code.NOT_FOUND, missing("rule", call.path["name"]))
+        return rule
+
+    def _checker(self) -> RuleChecker:
+        return RuleChecker(self._machine, self._settings)
+
+    def _shown(self, rule: Rule, checker: RuleChecker) -> dict[str, Any]:
+        due = rule.spec["schedule"] and rule.spec["enabled"] and resources.runs(rule.spec["schedule"], now_ms())
+        return {"name": rule.name, **rule.spec, **(specs.OPTIONAL | rule.spec),
+                "actions": [action["line"] for action in rule.spec["actions"]],
+                "inputs": _inputs(rule.spec), "warnings": specs.warnings_of(rule.spec, self._vault),
+                "problems": checker.diagnose(rule.spec).problems,
+                "next_run": iso(due) if due else None, "steps": steps.shown(rule.spec), "version": rule.version,
+                **self._machine.rules.counts(rule.name)}
+
+
+def _inputs(spec: specs.Spec) -> list[str]:
+    """Describes the input file of each action. The descriptions are empty if the rule's events have no file."""
+    has_file = not {INSPECT, *WITH_FILE}.isdisjoint(spec["on"])
+    return [input_text(step) if has_file else "" for step in specs.inputs_of(spec)]

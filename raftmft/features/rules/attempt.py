@@ -1,0 +1,211 @@
+"""One attempt at one action of an event: finds its input file, performs it, and commits what it does to files."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import aclosing, suppress
+from dataclasses import dataclass, replace
+from functools import partial
+
+import trio
+
+from raftmft.core.levels import SIXTH, TENTH, not_yet
+from raftmft.core.machine.state_machine import Machine
+from raftmft.core.manifest import EMPTY, Manifest
+from raftmft.core.outcome import Code
+from raftmft.core.rules.actions.commands import EventAction, EventFile, EventFileAttempt
+from raftmft.core.rules.actions.files import NO_FILE
+from raftmft.core.rules.actions.targets import OVERWRITE
+from raftmft.core.rules.commands import EventProgress
+from raftmft.core.rules.events import Event
+from raftmft.core.state import Refuse
+from raftmft.features.connections import endpoints
+from raftmft.features.rules import results, specs
+from raftmft.features.rules.actions.base import Failed, Job
+from raftmft.features.rules.actions.files import exists_of, target_of
+from raftmft.features.rules.facts import placeholder_values
+from raftmft.features.rules.inspection import InspectionRunner
+from raftmft.features.transfers.service import Transfers
+from raftmft.node.chunks.contents import Contents
+from raftmft.node.egress.answers import sanitized
+from raftmft.node.host.settings import Settings
+from raftmft.node.keys.vault import Vault
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.errors import Rejected
+from raftmft.text.amounts import duration_of
+
+
+@dataclass(frozen=True, slots=True)
+class Services:
+    """The parts of the node that actions use."""
+
+    machine: Machine
+    epoch: Epoch
+    vault: Vault
+    contents: Contents
+    inspection_runner: InspectionRunner
+    settings: Settings
+    volume: results.Volume = lambda: (0, 0)
+    transfers: Transfers | None = None
+
+
+def content_for_retry(machine: Machine, event: Event) -> Manifest:
+    """The content that the event's first action after a retry reads or delivers; EMPTY if it needs none."""
+    rule = machine.rules.all.get(event.rule)
+    if rule is None or not event.size:
+        return EMPTY
+    done = machine.rules.spec_of(event.version)["actions"][: event.step]
+    actions, step = rule.spec["actions"], 0
+    while step < min(len(done), len(actions)) and done[step]["line"] == actions[step]["line"]:
+        step += 1
+    if step == len(actions):
+        return EMPTY
+    name, kind, _ = specs.opened(actions[step])
+    if not kind.needs_file or name == "delete":
+        return EMPTY
+    input_step = specs.inputs_of(rule.spec)[step]
+    has_results = input_step and machine.settings.level >= SIXTH
+    result = machine.events.with_result(event, input_step) if has_results else None
+    return (result or event).content
+
+
+class Attempt:
+    """Performs the event's next action, or with `redo` an earlier conversion (counted from 1) again.
+
+    `label` and `answer` describe the attempt for the audit log, as far as it has got. `input_step` is the step whose
+    result it works on, or 0.
+    """
+
+    def __init__(self, services: Services, event: Event, redo: int = 0) -> None:
+        self._services, self._machine, self._event, self._redo = services, services.machine, event, redo
+        spec, self._step = self._machine.rules.spec_of(event.version), redo or event.step + 1
+        self._name, self._kind, self._options = specs.opened(spec["actions"][self._step - 1], services.vault)
+        self.input_step = specs.inputs_of(spec)[self._step - 1]
+        self.label, self.answer = self._name, ""
+        self._limit = trio.CancelScope()
+        self._size_label = f"size of result {event.version}.{self._step}: "
+        saved_size = event.progress.removeprefix(f"{self._name} {self._size_label}")
+        self._result_bytes = int(saved_size) if saved_size.isdecimal() else 0
+
+    async def run(self) -> None:
+        """Raises Failed or RaftmftError. An action on files ends the event's turn itself."""
+        if self._kind.needs_file and not self._event.file:
+            raise Failed(NO_FILE, final=True)
+        file = await self._input()
+        try:
+            await self._perform(file)
+        except results.Measured as measured:
+            self._result_bytes, self._limit = measured.size, trio.CancelScope()
+            await self._perform(file)
+
+    def sanitized(self, text: str) -> str:
+        """Returns a text about this attempt without the action's secrets, for the audit log."""
+        return sanitized(text, (self._options[name] for name in self._kind.secrets))
+
+    def _set_answer(self, text: str) -> None:
+        self.answer = self.sanitized(text)
+
+    async def _perform(self, file: Event) -> None:
+        facts = placeholder_values(self._machine, file.rule, file.facts)
+        # Nothing waits between this and the action's look-up of its connection, so both see the same server.
+        self._options = dict(endpoints.for_action(self._options, self._machine))
+        with suppress(Failed):  # the action itself reports an invalid destination
+            self.label = sanitized(f"{self._name} {self._kind.destination(self._options, facts)}".strip())
+
+        async def content() -> AsyncGenerator[bytes, None]:
+            async with aclosing(self._services.contents.read(file.content)) as pieces:
+                async for piece in pieces:
+                    yield piece
+
+        self._limit.deadline = trio.current_time() + duration_of(self._options["timeout"])
+        with self._limit:
+            if self._kind.perform is not None:
+                owner, _, progress = self._event.progress.partition(" ")  # a changed rule may have another action here
+                answer = await self._kind.perform(self._options, Job(
+                    f"{file.facts['key']}-{self._step}", facts, self._machine, self._services.settings, content,
+                    partial(self._write, file), progress if owner == self._name else "", self._save_progress,
+                    self._set_answer, self._services.transfers,
+                    partial(endpoints.endpoint_of, machine=self._machine, vault=self._services.vault,
+                            settings=self._services.settings)))
+                self._set_answer(answer or "")
+            elif "to" in self._options:
+                await self._services.contents.require(file.content, file.facts["file"])
+                await self._commit(self._action(self._name, target_of(self._options["to"], facts)))
+            else:
+                await self._commit(self._action(self._name))
+            return
+        raise Failed(f"{self._name} did not finish within {self._options['timeout']}; find the cause, or increase "
+                     "timeout=")
+
+    async def _input(self) -> Event:
+        """The event with this step's file. It never falls back to the source, which may be the clear text."""
+        if not self.input_step:
+            return self._event
+        if (level := self._machine.settings.level) < SIXTH:
+            raise Failed(f"{self._name} needs the result of step {self.input_step}; {not_yet(SIXTH, level)}")
+        if self._machine.events.with_result(self._event, self.input_step) is None:  # that step ran below level 6
+            await Attempt(self._services, self._event, self.input_step).run()
+        if (result := self._machine.events.with_result(self._event, self.input_step)) is None:
+            raise Failed(f"step {self.input_step} produced no result")
+        return result
+
+    async def _save_progress(self, text: str) -> None:
+        if self._machine.settings.level >= SIXTH:
+            await self._services.epoch.value(EventProgress(self._event.id, self._event.turn, f"{self._name} {text}"))
+
+    async def _write(self, file: Event, path: str, pieces: AsyncIterator[bytes]) -> None:
+        action = self._action("write", path)
+        if self._redo:
+            action = replace(action, verb="restore", result=self._redo)
+
+        async def commit(manifest: Manifest, digest: str, placement: int) -> None:
+            await self._commit(replace(action, content=manifest, digest=digest, placement=placement))
+
+        limits = results.quota_limits(self._machine, path, action.exists, is_published=not self._redo)
+        limits += results.disk_limits(self._services.volume)
+        if self._kind.expands:
+            limits += results.upload_limits(self._machine, file.facts["user"], file.facts["file"], path)
+        guard = results.ResultGuard(path, limits, file.size, self._result_bytes)
+        async with aclosing(guard.admit(pieces, self._save_result_size)) as admitted:
+            await self._services.contents.store(admitted, commit)
+
+    async def _save_result_size(self, size: int) -> None:
+        await self._save_progress(f"{self._size_label}{size}")
+
+    def _action(self, verb: str, target: str = "") -> EventAction:
+        action = EventAction(self._event.id, self._event.turn, verb, result=self.input_step)
+        return replace(action, target=target, exists=exists_of(self._options)) if target else action
+
+    async def _commit(self, action: EventAction) -> None:
+        try:
+            await self._propose(action)
+        except Rejected as refusal:
+            if refusal.code != Code.UNINSPECTED:
+                raise
+            await self._propose(await self._inspected(action))
+
+    async def _propose(self, action: EventAction) -> None:
+        command: EventAction | EventFile | EventFileAttempt = action
+        if self._machine.settings.level >= TENTH:
+            command = EventFileAttempt(action.event, action.turn, action.verb, action.target, action.exists,
+                                       action.result, action.content, action.digest, action.placement, action.verdict,
+                                       self.label, self.answer)
+        elif self._machine.settings.level < SIXTH:
+            command = EventFile(action.event, action.turn, action.verb, action.target, action.exists == OVERWRITE,
+                                action.content, action.digest, action.placement)
+        while (await self._services.epoch.value(command)).get("again"):  # once for each directory that is missing
+            pass
+
+    async def _inspected(self, action: EventAction) -> EventAction:
+        """The action with the verdict of its target's inspectors. They have time limits of their own."""
+        try:
+            case = self._machine.file_actions.case_of(action)
+        except Refuse as refusal:
+            raise Failed(str(refusal)) from None
+        left_s, self._limit.deadline = self._limit.deadline - trio.current_time(), math.inf
+        verdict = await self._services.inspection_runner.judge(case)
+        self._limit.deadline = trio.current_time() + left_s
+        if verdict.is_doubt:
+            raise Failed(f"{action.target} could not be inspected by {verdict.text}")
+        return replace(action, verdict=verdict)

@@ -1,0 +1,153 @@
+"""Performs the actions of the events that this member owns.
+
+Every attempt starts with a read barrier, so that a member that is partitioned or lagging does not repeat an action. The
+outcome of an action is committed before the next action starts. If the member dies before that commit, the action is
+performed again with the same idempotency key.
+"""
+
+from __future__ import annotations
+
+import logging
+from contextlib import suppress
+from dataclasses import replace
+
+import trio
+
+from raftmft.cluster.walks import QUERY_COST, Walk
+from raftmft.core.levels import TENTH
+from raftmft.core.outcome import Code
+from raftmft.core.rules.commands import EventAttempt, EventStep
+from raftmft.core.rules.events import MAX_REQUESTED_DELAY_MS, WAITING, Event
+from raftmft.errors import RaftmftError
+from raftmft.features.rules.actions.base import Failed
+from raftmft.features.rules.attempt import Attempt, Services
+from raftmft.logs.lines import fields
+from raftmft.node.egress.answers import sanitized
+from raftmft.node.host.clock import now_ms
+from raftmft.node.runtime.backoff import delay_ms
+from raftmft.node.runtime.errors import Rejected
+from raftmft.node.runtime.state import ReplicatedState
+
+log = logging.getLogger(__name__)
+
+MAX_RUNNING = 128
+MAX_STARTED = 1024
+"""No further rule is served while this many events are running or wait for one of the MAX_RUNNING slots."""
+LOOK_EVERY_S = 1.0
+RULES_PER_S = 2000
+"""If more rules than this have waiting events, they are checked for due retries less often than every second."""
+
+
+class Delivery:
+    """Delivers this member's events while `run` is running."""
+
+    def __init__(self, me: str, state: ReplicatedState, services: Services) -> None:
+        self._me, self._machine, self._epoch, self._services = me, state.machine, services.epoch, services
+        self._running: dict[str, set[int]] = {}
+        self._slots = trio.CapacityLimiter(MAX_RUNNING)
+        self._started, self._ended = 0, trio.Event()
+        self._changed_rules: set[str] = set()
+        self._wake = trio.Event()
+        state.subscribe(self._applied)
+        state.on_installed(lambda: self._wake.set())
+
+    async def run(self) -> None:
+        """Starts due events until cancelled. Checks after each relevant commit, and every second while events wait."""
+        while self._machine.settings.is_paused:  # Only a restore pauses a cluster, so it cannot happen again later.
+            await trio.sleep(LOOK_EVERY_S)
+        events, all_at, walk = self._machine.events, 0.0, Walk()
+        async with trio.open_nursery() as nursery:
+            while True:
+                self._wake = trio.Event()
+                names, self._changed_rules = self._changed_rules, set()
+                if trio.current_time() >= all_at:
+                    names |= {name async for name in walk.over(events.waiting_rules(self._me), 4)}
+                    all_at = trio.current_time() + max(LOOK_EVERY_S, len(names) / RULES_PER_S)
+                async for name in walk.over(names, QUERY_COST):
+                    await self._start_due(name, nursery)
+                is_owner = self._machine.rules.exist and self._me in events.owners()
+                with trio.move_on_at(all_at if is_owner else float("inf")):
+                    await self._wake.wait()
+
+    async def _start_due(self, name: str, nursery: trio.Nursery) -> None:
+        while self._started >= MAX_STARTED:
+            self._ended = trio.Event()
+            await self._ended.wait()
+        events = self._machine.events
+        if not events.due(self._me, name, now_ms(), 1):
+            return
+        running, most = self._running.setdefault(name, set()), self._machine.rules.all[name].spec["parallel"]
+        for number in events.due(self._me, name, now_ms(), most) if len(running) < most else ():
+            if number not in running and len(running) < most:
+                running.add(number)
+                self._started += 1
+                nursery.start_soon(self._deliver, name, number)
+
+    def _applied(self, *_: object) -> None:
+        stirred = self._machine.events.stirred
+        while stirred:
+            member, rule = stirred.pop()
+            if member == self._me:
+                self._wake_for(rule)
+
+    def _wake_for(self, rule: str) -> None:
+        self._changed_rules.add(rule)
+        self._wake.set()
+
+    async def _deliver(self, rule: str, number: int) -> None:
+        try:
+            async with self._slots:
+                await self._epoch.barrier()
+                event = self._machine.events.get(number)
+                if event is not None and (event.member, event.state, event.blocked) == (self._me, WAITING, 0):
+                    await self._report(event, await self._attempt(event))
+        except RaftmftError:
+            await trio.sleep(LOOK_EVERY_S)
+        finally:
+            self._running[rule].discard(number)
+            if not self._running[rule]:
+                del self._running[rule]
+            self._started -= 1
+            self._ended.set()
+            self._wake_for(rule)
+
+    async def _attempt(self, event: Event) -> EventAttempt:
+        spec, least_ms = self._machine.rules.spec_of(event.version), 0
+        attempt, answer = None, ""
+        try:
+            if earlier := self._machine.events.failed_before(event):
+                raise Failed(f"this empty file may be the marker of event {earlier}, which has failed; retry both "
+                             f"events, or drop event {earlier} first", final=True)
+            attempt = Attempt(self._services, event)
+            await attempt.run()
+            return EventAttempt(event.id, event.turn, "", 0, attempt.label, attempt.answer, attempt.input_step)
+        except (Failed, RaftmftError, OSError) as error:
+            text = str(error) or type(error).__name__
+            answer = getattr(error, "answer", "")
+            is_final = getattr(error, "final", isinstance(error, Rejected) and error.code == Code.INVALID)
+            least_ms = int(min(1000 * getattr(error, "retry_after_s", 0), MAX_REQUESTED_DELAY_MS))
+        except Exception:  # A crash would stop each member that takes over the event, one after another.
+            log.exception("event %d of rule %s failed with an internal error", event.id, event.rule,
+                          extra=fields(index=event.facts["index"]))
+            text, is_final = "internal error; see the log of the member that ran the event", False
+        failure = EventAttempt(event.id, event.turn, text[:500], answer=sanitized(text))
+        if attempt is not None:
+            failure = replace(failure, action=attempt.label, answer=attempt.sanitized(answer or text),
+                              result=attempt.input_step)
+        if is_final or event.attempts + 1 >= spec["attempts"]:
+            log.warning("giving up on event %d of rule %s: %s", event.id, event.rule, text,
+                        extra=fields(index=event.facts["index"]))
+            return failure
+        return replace(failure, delay_ms=max(delay_ms(event.attempts + 1), least_ms))
+
+    async def _report(self, event: Event, step: EventAttempt) -> None:
+        """Commits the outcome, retrying while the event's turn lasts, so that an election causes no second delivery."""
+        step = replace(step, error=step.error.encode(errors="replace").decode())
+        command: EventAttempt | EventStep = step
+        if self._machine.settings.level < TENTH:
+            command = EventStep(step.event, step.turn, step.error, step.delay_ms)
+        while (now := self._machine.events.get(event.id)) is not None and now.turn == event.turn:
+            with suppress(RaftmftError):
+                if (await self._epoch.execute(command)).ok:
+                    return
+            await trio.sleep(LOOK_EVERY_S)

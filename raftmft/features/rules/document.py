@@ -1,0 +1,96 @@
+"""Plans the section rules."""
+
+from __future__ import annotations
+
+import json
+from functools import partial
+
+from raftmft.core.identity.access.fields import Fields
+from raftmft.core.rules.commands import RuleSet
+from raftmft.core.rules.triggers import INSPECT
+from raftmft.features.connections import document as connections
+from raftmft.features.rules import references, specs
+from raftmft.features.rules.model import Action, Rule
+from raftmft.node.config.common.references import in_option, is_escaped
+from raftmft.node.config.common.spelling import new_name
+from raftmft.node.config.plan import Phase, Plan, about, differences
+
+RULE = "rule"
+
+
+def plan_all(plan: Plan) -> None:
+    """Needs `plan.names`. Also reports each rule that names something that is missing afterwards."""
+    stored = plan.stored.rules
+    listed = plan.entries("rules", RULE, stored, partial(new_name, RULE))
+    remaining = {name: rule.spec for name, rule in stored.items() if name in listed or not plan.prunes("rules")}
+    for name, given in listed.items():
+        with about(RULE, name):
+            if given is not None:
+                remaining[name] = _plan_rule(plan, name, given)
+    for name in sorted(stored.keys() - remaining.keys()):
+        plan.add(Phase.REMOVED_PROTECTIONS, RuleSet(name, "", stored[name].version, plan.actor))
+        plan.describe("remove", RULE, name)
+        if _inspects(stored[name].spec):
+            plan.lose(f"remove rule {name}", ["uploads are published without its inspection, including pending files"])
+    connections.check_rules(plan, remaining)
+    _report_missing(plan, remaining, {name for name, given in listed.items() if given is not None})
+
+
+def _plan_rule(plan: Plan, name: str, given: Fields) -> specs.Spec:
+    fields = Rule.complete(given)
+    present = plan.stored.rules.get(name)
+    before = present.spec if present else {}
+    wanted = [_resolved(plan, Action.parse(line)) for line in fields["actions"]]
+    spec: specs.Spec = plan.keyring.rule(before, fields, wanted, plan.stored.level)
+    for step, (one, action) in enumerate(zip(wanted, spec["actions"], strict=True), 1):
+        if specs.lacks_secrets(action):
+            is_inspection = INSPECT in spec["on"]
+            effect = "no file passes this inspection" if is_inspection else "its events wait"
+            retry = "" if is_inspection else ", then run raftmft event retry for those events"
+            sources = " and ".join(str(reference or f"{option}=") for option, reference in one.unresolved.items())
+            plan.warn(f"rule {name}: action {step} ({one.action.name}) lacks its secrets, so {effect}; provide "
+                      f"{sources} and apply again{retry}")
+    if spec != before:
+        words = differences(_shown(before or specs.DEFAULTS), _shown(spec), is_new=present is None)
+        plan.add(Phase.PROTECTIONS, RuleSet(name, json.dumps(spec), present.version if present else 0, plan.actor))
+        plan.describe("change" if present else "add", RULE, name, words or ["new secrets"])
+        if before and _inspects(before) and not _inspects(spec):
+            plan.lose(f"change rule {name}", ["uploads are published without its inspection"])
+    return spec
+
+
+def _resolved(plan: Plan, action: Action) -> specs.Wanted:
+    """Replaces references by their values. As on the command line, an option that is not secret may have one, too."""
+    values, unresolved = {}, {}
+    for option, text in action.given.items():
+        reference = in_option(text)
+        if is_escaped(text):
+            values[option] = text[1:]
+        elif (value := plan.secret(reference)) is not None:
+            values[option] = value
+        elif option in action.secrets and (reference is not None or text == specs.HIDDEN):
+            values[option], unresolved[option] = specs.HIDDEN, reference
+        elif reference is not None:
+            raise ValueError(f"{action.name}: {option}= needs {reference}; provide it to raftmft apply, or write @@ "
+                             "for text that begins with @")
+    return specs.Wanted(action.changed(values), unresolved)
+
+
+def _report_missing(plan: Plan, remaining: dict[str, specs.Spec], listed: set[str]) -> None:
+    """Reports missing references. Such a rule is still applied, since an export can legitimately contain one."""
+    for name, spec in sorted(remaining.items()):
+        for missing in references.missing_references(spec, plan.exists):
+            problem = references.problem_text(spec, missing, plan.exists)
+            if plan.stored.catalog.has(missing.kind, missing.name):
+                effect = references.consequence(spec, missing, plan.exists)
+                plan.lose(f"remove {missing.kind} {missing.name}", [f"rule {name} names it; without it, {effect}"])
+            elif name in listed:
+                plan.warn(f"rule {name}: {problem}")
+
+
+def _inspects(spec: specs.Spec) -> bool:
+    return bool(spec["enabled"]) and INSPECT in spec["on"]
+
+
+def _shown(spec: specs.Spec) -> Fields:
+    return specs.OPTIONAL | spec | {"actions": [action["line"] for action in spec["actions"]]}

@@ -1,0 +1,126 @@
+"""Admin API operations for the events that rules create."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+from raftmft.core.audit.packs import PackUnreadable
+from raftmft.core.identity.access.catalog import missing
+from raftmft.core.levels import TENTH
+from raftmft.core.outcome import Code
+from raftmft.core.rules.commands import EventRetry
+from raftmft.core.rules.events import DONE, FAILED, HELD_MS, INCOMPLETE, MAX_RETRIED, STATES, WAITING, Event, page_of
+from raftmft.features.audit.api import iso
+from raftmft.features.audit.reading import AuditReader
+from raftmft.features.rules.facts import placeholder_values
+from raftmft.features.rules.history import ATTEMPT, attempts_of
+from raftmft.features.rules.reuse import ReuseChecks
+from raftmft.node.api.fields import Field, limit_field
+from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
+from raftmft.node.config.view import read_view
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.errors import BadRequest, Rejected
+from raftmft.node.runtime.state import ReplicatedState
+from raftmft.text.display import counted
+
+EVENT = {"id": int, "rule": str, "state": str, "member": str, "actions_done": int, "attempts": int, "error": str,
+         "due": (str, None), "waits_for": str, "facts": None}
+_ID, _RULE = Field("id", "whole", "the event's id", low=1), Field("rule", "text", "only events of this rule")
+_WHICH = (_ID, Field("rule", "text", "instead of id: select all failed events of this rule"),
+          Field("waiting", "flag", "with rule: also select its waiting events"))
+
+
+class EventsApi:
+    """The operations behind `raftmft event`."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch, checks: ReuseChecks,
+                 reader: AuditReader | None = None) -> None:
+        self._checks, self._reader = checks, reader
+        self._machine, self._epoch = state.machine, epoch
+
+    def operations(self) -> list[Operation]:
+        """Returns the operations."""
+        events = f"{V1}/events"
+        return [
+            Operation("GET", events, "List the events of rules, newest first", self._list,
+                      {"events": [EVENT], "more": bool, "missed": int}, query=(
+                          Field("state", "text", "only events in this state", choices=STATES), _RULE,
+                          Field("before", "whole", "only events before this id"), limit_field("events", 100))),
+            Operation("GET", f"{events}/{{id}}", "Show an event and its attempts", self._show,
+                      {**EVENT, "history": [ATTEMPT]}, where=(_ID,)),
+            Operation("POST", f"{events}/retry", "Retry events immediately, using the current version of their rule",
+                      partial(self._retry, False), {"events": int}, OPERATOR, body=_WHICH),
+            Operation("POST", f"{events}/drop", "Drop events permanently, without running their remaining actions",
+                      partial(self._retry, True), {"events": int}, body=_WHICH),
+        ]
+
+    async def _list(self, call: Call) -> Any:
+        await self._check_rule(call.query)
+        limit = call.query.pop("limit", 100)
+        events = await self._page(**call.query, limit=limit + 1)
+        return {"events": [self._shown(event) for event in events[:limit]], "more": len(events) > limit,
+                "missed": self._machine.rules.counts(call.query.get("rule"))["missed"]}
+
+    async def _page(self, **query: Any) -> list[Event]:
+        if query.get("rule") is None:
+            return self._machine.events.page(**query)
+        return await read_view(self._machine.path, lambda view: page_of(view.db, **query))
+
+    async def _show(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        event = self._known(call.path["id"])
+        shown = {**self._shown(event), "history": []}
+        if self._reader is not None and event.turn and self._machine.settings.level >= TENTH:
+            with suppress(PackUnreadable):  # the event itself is still worth showing
+                shown["history"] = await self._reader.read(lambda audit: attempts_of(audit, event))
+        return shown
+
+    async def _retry(self, drop: bool, call: Call) -> Any:
+        body, count, skipped, first_error = call.body, 0, 0, ""
+        if ("id" in body) == ("rule" in body):
+            raise BadRequest("give either an event's id or a rule")
+        await self._check_rule(body)
+        if "id" in body:
+            if (event := self._known(body["id"])).state == DONE:
+                raise Rejected(Code.CONFLICT, f"event {body['id']} is done")
+            if not drop and (errors := (await self._checks.retry([event]))[1]):
+                raise errors[0]
+            return await self._epoch.value(EventRetry((body["id"],), drop, call.actor))
+        for state in (WAITING, FAILED) if body.get("waiting") else (FAILED,):
+            before = 1 << 62
+            while page := await self._page(state=state, rule=body["rule"], before=before, limit=MAX_RETRIED):
+                whole = [event for event in page if not event.is_provisional]  # a fragment is delivered only by its id
+                ids, errors = (tuple(event.id for event in page), []) if drop else await self._checks.retry(whole)
+                if not drop and state == FAILED and len(whole) < len(page):
+                    skipped += len(page) - len(whole)
+                    first_error = first_error or INCOMPLETE
+                if errors:
+                    skipped += len(errors)
+                    first_error = first_error or str(errors[0])
+                value = await self._epoch.value(EventRetry(ids, drop, call.actor))
+                count, before = count + value["events"], page[-1].id
+        if skipped:
+            total = counted(skipped + count, "event")
+            raise Rejected(Code.CONFLICT, f"{skipped} of {total} not retried: {first_error}")
+        return {"events": count}
+
+    async def _check_rule(self, given: dict[str, Any]) -> None:
+        await self._epoch.barrier()
+        if "rule" in given and given["rule"] not in self._machine.rules.all:
+            raise Rejected(Code.NOT_FOUND, missing("rule", given["rule"]))
+
+    def _known(self, number: int) -> Event:
+        if (event := self._machine.events.get(number)) is None:
+            raise Rejected(Code.NOT_FOUND, missing("event", str(number)))
+        return event
+
+    def _shown(self, event: Event) -> dict[str, Any]:
+        member = self._machine.members.get(event.member)
+        is_scheduled = event.due_ms and event.state == WAITING and event.delay_ms != HELD_MS
+        return {"id": event.id, "rule": event.rule, "state": event.state, "member": member.name if member else "",
+                "actions_done": event.step, "attempts": event.attempts, "error": event.error,
+                "due": iso(event.due_ms) if is_scheduled else None,
+                "waits_for": self._machine.events.blocker(event),
+                "facts": placeholder_values(self._machine, event.rule, event.facts)}

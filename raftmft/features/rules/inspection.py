@@ -1,0 +1,192 @@
+"""Runs inspectors and supplies their verdicts to the state machine, while a client waits or for pending files.
+
+A pending file is inspected by the member that received it. While that member is down, the live members divide its files
+among themselves, without a change of owner in the state. If two members inspect the same file, the first verdict
+applies.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import secrets
+from collections.abc import AsyncIterator, Callable
+from contextlib import suppress
+from functools import partial
+from weakref import WeakValueDictionary
+
+import trio
+
+from raftmft.core.command import Verdict
+from raftmft.core.commands import Path
+from raftmft.core.identity.commands import PlanStep
+from raftmft.core.inspection.commands import HeldVerdict
+from raftmft.core.inspection.scope import Case
+from raftmft.core.rules.commands import RuleSet
+from raftmft.core.rules.registry import Rule
+from raftmft.core.rules.triggers import INSPECT
+from raftmft.errors import RaftmftError
+from raftmft.features.rules.actions.base import Failed, Job
+from raftmft.features.rules.actions.inspectors import INSPECTORS, Objection
+from raftmft.features.rules.facts import placeholder_values
+from raftmft.features.rules.specs import opened
+from raftmft.node.chunks.contents import Contents
+from raftmft.node.host.clock import now_ms
+from raftmft.node.host.settings import Settings
+from raftmft.node.keys.vault import Vault
+from raftmft.node.runtime.backoff import delay_ms
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.state import ReplicatedState
+from raftmft.text.amounts import duration_of
+from raftmft.text.display import clipped
+
+log = logging.getLogger(__name__)
+
+MAX_WAITING = 128
+"""The limit on clients that wait for a verdict. Each occupies one of a worker's limited concurrent requests."""
+MAX_RUNNING = 64
+"""The limit on pending files that are being inspected."""
+LOOK_EVERY_S, PAUSE_S, MAX_DELAY_S, SETTLE_LIMIT_S = 1.0, 0.05, 300.0, 10.0
+
+
+class InspectionRunner:
+    """Inspects uploads. `living` returns the live members that store chunks.
+
+    `on_result(rule, version, error)` is called without an error when a rule's inspectors reach a verdict, and with one
+    when their failure makes a waiting client's upload fail.
+    """
+
+    def __init__(self, me: str, state: ReplicatedState, epoch: Epoch, vault: Vault, contents: Contents,
+                 settings: Settings, living: Callable[[], list[str]]) -> None:
+        self._me, self._machine, self._epoch, self._living = me, state.machine, epoch, living
+        self._vault, self._contents, self._settings = vault, contents, settings
+        self._slots: WeakValueDictionary[str, trio.CapacityLimiter] = WeakValueDictionary()
+        self._waiting = 0
+        self._running: set[int] = set()
+        self._backoff: dict[int, tuple[int, float]] = {}  # (failures, time of the next attempt)
+        self._wake = trio.Event()
+        self.on_result: Callable[[str, int, str], None] = lambda rule, version, error: None
+        state.subscribe(lambda *_: self._backoff.clear(), (RuleSet, PlanStep))
+        state.subscribe(self._applied)
+        state.on_installed(lambda: self._wake.set())
+
+    # --- while a client waits --------------------------------------------------------------------
+    async def verdict(self, case: Case) -> Verdict:
+        """Returns the verdict within the sum of the inspectors' timeouts. Raises RaftmftError if too many wait."""
+        if case.rules and self._waiting >= MAX_WAITING:
+            raise RaftmftError("too many files are waiting for inspection; try again later")
+        self._waiting += 1
+        try:
+            return await self.judge(case, is_awaited=True)
+        finally:
+            self._waiting -= 1
+
+    def is_pending(self, user: str, path: Path) -> bool:
+        """Returns whether `settled` has anything to wait for."""
+        return self._machine.inspection.pending.own(user, path) is not None
+
+    async def settled(self, user: str, path: Path) -> None:
+        """Waits briefly for the verdict on the user's pending file, because clients reopen files right after CLOSE."""
+        if self._waiting < MAX_WAITING and self.is_pending(user, path):
+            self._waiting += 1
+            try:
+                with trio.move_on_after(SETTLE_LIMIT_S):
+                    while self.is_pending(user, path):
+                        await trio.sleep(PAUSE_S)
+            finally:
+                self._waiting -= 1
+
+    # --- pending files ---------------------------------------------------------------------------
+    async def run(self) -> None:
+        """Inspects pending files until cancelled. It does not poll while there are none."""
+        async with trio.open_nursery() as nursery:
+            while True:
+                self._wake = trio.Event()
+                owners, living, now = self._machine.inspection.pending.owners(), self._living(), trio.current_time()
+                self._backoff = {number: when for number, when in self._backoff.items() if number in owners}
+                for number, member in owners.items():
+                    owner = member if member in living or not living else living[number % len(living)]
+                    if (owner == self._me and number not in self._running and len(self._running) < MAX_RUNNING
+                            and self._backoff.get(number, (0, now))[1] <= now):
+                        self._running.add(number)
+                        nursery.start_soon(self._inspect_pending, number)
+                await trio.sleep(PAUSE_S)
+                with trio.move_on_after(LOOK_EVERY_S if owners else math.inf):
+                    await self._wake.wait()
+
+    def _applied(self, *_: object) -> None:
+        held = self._machine.inspection.pending
+        if held.is_stirred:
+            held.is_stirred = False
+            self._wake.set()
+
+    async def _inspect_pending(self, number: int) -> None:
+        inspection = self._machine.inspection
+        with suppress(RaftmftError):
+            await self._epoch.barrier()
+            if (row := inspection.pending.get(number)) is not None:
+                case = inspection.case_of_pending(row)
+                try:  # Without an inspector, nothing reads the content, and a lost file could replace a good one.
+                    await self._contents.require(case.content, f"held file {number}")
+                except RaftmftError as error:
+                    verdict = Verdict((), "storage", str(error), is_doubt=True)
+                else:
+                    verdict = await self.judge(case)
+                if not verdict.is_doubt or verdict.text != row.error:
+                    await self._epoch.execute(HeldVerdict(number, verdict))
+        failures = self._backoff.get(number, (0, 0.0))[0] + 1  # Dropped once the file is not pending.
+        self._backoff[number] = failures, trio.current_time() + min(delay_ms(failures) / 1000, MAX_DELAY_S)
+        self._running.discard(number)
+        self._wake.set()
+
+    # --- inspectors ------------------------------------------------------------------------------
+    async def judge(self, case: Case, *, is_awaited: bool = False) -> Verdict:
+        """Runs the case's inspectors. Time spent in their queue counts toward the timeout only if `is_awaited`."""
+        for rule in case.rules:
+            verdict = await self._refusal(case, rule, is_awaited)
+            if verdict is None or not verdict.is_doubt:
+                self.on_result(rule.name, rule.version, "")
+            elif is_awaited:
+                self.on_result(rule.name, rule.version, verdict.reason or "no verdict")
+            if verdict is not None:
+                return verdict
+        return Verdict(tuple(rule.version for rule in case.rules))
+
+    async def _refusal(self, case: Case, rule: Rule, is_awaited: bool) -> Verdict | None:
+        """Returns None if the rule accepts the file, and otherwise a refusal or an inconclusive verdict."""
+        try:
+            for step in range(len(rule.spec["actions"])):
+                await self._inspect(case, rule, step, is_awaited)
+        except (Objection, Failed, RaftmftError, OSError) as error:
+            reason = clipped(str(error).encode(errors="replace").decode())
+            return Verdict((), rule.name, reason, not isinstance(error, Objection))
+        except Exception:  # A crash would stop each member that takes over the file.
+            log.exception("an inspector of rule %s failed with an internal error", rule.name)
+            return Verdict((), rule.name, "internal error; see the member's log", True)
+        return None
+
+    async def _inspect(self, case: Case, rule: Rule, step: int, is_awaited: bool) -> None:
+        machine = self._machine
+        name, _, options = opened(rule.spec["actions"][step], self._vault)
+        kind = INSPECTORS[name]
+        assert kind.perform is not None
+        key = f"{machine.settings.cluster_id[:12]}-inspect-{secrets.token_hex(8)}"
+        facts = placeholder_values(machine, rule.name, {
+            **case.facts, "event": INSPECT, "key": key, "index": machine.applied, "time": now_ms(), "member": self._me})
+        job = Job(key, facts, machine, self._settings, partial(self._contents.read, case.content), _no_write)
+        limit_s = duration_of(options["timeout"])
+        with trio.move_on_after(limit_s if is_awaited else math.inf):  # A client also waits for the queue.
+            async with self._slots_of(rule):
+                with trio.move_on_after(limit_s):
+                    await kind.perform(options, job)
+                    return
+        raise Failed(f"{name} did not finish within {options['timeout']}; find the cause, or increase timeout=")
+
+    def _slots_of(self, rule: Rule) -> trio.CapacityLimiter:
+        slots = self._slots.setdefault(rule.name, trio.CapacityLimiter(1))
+        slots.total_tokens = rule.spec["parallel"]
+        return slots
+
+
+async def _no_write(_path: str, _content: AsyncIterator[bytes]) -> None:
+    raise AssertionError("inspectors must not write files")

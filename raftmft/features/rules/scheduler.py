@@ -1,0 +1,167 @@
+"""Creates the events for schedules, expiries, dead members and failed backups, and reassigns dead members' events.
+
+Each event is proposed with a *mark*, such as the scheduled time. The state machine ignores a mark that it has already
+recorded, so two consecutive leaders cannot create the same event twice.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
+from datetime import UTC, datetime
+from functools import partial
+from itertools import product
+
+import trio
+
+from raftmft.cluster.walks import QUERY_COST, Walk
+from raftmft.core.identity.access.fields import moment_ms
+from raftmft.core.machine.state_machine import Machine
+from raftmft.core.members.certificates import LISTED
+from raftmft.core.paging import paged
+from raftmft.core.rules.actions.commands import TombstonesExpire
+from raftmft.core.rules.commands import EventsTake, Happened
+from raftmft.core.rules.registry import Rule
+from raftmft.core.rules.store import triggers_of
+from raftmft.core.rules.triggers import BACKUP_FAILED, EXPIRY, MEMBER_DOWN, SCHEDULE
+from raftmft.errors import RaftmftError
+from raftmft.features.backup.health import PROBLEMS, health_of
+from raftmft.features.rules.model import runs
+from raftmft.node.host.clock import now_ms
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.timetable import Timetable
+from raftmft.raft.driver import RaftDriver
+from raftmft.wakeups import beat
+
+LOOK_EVERY_S, ENDS_EVERY_S = 1.0, 30.0
+TOMBSTONES_LATE_MS = 5000
+"""Expired tombstones are deleted in batches, about this far apart."""
+UNKNOWN_ZONE_PAUSE_MS = 60_000
+SOON_MS = 14 * 86_400_000
+DEAD_AFTER_S, CUT_OFF_AFTER_S = 3.0, 15.0
+"""Seconds without a Raft acknowledgment until a member's events move: if gossip reports it dead, and otherwise."""
+_EXPIRIES = """SELECT name, (SELECT json_extract(fields, '$.expires') FROM terms WHERE kind = 'user' AND name = u.name),
+    (SELECT json_group_object(fingerprint, expires_ms) FROM user_keys WHERE uid = u.uid AND expires_ms BETWEEN 1 AND ?2)
+    FROM users u WHERE name > ?1 ORDER BY name"""
+
+
+class RuleScheduler:
+    """Runs on every member. Only the leader acts, except that each member checks its own certificates.
+
+    `dead` returns the members that gossip reports dead, with the seconds since their last Raft acknowledgment. `ends_s`
+    returns the expiry times of this host's other certificates, by description.
+    """
+
+    def __init__(self, machine: Machine, epoch: Epoch, driver: RaftDriver, dead: Callable[[], Mapping[str, float]],
+                 ends_s: Callable[[], Mapping[str, float]]) -> None:
+        self._machine, self._epoch, self._driver, self._dead, self._ends_s = machine, epoch, driver, dead, ends_s
+        self._ends_at = float("-inf")
+        self._timetable = Timetable(machine.rules.all.changed_since)
+
+    async def run(self) -> None:
+        """Checks every second until cancelled."""
+        while True:
+            await beat(LOOK_EVERY_S)
+            if self._machine.rules.exist or not self._machine.tombstones.is_empty():
+                with suppress(RaftmftError):  # The next round checks everything again.
+                    await self.look(now_ms())
+
+    async def look(self, now: int) -> None:
+        """Proposes the events that are due at `now`, in Unix milliseconds."""
+        machine, status = self._machine, self._driver.status()
+        leads = status.role == "leader"
+        gone = {member for member, silent_s in self._dead().items() if silent_s >= DEAD_AFTER_S}
+        if leads:
+            if machine.tombstones.has_expired(now - TOMBSTONES_LATE_MS):
+                await self._epoch.execute(TombstonesExpire(now))
+            await self._reassign_events(gone | {member for member, silent_s in status.contacts.items()
+                                                if silent_s >= CUT_OFF_AFTER_S})
+        if machine.settings.is_paused:  # What is still true when the cluster is resumed is reported then.
+            return
+        if machine.rules.has(EXPIRY) and trio.current_time() >= self._ends_at:
+            self._ends_at = trio.current_time() + ENDS_EVERY_S
+            await self._report_expiries(now, leads)
+        if leads and machine.rules.has(SCHEDULE):
+            await self._timetable.visit_due(now, partial(self._start_run, now))
+        else:
+            self._timetable.clear()
+        if leads:
+            await self._report([*self._deaths(gone), *self._backup_problems(now)], Walk())
+
+    async def _report(self, news: Iterable[Happened], walk: Walk) -> None:
+        async for one in walk.over(news, QUERY_COST):
+            if self._machine.events.mark(one.rule, one.subject) != one.mark:
+                await self._epoch.execute(one)
+
+    async def _start_run(self, now: int, name: str) -> int:
+        """Starts a rule's scheduled run if one is due, and returns when to check the rule again, or 0."""
+        rule = self._machine.rules.all.read(name)
+        if rule is None or SCHEDULE not in triggers_of(rule.spec):
+            return 0
+        try:
+            if (run := due_run(self._machine, rule, now)) is None:
+                return runs(rule.spec["schedule"], now)
+        except ValueError:  # A time zone that this host does not know must not stop the node.
+            return now + UNKNOWN_ZONE_PAUSE_MS
+        await self._epoch.execute(run)
+        return now
+
+    def _deaths(self, gone: set[str]) -> Iterator[Happened]:
+        """The mark is 1 while a member is down and 0 otherwise, so every new failure creates an event."""
+        contacts = self._driver.status().contacts
+        for rule in self._machine.rules.on(MEMBER_DOWN):
+            for row in self._machine.members.list():
+                if row.joined and (row.id in gone or (row.id not in self._dead() and contacts.get(row.id, 0) < 1)):
+                    yield Happened(rule.name, MEMBER_DOWN, f"{MEMBER_DOWN} {row.id}", int(row.id in gone),
+                                   f"the member {row.name} is down")
+
+    def _backup_problems(self, now: int) -> Iterator[Happened]:
+        """The mark is 0 while a target does not have a kind of problem, so each problem creates one event.
+
+        Otherwise it is the time at which the target was added, which differs if its name is used again.
+        """
+        rules = self._machine.rules.on(BACKUP_FAILED)
+        for health in health_of(self._machine, now) if rules else ():
+            texts = {problem.kind: problem.text for problem in health.problems}
+            for rule, kind in product(rules, PROBLEMS):
+                yield Happened(rule.name, BACKUP_FAILED, f"{BACKUP_FAILED} {health.target.name} {kind}",
+                               health.target.added_ms if kind in texts else 0, texts.get(kind, ""))
+
+    async def _report_expiries(self, now: int, leads: bool) -> None:
+        machine, walk = self._machine, Walk()
+        ends = {what: int(1000 * end_s) for what, end_s in self._ends_s().items()}
+        if leads:
+            ends |= {f"the certificate of {row.name}": row.not_after_ms for row in machine.certificates.list()
+                     if row.state == LISTED}
+        await self._report(self._expiries(ends, "", now), walk)
+        users = paged(machine.catalog.rows, _EXPIRIES, now + SOON_MS) if leads else ()
+        async for user, until, keys in walk.over(users, 4):
+            ends = {f"the account {user}": moment_ms(until)} if until and until <= _text(now + SOON_MS) else {}
+            ends |= {f"the key {key} of {user}": end for key, end in json.loads(keys).items()}
+            if ends:
+                await self._report(self._expiries(ends, user, now), walk)
+
+    def _expiries(self, ends: Mapping[str, int], user: str, now: int) -> Iterator[Happened]:
+        rules = self._machine.rules
+        for what, end in ends.items():
+            if 0 < end - now < SOON_MS:
+                for rule in rules.matching(EXPIRY, rules.facts(user=user)):
+                    yield Happened(rule.name, EXPIRY, what, end, f"{what} ends at {_text(end)}", user)
+
+    async def _reassign_events(self, gone: set[str]) -> None:
+        here = [row for row in self._machine.members.list() if row.id not in gone]
+        successors = tuple(row.id for row in here if row.stores)
+        for owner in set(self._machine.events.owners()) - {row.id for row in here} if successors else ():
+            await self._epoch.execute(EventsTake(owner, successors))
+
+
+def due_run(machine: Machine, rule: Rule, now: int) -> Happened | None:
+    """Returns the rule's latest scheduled run, unless it has been started. Raises ValueError for an unknown zone."""
+    last, subject = runs(rule.spec["schedule"], now + 1000, back=True), f"{SCHEDULE} {rule.version}"
+    is_due = last > max(rule.since_ms, machine.events.mark(rule.name, subject))
+    return Happened(rule.name, SCHEDULE, subject, last, _text(last)) if is_due else None
+
+
+def _text(moment: int) -> str:
+    return f"{datetime.fromtimestamp(moment // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"

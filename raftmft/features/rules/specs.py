@@ -1,0 +1,198 @@
+"""A rule as the state keeps it. model.py defines its fields and checks them.
+
+Each action is kept as {"line": its line with each secret replaced by HIDDEN, "sealed": those secrets, encrypted}. A
+stored secret is reused only for an unchanged line, so that nobody can send it elsewhere without knowing it. `apply` may
+store an action whose secrets were not available, with an empty "sealed". Such an action fails until they are given:
+its events wait, and an inspection lets no file pass.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Any, NamedTuple, Protocol
+
+from raftmft.cluster.certificates import SealBroken
+from raftmft.core.levels import ELEVENTH, NINTH, SIXTH, TENTH, THIRTEENTH, TWELFTH, not_yet
+from raftmft.core.protocols import level_of_protocols
+from raftmft.core.rules.triggers import BACKUP_FAILED, FILE_LATE, FILE_MISSED, LINK_USED, SCHEDULE, UPLOAD_FAILED
+from raftmft.errors import RaftmftError
+from raftmft.features.rules import inputs
+from raftmft.features.rules.actions.base import Invalid, Kind
+from raftmft.features.rules.model import MAX_ACTIONS, MAX_RULE_BYTES, Action, Rule, check_rule
+from raftmft.node.config.common import references
+from raftmft.node.config.common.references import Reference, Values
+
+Spec = dict[str, Any]
+DEFAULTS: Spec = Rule.defaults()
+OPTIONAL: Spec = {name: DEFAULTS[name] for name in ("protocols", "restorable")}
+"""These defaults are not stored, so that a rule is stored as by earlier versions, and is not seen as changed."""
+HIDDEN = "HIDDEN"
+NO_SECRETS = "its secrets were not available when the rule was applied; give them with raftmft apply or rule set"
+_SEALED_AS = "secrets of an action"
+_LEVEL_OF_TRIGGER = {BACKUP_FAILED: NINTH, UPLOAD_FAILED: TENTH, FILE_MISSED: TENTH, FILE_LATE: TENTH,
+                     LINK_USED: ELEVENTH}
+_PROTOCOL_PLACEHOLDER = re.compile(r"\{\{\s*protocol\s*\}\}")
+_LEVEL_6_OPTIONS = {"file", "exists", "temporary", "ssh_rsa", "mdc", "proxy"}
+"""A member that knows only feature level 5 could not run an action that has one of these."""
+
+
+class Sealer(Protocol):
+    """The part of the vault (node/keys/vault.py) that rules need."""
+
+    async def seal(self, name: str, secret: bytes) -> bytes:
+        """Encrypts a secret."""
+
+    def open(self, name: str, sealed: bytes) -> bytes:
+        """Decrypts a secret."""
+
+
+class Wanted(NamedTuple):
+    """An action as a request gives it. Its `unresolved` secrets are HIDDEN in `action`; each may have a reference.
+
+    `stored` is the stored action that it is known to equal, if the request identifies one.
+    """
+
+    action: Action
+    unresolved: Mapping[str, Reference | None]
+    stored: Spec | None = None
+
+
+async def changed(before: Spec, given: Spec, vault: Sealer, level: int) -> Spec:
+    """Returns the rule `before`, changed by the body of a request. Raises ValueError with one line.
+
+    A line that is given as it is shown keeps its secrets. A secret that begins with @ must be resolved in the body's
+    `secrets`.
+    """
+    fields = Rule.read({name: value for name, value in given.items() if name != "secrets"})
+    wanted = None
+    if "actions" in fields:
+        wanted = [_from_request(line, given.get("secrets", {})) for line in fields["actions"]]
+    return await assembled(before, fields, wanted, vault, level)
+
+
+async def assembled(before: Spec, fields: Spec, wanted: Sequence[Wanted] | None, vault: Sealer, level: int, *,
+                    may_lack_secrets: bool = False) -> Spec:
+    """Returns the rule `before` with these canonical fields and, unless None, these actions. Raises ValueError."""
+    spec = {**DEFAULTS, **before, **fields}
+    if fields.get("schedule") and not spec["on"]:
+        spec["on"] = [SCHEDULE]
+    if not 0 < len(spec["actions"]) <= MAX_ACTIONS:
+        raise Invalid(f"a rule must have 1 to {MAX_ACTIONS} actions, like --do 'webhook url=https://example.com/in'",
+                      "steps")
+    if wanted is not None:
+        unused = list(before.get("actions", ()))
+        spec["actions"] = [one.stored or await _stored(one, _take_same(one.action, unused, before.get("actions", ())),
+                                                       vault, may_lack_secrets) for one in wanted]
+    actions = [Action.parse(action["line"]) for action in spec["actions"]]
+    for action in actions:
+        check_level(action, level)
+    for trigger, needed in _LEVEL_OF_TRIGGER.items():
+        if level < needed and trigger in spec["on"]:
+            raise ValueError(f"the trigger {trigger}: {not_yet(needed, level)}")
+    if spec["protocols"] and level < (needed := max(ELEVENTH, level_of_protocols(spec["protocols"]))):
+        raise ValueError(f"the condition protocols: {not_yet(needed, level)}")
+    if level < THIRTEENTH and spec["restorable"] != OPTIONAL["restorable"]:
+        raise ValueError(f"the setting restorable: {not_yet(THIRTEENTH, level)}")
+    check_rule(spec, actions)
+    for name, default in OPTIONAL.items():
+        if spec[name] == default:
+            del spec[name]
+    inputs_of(spec)
+    if len(json.dumps(spec)) > MAX_RULE_BYTES:
+        raise ValueError(f"a rule can have at most {MAX_RULE_BYTES} bytes; split it into two rules")
+    return spec
+
+
+def check_level(action: Action, level: int) -> None:
+    """Raises ValueError if the action, or one of its options, needs a higher feature level."""
+    if level < TENTH and action.name == "report":
+        raise ValueError(f"the action report: {not_yet(TENTH, level)}")
+    if level < ELEVENTH and any(_PROTOCOL_PLACEHOLDER.search(value) for value in action.given.values()):
+        raise ValueError(f"the placeholder protocol: {not_yet(ELEVENTH, level)}")
+    if level < TWELFTH and "connection" in action.given:
+        raise ValueError(f"{action.name} connection=: {not_yet(TWELFTH, level)}")
+    if level < SIXTH and (newer := sorted(_LEVEL_6_OPTIONS & action.given.keys())):
+        raise ValueError(f"{action.name} {newer[0]}=: {not_yet(SIXTH, level)}")
+
+
+def opened(stored: Spec, vault: Sealer | None = None) -> tuple[str, Kind, dict[str, str]]:
+    """Returns an action's name, kind and all options; the secrets only with a vault. Raises as Vault.open."""
+    action = Action.parse(stored["line"])
+    if vault is not None and action.secrets:
+        action = action.changed(_secrets_of(stored, vault))
+    return action.name, action.kind, action.options()
+
+
+def lacks_secrets(stored: Spec) -> bool:
+    """Whether the action was stored without the secrets that its line names."""
+    return not stored["sealed"] and HIDDEN in stored["line"] and bool(Action.parse(stored["line"]).secrets)
+
+
+def inputs_of(spec: Spec) -> list[int]:
+    """For each action, the step whose result it works on, or 0 for the event's file. Raises ValueError."""
+    return inputs.input_steps([(name, options) for name, _, options in map(opened, spec["actions"])])
+
+
+def warnings_of(spec: Spec, vault: Sealer) -> list[str]:
+    """Lines about what is valid but probably not meant. None while this member cannot open the rule's secrets."""
+    try:
+        actions = [opened(action, vault) for action in spec["actions"]]
+    except RaftmftError:
+        return []
+    return [*(f"{name}: {line}" for name, kind, options in actions for line in kind.warnings(options)),
+            *inputs.warnings([(name, options) for name, _, options in actions])]
+
+
+def _from_request(line: str, values: Values) -> Wanted:
+    action = Action.parse(line)
+    resolved = {}
+    for option, value in action.secrets.items():
+        if (reference := references.in_option(value)) is None:
+            continue
+        if not isinstance(values.get(reference.key), str):
+            raise ValueError(f"{action.name}: {option}= begins with @, but only the command line reads @FILE; enter "
+                             "the secret itself, or use raftmft rule add or rule set, which also take a secret that "
+                             "begins with @ from a file")
+        resolved[option] = values[reference.key]
+    hidden = [option for option, value in action.secrets.items() if value == HIDDEN]
+    return Wanted(action.changed(resolved), dict.fromkeys(hidden))
+
+
+def _hidden(action: Action) -> Action:
+    return action.changed(dict.fromkeys(action.secrets, HIDDEN))
+
+
+def _take_same(action: Action, unused: list[Spec], every: Sequence[Spec]) -> Spec | None:
+    """Finds the stored action with the same line. Equal lines may have different secrets, so they are used in order."""
+    shown = _hidden(action)
+    same = next((stored for stored in (*unused, *every) if Action.parse(stored["line"]) == shown), None)
+    if same in unused:
+        unused.remove(same)
+    return same
+
+
+async def _stored(wanted: Wanted, same: Spec | None, vault: Sealer, may_lack_secrets: bool) -> Spec:
+    action, unresolved = wanted.action, wanted.unresolved
+    known = {option: value for option, value in action.secrets.items() if option not in unresolved}
+    if same is not None:
+        if not known or (unresolved and lacks_secrets(same)):
+            return same
+        with suppress(SealBroken):
+            if known.items() <= _secrets_of(same, vault).items():
+                return same
+    if unresolved and not may_lack_secrets:
+        sources = [f"{option}= from {reference}" for option, reference in unresolved.items() if reference]
+        raise ValueError(f"{action.name}: give its secrets again when you change it"
+                         + (f"; provide {', and '.join(sources)}" if sources else ""))
+    action.check(has_secrets=not unresolved)
+    sealed = await vault.seal(_SEALED_AS, json.dumps(known).encode()) if known and not unresolved else b""
+    return {"line": _hidden(action).line, "sealed": sealed.hex()}
+
+
+def _secrets_of(stored: Spec, vault: Sealer) -> dict[str, str]:
+    if not stored["sealed"]:
+        raise SealBroken(NO_SECRETS)
+    return dict(json.loads(vault.open(_SEALED_AS, bytes.fromhex(stored["sealed"]))))

@@ -1,0 +1,73 @@
+"""Finds the reasons why a link that works for its owner may not work for its recipient.
+
+Nothing is resolved or contacted: a firewall, or a public name with a private address, goes unnoticed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from urllib.parse import urlsplit
+
+from raftmft.core.identity.access.fields import REQUEST, moment_ms
+from raftmft.core.identity.access.permissions import Principal
+from raftmft.core.identity.credentials.bans import parse_host
+from raftmft.core.links.records import ShareLink
+from raftmft.core.machine.state_machine import Machine
+from raftmft.core.options import HTTPS_PROXIES_KEY, PUBLIC_URL_KEY
+from raftmft.core.state import Refuse
+from raftmft.features.share_links.mailer import NO_SERVER, mail_action
+from raftmft.node.host.clock import now_ms
+from raftmft.node.host.settings import Settings
+from raftmft.text.display import clipped
+
+_INTERNAL_DOMAINS = (".localhost", ".local", ".localdomain", ".internal", ".intranet", ".lan", ".corp", ".home",
+                     ".home.arpa", ".svc")
+_EVERYWHERE = frozenset({"*", "0.0.0.0/0"})
+
+
+def warnings_of(machine: Machine, settings: Settings, link: ShareLink, origin: str = "") -> list[str]:
+    """Returns one line for each reason. `origin` is the URL at which the owner reaches the server, if it is known."""
+    if machine.share_links.records.status(link, now_ms()):
+        return []
+    return [*_of_account(machine, link), *_of_server(machine, settings, origin)]
+
+
+def _of_account(machine: Machine, link: ShareLink) -> Iterator[str]:
+    profile, namespace = machine.profiles.of(link.user), machine.namespace
+    if networks := [text for text in profile.each("networks") if _EVERYWHERE.isdisjoint(text.split(","))]:
+        yield (f"the link works only from the networks in which {link.user} may log in "
+               f"({clipped(' and '.join(networks))}); an administrator can allow others")
+    if hours := profile.each("hours"):
+        yield f"the link works only during the login hours of {link.user} ({clipped(' and '.join(hours))})"
+    if (expires := profile.own.get("expires")) and moment_ms(expires) < link.expires_ms:
+        yield f"the link stops working early, because the account of {link.user} expires at {expires}"
+    if link.emails and mail_action(machine) is None:
+        yield NO_SERVER
+    if link.kind == REQUEST:
+        owner = Principal(0, "", "", link.uid, link.user, read_only=0, enabled=1)
+        try:
+            namespace.quota(owner, namespace.tree_of(link.inode)).check(1, 1)
+        except Refuse:
+            yield "the link accepts no files, because the quota is used up; remove some files"
+
+
+def _of_server(machine: Machine, settings: Settings, origin: str) -> Iterator[str]:
+    if not (url := machine.options.get(PUBLIC_URL_KEY) or origin):
+        yield f"the link has the address that its owner used, which may be internal; set the option {PUBLIC_URL_KEY}"
+    elif host := _internal_host(url):
+        yield (f"the address {clipped(host)} cannot be reached from the internet; an administrator can set a public "
+               f"one in the option {PUBLIC_URL_KEY}")
+    elif settings.https_port and not settings.https_certificate and not machine.options.get(HTTPS_PROXIES_KEY):
+        yield ("the server uses the cluster's own certificate, which visitors' browsers do not trust; an administrator "
+               "can set https_certificate")
+
+
+def _internal_host(url: str) -> str:
+    """Returns the host of a URL if it is a loopback or private address, or a name that only a local resolver knows."""
+    try:
+        host = (urlsplit(url).hostname or "").rstrip(".")
+    except ValueError:  # the client chooses its Host header
+        return url
+    if (address := parse_host(host)) is not None:
+        return "" if address.is_global else host
+    return host if "." not in host or host.endswith(_INTERNAL_DOMAINS) else ""

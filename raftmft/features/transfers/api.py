@@ -1,0 +1,114 @@
+"""Admin API operations that list uploads and downloads, and show the timeline of a file."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from raftmft.core.audit.formats import iso
+from raftmft.core.audit.removed import Removed
+from raftmft.core.outcome import Code
+from raftmft.features.audit.api import REMOVED, removal
+from raftmft.features.transfers.model import (
+    DEFAULT_LIMIT,
+    KINDS,
+    MAX_LIMIT,
+    RESULTS,
+    Completeness,
+    Step,
+    Transfer,
+    TransferQuery,
+    parse_id,
+)
+from raftmft.features.transfers.service import Transfers
+from raftmft.node.api.fields import Field, limit_field
+from raftmft.node.api.operations import V1, Call, Operation
+from raftmft.node.runtime.errors import BadRequest, Rejected
+from raftmft.node.runtime.state import ReplicatedState
+from raftmft.text.display import clipped
+
+MAX_GLOB_CHARS = 1024
+TRANSFER = {"id": str, "kind": str, "time": str, "user": str, "name": str, "path": str, "location": str,
+            "size": (int, None), "digest": (str, None), "result": str, "reason": str, "detail": str, "times": int,
+            "delivery": str, "address": str, "client": str, "member": str, "session": (int, None), "protocol": str,
+            "link": (int, None)}
+STEP = {"time": str, "index": int, "step": str, "text": str, "state": str, "user": str, "location": str,
+        "address": str, "client": str, "rule": str, "event": (int, None), "transfer": (str, None)}
+_COMPLETENESS = {"indexing": ({"done": int, "total": int, "error": str}, None), "warnings": [str],
+                 "indexed_since": (str, None), **REMOVED}
+ID = Field("id", "text", "the transfer's id", most=64)
+_FILTERS = (
+    Field("user", "text", "only transfers of this user"),
+    Field("name", "text", "only files whose name matches this glob, or whose path does if it has a slash; case is "
+                          "ignored", most=MAX_GLOB_CHARS),
+    Field("kind", "text", "only uploads or only downloads", choices=KINDS),
+    Field("result", "text", "only transfers with this result", choices=RESULTS),
+    Field("failed", "flag", "only transfers that have failed, or whose delivery by a rule has failed"),
+    Field("folder", "text", "only transfers in this shared folder"),
+    Field("since", "time", "only transfers at or after this time"),
+    Field("until", "time", "only transfers before this time"),
+    Field("before", "text", "the value of `next` in the previous response", most=64),
+    limit_field("transfers", DEFAULT_LIMIT, MAX_LIMIT),
+)
+
+
+def no_such_transfer(transfer_id: str, removed: Removed) -> Rejected:
+    """Returns the error for an id that names no transfer."""
+    if (parsed := parse_id(transfer_id)) and removed.affects(parsed[0] - 1):
+        return Rejected(Code.NOT_FOUND, f"there is no transfer {transfer_id}: {removed.notice}; look in an older "
+                                        "export or backup")
+    return Rejected(Code.NOT_FOUND, f"there is no transfer {clipped(transfer_id, 64)}; see raftmft transfer list")
+
+
+class TransfersApi:
+    """The operations behind `raftmft transfer list` and `show`. Like the audit log, they are closed to managers."""
+
+    def __init__(self, state: ReplicatedState, transfers: Transfers) -> None:
+        self._machine, self._transfers = state.machine, transfers
+
+    def operations(self) -> list[Operation]:
+        """Returns the operations."""
+        return [
+            Operation("GET", f"{V1}/transfers", "List uploads and downloads with their results, newest first",
+                      self._list, {"transfers": [TRANSFER], "next": (str, None), **_COMPLETENESS}, query=_FILTERS),
+            Operation("GET", f"{V1}/transfers/{{id}}", "Show a transfer and the timeline of its file", self._show,
+                      {**TRANSFER, "locations": [str], "more": bool, "timeline": [STEP], **_COMPLETENESS}, where=(ID,)),
+        ]
+
+    async def _list(self, call: Call) -> Any:
+        query = {name: value for name, value in call.query.items() if value != ""}
+        if "before" in query and parse_id(query["before"]) is None:
+            raise BadRequest(f"before must be the id of a transfer, such as 1234, not '{clipped(query['before'])}'")
+        if "folder" in query:
+            query["folder"] = query["folder"].strip("/:")
+        page = await self._transfers.page(TransferQuery(**query))
+        members = self._member_names()
+        return {"transfers": [_row(transfer, members) for transfer in page.transfers], "next": page.next,
+                **_completeness(page.completeness), **removal(self._machine.audit.removed, query)}
+
+    async def _show(self, call: Call) -> Any:
+        if (timeline := await self._transfers.timeline(call.path["id"])) is None:
+            raise no_such_transfer(call.path["id"], self._machine.audit.removed)
+        # A download's timeline lacks the upload if that was removed.
+        removed = self._machine.audit.removed if timeline.steps[0].step == "downloaded" else Removed()
+        return {**_row(timeline.transfer, self._member_names()), "locations": timeline.locations, "more": timeline.more,
+                "timeline": [_step(step) for step in timeline.steps], **_completeness(timeline.completeness),
+                **removal(removed, {})}
+
+    def _member_names(self) -> dict[str, str]:
+        return {member.id: member.name for member in self._machine.members.list()}
+
+
+def _row(transfer: Transfer, members: dict[str, str]) -> dict[str, Any]:
+    shown = {"time": iso(transfer.time_ms), "member": members.get(transfer.member, transfer.member)}
+    return {key: shown[key] if key in shown else getattr(transfer, key) for key in TRANSFER}
+
+
+def _step(step: Step) -> dict[str, Any]:
+    shown = {"time": iso(step.time_ms), "index": step.raft_index}
+    return {key: shown[key] if key in shown else getattr(step, key) for key in STEP}
+
+
+def _completeness(completeness: Completeness) -> dict[str, Any]:
+    progress, since_ms = completeness.indexing, completeness.indexed_since_ms
+    return {"indexing": progress._asdict() if progress else None, "warnings": list(completeness.warnings),
+            "indexed_since": None if since_ms is None else iso(since_ms)}

@@ -1,0 +1,162 @@
+"""Search blocks, which answer every combination of filters without a B-tree for each.
+
+A block describes the transfers whose keys are in one range of BLOCK_RECORDS. It has their names as the lines of one
+text, sorted into *sections* by class (kind and result), folder and user. A search picks the sections that match these
+filters, and scans only their part of the text, at the speed of `str.find`. The cost is therefore about the same whether
+the values are rare, absent, or common but never together. A second block of the same range has the paths.
+
+A block is stored again after each batch that has changed one of its transfers. The block at the end of the log is not
+stored, but built for each search.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+import struct
+from array import array
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator
+from functools import lru_cache
+from itertools import product
+from typing import NamedTuple
+from zlib import crc32
+
+from raftmft.features.transfers.database import start_of
+from raftmft.features.transfers.globs import Glob
+from raftmft.features.transfers.model import FAILED, KINDS, RESULTS, TransferQuery, folder_of
+
+BLOCK_RECORDS = 4096
+NAMES, PATHS = 0, 1
+_CLASSES = {combination: number for number, combination in enumerate(product(KINDS, RESULTS, (False, True)))}
+"""The number of each (kind, result, whether the delivery has failed)."""
+_KEY = struct.Struct("=Q")
+_USER_BITS, _FOLDER_BITS = 32, 24
+_USER_OFFSET = _KEY.pack(1).index(1) // 4 * 4
+
+
+class Block(NamedTuple):
+    """`keys` has the key of each section, in order. `starts` has two numbers for each section and for the end: the
+    position of the newline before its first line, and the number of that line. `rows` has the transfer of each line,
+    relative to the block.
+    """
+
+    keys: bytes
+    starts: bytes
+    rows: bytes
+    text: str
+
+
+def update(db: sqlite3.Connection, before: int, records: int, changed: Iterable[int]) -> None:
+    """Stores the complete blocks that are new or have a changed transfer, after a batch from `before` to `records`."""
+    first, complete = start_of(db).records // BLOCK_RECORDS, (records + 1) // BLOCK_RECORDS
+    for number in sorted({*range((before + 1) // BLOCK_RECORDS, complete), *(no // BLOCK_RECORDS for no in changed)}):
+        if first <= number < complete:
+            entries = _entries(db, number)
+            for field in (NAMES, PATHS):
+                db.execute("REPLACE INTO blocks VALUES (?,?,?,?,?,?)", (field, number, *_build(entries, field)))
+
+
+class BlockSearch:
+    """Finds the candidates for a query. Users and folders are compared by their hashes, so the caller must check them.
+    """
+
+    def __init__(self, query: TransferQuery) -> None:
+        self._classes = [number for (kind, result, is_undelivered), number in _CLASSES.items()
+                         if query.kind in (None, kind) and query.result in (None, result)
+                         and (not query.failed or result == FAILED or is_undelivered)]
+        self._user = None if query.user is None else struct.pack("=I", _user_hash(query.user))
+        self._folder = None if query.folder is None else _folder_hash(query.folder)
+        pattern = query.name or ""
+        self._field = PATHS if "/" in pattern else NAMES
+        is_relative = self._field == PATHS and not pattern.startswith(("/", "*"))
+        self._glob = Glob("*/" * is_relative + pattern) if pattern.strip("*") else None
+
+    def candidates(self, db: sqlite3.Connection, low: int, high: int) -> Iterator[int]:
+        """Yields the keys of the transfers that may match, with low <= key < high, newest first."""
+        for number in range((high - 1) // BLOCK_RECORDS, low // BLOCK_RECORDS - 1, -1):
+            where = (self._field, number)
+            row = db.execute("SELECT rowid, keys FROM blocks WHERE field = ? AND block = ?", where).fetchone()
+            block = None if row else _build(_entries(db, number), self._field)
+            if not (sections := self._sections(block.keys if block else row[1])):
+                continue
+            block = block or Block(row[1], *db.execute(
+                f"SELECT starts, rows, {'text' if self._glob else 'NULL'} FROM blocks WHERE rowid = ?",
+                row[:1]).fetchone())
+            found = sorted((number * BLOCK_RECORDS + one for one in self._rows(block, sections)), reverse=True)
+            yield from (no for no in found if low <= no < high)
+
+    def _sections(self, packed: bytes) -> list[tuple[int, int]]:
+        """Returns the ranges of the matching sections."""
+        keys, ranges = memoryview(packed).cast("Q"), []
+        if self._user is None:
+            for number in self._classes:
+                low = _key(number, self._folder or 0, 0)
+                high = _key(number + 1, 0, 0) if self._folder is None else low + (1 << _USER_BITS)
+                ranges.append((bisect_left(keys, low), bisect_left(keys, high)))
+            return [(first, end) for first, end in ranges if first < end]
+        at = -1
+        while (at := packed.find(self._user, at + 1)) >= 0:
+            section, offset = divmod(at, _KEY.size)
+            number, folder = divmod(keys[section] >> _USER_BITS, 1 << _FOLDER_BITS)
+            if offset == _USER_OFFSET and number in self._classes and self._folder in (None, folder):
+                ranges.append((section, section + 1))
+        return ranges
+
+    def _rows(self, block: Block, sections: list[tuple[int, int]]) -> set[int]:
+        starts, rows = memoryview(block.starts).cast("I"), memoryview(block.rows).cast("H")
+        found: set[int] = set()
+        for first, end in sections:
+            start, line = starts[2 * first], starts[2 * first + 1]
+            if self._glob is None:
+                found.update(rows[line:starts[2 * end + 1]])
+                continue
+            for position in sorted(self._glob.lines(block.text, start, starts[2 * end])):
+                line += block.text.count("\n", start, position)
+                start = position
+                found.add(rows[line])
+        return found
+
+
+def _key(number: int, folder: int, user: int) -> int:
+    return (number << _FOLDER_BITS | folder) << _USER_BITS | user
+
+
+def _user_hash(user: str) -> int:
+    return crc32(user.encode("utf-8", "replace"))
+
+
+def _folder_hash(folder: str | None) -> int:
+    return 0 if folder is None else _user_hash(folder) >> (32 - _FOLDER_BITS) | 1
+
+
+@lru_cache(maxsize=4096)
+def _section_key(kind: str, result: str, is_undelivered: bool, folder: str | None, user: str) -> int:
+    return _key(_CLASSES[kind, result, is_undelivered], _folder_hash(folder), _user_hash(user))
+
+
+def _entries(db: sqlite3.Connection, number: int) -> list[tuple[int, int, str, str | None, str | None]]:
+    """Returns (section key, row, path, alias, label) for the transfers of a block, sorted."""
+    first = number * BLOCK_RECORDS
+    return sorted([
+        (_section_key(kind, result, delivery == FAILED, label and folder_of(label), user), no - first, path, alias,
+         label)
+        for no, kind, result, delivery, user, path, alias, label in db.execute(
+            "SELECT no, kind, result, delivery, user, path, alias, label FROM transfers "
+            "WHERE no >= ? AND no < ? AND merged IS NULL", (first, first + BLOCK_RECORDS))])
+
+
+def _build(entries: list[tuple[int, int, str, str | None, str | None]], field: int) -> Block:
+    keys, starts, rows = array("Q"), array("I"), array("H")
+    lines, position, last_key = [""], 0, -1
+    for key, row, path, alias, label in entries:
+        if key != last_key:
+            keys.append(last_key := key)
+            starts.extend((position, len(rows)))
+        for text in (path, alias, label) if field == PATHS else (path, alias):
+            if text is not None:
+                line = (text if field == PATHS else text[text.rfind("/") + 1:]).lower().replace("\n", " ")
+                lines.append(line)
+                rows.append(row)
+                position += len(line) + 1
+    starts.extend((position, len(rows)))
+    return Block(keys.tobytes(), starts.tobytes(), rows.tobytes(), "\n".join(lines) + "\n")

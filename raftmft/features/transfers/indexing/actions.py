@@ -1,0 +1,84 @@
+"""Interprets `action` records: adds each attempt to its file's timeline, and derives the transfer's `delivery`."""
+
+from __future__ import annotations
+
+from raftmft.core.audit.kinds import GAVE_UP, SUCCEEDED, ActionResult, ActionStep
+from raftmft.features.transfers.indexing.places import next_move
+from raftmft.features.transfers.indexing.values import DONE, FAILED, RETRYING
+from raftmft.features.transfers.indexing.writer import Record, Writer
+
+MAX_MOVES_FOLLOWED = 16
+_RUNNING = ""
+_WORST_FIRST = (FAILED, RETRYING, _RUNNING, DONE)
+
+
+class Actions:
+    """The handler. The first attempt of an event decides which file it is about, and `events` remembers that."""
+
+    def __init__(self, writer: Writer) -> None:
+        self._writer, self._db = writer, writer.db
+
+    def attempted(self, record: Record) -> None:
+        """Handles `action`."""
+        if (step := ActionStep.parse(record.target or "")) is None or not record.path:
+            return
+        known = self._db.execute("SELECT owner, transfer FROM events WHERE id = ?", (step.event,)).fetchone()
+        owner, transfer = known or self._cause(record.path, step.cause)
+        if not owner:
+            return
+        result, rule = ActionResult.parse(record.outcome), record.user.removeprefix("rule:")
+        self._claim_copy(record, owner)
+        self._writer.attach_scan(owner, record, record.path)
+        outcome = "ok" if result.state == SUCCEEDED else FAILED if result.state == GAVE_UP else RETRYING
+        self._writer.step(owner, record, f"action {outcome}", record.path, detail=_sentence(rule, step, result),
+                          event=step.event)
+        state = outcome if outcome != "ok" else DONE if step.step >= step.steps else _RUNNING
+        self._db.execute("INSERT OR REPLACE INTO events VALUES (?,?,?,?)", (step.event, owner, transfer, state))
+        self._update_delivery(transfer)
+
+    def _cause(self, location: str, cause: int) -> tuple[int, int]:
+        """Returns the transfer whose timeline has the file, and the transfer that caused the event. Both may be 0."""
+        report = self._db.execute("SELECT no FROM reports WHERE idx = ? AND location = ?", (cause, location)).fetchone()
+        if report is not None:
+            return report[0], report[0]
+        place = self._writer.places.last(location, cause)
+        moved: str | None = location
+        after = cause
+        for _ in range(MAX_MOVES_FOLLOWED):  # the event has the location that the file had at the time
+            if moved is None or (move := next_move(self._db, moved, after)) is None:
+                break
+            moved, after = move.apply(moved), move.idx
+        if moved != location:
+            place = self._writer.places.last(moved, cause) if moved else None
+        place = place or self._writer.places.last(location)
+        upload = place.upload if place else 0
+        name = location[location.rfind("/"):]
+        for download, path in self._db.execute(
+                "SELECT no, path FROM transfers WHERE upload = ? AND idx = ? AND result = 'ok'", (upload, cause)):
+            if path.endswith(name):
+                return upload or download, download
+        return upload, upload
+
+    def _claim_copy(self, record: Record, owner: int) -> None:
+        """Corrects the original of a copy in the same entry. Its source may have been overwritten since the event."""
+        if (copy := self._writer.take_note(record, "copy")) is None or copy[1] == owner:
+            return
+        no, guess, target = copy
+        if not self._db.execute("UPDATE OR REPLACE steps SET owner = ? WHERE owner = ? AND no >= ? AND what != "
+                                "'replaced'", (owner, guess, no)).rowcount:
+            self._writer.step(owner, record._replace(no=no), "copied", target)
+        if (place := self._writer.places.current(target)) is not None:
+            self._writer.places.update(place._replace(upload=owner))
+
+    def _update_delivery(self, transfer: int) -> None:
+        worst = next(state for state in _WORST_FIRST if self._db.execute(
+            "SELECT 1 FROM events WHERE transfer = ? AND state = ? LIMIT 1", (transfer, state)).fetchone())
+        if self._writer.columns(transfer, "delivery") != (worst,):
+            self._writer.change(transfer, delivery=worst)
+
+
+def _sentence(rule: str, step: ActionStep, result: ActionResult) -> str:
+    which = f", action {step.step} of {step.steps}" if step.steps > 1 else ""
+    attempt = f", attempt {step.attempt}" if step.attempt > 1 or result.state != SUCCEEDED else ""
+    ending = {SUCCEEDED: "succeeded", GAVE_UP: "failed"}.get(result.state, "failed and will be retried")
+    return f"Rule {rule}{which}{attempt}: {step.action} {ending}" + (result.answer and f": {result.answer}")

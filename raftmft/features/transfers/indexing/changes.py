@@ -1,0 +1,148 @@
+"""Interprets the records that rename, copy, delete or restore files, by clients, by rules and by retention."""
+
+from __future__ import annotations
+
+import re
+
+from raftmft.core.audit.kinds import Failure
+from raftmft.core.command import TENTH
+from raftmft.features.transfers.indexing.downloads import Downloads
+from raftmft.features.transfers.indexing.places import Move, Place, mark_of
+from raftmft.features.transfers.indexing.uploads import Uploads
+from raftmft.features.transfers.indexing.writer import Record, Writer
+from raftmft.text.amounts import size_text
+
+_VERSION = re.compile(r"(kept|purged) version (\d+)")
+
+
+def is_of_rule(record: Record) -> bool:
+    """Returns whether a rule made the change. The paths of such a record are locations."""
+    return record.session is None and record.user.startswith("rule:")
+
+
+class Changes:
+    """The handlers."""
+
+    def __init__(self, writer: Writer, uploads: Uploads, downloads: Downloads) -> None:
+        self._writer, self._places, self._uploads, self._downloads = writer, writer.places, uploads, downloads
+
+    def renamed(self, record: Record) -> None:
+        """Handles `rename`."""
+        writer, (source, target) = self._writer, self._ends(record)
+        if source == target:
+            return
+        writes = writer.session(record).writes
+        if record.path in writes:
+            writes[record.target or ""] = [target, *writes.pop(record.path)[1:]]
+        if (place := self._places.current(source)) is None:
+            self._places.move_directory(
+                Move(source, record.no, record.idx, record.time, record.user, writer.client_of(record), target))
+            return
+        writer.attach_scan(place.upload, record, target)
+        if not is_of_rule(record):
+            self._uploads.renamed(record, place.upload, source, target)
+        is_in_place = source.rpartition("/")[0] == target.rpartition("/")[0]
+        self._move(record, place, "renamed" if is_in_place else "moved", source, target)
+
+    def linked(self, record: Record) -> None:
+        """Handles `link`."""
+        source, target = self._ends(record)
+        if (place := self._places.current(source)) is not None:
+            self._writer.step(place.upload, record, "linked", target)
+            self._put(record, target, place.upload, place.mark)
+
+    def copied(self, record: Record) -> None:
+        """Handles `copy`. A client's copy is an upload of its own, whereas a rule's copy belongs to the original."""
+        source, target = record.path, record.target or ""
+        if not is_of_rule(record):
+            location = self._writer.mounts.label(record.user, target) or f"/{record.user}{target}"
+            self._writer.step(self._downloads.copied(record), record, "copied by client", location)
+            return
+        same = self._places.with_digest(source, record.digest)
+        place = same or self._places.last(source)
+        upload = place.upload if place else 0
+        # The `action` record that follows from level 10 knows the original better, and may add this step again.
+        self._writer.note(record, "copy", [record.no, upload, target])
+        self._writer.attach_scan(upload, record, target)
+        self._writer.step(upload, record, "converted" if place and not same else "copied", target,
+                          detail=size_text(record.size or 0))
+        self._put(record, target, upload, mark_of(record.digest))
+
+    def removed(self, record: Record) -> None:
+        """Handles `remove`."""
+        location = record.path if is_of_rule(record) else record.location
+        self._writer.session(record).writes.pop(record.path, None)
+        if record.outcome.startswith("no effect") or (place := self._places.current(location)) is None:
+            return
+        if record.outcome.startswith("its final rename was refused"):
+            self._uploads.final_rename_refused(record, place.upload)
+            self._writer.leave(record, place, "discarded", location, record.outcome)
+        else:
+            self._writer.leave(record, place, "deleted", location)
+
+    def operation_failed(self, record: Record) -> None:
+        """Handles `operation_failed`. It is recorded with a delay, so the client may have removed the file since."""
+        if not record.path or (place := self._places.last(record.location)) is None:
+            return
+        failure = Failure.parse(record.outcome)
+        is_rename = failure.detail.startswith("rename to ")
+        if (is_rename and self._uploads.rename_failed(record, place.upload, failure)) or not place.is_gone:
+            self._writer.step(place.upload, record, "refused", record.location, detail=record.outcome)
+
+    def retention(self, record: Record) -> None:
+        """Handles `retention`, whose paths are locations."""
+        outcome, location = record.outcome, record.path
+        if outcome.startswith("refused "):
+            if not self._uploads.refused_by_retention(record):
+                self._writer.note(record, "protected", True)
+        elif outcome.startswith("restored") and record.target:
+            self._restored(record, record.target)
+        elif (version := _VERSION.match(outcome)) is not None:
+            self._version(record, version[1], version[2])
+        elif (place := self._places.current(location)) is None:
+            return
+        elif outcome == "expired":
+            self._writer.leave(record, place, "expired", location)
+        elif outcome == "archived" and record.target:
+            self._move(record, place, "archived", location, record.target)
+        elif outcome.startswith("removed by a restore"):
+            self._writer.leave(record, place, "discarded", location, f"it was {outcome}")
+
+    def tree_removed(self, record: Record, tree: str) -> None:
+        """Handles the removal of a home or shared folder, so that a new one with its name inherits no files."""
+        self._places.move_directory(Move(tree, record.no, record.idx, record.time, record.user, None, None))
+
+    def _restored(self, record: Record, target: str) -> None:
+        if record.size is not None:  # not a directory or a link
+            place = self._places.with_digest(record.path, record.digest, is_gone=True)
+            upload = place.upload if place else 0
+            self._writer.step(upload, record, "restored", target)
+            self._put(record, target, upload, mark_of(record.digest))
+
+    def _version(self, record: Record, what: str, version: str) -> None:
+        """A version is recorded as kept before its file is deleted or replaced, but after it has expired."""
+        place = self._places.with_digest(record.path, record.digest, is_gone=what == "purged")
+        if place is not None and place.is_gone:
+            self._writer.step(place.upload, record, what, record.path, detail=version)
+        elif what == "kept":
+            self._writer.note(record, "kept", [record.path, version])
+
+    def _ends(self, record: Record) -> tuple[str, str]:
+        """Returns the two locations of a rename or link. Below level 10, they may have to be inferred."""
+        source, target, home = record.path, record.target or record.path, f"/{record.user}"
+        if is_of_rule(record):
+            return source, target
+        if (known := self._writer.take_note(record, "locations")) is not None:
+            return known[0], known[1]
+        if self._writer.state.level >= TENTH:
+            return home + source, home + target
+        mounts = self._writer.mounts
+        return mounts.label(record.user, source) or home + source, mounts.label(record.user, target) or home + target
+
+    def _move(self, record: Record, place: Place, what: str, source: str, target: str) -> None:
+        self._places.vacate(place)
+        self._writer.step(place.upload, record, what, target, source=source)
+        self._put(record, target, place.upload, place.mark)
+
+    def _put(self, record: Record, location: str, upload: int, mark: int) -> None:
+        self._writer.arrive(record, location, upload, mark, self._places.current(location))

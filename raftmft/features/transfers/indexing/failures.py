@@ -1,0 +1,86 @@
+"""Makes one row of the several records that can describe a failed transfer.
+
+From feature level 10, each failure has an `upload_failed` or `download_failed` record. The state machine may also write
+a record of its own: `inspect` or `retention` for a refusal, and `partial` or `read_end` when the transfer ends. These
+come in either order. Whichever is first adds the row, and the others complete it.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from raftmft.core.audit.kinds import Failure
+from raftmft.features.transfers.indexing.sessions import LINGER_MS
+from raftmft.features.transfers.indexing.values import FAILED
+from raftmft.features.transfers.indexing.writer import Record, Writer, label_of
+
+REPORT, REFUSAL, ENDING = "report", "refusal", "ending"
+"""The sources of a failure: the record of level 10, a refusal by the state machine, and the end of the transfer."""
+MAX_RECENT = 256
+_SAME_CAUSE = ({"scan result", "unavailable", "error"}, {"retention", "permission"})
+"""A report and a refusal describe the same failure only if their reasons are in one of these sets."""
+
+
+class Failures:
+    """The recent failures of each session, as [kind, path, location, key, time, reason, sources]."""
+
+    def __init__(self, writer: Writer) -> None:
+        self._writer = writer
+
+    def find(self, record: Record, kind: str, source: str, location: str, reason: str) -> list[Any] | None:
+        """Returns the oldest recent failure that a record from this source describes again."""
+        for recent in self._writer.session(record).failures:
+            its_kind, path, its_location, _, time, its_reason, sources = recent
+            if its_kind != kind or source in sources or time < record.time - LINGER_MS:
+                continue
+            has_other_cause = (source != ENDING and sources != [ENDING]
+                               and not any({reason, its_reason} <= reasons for reasons in _SAME_CAUSE))
+            if (path == record.path or its_location == location) and not has_other_cause:
+                return recent
+        return None
+
+    def add(self, record: Record, kind: str, source: str, location: str, failure: Failure, **columns: Any) -> int:
+        """Adds the row of a failed transfer, and returns its key."""
+        no = self._writer.add(record, kind, FAILED, location, reason=failure.reason, detail=failure.detail,
+                              times=failure.times, **columns)
+        recent = self._writer.session(record).failures
+        recent.append([kind, record.path, location, no, record.time, failure.reason, [source]])
+        del recent[:-MAX_RECENT]
+        if source == REPORT:
+            self.reported(record, no)
+        return no
+
+    def complete(self, recent: list[Any], record: Record, source: str, location: str, failure: Failure) -> int:
+        """Adds what a further record knows to the row of a recent failure, and returns the row's key.
+
+        A report has the best reason and path. A refusal has the best detail, because it names the rule.
+        """
+        no, sources = recent[3], recent[6]
+        columns: dict[str, Any] = {}
+        if source == REPORT:
+            self.reported(record, no)
+            columns |= {"reason": failure.reason, "path": record.path, "label": label_of(location)}
+        if source == REFUSAL and REPORT not in sources:
+            columns["reason"] = failure.reason
+        if failure.detail and (source == REFUSAL or (source == REPORT and REFUSAL not in sources)):
+            columns["detail"] = failure.detail
+        if record.size is not None and self._writer.columns(no, "size") == (None,):
+            columns["size"] = record.size
+        if columns:
+            self._writer.change(no, **columns)
+        recent[5] = columns.get("reason", recent[5])
+        sources.append(source)
+        return int(no)
+
+    def reported(self, record: Record, no: int) -> None:
+        """Remembers the transfer that a report is about, because the report may trigger rules."""
+        self._writer.db.execute("INSERT OR REPLACE INTO reports VALUES (?,?,?)", (record.idx, record.location, no))
+
+    def unexplained(self, record: Record, kind: str) -> Failure | None:
+        """Completes the rows that a report describes. Returns the failures in it that have no row yet, or None."""
+        failure = Failure.parse(record.outcome)
+        for times in range(failure.times, 0, -1):
+            if (recent := self.find(record, kind, REPORT, record.location, failure.reason)) is None:
+                return failure._replace(times=times)
+            self.complete(recent, record, REPORT, record.location, failure)
+        return None

@@ -1,0 +1,129 @@
+"""Passes each audit record to its handler.
+
+What a handler does must depend only on the record and on the tables, so that the index is the same however the log was
+divided into batches. The work for one record is bounded, except that it may touch what the same Raft entry touched.
+"""
+
+from __future__ import annotations
+
+import re
+import sqlite3
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+
+from raftmft.core.audit.kinds import (
+    ACTION,
+    CLIENT,
+    DOWNLOAD_FAILED,
+    LOCATIONS,
+    OPERATION_FAILED,
+    PROTOCOL,
+    PULL,
+    UPLOAD_FAILED,
+)
+from raftmft.core.identity.access.permissions import VISITOR_METHOD
+from raftmft.core.options import TEMPORARY_KEY
+from raftmft.features.transfers.indexing.actions import Actions
+from raftmft.features.transfers.indexing.changes import Changes
+from raftmft.features.transfers.indexing.downloads import Downloads
+from raftmft.features.transfers.indexing.failures import Failures
+from raftmft.features.transfers.indexing.uploads import Uploads
+from raftmft.features.transfers.indexing.writer import Record, Writer
+from raftmft.text.temporary_names import TemporaryNames
+
+NONSENSE = (ValueError, TypeError, LookupError, AttributeError, OverflowError)
+"""What an unexpected value in a record or in the file can cause."""
+_ADMIN = re.compile(rf"feature level (?P<level>\d+)|config set {re.escape(TEMPORARY_KEY)}=(?P<names>.*)"
+                    r"|(?P<tree>user|folder) remove (?P<name>[^:]+)", re.DOTALL)
+
+
+class Indexer:
+    """Indexes records within one transaction of the caller's."""
+
+    def __init__(self, db: sqlite3.Connection) -> None:
+        self._writer = writer = Writer(db)
+        failures = Failures(writer)
+        self._uploads, self._downloads = Uploads(writer, failures), Downloads(writer, failures)
+        self._changes = Changes(writer, self._uploads, self._downloads)
+        uploads, downloads, changes = self._uploads, self._downloads, self._changes
+        self._time = 0
+        self._handlers: dict[str, Callable[[Record], None]] = {
+            "login": self._login, CLIENT: self._client, PROTOCOL: self._protocol,
+            "admin": self._admin, "open": self._open,
+            **dict.fromkeys(("logout", "session_expired", "session_killed"), uploads.session_ended),
+            **dict.fromkeys(("mkdir", "rmdir", "setstat"), self._learn_mount), LOCATIONS: self._locations,
+            "publish": uploads.published, "partial": uploads.partial, "inspect": uploads.inspected,
+            UPLOAD_FAILED: uploads.failed, "read_end": downloads.ended, DOWNLOAD_FAILED: downloads.failed,
+            "rename": changes.renamed, "link": changes.linked, "copy": changes.copied, "remove": changes.removed,
+            "retention": changes.retention, OPERATION_FAILED: changes.operation_failed,
+            PULL: uploads.pulled, ACTION: Actions(writer).attempted}
+
+    def add(self, records: Iterable[Record]) -> None:
+        """Indexes the next records of the log."""
+        handlers = self._handlers
+        for record in records:
+            self._time = record.time
+            if (handler := handlers.get(record.kind)) is None:
+                continue
+            try:
+                handler(record)
+            except NONSENSE:  # otherwise, one unexpected record would stop the index for ever
+                self._writer.db.execute("INSERT OR IGNORE INTO skipped VALUES (?)", (record.idx,))
+
+    def assume(self, targets: Iterable[str]) -> None:
+        """Takes the settings from the targets of `admin` records that precede the start of the index."""
+        for match in filter(None, map(_ADMIN.fullmatch, targets)):
+            self._set(match)
+
+    def save(self) -> set[int]:
+        """Stores what is only in memory, before the caller commits. Returns the keys of the transfers that were
+        changed, or were added out of order.
+        """
+        self._writer.save(self._time)
+        return self._writer.changed
+
+    def _login(self, record: Record) -> None:
+        if record.session is not None:
+            self._writer.sessions.begin(record.session)
+            if (record.target or "").startswith(VISITOR_METHOD):
+                self._writer.session(record).link = int(str(record.target).split()[1])
+
+    def _client(self, record: Record) -> None:
+        self._writer.session(record).client = record.target or ""
+
+    def _protocol(self, record: Record) -> None:
+        self._writer.db.execute("UPDATE sessions SET protocol = ? WHERE id = ?",
+                                (record.target, self._writer.client_of(record)))
+
+    def _open(self, record: Record) -> None:
+        self._learn_mount(record)
+        (self._uploads if record.outcome.endswith("to write") else self._downloads).opened(record)
+
+    def _learn_mount(self, record: Record) -> None:
+        if record.session is not None and (record.kind == "open" or record.label):
+            self._writer.mounts.learn(record.user, record.path, record.label)
+
+    def _locations(self, record: Record) -> None:
+        self._writer.note(record, "locations", [record.path, record.target])
+
+    def _admin(self, record: Record) -> None:
+        if (match := _ADMIN.fullmatch(record.target or "")) is None:
+            return
+        writer = self._writer
+        if match["tree"] == "user":
+            self._changes.tree_removed(record, f"/{match['name']}")
+            writer.mounts.forget(match["name"])
+            writer.db.execute("DELETE FROM partials WHERE user = ?", (match["name"],))
+        elif match["tree"]:
+            self._changes.tree_removed(record, f"/:{match['name']}")
+        else:
+            self._set(match)
+
+    def _set(self, match: re.Match[str]) -> None:
+        writer = self._writer
+        if match["level"]:
+            writer.state.level = int(match["level"])
+        elif match["names"] is not None:
+            with suppress(ValueError):
+                writer.temporary_names = TemporaryNames.parse(match["names"])
+                writer.state.temporary_names = match["names"]

@@ -1,0 +1,112 @@
+"""Formats reports as HTML, CSV and plain text. The functions take a report in the form of the API (REPORT)."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from raftmft.core.audit.formats import BOM, csv_text
+from raftmft.features.transfers.reports import pages
+from raftmft.features.transfers.reports.pages import Html, tag
+from raftmft.text.amounts import size_text
+from raftmft.text.display import counted, one_line
+
+Report = dict[str, Any]
+
+COUNTS = ("uploads", "upload_bytes", "failed_uploads", "downloads", "download_bytes", "failed_downloads", "pending")
+_COUNTS = dict.fromkeys(COUNTS, int)
+REPORT = {
+    "cluster": str, "period": str, "zone": str, "first_day": str, "last_day": str, "since": str, "until": str,
+    "complete": bool, "partners": [{
+        "user": str, **_COUNTS, "days": [{"date": str, **_COUNTS}],
+        "failures": [{"kind": str, "reason": str, "count": int}],
+        "misses": [{"id": int, "deadline": str, "text": str, "state": str, "resolved": (str, None)}]}]}
+_STATES = {"open": "still open", "resolved": "resolved late", "dismissed": "dismissed"}
+
+
+def title_of(report: Report) -> str:
+    """Returns a title like "Weekly transfer report, 2026-01-05 to 2026-01-11"."""
+    if report["period"] == "day":
+        return f"Daily transfer report, {report['first_day']}"
+    return f"Weekly transfer report, {report['first_day']} to {report['last_day']}"
+
+
+def filename_of(report: Report, about: str, extension: str) -> str:
+    """Returns a name under which the report about a user or a group can be saved."""
+    return pages.filename("transfers", report["period"], report["first_day"], about, extension=extension)
+
+
+def failures_text(partner: Report) -> str:
+    """Returns a partner's failures like "2 uploads: quota; 1 download: not found"."""
+    return "; ".join(f"{counted(one['count'], one['kind'])}: {one['reason']}" for one in partner["failures"])
+
+
+def as_csv(report: Report) -> str:
+    """Returns one row for each partner. It begins with a byte order mark, without which Excel assumes a code page."""
+    period = ("first_day", "last_day", "zone", "complete")
+    about = [str(report[name]).lower() if name == "complete" else report[name] for name in period]
+    return BOM + csv_text([("user", *period, *COUNTS, "misses", "failures"), *(
+        (partner["user"], *about, *(partner[name] for name in COUNTS), len(partner["misses"]), failures_text(partner))
+        for partner in report["partners"])])
+
+
+def as_text(report: Report) -> str:
+    """Returns a summary for a mail program that does not show HTML."""
+    lines = [title_of(report), _scope(report)]
+    for partner in report["partners"]:
+        lines += ["", *(f"{label}: {value}" for label, value in _totals(partner))]
+        lines += [f"Failures: {failures_text(partner)}"] * bool(partner["failures"])
+        lines += [f"Missed at {_time(one['deadline'])}: {one['text']} ({_state(one)})" for one in partner["misses"]]
+    return "".join(f"{one_line(line)}\n" for line in lines)
+
+
+def as_html(report: Report, introduction: str = "") -> str:
+    """Returns a page with one section for each partner. Each is printed on a sheet of its own."""
+    above = [tag("p", line) for line in introduction.splitlines() if line.strip()]
+    sections = [pages.block("section", _section(report, partner)) for partner in report["partners"]]
+    nothing = [tag("h1", title_of(report)), tag("p", _scope(report)), tag("p", "There were no transfers or misses.")]
+    return pages.page(title_of(report), [*above, *(sections or nothing)])
+
+
+def _section(report: Report, partner: Report) -> list[Html]:
+    parts = [tag("h1", title_of(report)), tag("p", _scope(report)), pages.facts(_totals(partner))]
+    if len(partner["days"]) > 1:
+        parts += [tag("h2", "By day"), pages.table(
+            ("Date", "Uploads", "Uploaded", "Downloads", "Downloaded", "Failed"),
+            [(day["date"], f"{day['uploads']:,}", size_text(day["upload_bytes"]), f"{day['downloads']:,}",
+              size_text(day["download_bytes"]), f"{day['failed_uploads'] + day['failed_downloads']:,}")
+             for day in partner["days"]], numbers=range(1, 6))]
+    if partner["failures"]:
+        parts += [tag("h2", "Failures by reason"), pages.table(
+            ("Transfer", "Reason", "Count"),
+            [(one["kind"], one["reason"], f"{one['count']:,}") for one in partner["failures"]], numbers=[2])]
+    if partner["misses"]:
+        parts += [tag("h2", "Missed deadlines"), pages.table(
+            ("Deadline", "What was missed", "State"),
+            [(_time(one["deadline"]), one["text"], _state(one)) for one in partner["misses"]])]
+    return parts
+
+
+def _scope(report: Report) -> str:
+    return (f"From the file transfer service {report['cluster']}. Dates and times are in {report['zone']}."
+            + " The period has not ended yet, so the numbers are incomplete." * (not report["complete"]))
+
+
+def _totals(partner: Report) -> Sequence[tuple[str, str]]:
+    def volume(kind: str) -> str:
+        return f"{counted(partner[f'{kind}s'], 'file')}, {size_text(partner[f'{kind}_bytes'])}"
+
+    return [("Partner", partner["user"]), ("Uploaded", volume("upload")), ("Downloaded", volume("download")),
+            ("Failed uploads", f"{partner['failed_uploads']:,}"),
+            ("Failed downloads", f"{partner['failed_downloads']:,}"),
+            *[("Pending transfers", f"{partner['pending']:,}")] * bool(partner["pending"]),
+            ("Missed deadlines", f"{len(partner['misses']):,}")]
+
+
+def _state(miss: Report) -> str:
+    state = _STATES.get(miss["state"]) or str(miss["state"])
+    return f"{state}, at {_time(miss['resolved'])}" if miss["state"] == "resolved" else state
+
+
+def _time(local: str) -> str:
+    return f"{local[:10]} {local[11:16]}"

@@ -1,0 +1,143 @@
+"""Computes a report from the transfer index and the misses.
+
+A partner's part of a report is meant for that partner. It therefore has only counts, the fixed words for reasons, and
+its own wording of misses: the details of an error and the text of a miss can name other users and internal systems.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections import Counter
+from collections.abc import Iterable
+from contextlib import closing
+from typing import Any, NamedTuple
+
+import trio
+
+from raftmft.core.command import TENTH
+from raftmft.core.expectations.records import Miss
+from raftmft.core.identity.access.catalog import missing
+from raftmft.core.identity.access.fields import GROUP, USER
+from raftmft.core.machine.database import open_reader
+from raftmft.core.machine.state_machine import Machine
+from raftmft.core.outcome import Code
+from raftmft.core.sqlite_errors import read_failure
+from raftmft.errors import RaftmftError
+from raftmft.features.transfers.database import first_at
+from raftmft.features.transfers.model import FAILED, OK
+from raftmft.features.transfers.reports.formats import COUNTS, Report
+from raftmft.features.transfers.reports.periods import Period
+from raftmft.features.transfers.service import Transfers
+from raftmft.node.runtime.errors import Rejected
+
+MAX_PARTNERS = 10_000
+NO_REASON = "incomplete"
+"""The index has no reason for a download that the client itself has ended early."""
+
+
+class _Total(NamedTuple):
+    day: int
+    kind: str
+    result: str
+    reason: str | None
+    transfers: int
+    size: int
+
+
+async def report_of(machine: Machine, transfers: Transfers, period: Period, *, user: str | None = None,
+                    group: str | None = None) -> Report:
+    """Returns the report on a user, on the members of a group, or else on all users who appear in the period.
+
+    Raises Rejected for a request that cannot succeed, and another RaftmftError if the numbers would be incomplete.
+    """
+    totals = await transfers.read(lambda db: _totals(db, period, user))
+    if (removed := machine.audit.removed).affects(since_ms=period.since_ms):
+        raise Rejected(Code.NOT_FOUND, f"{removed.notice}, so this report would be incomplete; choose a later period")
+    has_misses = machine.settings.level >= TENTH
+    misses = await trio.to_thread.run_sync(_misses, machine.path, period, user) if has_misses else {}
+    users = _partners(machine, (totals.keys() | misses.keys()) - {""}, user, group)
+    partners = await trio.to_thread.run_sync(
+        lambda: [_partner(name, period, totals.get(name, ()), misses.get(name, ())) for name in users])
+    return {"cluster": machine.settings.cluster, "period": period.kind, "zone": period.zone.key,
+            "first_day": str(period.days[0].date), "last_day": str(period.days[-1].date),
+            "since": period.local(period.since_ms), "until": period.local(period.until_ms),
+            "complete": period.is_complete, "partners": partners}
+
+
+def _misses(state_path: str, period: Period, user: str | None) -> dict[str, list[Miss]]:
+    where, values = ("", ()) if user is None else ("AND user = ?", (user,))
+    misses: dict[str, list[Miss]] = {}
+    try:
+        with closing(open_reader(state_path)) as db:
+            rows = db.execute(f"SELECT * FROM misses WHERE deadline_ms >= ? AND deadline_ms < ? {where}",
+                              (period.since_ms, period.until_ms, *values)).fetchall()
+    except sqlite3.Error as error:
+        raise read_failure(error, "the state") from None
+    for miss in map(Miss._make, rows):
+        if miss.file or miss.names:  # the others report an outage of the cluster, which is not the partner's miss
+            misses.setdefault(miss.user, []).append(miss)
+    return misses
+
+
+def _partners(machine: Machine, active: set[str], user: str | None, group: str | None) -> list[str]:
+    if user is not None:
+        if user not in active and machine.users.get(user) is None:  # a removed user still has its past
+            raise Rejected(Code.NOT_FOUND, missing(USER, user))
+        return [user]
+    if group is not None and not machine.catalog.has(GROUP, group):
+        raise Rejected(Code.NOT_FOUND, missing(GROUP, group))
+    users = sorted(active) if group is None else machine.catalog.members(group)
+    if len(users) > MAX_PARTNERS:
+        raise Rejected(Code.LIMIT, f"this report would have {len(users):,} partners, and the limit is "
+                                   f"{MAX_PARTNERS:,}; select a user or a smaller group")
+    return users
+
+
+def _totals(db: sqlite3.Connection, period: Period, user: str | None) -> dict[str, list[_Total]]:
+    keys = [first_at(db, "time", time_ms) for time_ms in (period.since_ms, *(day.until_ms for day in period.days))]
+    _check_gaps(db, keys[0], keys[-1])
+    totals: dict[str, list[_Total]] = {}
+    for day, (low, high) in enumerate(zip(keys, keys[1:], strict=False)):
+        for name, *row in db.execute(
+                "SELECT user, kind, result, reason, sum(coalesce(times, 1)), coalesce(sum(size), 0) FROM transfers "
+                "WHERE no >= ?1 AND no < ?2 AND merged IS NULL AND (?3 IS NULL OR user = ?3) GROUP BY 1, 2, 3, 4",
+                (low, high, user)):
+            totals.setdefault(name, []).append(_Total(day, *row))
+    return totals
+
+
+def _check_gaps(db: sqlite3.Connection, low: int, high: int) -> None:
+    """Raises RaftmftError if the index lacks records between the last transfer before a period and the first after."""
+    gap = db.execute("SELECT first, last FROM gaps WHERE start + records >= ?1 AND start < "
+                     "coalesce((SELECT min(no) FROM transfers WHERE no >= ?2), start + 1)", (low, high)).fetchone()
+    if gap is not None:
+        raise RaftmftError(f"the audit records of the indexes {gap[0]} to {gap[1]} cannot be read, so this report "
+                           "would be incomplete; see raftmft check")
+
+
+def _partner(user: str, period: Period, totals: Iterable[_Total], misses: Iterable[Miss]) -> Report:
+    days, failures = [dict.fromkeys(COUNTS, 0) for _ in period.days], Counter[tuple[str, str]]()
+    for total in totals:
+        counts = days[total.day]
+        if total.result == OK:
+            counts[f"{total.kind}s"] += total.transfers
+            counts[f"{total.kind}_bytes"] += total.size
+        elif total.result == FAILED:
+            counts[f"failed_{total.kind}s"] += total.transfers
+            failures[total.kind, total.reason or NO_REASON] += total.transfers
+        else:
+            counts["pending"] += total.transfers
+    return {"user": user, **{name: sum(counts[name] for counts in days) for name in COUNTS},
+            "days": [{"date": str(day.date), **counts} for day, counts in zip(period.days, days, strict=True)],
+            "failures": [{"kind": kind, "reason": reason, "count": count} for (kind, reason), count in sorted(
+                failures.items(), key=lambda item: (-item[1], item[0]))],
+            "misses": [_miss(miss, period) for miss in sorted(misses, key=lambda one: (one.deadline_ms, one.id))]}
+
+
+def _miss(miss: Miss, period: Period) -> dict[str, Any]:
+    if miss.file:
+        text = f"{miss.file.rpartition('/')[2]} was not collected in time"
+    else:
+        text = f"The expected files ({miss.names}) had not all arrived"
+    return {"id": miss.id, "deadline": period.local(miss.deadline_ms), "text": text, "state": miss.state,
+            "resolved": period.local(miss.resolved_ms) if miss.resolved_ms else None}

@@ -1,0 +1,127 @@
+"""Admin API operations for the documents that partners get: receipts and reports."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import aclosing
+from typing import Any
+
+import trio
+from blake3 import blake3
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from starlette.responses import Response
+
+from raftmft.core.audit.formats import iso
+from raftmft.core.audit.log import AuditLog
+from raftmft.core.audit.proofs import prove_records
+from raftmft.core.identity.credentials.saslprep import composed
+from raftmft.core.manifest import Manifest
+from raftmft.core.outcome import Code
+from raftmft.features.audit.evidence_api import PROOF
+from raftmft.features.audit.reading import AuditReader
+from raftmft.features.audit.signing import sign
+from raftmft.features.transfers.api import ID, no_such_transfer
+from raftmft.features.transfers.model import OK, PENDING, UPLOAD, Transfer
+from raftmft.features.transfers.reports import formats, receipts
+from raftmft.features.transfers.reports.periods import DAY, PERIODS, period_of
+from raftmft.features.transfers.reports.records import origin_of, records_of
+from raftmft.features.transfers.reports.totals import report_of
+from raftmft.features.transfers.service import Transfers
+from raftmft.node.api.fields import Field
+from raftmft.node.api.operations import V1, Call, Operation
+from raftmft.node.host.clock import now_ms
+from raftmft.node.runtime.errors import BadRequest, Rejected
+from raftmft.node.runtime.state import ReplicatedState
+
+MAX_HASHED_BYTES = 4 << 30
+"""The largest file that is read to compute the digest for a receipt."""
+MAX_HASHING = 2
+_RECEIPT = {"format": str, "transfer": receipts.TRANSFER, "key": str, **PROOF, "page_sha256": str, "signature": str}
+_FILES: dict[str, tuple[Callable[[formats.Report], str], str]] = {
+    "csv": (formats.as_csv, "text/csv"), "html": (formats.as_html, "text/html")}
+_REPORT_QUERY = (
+    Field("user", "text", "report on this user; default: every user with a transfer or a miss in the period"),
+    Field("group", "text", "instead of user: report on each member of this group"),
+    Field("period", "text", "a calendar day, or a week from Monday to Sunday; default: day", choices=PERIODS),
+    Field("date", "text", "a day in the period, like 2026-01-31; default: the last period that has ended", most=64),
+    Field("zone", "text", "the time zone in which days begin, like Europe/Berlin; default: UTC", most=64),
+    Field("format", "text", "csv and html return a file instead of JSON; default: json", choices=("json", *_FILES)),
+)
+
+
+class ReportsApi:
+    """The operations behind `raftmft transfer receipt` and `report`.
+
+    `key` returns the audit key for an actor, and `read` yields the content of a manifest.
+    """
+
+    def __init__(self, state: ReplicatedState, transfers: Transfers, reader: AuditReader,
+                 key: Callable[[str], Awaitable[Ed25519PrivateKey]],
+                 read: Callable[[Manifest], AsyncGenerator[bytes, None]]) -> None:
+        self._machine, self._transfers, self._reader, self._key = state.machine, transfers, reader, key
+        self._read, self._hashing = read, trio.Semaphore(MAX_HASHING)
+
+    def operations(self) -> list[Operation]:
+        """Returns the operations."""
+        return [
+            Operation("GET", f"{V1}/transfers/{{id}}/receipt", "Get the signed receipt of a successful transfer",
+                      self._receipt, {"receipt": _RECEIPT, "html": str, "filename": str}, where=(ID,)),
+            Operation("GET", f"{V1}/reports/transfers", "Report each partner's volumes, failures and misses",
+                      self._report, formats.REPORT, query=_REPORT_QUERY),
+        ]
+
+    async def _receipt(self, call: Call) -> Any:
+        if (transfer := await self._transfers.get(call.path["id"])) is None:
+            raise no_such_transfer(call.path["id"], self._machine.audit.removed)
+        _check_success(transfer)
+        computed = await self._compute_digest(transfer)
+        timeline, key = await self._transfers.timeline(transfer.id), await self._key(call.actor)
+
+        def prove(audit: AuditLog) -> tuple[int, bytes, list[dict[str, Any]]]:
+            return audit.count, *prove_records(audit, records_of(audit, transfer, timeline.steps if timeline else ()))
+
+        (count, root, proofs), settings = await self._reader.read(prove), self._machine.settings
+        checkpoint = sign(key, cluster=settings.cluster, cluster_id=settings.cluster_id, time=iso(now_ms()),
+                          records=count, root=root.hex())
+        origin = await self._reader.read(lambda audit: origin_of(audit, transfer))
+        return receipts.issue(key, transfer.id, checkpoint, proofs, computed, transfer.protocol, transfer.link,
+                              origin)._asdict()
+
+    async def _compute_digest(self, transfer: Transfer) -> str | None:
+        """Returns the digest of an upload that recorded none, if its version is still stored. Raises RaftmftError."""
+        if transfer.kind != UPLOAD or transfer.digest:
+            return None
+        manifest = self._machine.namespace.content_of_version(transfer.record_index)
+        if manifest is None or manifest.size > MAX_HASHED_BYTES:
+            return None
+        digest = blake3()
+        async with self._hashing, aclosing(self._read(manifest)) as content:
+            async for chunk in content:
+                await trio.to_thread.run_sync(digest.update, chunk)
+        return digest.hexdigest()
+
+    async def _report(self, call: Call) -> Any:
+        query = call.query
+        if "user" in query and "group" in query:
+            raise BadRequest("give a user or a group, not both")
+        try:
+            period = period_of(query.get("period", DAY), query.get("zone", "UTC"), now_ms(), query.get("date", ""))
+        except ValueError as error:
+            raise BadRequest(str(error)) from None
+        which = {name: composed(query[name]) for name in ("user", "group") if name in query}
+        report = await report_of(self._machine, self._transfers, period, **which)
+        if (form := query.get("format")) not in _FILES:
+            return report
+        formatter, media_type = _FILES[form]
+        name = formats.filename_of(report, next(iter(which.values()), "all"), form)
+        return Response(await trio.to_thread.run_sync(formatter, report), media_type=media_type, headers={
+            "content-disposition": f'attachment; filename="{name}"', "x-content-type-options": "nosniff"})
+
+
+def _check_success(transfer: Transfer) -> None:
+    if transfer.result == PENDING:
+        raise Rejected(Code.CONFLICT, f"transfer {transfer.id} has no receipt yet, because it is pending; see raftmft "
+                                      f"transfer show {transfer.id}")
+    if transfer.result != OK:
+        raise Rejected(Code.CONFLICT, f"transfer {transfer.id} has no receipt, because it has failed"
+                       f"{transfer.reason and f' ({transfer.reason})'}; see raftmft transfer show {transfer.id}")

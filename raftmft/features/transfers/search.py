@@ -1,0 +1,73 @@
+"""Reads transfers from the index. These functions block, and take a connection such as that of `Transfers.read`."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterator
+from itertools import islice
+from typing import Any
+
+from raftmft.core.audit.query import END
+from raftmft.core.protocols import SFTP
+from raftmft.features.transfers.blocks import BlockSearch
+from raftmft.features.transfers.database import first_at, first_key, position_of
+from raftmft.features.transfers.model import FAILED, Page, Transfer, TransferQuery, folder_of, id_text, parse_id
+
+MAX_MERGES = 8
+_SELECT = """SELECT idx, ordinal, kind, time, user, path, label, size, digest, result, reason, detail, times, delivery,
+    address, client, member, session, last_idx, protocol, link, session > (SELECT s.idx FROM start s)
+    FROM transfers LEFT JOIN sessions ON id = session WHERE no = ?"""
+
+
+def matching(db: sqlite3.Connection, query: TransferQuery) -> Iterator[Transfer]:
+    """Yields all transfers that match a query, newest first. Its `limit` is ignored."""
+    low = max(first_key(db), first_at(db, "time", query.since) if query.since else 0)
+    high = first_at(db, "time", query.until) if query.until < END else position_of(db).records + 1
+    if query.before is not None:
+        high = min(high, first_at(db, "idx, ordinal", *(parse_id(query.before) or (0, 0))))
+    for no in BlockSearch(query).candidates(db, low, high):
+        transfer = transfer_at(db, no)
+        if query.user in (None, transfer.user) and query.folder in (None, folder_of(transfer.location)):
+            yield transfer
+
+
+def page(db: sqlite3.Connection, query: TransferQuery) -> Page:
+    """Returns the newest transfers that match a query."""
+    found = list(islice(matching(db, query), query.limit + 1))
+    return Page(found[:query.limit], found[query.limit - 1].id if len(found) > query.limit else None)
+
+
+def key_of(db: sqlite3.Connection, transfer_id: str) -> int | None:
+    """Returns the key of the transfer with an id, or of the transfer that it has become a part of, or None."""
+    if (wanted := parse_id(transfer_id)) is None:
+        return None
+    row = db.execute("SELECT idx, ordinal, no FROM transfers WHERE no >= ? LIMIT 1",
+                     (first_at(db, "idx, ordinal", *wanted),)).fetchone()
+    if row is None or row[:2] != wanted:
+        return None
+    no: int = row[2]
+    first = first_key(db)
+    for _ in range(MAX_MERGES):
+        if no < first:
+            return None
+        no = db.execute("SELECT coalesce(merged, no) FROM transfers WHERE no = ?", (no,)).fetchone()[0]
+    return no
+
+
+def transfer_at(db: sqlite3.Connection, no: int) -> Transfer:
+    """Returns the transfer with a key, which must exist."""
+    (index, ordinal, kind, time, user, path, label, size, digest, result, reason, detail, times, delivery, address,
+     client, member, session, last_index, protocol, link, has_login) = db.execute(_SELECT, (no,)).fetchone()
+    if result == FAILED:
+        delivery = ""  # a rule may have reported the failure, but "done" would suggest that the file was delivered
+    session = session if session and session > 0 else None
+    if session and not has_login:
+        client = link = None
+    return Transfer(
+        id_text(index, ordinal), kind, time, user, path.rpartition("/")[2], path, label or (path and f"/{user}{path}"),
+        size, _hex(digest), result, reason or "", detail or "", times or 1, delivery, address or "", client or "",
+        member or "", session, last_index or index, protocol=(protocol or SFTP) if has_login else "", link=link)
+
+
+def _hex(digest: Any) -> str | None:
+    return digest.hex() if isinstance(digest, bytes) else digest

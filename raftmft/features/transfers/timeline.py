@@ -1,0 +1,169 @@
+"""Composes the timeline of a file from its upload, its stored steps, its downloads and the moves of its directories."""
+
+from __future__ import annotations
+
+import sqlite3
+from typing import NamedTuple
+
+from raftmft.core.audit.query import END
+from raftmft.features.transfers.database import first_key
+from raftmft.features.transfers.indexing.places import Move, next_move
+from raftmft.features.transfers.indexing.steps import ARRIVES, LEAVES, STEP_KINDS
+from raftmft.features.transfers.model import DOWNLOAD, FAILED, OK, Step, Timeline, Transfer, id_text
+from raftmft.features.transfers.search import transfer_at
+from raftmft.text.amounts import size_text
+
+MAX_STEPS = 500
+"""A longer timeline has its first and its last steps, half of each."""
+MAX_CHANGES, MAX_LOCATIONS = 5000, 100
+"""The number of changes of location that are followed, and the number of a file's copies that are listed."""
+_COLUMNS = "no, what, idx, time, user, session, location, source, detail, event, other"
+_CHANGES = ", ".join(f"'{what}'" for what, kind in STEP_KINDS.items() if kind.effect)
+_RANKS = {"rejected": 0, "kept": 2}
+"""The order of one record's steps: the result of an inspection, the change, and then what retention has kept."""
+
+
+class _Stored(NamedTuple):
+    no: int
+    what: str
+    idx: int
+    time: int
+    user: str
+    session: int | None
+    location: str
+    source: str | None = None
+    detail: str | None = None
+    event: int | None = None
+    other: int | None = None
+
+
+def timeline_of(db: sqlite3.Connection, no: int) -> Timeline:
+    """Returns the timeline of the transfer with a key. A download has the timeline of the upload that it read."""
+    (upload,) = db.execute("SELECT upload FROM transfers WHERE no = ?", (no,)).fetchone()
+    owner = upload if upload and upload >= first_key(db) else no
+    first = transfer_at(db, owner)
+    origin, index = db.execute("SELECT origin, idx FROM transfers WHERE no = ?", (owner,)).fetchone()
+    was_held = db.execute("SELECT 1 FROM steps WHERE owner = ?1 AND no = ?1 AND what = 'held'", (owner,)).fetchone()
+    was_stored = first.kind != DOWNLOAD and (first.result == OK or origin is not None) and not was_held
+    trail = _Trail(db, owner, index, (origin or first.location) if was_stored else None)
+
+    stored = {*trail.moves}
+    downloads = {no} - {owner}
+    for order in ("ASC", "DESC"):
+        stored.update(map(_Stored._make, db.execute(
+            f"SELECT {_COLUMNS} FROM steps WHERE owner = ? ORDER BY no {order} LIMIT ?", (owner, MAX_STEPS))))
+        downloads.update(one for one, in db.execute(
+            f"SELECT no FROM transfers WHERE upload = ? AND merged IS NULL ORDER BY idx {order} LIMIT ?",
+            (owner, MAX_STEPS)))
+    entries = sorted([*stored, *(_download(db, one) for one in downloads)],
+                     key=lambda one: (one.no, _RANKS.get(one.what, 1), one.location, one.what, one.other))
+    more = trail.is_cut or len(entries) >= MAX_STEPS
+    if len(entries) >= MAX_STEPS:
+        half = MAX_STEPS // 2 - 1
+        entries = [*entries[:half], *(one for one in entries[half:-half] if one.other == no), *entries[-half:]]
+    steps = [_step(db, one) for one in entries]
+    begins = (_step(db, _download(db, owner)) if first.kind == DOWNLOAD
+              else _upload_step(first, origin, was_stored or was_held))
+    return Timeline(transfer_at(db, no), [begins, *steps], sorted(trail.locations), more)
+
+
+class _Trail:
+    """Replays the changes of a file's locations, with the moves of the directories above them in between."""
+
+    def __init__(self, db: sqlite3.Connection, owner: int, index: int, origin: str | None) -> None:
+        self._db = db
+        self.locations: dict[str, Move | None] = {}
+        """The current locations, each with the next move that affects it."""
+        self.moves: list[_Stored] = []
+        self.is_cut = False
+        if origin is not None:
+            self._arrive(origin, index)
+        changes = db.execute(f"SELECT idx, what, location, source FROM steps WHERE owner = ? AND what IN ({_CHANGES}) "
+                             "ORDER BY no LIMIT ?", (owner, MAX_CHANGES)).fetchall()
+        for changed_at, what, location, source in changes:
+            self._move_until(changed_at)
+            if STEP_KINDS[what].effect & LEAVES:
+                self.locations.pop(source or location, None)
+            if STEP_KINDS[what].effect & ARRIVES:
+                self._arrive(location, changed_at)
+        self._move_until(END)
+        if len(changes) == MAX_CHANGES or len(self.moves) == MAX_CHANGES:
+            self.is_cut = True
+            self.locations.clear()  # they are out of date
+
+    def _arrive(self, location: str, index: int) -> None:
+        if len(self.locations) < MAX_LOCATIONS:
+            self.locations[location] = next_move(self._db, location, index)
+        else:
+            self.is_cut = True
+
+    def _move_until(self, index: int) -> None:
+        while len(self.moves) < MAX_CHANGES:
+            due = [(move.no, location, move) for location, move in self.locations.items() if move and move.idx < index]
+            if not due:
+                return
+            _, location, move = min(due)
+            del self.locations[location]
+            who = (move.idx, move.time, move.user, move.session)
+            if (target := move.apply(location)) is None:
+                tree = f"folder {move.source[2:]}" if move.source.startswith("/:") else f"user {move.source[1:]}"
+                self.moves.append(_Stored(move.no, "tree removed", *who, location, detail=tree))
+            else:
+                self.moves.append(_Stored(move.no, "directory", *who, target, detail=move.source))
+                self._arrive(target, move.idx)
+
+
+def _download(db: sqlite3.Connection, no: int) -> _Stored:
+    """Places a download where it began. Its end is recorded with a delay, often after the client's next operation."""
+    began, time = db.execute("SELECT no - coalesce(took_records, 0), time - coalesce(took_ms, 0) FROM transfers "
+                             "WHERE no = ?", (no,)).fetchone()
+    return _Stored(began, DOWNLOAD, 0, time, "", None, "", other=no)
+
+
+def _step(db: sqlite3.Connection, stored: _Stored) -> Step:
+    if stored.what == DOWNLOAD and stored.other is not None:
+        return _download_step(transfer_at(db, stored.other))._replace(time_ms=stored.time)
+    kind = STEP_KINDS[stored.what]
+    rule = stored.user[len("rule:"):] if stored.user.startswith("rule:") else ""
+    who = f"rule {rule}" if rule else stored.user or "the cluster"
+    text = kind.text.format(who=who, location=stored.location, source=stored.source, detail=stored.detail)
+    address, client = db.execute("SELECT address, client FROM sessions WHERE id = ?",
+                                 (stored.session,)).fetchone() or ("", "")
+    other = db.execute("SELECT idx, ordinal FROM transfers WHERE no = ?", (stored.other,)).fetchone()
+    return Step(stored.time, stored.idx, kind.step, text, kind.state, "" if rule else stored.user, stored.location,
+                address or "", client or "", rule, stored.event, id_text(*other) if other else None)
+
+
+def _upload_step(upload: Transfer, origin: str | None, was_received: bool) -> Step:
+    location = origin or upload.location
+    if was_received:
+        text = f"Uploaded to {location} ({size_text(upload.size or 0)}) {_by(upload)}"
+        return _own_step(upload, "uploaded", text, OK)._replace(location=location)
+    step = "interrupted" if upload.reason == "connection lost" else "refused"
+    what = "An upload" if upload.times == 1 else f"{upload.times} uploads"
+    ending = "failed" if step == "refused" else "was interrupted" if upload.times == 1 else "were interrupted"
+    return _own_step(upload, step, f"{what}{location and f' to {location}'} {_by(upload)} {ending}{_why(upload)}",
+                     FAILED)
+
+
+def _download_step(download: Transfer) -> Step:
+    if download.result == OK:
+        text = f"Downloaded from {download.location} {_by(download)}" + (download.detail and f" ({download.detail})")
+    else:
+        what = "A download" if download.times == 1 else f"{download.times} downloads"
+        text = f"{what}{download.location and f' of {download.location}'} {_by(download)} failed{_why(download)}"
+    return _own_step(download, "downloaded", text, download.result)
+
+
+def _own_step(transfer: Transfer, step: str, text: str, state: str) -> Step:
+    return Step(transfer.time_ms, int(transfer.id.partition(".")[0]), step, text, state, transfer.user,
+                transfer.location, transfer.address, transfer.client, "", None, transfer.id)
+
+
+def _by(transfer: Transfer) -> str:
+    return (f"by {transfer.user or 'several users'}" + (transfer.address and f" from {transfer.address}")
+            + (transfer.client and f" with {transfer.client}"))
+
+
+def _why(transfer: Transfer) -> str:
+    return "".join(f": {text}" for text in (transfer.reason, transfer.detail) if text)

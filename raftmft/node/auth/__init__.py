@@ -1,0 +1,1 @@
+"""Authentication: passwords, one-time codes, LDAP, OpenID Connect, and the limits on sessions."""

@@ -1,0 +1,76 @@
+"""Derives a user, or an administrator and role, from the claims of an OpenID Connect provider. Performs no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from raftmft.core.identity.admins.accounts import Provider
+from raftmft.core.identity.credentials.saslprep import composed
+from raftmft.core.names import user_name_problem
+from raftmft.core.outcome import Code
+from raftmft.node.api.operations import ROLES
+from raftmft.node.runtime.errors import Rejected
+from raftmft.text.display import clipped
+
+NAME_CLAIMS = ("preferred_username", "email", "name", "sub")
+GROUP_OVERAGE = "group_overage"
+"""The code of the refusal, by which the sign-in page selects its text."""
+
+
+def name_in(claims: Mapping[str, Any]) -> str:
+    """Returns the name to use if a new account is created for this person."""
+    names = (composed(str(claims.get(key) or "")) for key in NAME_CLAIMS)
+    return next((name for name in names if user_name_problem(name) is None), "")
+
+
+def user_in(claims: Mapping[str, Any], provider: Provider) -> str:
+    """Returns the user name in the provider's claim. Raises Rejected."""
+    who, values = clipped(name_in(claims), 64), values_in(claims, provider) or []
+    if len(values) != 1 or not isinstance(values[0], str) or not values[0].isprintable():
+        raise Rejected(Code.PERMISSION, f"single sign-on: the claim {provider.claim} of {who} is missing or is not one "
+                                        "name; check --claim and --scope")
+    if provider.claim == "email" and claims.get("email_verified") is not True:
+        raise Rejected(Code.PERMISSION, f"single sign-on: the email address of {who} is not verified")
+    return values[0]
+
+
+def values_in(claims: Mapping[str, Any], provider: Provider) -> list[Any] | None:
+    """Returns the values of the claim that grants roles, or None if it is absent.
+
+    Dots in the claim's name lead into objects, unless a claim has exactly that name.
+    """
+    found: Any = claims
+    for key in [provider.claim] if provider.claim in claims else provider.claim.split("."):
+        found = found.get(key) if isinstance(found, Mapping) else None
+    return found if found is None or isinstance(found, list) else [found]
+
+
+def role_in(claims: Mapping[str, Any], provider: Provider) -> str | None:
+    """Returns the highest role that the claims grant, or None."""
+    if provider.claim == "email" and claims.get("email_verified") is not True:
+        return None  # an unverified address could be anyone's
+    values = values_in(claims, provider) or []
+    return max((role for value, role in provider.grants.items() if value in values), key=ROLES.index, default=None)
+
+
+def is_overage(claims: Mapping[str, Any], provider: Provider) -> bool:
+    """Returns whether the claim was replaced by a reference, as Microsoft Entra ID does above 200 groups."""
+    if values_in(claims, provider) is not None:
+        return False
+    references = claims.get("_claim_names")
+    if isinstance(references, Mapping) and provider.claim in references:
+        return True
+    return provider.claim == "groups" and claims.get("hasgroups") in (True, "true")
+
+
+def no_role(claims: Mapping[str, Any], provider: Provider) -> Rejected:
+    """Returns the refusal for claims that grant no role."""
+    name = clipped(name_in(claims), 64)
+    if is_overage(claims, provider):
+        return Rejected(GROUP_OVERAGE, f"{name} is in too many groups for the ID token (Entra ID group overage); use "
+                        "app roles with --claim roles, or emit only the groups assigned to the application")
+    refusal = f"{name} has no role by the claim {provider.claim}"
+    if values_in(claims, provider) is None:
+        refusal += ": the provider did not send it; check --claim, --scope and the client's settings at the provider"
+    return Rejected(Code.PERMISSION, refusal)

@@ -1,0 +1,212 @@
+"""Selects the LDAP directory that is responsible for a user name, and keeps the user's account in sync with it.
+
+An account belongs to the directory in its field `directory`, and no other directory is asked about it. A local account
+belongs to none. For a name without an account, the directories are asked in order of their names, and the first one
+that knows the name gets the account. If one of them cannot answer, the login fails and the rest are not asked.
+
+A cached entry is used only if the account agrees with it. A node therefore never reverts what another node has learned
+since, and a change of groups or keys that one node finds applies on all nodes.
+"""
+
+from __future__ import annotations
+
+import base64
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from typing import Any
+
+import trio
+
+from raftmft.cluster.certificates import SealBroken
+from raftmft.core.identity.access.fields import DIRECTORY, GROUP, USER, Change, Fields
+from raftmft.core.identity.credentials.bans import parse_host
+from raftmft.core.identity.credentials.key_restrictions import admits, parse_key_line
+from raftmft.core.identity.credentials.public_keys import fingerprint_of
+from raftmft.core.names import user_name_problem
+from raftmft.core.outcome import Code
+from raftmft.errors import NotApplied
+from raftmft.node.auth.directory.entries import NOBODY, Entry, account_name
+from raftmft.node.auth.directory.model import DEFAULTS, SEALED, Directory, sealed_as
+from raftmft.node.auth.directory.servers import Health, Servers
+from raftmft.node.keys.vault import Vault
+from raftmft.node.runtime.errors import Rejected
+from raftmft.node.runtime.state import ReplicatedState
+
+MAX_WAITING, MAX_ADDRESSES_WAITING = 48, 80
+"""Limits on logins that wait for a directory. Above the first, each address may have only one.
+
+Each waiting login occupies a request on a worker's link, which sessions need too.
+"""
+LOGIN_LIMIT_S = 25.0
+"""The total time for all servers of all directories."""
+REMOVED = Entry(problem="it was removed")
+
+
+@dataclass(frozen=True, slots=True)
+class Vouched:
+    """A directory's answer about a user, with the directory's name and its template for new accounts."""
+
+    entry: Entry
+    directory: str = ""
+    template: Fields = field(default_factory=dict)
+
+    def has_key(self, key: bytes, address: str) -> bool:
+        """Whether the entry allows this key from this address. This is for users who have no account yet."""
+        return any(fingerprint == fingerprint_of(key) and admits(limits.sources, parse_host(address))
+                   for _, fingerprint, limits in map(parse_key_line, self.entry.keys))
+
+
+class Directories:
+    """This node's clients for all LDAP directories. It reads the local state, so callers pass a barrier first.
+
+    `on_result(name, health)` is called after each attempt to use a directory.
+    """
+
+    def __init__(self, state: ReplicatedState, vault: Vault,
+                 arrange: Callable[[list[Change], str], Awaitable[Any]]) -> None:
+        self._state, self._vault, self._arrange = state, vault, arrange
+        self._servers: dict[str, tuple[Fields, Servers]] = {}
+        self._waiting: Counter[str] = Counter()  # by the client's host
+        self.on_result: Callable[[str, Health], None] = lambda name, health: None
+
+    def account(self, user: str) -> str:
+        """Returns the account for a login name: the exact match, or otherwise the lower-case name for a directory."""
+        if self._state.machine.users.get(user) is None and self.is_responsible_for(name := account_name(user)):
+            return name
+        return user
+
+    def is_responsible_for(self, user: str) -> bool:
+        """Whether a directory is responsible for this account, which need not exist yet."""
+        if self._state.machine.users.get(user) is not None:
+            return bool(self.owner(user))
+        return (bool(self._state.machine.catalog.names(DIRECTORY)) and user == account_name(user)
+                and user_name_problem(user) is None)
+
+    def owner(self, user: str) -> str:
+        """Returns the name of the account's directory; "" for a local or unknown user."""
+        return str(self._state.machine.catalog.terms(USER, user).get("directory", ""))
+
+    def is_orphan(self, user: str) -> bool:
+        """Whether the account's directory was removed."""
+        return bool(owner := self.owner(user)) and not self._state.machine.catalog.has(DIRECTORY, owner)
+
+    async def authenticate(self, user: str, password: bytes | None, address: str) -> Vouched:
+        """Asks the responsible directories about a user, and changes nothing. Raises NotApplied if that fails."""
+        if self.is_orphan(user):
+            return Vouched(REMOVED)
+        names = [owner] if (owner := self.owner(user)) else self._state.machine.catalog.names(DIRECTORY)
+        with self._waiting_slot(address), trio.move_on_after(LOGIN_LIMIT_S):
+            for name in names:
+                if (vouched := await self._ask(name, user, password)).entry != NOBODY:
+                    return vouched
+            return Vouched(NOBODY)
+        raise NotApplied(f"no LDAP directory answered within {LOGIN_LIMIT_S:.0f} s")
+
+    async def follow(self, user: str, vouched: Vouched, *, may_add: bool) -> int:
+        """Creates the account or updates its groups and keys, and returns its credential number.
+
+        Returns 0 if there is no account or the directory refuses the user. Raises Rejected if the name now belongs to a
+        different directory or a local user, and RaftmftError. If this is cancelled, each change is applied completely
+        or not at all.
+        """
+        is_new = self._state.machine.users.get(user) is None
+        if vouched.entry.problem or is_new and not may_add:
+            return 0
+        if is_new:
+            await self._change("add", user, vouched, {
+                **vouched.template, **self._changed_fields(user, vouched), "directory": vouched.directory})
+        if self.owner(user) == vouched.directory and (changes := self._changed_fields(user, vouched)):
+            await self._change("set", user, vouched, changes)
+        row = self._state.machine.users.get(user)
+        if row is None or self.owner(user) != vouched.directory:
+            raise Rejected(Code.STALE_CREDENTIAL, "the user is being changed; try again")
+        return row.credential
+
+    def servers(self, name: str) -> Servers:
+        """Returns the client for a directory's current configuration. Raises RaftmftError."""
+        catalog = self._state.machine.catalog
+        fields = catalog.show(DIRECTORY, name)
+        if fields is None:
+            raise NotApplied(f"the LDAP directory {name} has just been removed")
+        if name not in self._servers or self._servers[name][0] != fields:
+            directory = Directory(**{key: value for key, value in fields.items() if key in DEFAULTS})
+            secret = self._opened(name, fields.get(SEALED, "")) if directory.bind_dn else b""
+            self._servers = {other: kept for other, kept in self._servers.items() if catalog.has(DIRECTORY, other)}
+            servers = Servers(name, directory, secret)
+            servers.on_result = lambda: self._report(servers)
+            self._servers[name] = fields, servers
+        return self._servers[name][1]
+
+    def is_reconfigured(self, name: str) -> bool:
+        """Whether the directory was changed or removed since this node last used it."""
+        return name not in self._servers or self._servers[name][0] != self._state.machine.catalog.show(DIRECTORY, name)
+
+    async def check(self, name: str) -> None:
+        """Tests a directory that was failing, and passes the result to `on_result`. One that was removed is healthy."""
+        if not self._state.machine.catalog.has(DIRECTORY, name):
+            self.on_result(name, Health())
+            return
+        with suppress(NotApplied):
+            await self.servers(name).check()
+
+    def _report(self, servers: Servers) -> None:
+        if servers.name in self._servers and self._servers[servers.name][1] is servers:  # not an earlier configuration
+            self.on_result(servers.name, servers.health)
+
+    async def sealed(self, name: str, password: str) -> str:
+        """Encrypts a bind password for the field SEALED."""
+        return base64.b64encode(await self._vault.seal(sealed_as(name), password.encode())).decode()
+
+    def _opened(self, name: str, sealed: str) -> bytes:
+        try:
+            return self._vault.open(sealed_as(name), base64.b64decode(sealed))
+        except (SealBroken, ValueError):
+            self.on_result(name, Health(is_failing=True, is_down=True))
+            raise NotApplied(f"the bind password {'cannot be decrypted' if sealed else 'is missing'}; set it with "
+                             f"raftmft directory set {name} --bind-password-stdin") from None
+
+    async def _ask(self, name: str, user: str, password: bytes | None) -> Vouched:
+        servers = self.servers(name)
+        template = servers.directory.template
+
+        def agrees(entry: Entry) -> bool:
+            return (bool(entry.problem) or self._state.machine.users.get(user) is None
+                    or not self._changed_fields(user, Vouched(entry, name, template)))
+
+        entry = await servers.entry(account_name(user), password, agrees)
+        if self.servers(name) is not servers:
+            raise NotApplied(f"the LDAP directory {name} was changed during the login; try again")
+        return Vouched(entry, name, template)
+
+    def _changed_fields(self, user: str, vouched: Vouched) -> Fields:
+        """Returns the groups and keys that differ from the account's; all of them if there is no account."""
+        catalog, entry = self._state.machine.catalog, vouched.entry
+        account = catalog.show(USER, user)
+        groups = {group for group in (*vouched.template.get("groups", ()), *entry.groups) if catalog.has(GROUP, group)}
+        changes: Fields = {}
+        if account is None or set(account["groups"]) != groups:
+            changes["groups"] = sorted(groups)
+        if account is None or set(map(parse_key_line, account["keys"])) != set(map(parse_key_line, entry.keys)):
+            changes["keys"] = list(entry.keys)
+        return changes
+
+    async def _change(self, verb: str, user: str, vouched: Vouched, fields: Fields) -> None:
+        try:
+            await self._arrange([Change(verb, USER, user, fields)], f"directory:{vouched.directory}")
+        except Rejected as refusal:
+            if refusal.code != Code.EXISTS:  # a concurrent login has created the account
+                raise NotApplied(f"the account cannot be updated from the LDAP directory {vouched.directory}: "
+                                 f"{refusal}") from None
+
+    @contextmanager
+    def _waiting_slot(self, address: str) -> Iterator[None]:
+        host, waiting = address.rpartition(":")[0], self._waiting.total()
+        if waiting >= MAX_WAITING and (self._waiting[host] or waiting >= MAX_ADDRESSES_WAITING):
+            raise NotApplied("too many logins are waiting for an LDAP directory; try again later")
+        self._waiting[host] += 1
+        try:
+            yield
+        finally:
+            self._waiting -= Counter([host])

@@ -1,0 +1,133 @@
+"""Translates a user's LDAP entry into the cluster's account status, groups and keys. No I/O."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable
+from contextlib import suppress
+from dataclasses import dataclass
+
+from raftmft.core.identity.credentials.key_restrictions import parse_key_line
+from raftmft.core.identity.credentials.saslprep import composed
+from raftmft.core.identity.users import MAX_KEYS
+from raftmft.core.state import Refuse
+from raftmft.errors import NotApplied
+from raftmft.node.auth.directory.lockouts import COMPUTED, LOCKED, Attributes, first, parse_time
+from raftmft.node.auth.directory.model import Directory, parts_of
+
+CONTROL = "useraccountcontrol"
+STATUS_ATTRIBUTES = (CONTROL, COMPUTED, "accountexpires", "shadowexpire", "nsaccountlock", "pwdstarttime", "pwdendtime")
+"""These say whether an account may be used at all, by password or by key. For lockouts, see lockouts.py."""
+DISABLED, EXPIRED, NOT_YET_VALID = "account disabled", "account expired", "account not valid yet"
+ACCOUNT_DISABLE, LOCKOUT = 0x2, 0x10
+_FROM_1601_TO_1970_S = 11_644_473_600
+
+
+class BindRefused(NotApplied):
+    """A server refused `bind_dn` or its password. Repeating the attempt may get that account locked."""
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    """A directory's answer about one login attempt."""
+
+    dn: str = ""
+    problem: str = ""
+    """Why the attempt is refused. Empty if the password is merely wrong."""
+    groups: tuple[str, ...] = ()
+    """Groups of the cluster."""
+    keys: tuple[str, ...] = ()
+    bad_keys: tuple[str, ...] = ()
+    """For each key that was left out, the reason."""
+    is_proven: bool = False
+    """A password was given, and it is right."""
+    is_revoked: bool = False
+    """The problem is an administrator's decision, and also ends the user's sessions."""
+    expires_s: float = math.inf
+    """The Unix time at which the account expires."""
+
+
+NOBODY = Entry(problem="unknown user")
+SEVERAL = Entry(problem="several entries have this name")
+
+
+def account_name(name: str) -> str:
+    """Returns the canonical account name. Directories ignore letter case, so it is in lower case."""
+    return composed(name.lower())
+
+
+def entry_of(directory: Directory, name: str, dn: str, attributes: Attributes, group_dns: Iterable[str],
+             now_s: float) -> Entry:
+    """Interprets the entry that a server returned for this account name."""
+    names = {account_name(value) for value in attributes.get(directory.named_by.lower(), ())}
+    if name not in names:
+        # Servers ignore spaces and accents when they match, and each such spelling would get its own account.
+        return NOBODY
+    if len(names) > 1:
+        return Entry(dn, "its entry has several names")
+    member_of = set()
+    for group_dn in group_dns:
+        with suppress(ValueError):  # No mapping can name a malformed DN.
+            member_of.add(parts_of(group_dn))
+    groups = tuple(sorted({group for group, parts in directory.mapped if parts in member_of}))
+    try:
+        expires_s = _expiry_s(attributes)
+        problem = _status(directory, attributes, expires_s, now_s)
+    except ValueError as error:
+        return Entry(dn, str(error))
+    if not problem and directory.require_group and not groups:
+        problem = "in no group that is mapped"
+    keys, bad_keys = _keys(attributes.get(directory.key_attribute.lower(), []), now_s)
+    return Entry(dn, problem, groups, keys, bad_keys, is_revoked=problem in (DISABLED, EXPIRED, NOT_YET_VALID),
+                 expires_s=expires_s)
+
+
+def _status(directory: Directory, attributes: Attributes, expires_s: float, now_s: float) -> str:
+    control = _number(attributes, CONTROL)
+    if directory.kind == "ad" and not attributes.get(CONTROL):
+        return "its userAccountControl may not be read"
+    if control & ACCOUNT_DISABLE or "true" in map(str.lower, attributes.get("nsaccountlock", ())):
+        return DISABLED
+    if expires_s <= now_s:
+        return EXPIRED
+    if (start := first(attributes, "pwdstarttime")) and now_s < parse_time(start):
+        return NOT_YET_VALID
+    # Active Directory computes this flag for each search, so it clears when the lockout ends.
+    flags = _number(attributes, COMPUTED) if attributes.get(COMPUTED) else control
+    return LOCKED if flags & LOCKOUT else ""
+
+
+def _expiry_s(attributes: Attributes) -> float:
+    ends_s = [math.inf]
+    if (ticks := _number(attributes, "accountexpires")) > 0:
+        ends_s.append(ticks // 10**7 - _FROM_1601_TO_1970_S)
+    if (days := _number(attributes, "shadowexpire")) > 0:
+        ends_s.append(days * 86_400)
+    if end := first(attributes, "pwdendtime"):
+        ends_s.append(parse_time(end))
+    return min(ends_s)
+
+
+def _number(attributes: Attributes, name: str) -> int:
+    try:
+        return int(first(attributes, name) or 0)
+    except ValueError:
+        raise ValueError(f"the attribute {name} of this account is not a number") from None
+
+
+def _keys(lines: list[str], now_s: float) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    good: dict[str, str] = {}
+    bad = []
+    for line in sorted(lines):
+        try:
+            _, fingerprint, limits = parse_key_line(line)
+        except Refuse as refusal:
+            bad.append(refusal.rejection.text)
+            continue
+        if 0 < limits.expires_ms <= now_s * 1000:
+            bad.append(f"{fingerprint} has expired")
+        elif len(good) >= MAX_KEYS:
+            bad.append(f"{fingerprint} exceeds the limit of {MAX_KEYS} keys per user")
+        else:
+            good.setdefault(fingerprint, line.strip())
+    return tuple(good.values()), tuple(bad)

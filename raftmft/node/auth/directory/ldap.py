@@ -1,0 +1,265 @@
+"""Sends one query to one LDAP server on a new connection, using ldap3. It blocks, so import and call it in a thread.
+
+This module overrides several defaults of ldap3, which verifies no certificate, follows referrals with the user's
+password, rewrites passwords with SASLprep, and limits each read but not the total time or size of a response.
+"""
+
+from __future__ import annotations
+
+import functools
+import socket
+import ssl
+import time
+import warnings
+from dataclasses import replace
+from typing import Any, NamedTuple
+from urllib.parse import urlsplit
+
+from raftmft.errors import NotApplied
+from raftmft.node.auth.directory import lockouts
+from raftmft.node.auth.directory.entries import NOBODY, SEVERAL, STATUS_ATTRIBUTES, BindRefused, Entry, entry_of
+from raftmft.node.auth.directory.lockouts import Attributes, Policy
+from raftmft.node.auth.directory.model import PORTS, Directory
+from raftmft.node.auth.directory.refusals import POLICY_CONTROL, reason_for
+from raftmft.outbound import tls
+from raftmft.text.display import clipped
+
+with warnings.catch_warnings(action="ignore", category=DeprecationWarning):  # ldap3 uses deprecated names of pyasn1.
+    import ldap3
+    from ldap3.core import results
+    from ldap3.utils.conv import escape_filter_chars
+    from ldap3.utils.dn import escape_rdn
+
+MAX_ANSWER_BYTES = 4 << 20
+MAX_CONTEXTS = 16
+POLICY_SEARCH_LIMIT_S = 1
+USABILITY_CONTROL, USABLE_TAG = "1.3.6.1.4.1.42.2.27.9.5.8", b"\x80"
+"""Asks the server whether an account could bind. OpenLDAP answers only those who may compare its password."""
+USERS = {"ldap": "", "ad": "(objectCategory=person)(objectClass=user)"}
+GROUPS = {"ldap": "(|(member={dn})(uniqueMember={dn})(memberUid={user}))",
+          "ad": "(member:1.2.840.113556.1.4.1941:={dn})"}
+"""The default filters. The OID is Active Directory's matching rule for nested groups."""
+_REFUSALS = (results.RESULT_INVALID_CREDENTIALS, results.RESULT_INAPPROPRIATE_AUTHENTICATION,
+             results.RESULT_NO_SUCH_OBJECT, results.RESULT_CONSTRAINT_VIOLATION, results.RESULT_UNWILLING_TO_PERFORM)
+"""The results of a bind with a wrong name or password, or to a locked account. Any other is a server failure."""
+
+
+def ask(directory: Directory, url: str, secret: bytes, name: str, password: bytes | None) -> Entry:
+    """Looks up an account name and verifies the password, if there is one.
+
+    With an empty name, this only tests the connection. `secret` is the password of `bind_dn`. Raises a one-line
+    NotApplied if the server gives no clear answer in time.
+    """
+    query = _Query(directory, url)
+    try:
+        query.open()
+        return query.about(secret, name, password)
+    except NotApplied:
+        raise
+    except Exception as error:  # ldap3 does not validate responses, so it can raise anything.
+        raise NotApplied(query.why(error)) from None
+    finally:
+        query.close()
+
+
+class _Bind(NamedTuple):
+    is_accepted: bool
+    reason: str = ""
+    """Why the bind was refused, if the server reports more than a wrong password."""
+
+
+class _Query:
+    def __init__(self, directory: Directory, url: str) -> None:
+        self._directory, self._url = directory, urlsplit(url)
+        self._transport = _Transport(directory, self._url.hostname or "")
+        self._ldap: Any = None
+
+    def open(self) -> None:
+        url, limit_s = self._url, self._directory.timeout_seconds
+        server = ldap3.Server(url.hostname, url.port or PORTS[url.scheme], use_ssl=url.scheme == "ldaps",
+                              tls=self._transport, get_info=ldap3.NONE, connect_timeout=limit_s,
+                              allowed_referral_hosts=[])
+        self._ldap = ldap3.Connection(server, auto_referrals=False, read_only=True, check_names=False,
+                                      auto_escape=False)
+        self._ldap.open(read_server_info=False)
+        self._transport.take(self._ldap)
+        if url.scheme == "ldap" and not self._directory.plain and not self._ldap.start_tls(read_server_info=False):
+            raise NotApplied("the server did not accept StartTLS")
+
+    def close(self) -> None:
+        if self._ldap is not None and self._ldap.socket is not None:
+            self._ldap.socket.close()
+
+    def why(self, error: Exception) -> str:
+        if self._transport.certificate_error:
+            return (f"the server's certificate is not trusted ({self._transport.certificate_error}); check the host "
+                    "name and ca_certificate")
+        if time.monotonic() >= self._transport.deadline_s:
+            return f"no answer within {self._directory.timeout_seconds} s"
+        return clipped(str(self._ldap and self._ldap.last_error or error), 160)
+
+    def about(self, secret: bytes, name: str, password: bytes | None) -> Entry:
+        it = self._directory
+        if it.bind_dn and not (bind := self._bind(it.bind_dn, secret)).is_accepted:
+            raise BindRefused(f"the server refused the bind as bind_dn: {bind.reason}" if bind.reason else
+                              "the server refused bind_dn or its password; see raftmft directory set --help")
+        if not name:
+            for base in filter(None, (it.base, it.group_base) if it.can_look_up else ()):
+                self._search(base, "(objectClass=*)", [ldap3.NO_ATTRIBUTES], ldap3.BASE)
+            return NOBODY
+        own_dn = it.bind_pattern.replace("{user}", escape_rdn(name)) if "=" in it.bind_pattern else ""
+        if not it.can_look_up:
+            bind = self._bind(own_dn or it.bind_pattern.replace("{user}", name), password)
+            if not bind.is_accepted:
+                return Entry(own_dn, bind.reason) if bind.reason else NOBODY
+        entry, attributes = self._entry(name, own_dn)
+        if entry.problem:
+            return entry
+        if password is None:
+            lockout = self._lockout(entry.dn, attributes)
+            return replace(entry, problem=lockout, is_revoked=lockout == lockouts.LOCKED_BY_ADMIN)
+        if own_dn and not it.can_look_up:
+            return replace(entry, is_proven=True)
+        # The bind decides, but OpenLDAP does not normally say that it refused because of a lockout. Find that out
+        # first, while the connection still has the right to search.
+        lockout = self._lockout(entry.dn, attributes) if lockouts.has_lockout_time(attributes) else ""
+        # Bind again even after a bind as anna@example.com, because that name may belong to a different entry.
+        bind = self._bind(entry.dn, password)
+        return replace(entry, is_proven=True) if bind.is_accepted else replace(entry, problem=bind.reason or lockout)
+
+    def _entry(self, name: str, own_dn: str) -> tuple[Entry, Attributes]:
+        it = self._directory
+        wanted = list(filter(None, (it.named_by, it.key_attribute, "memberOf", *STATUS_ATTRIBUTES,
+                                    *lockouts.ATTRIBUTES)))
+        which = _filled(f"(&({it.named_by}={{user}}){it.filter or USERS[it.kind]})", name)
+        found = self._search(own_dn or it.base, which, wanted, ldap3.BASE if own_dn else ldap3.SUBTREE, most=2,
+                             may_lack=bool(own_dn))
+        if len(found) != 1:
+            return SEVERAL if found else NOBODY, {}
+        ((dn, attributes),) = found
+        groups = attributes.get("memberof", [])
+        if it.group_base:
+            which = _filled(it.group_filter or GROUPS[it.kind], name, dn)
+            groups = [group for group, _ in self._search(it.group_base, which, [ldap3.NO_ATTRIBUTES], ldap3.SUBTREE)]
+        return entry_of(it, name, dn, attributes, groups, time.time()), attributes
+
+    def _lockout(self, dn: str, attributes: Attributes) -> str:
+        """Returns why the server would refuse even the right password because of a lockout, or ""."""
+        if lockouts.depends_on_policy(attributes):
+            policies = self._policies(dn, lockouts.first(attributes, lockouts.POLICY_DN))
+            reason = lockouts.ppolicy_lockout(attributes, policies, time.time())
+            if reason and not self._is_reported_usable(dn):
+                return reason
+        return lockouts.other_lockout(attributes, time.time())
+
+    def _policies(self, dn: str, policy_dn: str) -> list[Policy]:
+        """Returns the named policy, or else all in the user's naming context; none unless all found can be read."""
+        base, scope = (policy_dn, ldap3.BASE) if policy_dn else (self._naming_context(dn), ldap3.SUBTREE)
+        try:
+            found = self._search(base, "(objectClass=pwdPolicy)", list(lockouts.POLICY_ATTRIBUTES), scope,
+                                 limit_s=POLICY_SEARCH_LIMIT_S)
+        except NotApplied:  # a hidden or missing policy is not a failure of the server
+            return []
+        policies = [policy for _, attributes in found if (policy := Policy.of(attributes))]
+        return policies if len(policies) == len(found) else []
+
+    def _naming_context(self, dn: str) -> str:
+        try:
+            found = self._search("", "(objectClass=*)", ["namingContexts"], ldap3.BASE)
+        except NotApplied:
+            found = []
+        contexts = [context for _, root in found for context in root.get("namingcontexts", ())
+                    if dn.lower().endswith(f",{context.lower()}")]
+        return min(contexts, key=len, default=self._directory.base or dn)
+
+    def _is_reported_usable(self, dn: str) -> bool:
+        self._ldap.search(dn, "(objectClass=*)", ldap3.BASE, ldap3.DEREF_NEVER, [ldap3.NO_ATTRIBUTES],
+                          controls=[(USABILITY_CONTROL, False, None)])
+        answers = [one.get("controls", {}).get(USABILITY_CONTROL) for one in self._ldap.response]
+        return any(answer and (answer["value"] or b"").startswith(USABLE_TAG) for answer in answers)
+
+    def _bind(self, who: str, password: bytes | None) -> _Bind:
+        # A bind without a password is anonymous and succeeds (RFC 4513, 5.1.2). Servers written in C truncate a
+        # password at a zero byte.
+        if not password or b"\0" in password:
+            return _Bind(False)
+        self._ldap.authentication, self._ldap.user, self._ldap.password = ldap3.SIMPLE, who, password
+        self._ldap.bind(read_server_info=False, controls=[(POLICY_CONTROL, False, None)])
+        result = self._ldap.result
+        if result["result"] not in (results.RESULT_SUCCESS, *_REFUSALS):
+            raise NotApplied(f"the server answered a bind with {result['description']}")
+        reason = reason_for(result)
+        return _Bind(result["result"] == results.RESULT_SUCCESS and not reason, reason)
+
+    def _search(self, base: str, which: str, wanted: list[str], scope: str, *, most: int = 0, may_lack: bool = False,
+                limit_s: int = 0) -> list[tuple[str, Attributes]]:
+        """Returns all matching entries, or `most` of them. Raises NotApplied if a server limit truncates the result."""
+        self._ldap.search(base, which, scope, ldap3.DEREF_NEVER, wanted, most,
+                          limit_s or self._directory.timeout_seconds)
+        found = [one for one in self._ldap.response if one["type"] == "searchResEntry"]
+        code = self._ldap.result["result"]
+        if not (code == results.RESULT_SUCCESS or 0 < most <= len(found)
+                or may_lack and code == results.RESULT_NO_SUCH_OBJECT):
+            raise NotApplied(f"the server answered a search in {clipped(base, 80)} with "
+                             f"{self._ldap.result['description']}")
+        return [(one["dn"], {name.lower(): [value.decode(errors="replace") for value in values or ()]
+                             for name, values in one["raw_attributes"].items()}) for one in found]
+
+
+class _Transport(ldap3.Tls):
+    """Replaces ldap3's socket, to limit time and bytes, and its TLS class, so that OpenSSL verifies the host name."""
+
+    def __init__(self, directory: Directory, host: str) -> None:
+        super().__init__(validate=ssl.CERT_REQUIRED)
+        self._authority, self._host, self._left_bytes = directory.ca_certificate, host, MAX_ANSWER_BYTES
+        self._socket: socket.socket
+        self.deadline_s = time.monotonic() + directory.timeout_seconds
+        self.certificate_error = ""
+
+    def take(self, connection: Any) -> None:
+        if connection.socket is not self:
+            self._socket, connection.socket = connection.socket, self
+            self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+
+    def wrap_socket(self, connection: Any, do_handshake: bool = True) -> None:
+        self.take(connection)
+        try:
+            self._socket = _context(self._authority).wrap_socket(self._timed(), server_hostname=self._host)
+        except ssl.SSLCertVerificationError as error:
+            self.certificate_error = error.verify_message.rstrip(".")
+            raise
+
+    def sendall(self, data: bytes) -> None:
+        self._timed().sendall(data)
+
+    def recv(self, size: int) -> bytes:
+        data = self._timed().recv(size)
+        self._left_bytes -= len(data)
+        if self._left_bytes < 0:
+            raise OSError(f"the response is larger than {MAX_ANSWER_BYTES} bytes")
+        return data
+
+    def shutdown(self, how: int) -> None:
+        self._socket.shutdown(how)
+
+    def close(self) -> None:
+        self._socket.close()
+
+    def _timed(self) -> socket.socket:
+        left_s = self.deadline_s - time.monotonic()
+        if left_s <= 0:
+            raise TimeoutError
+        self._socket.settimeout(left_s)
+        return self._socket
+
+
+@functools.lru_cache(MAX_CONTEXTS)
+def _context(authority: str) -> ssl.SSLContext:
+    return tls.client_context(authority or None)
+
+
+def _filled(template: str, name: str, dn: str = "") -> str:
+    def escaped(text: str) -> str:  # ldap3 also looks for operators inside values, and a name may be "{dn}".
+        return str(escape_filter_chars(text)).translate({ord(mark): f"\\{ord(mark):02x}" for mark in "<>~:=&|!{ "})
+
+    return template.replace("{user}", escaped(name)).replace("{dn}", escaped(dn))

@@ -1,0 +1,390 @@
+"""Authenticates users. This module checks passwords (argon2id, in up to two threads); workers verify signatures.
+
+Credentials are checked against the local state after a read barrier, so that a new user can log in on any node
+immediately. The Login command carries the credential number that was checked, and is rejected if that has changed
+meanwhile. An unknown user takes as long as a wrong password. A one-time code, if the user needs one, is checked
+afterwards (totp.py). The valid normalized forms of a password depend only on the password itself
+(core/identity/credentials/saslprep.py), and all of them are tried.
+
+For a user of an LDAP directory, the directory is asked first, for every login method (node/auth/directory/accounts.py).
+The account is created once the credentials are verified. For a key, that happens in `login`, because `offered` is
+called before the client signs.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from functools import partial
+from typing import Any, NamedTuple
+
+import trio
+from argon2 import PasswordHasher, Type
+
+from raftmft.core.commands import ClientLogin, Command, Login, LoginRefused
+from raftmft.core.identity.access.fields import USER
+from raftmft.core.identity.commands import PasswordChange, ProtocolLogin, ProtocolLoginRefused
+from raftmft.core.identity.credentials.bans import parse_host
+from raftmft.core.identity.credentials.password_policy import MUST_CHANGE, problem_of
+from raftmft.core.identity.credentials.saslprep import decomposed, password_forms, password_of
+from raftmft.core.identity.credentials.user_certificates import is_certificate
+from raftmft.core.identity.sessions import MAX_CLIENT_CHARS
+from raftmft.core.levels import ELEVENTH, TENTH
+from raftmft.core.options import KINDS_KEY, LENGTH_KEY, Options
+from raftmft.core.outcome import Code
+from raftmft.core.protocols import HTTPS, SFTP
+from raftmft.core.web_accounts.sign_ins import OIDC
+from raftmft.errors import OutcomeUnknown
+from raftmft.logs.lines import fields
+from raftmft.node.auth.directory.accounts import REMOVED, Directories, Vouched
+from raftmft.node.auth.failed_logins import BY_DIRECTORY, FailedLogins
+from raftmft.node.auth.recent_passwords import RecentPasswords
+from raftmft.node.auth.session_policy import denial_reason
+from raftmft.node.auth.totp import DIGITS, Codes
+from raftmft.node.config.proposing import arrange
+from raftmft.node.host.clock import now_ms
+from raftmft.node.keys.hashes import password_matches
+from raftmft.node.keys.vault import Vault
+from raftmft.node.runtime import meters
+from raftmft.node.runtime.batches import Batcher
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.errors import Rejected
+from raftmft.node.runtime.state import ReplicatedState
+from raftmft.text.display import clipped
+from raftmft.wire.worker.logins import Verdict
+
+log = logging.getLogger(__name__)
+
+HASHER = PasswordHasher(time_cost=2, memory_cost=19 * 1024, parallelism=1, type=Type.ID)
+DUMMY_HASH = "$argon2id$v=19$m=19456,t=2,p=1$6dAS9VB111E44utxL0c+aw$ZkWvbdm7VNyaKCq8V7hMzGfS9CKu5VQgXxZOMuGPeSI"
+"""The hash of a random, discarded password, which is checked for users without one. Computing it would delay startup.
+"""
+MAX_VERIFYING = 2
+MAX_WAITING, MAX_ADDRESSES_WAITING = 64, 192
+"""Limits the passwords that wait to be checked. Between the two numbers, only addresses with none waiting may add one,
+so that a brute-force attack from one address does not lock others out.
+"""
+MAX_REFUSALS_A_SECOND = 100
+MAX_REASON_CHARS = 256
+MAX_PASSWORD_BYTES = 1024
+CREDENTIAL_ATTEMPTS = 3
+NEWCOMER = -1
+"""The credential number and uid of an LDAP user who has no account yet."""
+OTHERS = ("(others)", "(others)", "too many to list")
+
+
+class OtherProtocol(NamedTuple):
+    """A protocol whose password login works like that of SSH.
+
+    `objection` is called with a user whose password is correct. It returns why the login must be treated like one with
+    a wrong password, or "". `command` turns the login into the command that is committed in its place.
+    """
+
+    name: str
+    objection: Callable[[str], str]
+    command: Callable[[Login], Command]
+
+
+class Logins:
+    """Verifies passwords, commits logins, and records refusals: one record per second for each address, user and
+    reason.
+    """
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch, member: str, cluster_key: Callable[[], bytes],
+                 limit_waiter: Callable[[str, Login | None], Awaitable[None]] | None = None) -> None:
+        self._limit_waiter, self._failed_logins = limit_waiter, FailedLogins(state.machine, epoch)
+        self._state, self._epoch, self._member = state, epoch, member
+        vault = Vault(state, epoch, cluster_key)
+        self.codes = Codes(state, epoch, vault, member)
+        self.directories = Directories(state, vault, partial(arrange, epoch))
+        self._threads = trio.CapacityLimiter(MAX_VERIFYING)
+        self._waiting: Counter[str] = Counter()  # by the client's host
+        self._recent = RecentPasswords()
+        self._refused: dict[tuple[str, str, str, str], int] = {}  # by protocol, host, user and reason
+        self.refused_count = 0
+        """The number of logins that this node has refused since it started."""
+        self._refusals: Batcher[None] = Batcher(self._commit_refusals, delay_s=1.0, most_at_once=1, most_waiting=1)
+
+    async def run(self) -> None:
+        """Commits refusals once a second until cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._refusals.run)
+            nursery.start_soon(self._failed_logins.run)
+
+    async def finish(self) -> None:
+        """Commits the pending refusals on a clean shutdown."""
+        await self._refusals.finish()
+
+    def known_as(self, user: str) -> str:
+        """Returns the stored form of a user name. Names arrive in composed Unicode, but older ones may be decomposed.
+        """
+        apart = decomposed(user)
+        return apart if apart != user and self._state.machine.users.get(apart) is not None else user
+
+    async def password(self, user: str, password: str, address: str, new: str | None = None,
+                       client: str = "", other: OtherProtocol | None = None) -> dict[str, Any]:
+        """Checks a password and commits the login. Otherwise records the refusal and raises Rejected.
+
+        A user who needs a one-time code appends it to the password, for clients that cannot prompt for it.
+        """
+        protocol, command = (SFTP, None) if other is None else (other.name, other.command)
+        for _ in range(CREDENTIAL_ATTEMPTS):
+            await self._epoch.barrier()
+            user = self.directories.account(user)
+            code = password[-DIGITS:] if self.codes.is_needed(user) else None
+            credential = await self._proven(user, password if code is None else password[:-DIGITS], address, protocol)
+            if credential and other is not None and (reason := other.objection(user)):
+                self.refused(user, address, reason, protocol)
+                credential = 0
+            if not credential and self.codes.is_used:
+                code = password[-DIGITS:]  # behave as if this user needed a code
+            try:
+                return await self.login(user, address, "password", credential, code=code, new=new, client=client,
+                                        sign_in=command, protocol=protocol)
+            except Rejected as refusal:
+                if refusal.code != Code.STALE_CREDENTIAL:
+                    raise
+        raise Rejected(Code.STALE_CREDENTIAL, "the user is being changed; try again")
+
+    async def check(self, user: str, password: str, address: str, protocol: str = SFTP) -> Verdict:
+        """Returns the user's credential number, or 0 for a wrong password, and whether `login` also needs a code.
+
+        If any user needs codes, every wrong password asks for one, so as not to reveal which passwords are correct.
+        """
+        await self._epoch.barrier()
+        user = self.directories.account(user)
+        credential = await self._proven(user, password, address, protocol)
+        return Verdict(credential, self.codes.is_needed(user) if credential else self.codes.is_used)
+
+    async def check_repeated(self, user: str, password: str, address: str) -> int:
+        """Like `_proven`, for an HTTPS client, which sends its password with every request. Needs a barrier first."""
+        return await self._proven(user, password, address, HTTPS)
+
+    async def _proven(self, user: str, password: str, address: str, protocol: str = SFTP) -> int:
+        """Returns the user's credential number. For a wrong password, records the refusal and returns 0."""
+        await self._failed_logins.delay(user, address)
+        if self.directories.is_responsible_for(user):
+            return await self._proven_to_directory(user, password, address, protocol)
+        host, waiting = address.rpartition(":")[0], self._waiting.total()
+        if waiting >= MAX_WAITING and (self._waiting[host] or waiting >= MAX_ADDRESSES_WAITING):
+            self.refused(user, address, "too many logins at once", protocol)
+            raise Rejected(Code.LIMIT, "too many logins at once; try again")
+        row = self._state.machine.users.get(user)
+        known = row is not None and row.enabled
+        stored = (row.password_hash if row is not None and known else None) or DUMMY_HASH
+        self._waiting[host] += 1
+        try:
+            hashing = partial(trio.to_thread.run_sync, verify, stored, password, limiter=self._threads)
+            right = await (hashing() if protocol != HTTPS
+                           else self._recent.result((user, host, stored, password), hashing))
+        finally:
+            self._waiting[host] -= 1
+            self._waiting += Counter()  # removes the hosts whose count is zero
+        if row is not None and known and row.password_hash and right:
+            return row.credential
+        reason = "unknown user" if row is None else "disabled" if not known else "wrong password"
+        self.refused(user, address, reason, protocol)
+        return 0
+
+    async def _proven_to_directory(self, user: str, password: str, address: str, protocol: str) -> int:
+        typed = password.encode("utf-8", "surrogatepass")
+        vouched = await self.directories.authenticate(user, typed if len(typed) <= MAX_PASSWORD_BYTES else b"", address)
+        credential = await self.directories.follow(user, vouched, may_add=vouched.entry.is_proven)
+        row = self._state.machine.users.get(user)
+        if vouched.entry.is_proven and row is not None and row.enabled:
+            return credential
+        reason = _problem(vouched) or ("disabled" if vouched.entry.is_proven else "wrong password")
+        self.refused(user, address, reason, protocol)
+        return 0
+
+    async def offered(self, user: str, key: bytes, address: str) -> Verdict:
+        """Returns whether a key or certificate is authorized for the user, without logging in.
+
+        The verdict has the credential number, whether `login` also needs a code, and the problem if there is one.
+        """
+        await self._epoch.barrier()
+        user = self.directories.account(user)
+        if self.directories.is_responsible_for(user):
+            vouched = await self.directories.authenticate(user, None, address)
+            if not await self.directories.follow(user, vouched, may_add=False):
+                problem = _problem(vouched) or await self._problem_of_newcomer(user, key, address, vouched)
+                return Verdict(0 if problem else NEWCOMER, False, problem)
+        row, proofs = self._state.machine.users.get(user), self._state.machine.sessions.proofs
+        if row is None or not row.enabled:
+            return Verdict(0, False, "unknown user" if row is None else "disabled")
+        verdict = proofs.judge(row.uid, user, key, address)
+        if verdict.is_timed:
+            # The state's clock only advances with commits, so update it, but only if the verdict depends on it.
+            await self._epoch.barrier(timed=True)
+            verdict = proofs.judge(row.uid, user, key, address)
+        return Verdict(row.credential, self.codes.is_needed(user), verdict.problem)
+
+    async def _problem_of_newcomer(self, user: str, key: bytes, address: str, vouched: Vouched) -> str:
+        if not is_certificate(key):
+            return "" if vouched.has_key(key, address) else "no key of this user"
+        await self._epoch.barrier(timed=True)
+        return self._state.machine.sessions.proofs.judge(NEWCOMER, user, key, address).problem
+
+    async def _still_vouched(self, user: str, address: str, credential: int, key: bytes | None) -> int:
+        """Returns the credential number of an LDAP user after checking the account again. Raises Rejected.
+
+        The client may have taken a while to send its signature or code.
+        """
+        await self._epoch.barrier()
+        if self.directories.is_orphan(user):
+            raise Rejected(Code.PERMISSION, BY_DIRECTORY + REMOVED.problem)
+        return credential if key is None else await self._looked_up(user, address)  # Login checks the key again
+
+    async def _looked_up(self, user: str, address: str) -> int:
+        """Returns the credential number of an LDAP user whom the directory still admits. Raises Rejected."""
+        vouched = await self.directories.authenticate(user, None, address)
+        if problem := _problem(vouched):
+            raise Rejected(Code.PERMISSION, problem)
+        return await self.directories.follow(user, vouched, may_add=True)
+
+    async def login(self, user: str, address: str, method: str, credential: int, key: bytes | None = None,
+                    code: str | None = None, new: str | None = None, client: str = "",
+                    sign_in: Callable[[Login], Command] | None = None, protocol: str = "") -> dict[str, Any]:
+        """Commits a login that was verified against `credential`.
+
+        `key` is the verified key, if any, and `code` is the one-time code, if one is needed. `new` is the password that
+        the user has chosen after a MUST_CHANGE refusal. Credential 0 stands for wrong credentials whose refusal is
+        already recorded. It raises Rejected after the same time as a wrong code. `client` is the client's software.
+
+        `sign_in` turns the login into the command that is committed in its place. Unless `protocol` names another,
+        that is a sign-in by HTTPS.
+        """
+        step, user = 0, self.directories.account(user)
+        protocol = protocol or (SFTP if sign_in is None else HTTPS)
+        is_password = key is None and method != OIDC
+        try:
+            if credential and self.directories.is_responsible_for(user):
+                credential = await self._still_vouched(user, address, credential, key)
+            if credential and self._limit_waiter is not None:
+                await self._limit_waiter(user, None)
+            if code is not None:
+                step, method = await self.codes.check(user, address, credential, code), f"{method}+totp"
+            if credential:
+                if why := denial_reason(self._state.machine, user, address, protocol):
+                    raise Rejected(Code.PERMISSION, why)
+                if is_password:
+                    credential = await self._renewed(user, address, credential, new)
+                login = (self._member, self._epoch.number, user, address, method, credential, key, step)
+                if client and self._epoch.level >= TENTH:
+                    command: Login = ClientLogin(*login, clipped(client, MAX_CLIENT_CHARS))
+                else:
+                    command = Login(*login)
+                return {"user": user} | await self._epoch.value(command if sign_in is None else sign_in(command))
+        except Rejected as refusal:
+            if credential:
+                if refusal.code != Code.STALE_CREDENTIAL:
+                    records_message = code is not None or refusal.code == Code.PERMISSION
+                    self.refused(user, address, str(refusal) if records_message else refusal.code, protocol)
+                raise
+        raise Rejected(Code.PERMISSION, "wrong user or password")
+
+    async def protocol_login(self, command: ProtocolLogin) -> dict[str, Any]:
+        """Commits a login whose credential has been verified. Raises Rejected, and leaves recording that to the caller.
+
+        A login with a `source` does not depend on the password, so it gets the user's current credential number.
+        """
+        machine, user, address = self._state.machine, command.user, command.address
+        if command.source:
+            if self.directories.owner(user):
+                await self._looked_up(user, address)
+            if (row := machine.users.get(user)) is None:
+                raise Rejected(Code.NO_USER, "there is no such user")
+            command = replace(command, credential=row.credential)
+        if why := denial_reason(machine, user, address, command.protocol):
+            raise Rejected(Code.PERMISSION, why)
+        if not command.source:
+            await self._renewed(user, address, command.credential, None)
+        if self._limit_waiter is not None:
+            await self._limit_waiter(user, command)
+        return await self._epoch.value(command)
+
+    async def _renewed(self, user: str, address: str, credential: int, new: str | None) -> int:
+        """Performs a required password change and returns the credential number to log in with.
+
+        A new password is refused unless a change is required.
+        """
+        machine = self._state.machine
+        row, terms = machine.users.get(user), machine.catalog.terms(USER, user)
+        if row is None or not terms.get(MUST_CHANGE) or terms.get("directory"):
+            if new is not None:
+                raise Rejected(Code.PERMISSION, "a new password that was not asked for")
+            return credential
+        if machine.bans.match(parse_host(address), now_ms()):  # the prompt would reveal that the password was correct
+            raise Rejected(Code.PERMISSION, "address banned")
+        if new is None:
+            raise Rejected(MUST_CHANGE, "You must choose a new password.")
+        if problem := password_problem(machine.options, user, new):
+            raise Rejected(MUST_CHANGE, f"Choose another: {problem}.")
+        if await trio.to_thread.run_sync(verify, row.password_hash or "", new, limiter=self._threads):
+            raise Rejected(MUST_CHANGE, "Choose another: this is the old password.")
+        hashed = await trio.to_thread.run_sync(hash_password, new, limiter=self._threads)
+        return int((await self._epoch.value(PasswordChange(user, credential, hashed, address)))["credential"])
+
+    def refused(self, user: str, address: str, reason: str, protocol: str = SFTP) -> None:
+        """Counts a refused login of a user, and records it."""
+        self.refused_count += 1
+        meters.LOGINS_REFUSED.inc()
+        self._failed_logins.refused(self.directories.account(self.known_as(user)), address, reason)
+        self.record_refusal(user, address, reason, protocol)
+
+    def record_refusal(self, user: str, address: str, reason: str, protocol: str = SFTP) -> None:
+        """Records a refusal for the audit log. It is committed within about a second."""
+        host = address.rsplit(":", 1)[0]
+        key = (protocol, host, user[:64], reason[:MAX_REASON_CHARS])
+        if key not in self._refused and len(self._refused) >= MAX_REFUSALS_A_SECOND:
+            key = (protocol, *OTHERS)
+        self._refused[key] = self._refused.get(key, 0) + 1
+        self._refusals.add(None)
+
+    async def _commit_refusals(self, _: list[None]) -> None:
+        for protocol in sorted({key[0] for key in self._refused}):
+            await self._commit_refusals_of(protocol)
+
+    async def _commit_refusals_of(self, protocol: str) -> None:
+        taken = {key: self._refused.pop(key) for key in list(self._refused) if key[0] == protocol}
+        if not taken:
+            return
+        refusals = tuple((*key[1:], count) for key, count in taken.items())
+        try:
+            await self._epoch.execute(
+                LoginRefused(self._member, refusals) if protocol == SFTP or self._epoch.level < ELEVENTH
+                else ProtocolLoginRefused(self._member, refusals, protocol))
+        except OutcomeUnknown:
+            # A retry under a new id could record them twice. A missing record is less misleading than a duplicate.
+            log.warning("%d refused logins may not be in the audit log: the outcome is unknown", sum(taken.values()),
+                        extra=fields(count=sum(taken.values())))
+        except BaseException:
+            for key, count in taken.items():
+                self._refused[key] = self._refused.get(key, 0) + count
+            raise
+
+
+def _problem(vouched: Vouched) -> str:
+    return vouched.entry.problem and BY_DIRECTORY + vouched.entry.problem
+
+
+def password_problem(options: Options, user: str, password: str) -> str | None:
+    """Returns why this cannot be the user's new password, or None."""
+    if len(password.encode()) > MAX_PASSWORD_BYTES:
+        return f"a password must have at most {MAX_PASSWORD_BYTES} bytes"
+    return problem_of(password, user, options.get(LENGTH_KEY), options.get(KINDS_KEY))
+
+
+def hash_password(password: str) -> str:
+    """Returns the argon2id hash to store (19 MiB, t=2, p=1). It takes tens of milliseconds, so call it in a thread."""
+    return HASHER.hash(password_of(password))
+
+
+def verify(stored: str, password: str) -> bool:
+    """Returns whether the password matches the stored hash. Returns False for malformed input."""
+    if len(password.encode("utf-8", "surrogatepass")) > MAX_PASSWORD_BYTES:
+        return False
+    # A list, so that every form is hashed and the time does not reveal which one matched.
+    return any([password_matches(stored, form) for form in password_forms(password)])

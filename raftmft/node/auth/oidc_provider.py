@@ -1,0 +1,93 @@
+"""An OpenID Connect client for the authorization code flow with PKCE, built on Authlib. All functions block."""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+from authlib.common.errors import AuthlibBaseError
+from authlib.integrations.base_client import BaseApp, FrameworkIntegration, OAuth2Mixin, OpenIDMixin
+from authlib.integrations.requests_client import OAuth2Session
+from joserfc.errors import JoseError
+
+from raftmft.core.identity.admins.accounts import Provider
+from raftmft.core.outcome import Code
+from raftmft.features.accounts.model import is_private_way
+from raftmft.node.auth.claims import NAME_CLAIMS, is_overage, values_in
+from raftmft.node.runtime.errors import Rejected
+from raftmft.outbound import https
+from raftmft.text.display import clipped
+from raftmft.wire.frames import NONSENSE
+
+ANSWER_LIMIT_S = 10
+MAX_ANSWER_BYTES = 1 << 20
+_read_bounded = https.bounded_reader(MAX_ANSWER_BYTES, ANSWER_LIMIT_S)
+_FAILURES = (AuthlibBaseError, JoseError, OSError, RecursionError, *NONSENSE)
+
+
+class _Session(OAuth2Session):
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        https.configure(self)
+        self.hooks["response"].append(_read_bounded)
+
+
+class _App(OAuth2Mixin, OpenIDMixin, BaseApp):
+    client_cls = _Session
+
+
+def begin(provider: Provider, secret: str, redirect_uri: str) -> dict[str, Any]:
+    """Returns the "url" to send the browser to, and the values that `finish` needs. Raises Rejected."""
+    with _asking(provider, secret) as app:
+        return {**app.create_authorization_url(redirect_uri), "redirect_uri": redirect_uri}
+
+
+def finish(provider: Provider, secret: str, begun: dict[str, Any], code: str) -> dict[str, Any]:
+    """Returns the claims of the ID token, after verifying its signature, issuer, audience, time and nonce.
+
+    If the token lacks the claim that grants roles, the claims come from the userinfo endpoint. Raises Rejected.
+    """
+    with _asking(provider, secret) as app:
+        token = app.fetch_access_token(begun["redirect_uri"], code=code, code_verifier=begun["code_verifier"])
+        claims = app.parse_id_token(token, begun["nonce"])
+        if not claims:
+            raise ValueError("it returned no ID token")
+        has_userinfo = bool(app.server_metadata.get("userinfo_endpoint"))
+        if values_in(claims, provider) is not None or is_overage(claims, provider) or not has_userinfo:
+            return dict(claims)
+        try:
+            userinfo = _userinfo(app, token["access_token"], claims)
+        except _FAILURES as error:
+            raise Rejected(Code.INVALID, f"the ID token has no claim {provider.claim}, and the userinfo request failed "
+                           f"({clipped(str(error), 110)}); check the provider, or add the claim to the token") from None
+        return userinfo | {name: claims[name] for name in NAME_CLAIMS if claims.get(name)}
+
+
+def _userinfo(app: _App, access_token: str, id_claims: dict[str, Any]) -> dict[str, Any]:
+    """Authlib compares `sub` with the ID token's, and verifies signature, issuer and audience of a signed response."""
+    if not is_private_way(app.server_metadata["userinfo_endpoint"]):
+        raise ValueError("its address does not use https")
+    if not access_token.isprintable():  # the HTTP client would quote it in its error
+        raise ValueError("the access token is malformed")
+    token = {"access_token": access_token, "token_type": "Bearer", "userinfo": id_claims}
+    return dict(app.userinfo(token=token, hooks={"response": [https.require_ok, _read_bounded]}))
+
+
+@contextmanager
+def _asking(provider: Provider, secret: str) -> Iterator[_App]:
+    issuer = provider.issuer.rstrip("/")
+    app = _App(FrameworkIntegration("oidc"), client_id=provider.client_id, client_secret=secret or None,
+               server_metadata_url=f"{issuer}/.well-known/openid-configuration", client_kwargs={
+                   "scope": provider.scope, "code_challenge_method": "S256", "default_timeout": ANSWER_LIMIT_S,
+                   "verify": ssl.get_default_verify_paths().cafile or True})
+    try:
+        about = app.load_server_metadata()
+        if about["issuer"].rstrip("/") != issuer:
+            raise ValueError(f"it reports a different issuer, {about['issuer']}")
+        if not all(is_private_way(about[key]) for key in ("authorization_endpoint", "token_endpoint", "jwks_uri")):
+            raise ValueError("it lists an endpoint that does not use https")
+        yield app
+    except _FAILURES as error:
+        raise Rejected(Code.INVALID, f"identity provider: {clipped(str(error))}") from None

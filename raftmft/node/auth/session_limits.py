@@ -1,0 +1,95 @@
+"""Delays a login that has reached a session limit until the sessions of dead nodes stop counting toward that limit.
+
+The leader ends a dead member's sessions a few seconds after the failure (node/members/leader.py). Ending them sooner
+would interrupt the transfers of a member that is only slow. Sessions that the dead member merely relayed are ended
+here, by the node that serves them, because after a power failure TCP would take about 15 minutes to report the loss.
+
+A pooled HTTPS session without a running request is only a cache, so it is ended to make space for the login.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any
+
+import trio
+
+from raftmft.cluster.links import PeerLinks, RequestFailed
+from raftmft.core.identity.commands import Login
+from raftmft.core.machine.state_machine import Machine
+from raftmft.core.protocols import HTTPS
+from raftmft.errors import RaftmftError
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.workers.workers import Workers
+
+OPERATION = "sessions.alive"
+ASK_LIMIT_S, WAIT_LIMIT_S, LOOK_EVERY_S = 1.0, 10.0, 0.1
+MAX_WAITING = 96
+MAX_IDLE_ENDED = 64
+"""Limits the HTTPS sessions on each member that one login ends."""
+
+
+class SessionLimitWaiter:
+    """Checks that the sessions that block a login are alive.
+
+    `came_by` returns the member that relays a client's address, or "" for a direct connection.
+    """
+
+    def __init__(self, me: str, machine: Machine, links: PeerLinks, epoch: Epoch, workers: Workers,
+                 came_by: Callable[[str], str], is_dead: Callable[[str], bool]) -> None:
+        self._me, self._machine, self._links, self._epoch = me, machine, links, epoch
+        self._workers, self._came_by, self._is_dead = workers, came_by, is_dead
+        self._waiting = trio.CapacityLimiter(MAX_WAITING)
+        links.handle(OPERATION, self._answer)
+
+    async def wait(self, user: str, login: Login | None = None) -> None:
+        """Returns when the user is below the limit, all counted sessions are alive, or WAIT_LIMIT_S has passed."""
+        reached_limit = partial(self._machine.sessions.reached_limit, login=login)
+        if not reached_limit(user)[0] or not self._waiting.available_tokens:
+            return
+        alive: set[str] = set()
+        with trio.move_on_after(WAIT_LIMIT_S):
+            async with self._waiting:
+                while member := min(reached_limit(user)[1] - alive, default=""):
+                    pooled = self._machine.sessions.pooled_under_limit(user, login, member, MAX_IDLE_ENDED)
+                    if await (self._make_space(pooled) if member == self._me
+                              else self._ask(member, relays=True, pooled=pooled)):
+                        alive.add(member)
+                    else:
+                        await trio.sleep(LOOK_EVERY_S)
+
+    async def _ask(self, member: str, *, relays: bool, pooled: Sequence[int] = ()) -> bool:
+        args = {"relays": relays, "pooled": list(pooled)} if pooled else {"relays": relays}
+        try:
+            return bool(await self._links.request(member, OPERATION, args, timeout_s=ASK_LIMIT_S))
+        except RaftmftError as error:
+            return isinstance(error, RequestFailed)  # An older version does not know this request, but is alive.
+
+    async def _answer(self, _: str, args: dict[str, Any]) -> bool:
+        """Whether this node's sessions are alive. After a restart, its old sessions count until it has a new epoch."""
+        return bool(self._epoch.number) and (not args.get("relays") or await self._make_space(args.get("pooled", ())))
+
+    async def _make_space(self, pooled: Sequence[int]) -> bool:
+        """Ends those of these HTTPS sessions that are idle, and then works like `_relays_live`."""
+        rows = [self._machine.sessions.get(int(session)) for session in pooled[:MAX_IDLE_ENDED]]
+        async with trio.open_nursery() as nursery:
+            for row in rows:
+                if row is not None and row.protocol == HTTPS:
+                    nursery.start_soon(partial(self._workers.kill_session, row.id, "idle", only_if_idle=True))
+        return await self._relays_live()
+
+    async def _relays_live(self) -> bool:
+        relayed: dict[str, list[int]] = {}
+        for worker in self._workers.live.values():
+            for session, address in worker.addresses.items():
+                if member := self._came_by(address):
+                    relayed.setdefault(member, []).append(session)
+        for member, sessions in relayed.items():
+            if self._is_dead(member):
+                for session in sessions:
+                    await self._workers.kill_session(session, "the member that relayed it is dead")
+            elif await self._ask(member, relays=False):
+                continue
+            return False
+        return True

@@ -1,0 +1,194 @@
+"""Proposes a list of configuration changes, however long, in log entries of bounded work (see core/identity/plans.py).
+"""
+
+from __future__ import annotations
+
+import logging
+import secrets
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import closing, suppress
+
+import trio
+
+from raftmft.cluster.walks import Walk
+from raftmft.core.command import THIRTEENTH, Command
+from raftmft.core.commands import Envelope
+from raftmft.core.identity import plans
+from raftmft.core.identity.access.fields import Change
+from raftmft.core.identity.commands import PlanStart, PlanStartStaged, PlanStep, Stage
+from raftmft.core.identity.staging import PART_BYTES
+from raftmft.core.levels import SEVENTH, not_yet
+from raftmft.core.machine.database import open_reader
+from raftmft.core.machine.state_machine import Entry, Machine
+from raftmft.core.outcome import Code, Outcome
+from raftmft.errors import NotApplied, OutcomeUnknown, RaftmftError
+from raftmft.node.config.proposing import arrange, for_level
+from raftmft.node.host.allocator import trim_heap
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.errors import Rejected, value_of
+from raftmft.node.runtime.state import ReplicatedState
+from raftmft.wire.commands import decode_outcome, encode_outcome
+
+log = logging.getLogger(__name__)
+
+MAX_STARTS = 5
+"""How often a plan waits for another one that started first."""
+MAX_STEP_ATTEMPTS = 3
+ABANDONED_AFTER_S = 3.0
+"""The leader finishes a plan that has made no progress for so long."""
+Start = PlanStart | PlanStartStaged
+_CONTINUES = "the changes are in progress, and the leader will finish them; check the result in a moment"
+
+
+async def run_plan(epoch: Epoch, state: ReplicatedState, steps: Iterable[plans.Step], actor: str, *,
+                   dry_run: bool = False, on_encoded: Callable[[], None] = lambda: None) -> list[int]:
+    """Applies all of `steps` in order, or none, and returns the sessions that ended. With `dry_run` it only raises what
+    applying them would. `on_encoded` is called once the steps of a long plan are no longer kept as objects.
+
+    Raises as `Epoch.value`. If this is cancelled after the plan has started, the leader finishes it. Below feature
+    level 7, all steps must be Change objects; they are one entry then, and a dry run checks nothing.
+    """
+    walk = Walk()
+    steps = [step async for step in walk.over(steps)]
+    changes = [step async for step in walk.over(steps) if isinstance(step, Change)]
+    if not steps:
+        return []
+    if (level := state.machine.settings.level) < SEVENTH:
+        if len(changes) < len(steps):
+            raise Rejected(Code.CONFLICT, not_yet(SEVENTH, level))
+        return [] if dry_run else list((await arrange(epoch, changes, actor))["sessions"])
+    await epoch.barrier()
+    level = state.machine.settings.level
+    steps = [for_level(step, level) if isinstance(step, Change) else step async for step in walk.over(steps)]
+    sizes = {change[:3]: state.machine.config_changes.names_removed(change)
+             async for change in walk.over(changes, 2) if change.verb == "remove"}
+    lines = await trio.to_thread.run_sync(plans.encode, steps, lambda change: sizes.get(change[:3], 0))
+    if len(lines) == 1 and changes and not dry_run:
+        return list((await arrange(epoch, changes, actor))["sessions"])
+    count, (*parts, rest) = len(lines), await trio.to_thread.run_sync(_parts, lines)
+    for items in (changes, steps):  # the rehearsal needs their memory
+        async for _ in walk.over(range(len(items))):
+            items.pop()
+    on_encoded()
+    for _ in range(MAX_STARTS):
+        if not dry_run and (other := state.machine.plans.in_progress()) is not None:
+            try:
+                await _finish(epoch, other)
+            except OutcomeUnknown:
+                break
+            except Rejected as refusal:
+                log.info("an earlier large change has stopped: %s", refusal)
+        plan = secrets.token_hex(16)
+        staging = [Stage(plan, number, part) for number, part in enumerate(parts)]
+        start: Start = PlanStart(plan, len(parts), rest, actor)
+        if parts and level >= THIRTEENTH:
+            staging.append(Stage(plan, len(parts), rest + b"\n"))
+            start = PlanStartStaged(plan, len(staging), count, actor)
+        await trio.to_thread.run_sync(_rehearse, state.machine.path, staging, start)
+        if dry_run:
+            return []
+        try:
+            await _start(epoch, staging, start)
+        except Rejected as refusal:
+            if refusal.code != Code.BUSY:
+                raise
+        else:
+            if parts:  # the state has them now
+                parts.clear()
+                staging.clear()
+                await trio.to_thread.run_sync(trim_heap)
+            return await _finish(epoch, plan)
+    raise NotApplied("another large change is in progress, so nothing was changed; try again")
+
+
+def _parts(lines: list[bytes]) -> list[bytes]:
+    """Joins the lines and divides them into parts. It empties the list as it goes, so the plan is in memory once."""
+    parts, rest = [], bytearray()
+    lines.reverse()
+    while lines:
+        rest += lines.pop()
+        if lines:
+            rest += b"\n"
+        while len(rest) > PART_BYTES:
+            parts.append(bytes(rest[:PART_BYTES]))
+            del rest[:PART_BYTES]
+    return [*parts, bytes(rest)]
+
+
+def _rehearse(path: str, staging: Sequence[Stage], start: Start) -> None:
+    """For a thread. Raises Rejected."""
+    def apply(command: Command) -> Outcome:
+        copy.catalog.rows("DELETE FROM audit")  # the records of a large plan would take tens of megabytes
+        return copy.apply_batch([Entry(copy.applied + 1, copy.now_ms, Envelope(command))])[0]
+
+    copy = Machine(":memory:", encode_outcome=encode_outcome, decode_outcome=decode_outcome)
+    try:
+        with closing(open_reader(path)) as reader:
+            copy.load_configuration(reader)
+        for command in (*staging, start):
+            value_of(apply(command))
+        while not value_of(apply(PlanStep(start.plan)))["finished"]:
+            pass
+    except Rejected as refusal:
+        raise Rejected(refusal.code, str(refusal).partition(plans.STOPPED)[0]) from None
+    finally:
+        copy.abandon()
+        trim_heap()
+
+
+async def _start(epoch: Epoch, staging: Sequence[Stage], start: Start) -> None:
+    try:
+        try:
+            for command in staging:
+                await epoch.value(command)
+        except OutcomeUnknown:
+            raise NotApplied("the cluster did not accept the changes in time; nothing was changed, try again") from None
+        await epoch.value(start)
+    except (Rejected, NotApplied):
+        with suppress(RaftmftError):
+            await epoch.execute(Stage(start.plan))
+        raise
+
+
+async def _finish(epoch: Epoch, plan: str) -> list[int]:
+    """Proposes steps until none is left. Raises Rejected if the plan stopped, and otherwise only OutcomeUnknown."""
+    failures, sessions = 0, []
+    while failures < MAX_STEP_ATTEMPTS:
+        try:
+            outcome = await epoch.execute(PlanStep(plan))
+            if outcome.rejection is not None and outcome.rejection.code == Code.INTERNAL:
+                outcome = await epoch.execute(PlanStep(plan, give_up=True))
+        except RaftmftError:
+            failures += 1
+            continue
+        if outcome.rejection is not None and outcome.rejection.code in (Code.STALE_EPOCH, Code.STALE_COMMAND):
+            break
+        sessions += value_of(outcome)["sessions"]
+        if outcome.value["finished"]:
+            return sessions
+        failures = 0
+    raise OutcomeUnknown(_CONTINUES)
+
+
+class PlanFinisher:
+    """Finishes a plan whose node has died or whose caller has left. Runs on every member; acts on the leader."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch, leads: Callable[[], bool]) -> None:
+        self._state, self._epoch, self._leads = state, epoch, leads
+        self._progress = trio.Event()
+        state.subscribe(lambda *_: self._progress.set(), (PlanStart, PlanStartStaged, PlanStep))
+        state.on_installed(lambda: self._progress.set())
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        while True:
+            self._progress, plan = trio.Event(), self._state.machine.plans.in_progress()
+            with trio.move_on_after(float("inf") if plan is None else ABANDONED_AFTER_S):
+                await self._progress.wait()
+                continue
+            if plan is not None and self._leads():
+                log.info("finishing a large change that was left in progress")
+                try:
+                    await _finish(self._epoch, plan)
+                except (Rejected, OutcomeUnknown) as error:
+                    log.warning("a large change could not be finished: %s", error)

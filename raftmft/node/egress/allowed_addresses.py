@@ -1,0 +1,164 @@
+"""Restricts the addresses that rules may connect to, so that a rule cannot reach services that trust this host.
+
+A name is resolved once, its addresses are checked, and the connection goes to exactly those addresses. A second DNS
+answer is never used. The functions here have no overall timeout; the caller cancels them.
+"""
+
+from __future__ import annotations
+
+import functools
+import ipaddress
+import socket
+import ssl
+from collections.abc import Collection
+from contextlib import suppress
+
+import ifaddr
+import trio
+
+from raftmft.core.machine.state_machine import Machine
+from raftmft.core.options import HOSTS_KEY
+from raftmft.errors import ConfigError
+from raftmft.features.rules.actions.base import Failed
+from raftmft.node.host.settings import Settings
+from raftmft.outbound import tls
+from raftmft.text.addresses import address_of, address_text, host_of
+from raftmft.text.display import clipped
+
+Address = ipaddress.IPv4Address | ipaddress.IPv6Address
+MAX_ADDRESSES = 8
+MAX_CONTEXTS = 32
+MAX_LOOKUPS = 16
+NEXT_ADDRESS_S = 3.0
+_LOOKUPS = trio.CapacityLimiter(MAX_LOOKUPS)
+"""Lookups have their own threads, so that an unresponsive DNS server cannot use up those that uploads need."""
+_CARRY_IPV4 = tuple(map(ipaddress.ip_network, ("::ffff:0:0/96", "64:ff9b::/96")))
+_NO_HOSTS = tuple(map(ipaddress.ip_network, ("0.0.0.0/8", "255.255.255.255", "::/96")))
+_METADATA = tuple(map(ipaddress.ip_address, ("fd00:ec2::254", "fd20:ce::254", "100.100.100.200", "168.63.129.16")))
+"""Addresses outside the link-local networks at which cloud providers serve credentials."""
+
+
+class Refused(Failed):
+    """Rules may not connect to the address. This is retried, because the address may be allowed in the meantime."""
+
+
+def server_of(text: str, port: int) -> tuple[str, int]:
+    """Returns the host and port of the option `server`, with `port` as the default. Raises ValueError."""
+    with suppress(ConfigError):
+        return host_of(text.strip()), port
+    with suppress(ConfigError):
+        return address_of(text.strip())
+    raise ValueError("server must be HOST or HOST:PORT, without a scheme, user or placeholder")
+
+
+def objection(text: str, own: Collection[str] = ()) -> str:
+    """Returns why an address is refused, or "" if it is allowed.
+
+    `own` lists the addresses at which the requested port belongs to a member.
+    """
+    address = _plain(text)
+    if address.is_loopback:
+        return "a loopback address"
+    if address.is_link_local or address in _METADATA:
+        return "a link-local or metadata address"
+    if address.is_multicast or any(address in network for network in _NO_HOSTS):
+        return "not a unicast host address"
+    return "a member's own port" if address in map(_plain, own) else ""
+
+
+async def addresses_of(host: str) -> list[str]:
+    """Returns at least one address of the host, without checking them. Raises Failed if it has none."""
+    addresses = (await _addresses(host))[:MAX_ADDRESSES]
+    if not addresses:
+        raise Failed(f"{clipped(host)} cannot be resolved; check the host name and this member's DNS settings")
+    return addresses
+
+
+def is_listed(machine: Machine, host: str, port: int) -> bool:
+    """Whether an administrator has allowed this host or port, whatever its addresses are."""
+    name = _spelled(host)
+    return not {name, address_text(name, port)}.isdisjoint(machine.options.get(HOSTS_KEY))
+
+
+async def resolve(machine: Machine, settings: Settings, host: str, port: int) -> list[str]:
+    """Returns at least one address to connect to. Raises Failed if the host has none, or if any is refused."""
+    addresses = await addresses_of(host)
+    name = _spelled(host)
+    if not is_listed(machine, host, port):
+        own = await _own(machine, settings, port)
+        for address in addresses:
+            if why := objection(address, own):
+                raise Refused(f"{address_text(name, port)} is {why}; if that is intended, add it to {HOSTS_KEY} with "
+                              "raftmft config set")
+    return addresses
+
+
+async def connect(machine: Machine, settings: Settings, host: str, port: int) -> trio.SocketStream:
+    """Connects to the first of the host's addresses that accepts the connection. Raises Failed."""
+    addresses = await resolve(machine, settings, host, port)
+    why = ""
+    for address in addresses:
+        with trio.CancelScope() if address == addresses[-1] else trio.move_on_after(NEXT_ADDRESS_S):
+            try:
+                return await trio.open_tcp_stream(address, port)
+            except OSError as error:
+                why = reason(error)
+    raise Failed(f"{address_text(host, port)} cannot be reached: {why}")
+
+
+@functools.lru_cache(MAX_CONTEXTS)
+def tls_context(ca: str = "") -> ssl.SSLContext:
+    """Trusts the CAs in this PEM text or, if it is empty, the system's, which are slow to load. Raises ValueError."""
+    try:
+        return tls.client_context(ca or None)
+    except ValueError:
+        raise ValueError("ca contains no certificate; give a PEM file as ca=@FILE") from None
+
+
+def check_ca(ca: str, has_tls: bool) -> None:
+    """Validates the option `ca`. Raises ValueError."""
+    if ca and not has_tls:
+        raise ValueError("ca is set, but the connection does not use TLS; enable TLS, or omit ca")
+    if ca:
+        tls_context(ca)
+
+
+def reason(error: BaseException) -> str:
+    """Returns a short description of the root cause of a connection error."""
+    while cause := error.exceptions[0] if isinstance(error, BaseExceptionGroup) else error.__cause__:
+        error = cause
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return f"its certificate is not trusted ({error.verify_message}); check the name, or give ca=@FILE"
+    return clipped(getattr(error, "strerror", "") or str(error) or type(error).__name__, 160)
+
+
+def _spelled(host: str) -> str:
+    return str(ipaddress.ip_address(host)) if ":" in host else host.lower().rstrip(".")
+
+
+def _plain(text: str) -> Address:
+    address = ipaddress.ip_address(text.partition("%")[0])
+    return ipaddress.IPv4Address(address.packed[-4:]) if any(address in net for net in _CARRY_IPV4) else address
+
+
+async def _addresses(host: str) -> list[str]:
+    with suppress(ValueError):
+        return [str(ipaddress.ip_address(host))]
+    try:
+        found = await trio.to_thread.run_sync(socket.getaddrinfo, host, 0, 0, socket.SOCK_STREAM, limiter=_LOOKUPS,
+                                              abandon_on_cancel=True)
+    except (OSError, ValueError):
+        return []
+    return list(dict.fromkeys(str(entry[4][0]) for entry in found))
+
+
+async def _own(machine: Machine, settings: Settings, port: int) -> list[str]:
+    own: list[str] = []
+    if port in settings.tcp_ports.values():
+        own += [ip.ip if isinstance(ip.ip, str) else ip.ip[0] for card in ifaddr.get_adapters() for ip in card.ips]
+    for member in machine.members.list():
+        # The member list has no admin, HTTPS and FTP ports, so those of this host stand in for them.
+        if port in (member.sftp_port, member.peer_port, settings.admin_port, settings.https_port, settings.ftp_port,
+                    settings.ftp_implicit_port):
+            own += await _addresses(member.host)
+    return own

@@ -1,0 +1,185 @@
+"""One HTTP request to an address that rules may reach, directly or through a given proxy.
+
+Redirects are not followed, proxy environment variables are ignored, and nothing is decompressed.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import AsyncIterable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import UTC
+from email.utils import parsedate_to_datetime
+from http.client import responses
+from urllib.parse import SplitResult, quote, urlsplit
+
+import h11
+import trio
+
+from raftmft.core.machine.state_machine import Machine
+from raftmft.errors import ConfigError
+from raftmft.features.rules.actions.base import Failed
+from raftmft.node.egress import allowed_addresses, proxies
+from raftmft.node.host.settings import Settings
+from raftmft.text.addresses import address_text, host_of
+
+MAX_BODY_BYTES = 4096
+MAX_RECEIVED_BYTES = 256 << 10
+MAX_RETRY_AFTER_S = 86_400
+_PORTS = {"http": 80, "https": 443}
+_PLAIN_REASON = re.compile(r"[A-Za-z'-]{1,16}(,? [A-Za-z'-]{1,16}){0,7}")
+
+
+@dataclass(frozen=True, slots=True)
+class Answer:
+    """An HTTP response. Header names are in lower case, and `body` may be only the beginning of the body."""
+
+    status: int
+    headers: Mapping[str, str]
+    body: bytes
+    reason: str = ""
+
+    @property
+    def status_text(self) -> str:
+        """Such as "HTTP 200 OK". A reason that is not just a few words is replaced by the standard one."""
+        reason = self.reason if _PLAIN_REASON.fullmatch(self.reason) else responses.get(self.status, "")
+        return f"HTTP {self.status} {reason}".strip()
+
+    @property
+    def retry_after_s(self) -> float:
+        """The delay that Retry-After asks for, at most MAX_RETRY_AFTER_S; 0 if the header is missing or invalid."""
+        text = self.headers.get("retry-after", "")
+        if re.fullmatch(r"[0-9]+", text):
+            return min(float(text), MAX_RETRY_AFTER_S)
+        if (retry_at := _timestamp(text)) is None:
+            return 0
+        now = _timestamp(self.headers.get("date", "")) or time.time()  # the server's clock may differ from ours
+        return min(max(retry_at - now, 0), MAX_RETRY_AFTER_S)
+
+
+def _timestamp(http_date: str) -> float | None:
+    try:
+        moment = parsedate_to_datetime(http_date)
+        return moment.replace(tzinfo=moment.tzinfo or UTC).timestamp()
+    except (ValueError, OverflowError):
+        return None
+
+
+def check_url(url: str) -> SplitResult:
+    """Validates an HTTP or HTTPS URL and returns its parts. Raises ValueError."""
+    with suppress(ValueError, ConfigError):
+        parts = urlsplit(url)
+        if (parts.scheme in _PORTS and host_of(parts.hostname or "") and parts.port != 0 and "@" not in parts.netloc
+                and not re.search(r"[\x00-\x1f#\\]", url)):
+            return parts
+    raise ValueError("url must look like https://HOST[:PORT]/path, with no password or placeholder before the path")
+
+
+def header_text(text: str) -> str:
+    """Percent-encodes a text so that it is a valid header value."""
+    return quote(text, safe="/:@")
+
+
+async def request(machine: Machine, settings: Settings, method: str, url: str, headers: Mapping[str, str],
+                  body: bytes | AsyncIterable[bytes], *, ca: str = "", most_bytes: int = MAX_BODY_BYTES,
+                  proxy: proxies.Proxy | None = None) -> Answer:
+    """Sends the request and returns the answer, whatever its status, with up to `most_bytes` of its body.
+
+    A body in pieces is sent chunked unless `headers` has a Content-Length. Raises Failed, also if the proxy refuses the
+    tunnel or the credentials; its message never contains the path or query. The caller limits the time by cancelling.
+    """
+    parts = check_url(url)
+    host, port = parts.hostname or "", parts.port or _PORTS[parts.scheme]
+    has_tls = parts.scheme == "https"
+    peer = f"{parts.netloc} (through {proxy})" if proxy else parts.netloc
+    sent = {"host": parts.netloc, "user-agent": "raftmft", "connection": "close"}
+    sent |= {name.lower(): value for name, value in headers.items()}
+    if isinstance(body, bytes):
+        sent["content-length"] = str(len(body))
+    elif "content-length" not in sent:
+        sent["transfer-encoding"] = "chunked"
+    target = quote((parts.path or "/") + (parts.query and "?" + parts.query), safe="%/:?@!$&'()*+,;=[]")
+    if proxy and not has_tls:
+        target = f"http://{parts.netloc}{target}"
+        sent |= proxy.headers
+    try:
+        head = h11.Request(method=method, target=target, headers=list(sent.items()))
+    except (h11.LocalProtocolError, UnicodeError):
+        raise Failed("a header contains characters that HTTP does not allow; correct it with raftmft rule set",
+                     final=True) from None
+    context = await trio.to_thread.run_sync(allowed_addresses.tls_context, ca) if has_tls else None
+    plain = await _connect(machine, settings, host, port, proxy)
+    stream: trio.abc.Stream = plain
+    connection = h11.Connection(h11.CLIENT)
+    try:
+        if proxy and has_tls:
+            await _open_tunnel(plain, proxy, address_text(host, port))
+        if context:
+            stream = trio.SSLStream(plain, context, server_hostname=host, https_compatible=True)
+        await stream.send_all(connection.send(head))
+        if isinstance(body, bytes):
+            await stream.send_all(connection.send(h11.Data(body)))
+        else:
+            async for piece in body:
+                if piece:  # an empty chunk would end the body
+                    await stream.send_all(connection.send(h11.Data(piece)))
+        if end := connection.send(h11.EndOfMessage()):
+            await stream.send_all(end)
+        answer = await _answer(stream, connection, most_bytes)
+    except trio.BrokenResourceError as error:
+        raise Failed(f"{peer}: {allowed_addresses.reason(error)}") from None
+    except h11.RemoteProtocolError:
+            raise Failed(f"{peer} sent an incomplete or invalid HTTP response; check the url and the receiver's log"
+                         ) from None
+    finally:
+        plain.socket.close()
+    if proxy and not has_tls and answer.status == 407:
+        raise Failed(proxy.refusal(answer.status, parts.netloc), retry_after_s=answer.retry_after_s)
+    return answer
+
+
+async def _connect(machine: Machine, settings: Settings, host: str, port: int,
+                   proxy: proxies.Proxy | None) -> trio.SocketStream:
+    if proxy is None:
+        return await allowed_addresses.connect(machine, settings, host, port)
+    await proxies.check_target(machine, settings, host, port)
+    try:
+        return await allowed_addresses.connect(machine, settings, proxy.host, proxy.port)
+    except Failed as failure:
+        raise type(failure)(f"the proxy {failure}") from None  # These messages begin with the address.
+
+
+async def _open_tunnel(stream: trio.SocketStream, proxy: proxies.Proxy, target: str) -> None:
+    connection = h11.Connection(h11.CLIENT)
+    headers = {"host": target, "user-agent": "raftmft", **proxy.headers}
+    try:
+        await stream.send_all(connection.send(h11.Request(method="CONNECT", target=target, headers=[*headers.items()])))
+        connection.send(h11.EndOfMessage())
+        answer = await _answer(stream, connection, 0)
+    except (trio.BrokenResourceError, h11.RemoteProtocolError):
+        raise Failed(f"{proxy} sent no valid HTTP response to CONNECT {target}; check its port and its log") from None
+    if answer.status // 100 != 2:
+        raise Failed(proxy.refusal(answer.status, target), retry_after_s=answer.retry_after_s)
+
+
+async def _answer(stream: trio.abc.Stream, connection: h11.Connection, most_bytes: int) -> Answer:
+    status, headers, body, received = 0, dict[str, str](), b"", 0
+    reason = ""
+    while not status or len(body) < most_bytes:
+        event = connection.next_event()
+        if event is h11.NEED_DATA and received < MAX_RECEIVED_BYTES + most_bytes:
+            data = bytes(await stream.receive_some())
+            received += len(data)
+            connection.receive_data(data)
+        elif isinstance(event, h11.Response):
+            status, headers = event.status_code, {k.decode(): v.decode("latin-1") for k, v in event.headers}
+            reason = event.reason.decode("latin-1")
+        elif isinstance(event, h11.Data):
+            body += event.data
+        elif isinstance(event, h11.EndOfMessage):
+            break
+        elif not isinstance(event, h11.InformationalResponse):
+            raise h11.RemoteProtocolError("the response is incomplete")
+    return Answer(status, headers, body[:most_bytes], reason)

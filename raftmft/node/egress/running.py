@@ -1,0 +1,201 @@
+"""Runs a program without a shell, with a clean environment and limited output, and then kills its process group.
+
+`run_allowed` is for programs that a rule names, and `run` is for those that raftmft itself names. The caller enforces a
+timeout by cancelling, which kills the process group. The program's parent process is `supervisor.py`.
+"""
+
+from __future__ import annotations
+
+import array
+import json
+import os
+import pwd
+import socket
+import subprocess
+import sys
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import ExitStack, asynccontextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import trio
+from trio.lowlevel import FdStream
+
+from raftmft.features.rules.actions.base import Failed
+from raftmft.interpreter import python_command
+from raftmft.node.host.settings import COMMAND_USER, FILE_NAME, Settings
+from raftmft.text.display import clipped
+
+MAX_OUTPUT_BYTES = 1 << 20
+MAX_END_S = 5.0
+SUPERVISOR = python_command("-I", "-S", str(Path(__file__).with_name("supervisor.py")))
+SUPERVISOR_SOCKET = "/run/raftmft-command.sock"
+_ENVIRONMENT = {"PATH": "/usr/local/bin:/usr/bin:/bin", "LANG": "C.UTF-8"}
+Sink = Callable[[bytes], Awaitable[object]]
+
+
+@dataclass(frozen=True, slots=True)
+class Ran:
+    """The result of a program. `status` is the exit code, or the negated number of the signal that killed it."""
+
+    status: int
+    output: bytes
+    errors: bytes
+
+    @property
+    def last_line(self) -> str:
+        """The last line of standard error, or of standard output if there is none. It is safe to print."""
+        return clipped((self.errors.strip() or self.output.strip()).rpartition(b"\n")[2].decode(errors="replace"), 200)
+
+
+def check_program(program: str) -> None:
+    """Raises ValueError unless the path has a form that the setting `commands` can allow."""
+    if not program.startswith("/") or os.path.normpath(program) != program or "{{" in program or "\0" in program:
+        raise ValueError("the program must be an absolute path like /usr/local/bin/import, without .. or placeholders")
+
+
+async def run_allowed(settings: Settings, argv: Sequence[str], stdin: AsyncIterable[bytes] | None = None, *,
+                      env: Mapping[str, str] | None = None) -> Ran:
+    """Like `run`, but only for a program in the setting `commands`, and as `command_user`."""
+    program, user = argv[0], settings.command_user
+    if os.path.normpath(program) != program or {program, os.path.dirname(program) + "/"}.isdisjoint(settings.commands):
+        raise Failed(f'{settings.name} does not allow this program; add commands = ["{clipped(program)}"] to its '
+                     f"{FILE_NAME} and restart it")
+    try:
+        account = await trio.to_thread.run_sync(_account, user, abandon_on_cancel=True)
+    except (KeyError, ValueError):
+        account = {}
+    if account.get("user") == os.geteuid():
+        return await run(argv, stdin, env=env)
+    request = {"args": argv, "env": {**_ENVIRONMENT, **(env or {})}}
+    if os.geteuid() == 0:
+        if not account:
+            raise Failed(f"{settings.name} has no user {user} to run commands as; on that host, run useradd --system "
+                         f"{user}")
+        async with _start_supervisor(program) as supervisor:
+            return await _communicate(supervisor, request | account, stdin, None)
+    if user != COMMAND_USER:
+        raise Failed(f"{settings.name} does not run as root and cannot switch to {user}; remove command_user from its "
+                     f"{FILE_NAME}, and set User= with systemctl edit raftmft-command@.service")
+    try:
+        supervisor = await trio.open_unix_socket(SUPERVISOR_SOCKET)
+    except OSError:
+        raise Failed(f"{settings.name} cannot run commands as {user}; on that host, run systemctl enable --now "
+                     "raftmft-command.socket (without systemd, set command_user to the node's own user)") from None
+    with supervisor.socket:
+        return await _communicate(supervisor, request, stdin, None)
+
+
+async def run(argv: Sequence[str], stdin: AsyncIterable[bytes] | None = None, *, env: Mapping[str, str] | None = None,
+              sink: Sink | None = None) -> Ran:
+    """Runs a program as the node's user, in "/". Raises Failed if it cannot start or writes too much.
+
+    If there is a `sink`, it receives standard output, without a limit. An exception from `stdin` or `sink` is
+    propagated, and the program is then killed without seeing the end of its input.
+    """
+    async with _start_supervisor(argv[0]) as supervisor:
+        return await _communicate(supervisor, {"args": argv, "env": {**_ENVIRONMENT, **(env or {})}}, stdin, sink)
+
+
+def client_environment() -> dict[str, str]:
+    """Returns the variables for a Python process of raftmft that contacts another server."""
+    # asyncssh needs the local user's name, and a container may have none.
+    variables = {"PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path)), "USER": "raftmft"}
+    return variables | {name: os.environ[name] for name in ("SSL_CERT_FILE", "SSL_CERT_DIR") if name in os.environ}
+
+
+def _account(user: str) -> dict[str, Any]:
+    if user.isdecimal():  # In a container, the user may have no name.
+        return {"user": int(user), "group": int(user), "extra_groups": []}
+    entry = pwd.getpwnam(user)
+    return {"user": entry.pw_uid, "group": entry.pw_gid, "extra_groups": os.getgrouplist(user, entry.pw_gid)}
+
+
+@asynccontextmanager
+async def _start_supervisor(program: str) -> AsyncIterator[trio.SocketStream]:
+    here, there = trio.socket.socketpair()
+    with here:
+        try:
+            with there:
+                process = await trio.lowlevel.open_process(SUPERVISOR, stdin=there.fileno(), stdout=subprocess.DEVNULL,
+                                                           stderr=subprocess.DEVNULL, env=_ENVIRONMENT,
+                                                           start_new_session=True)
+        except OSError as error:
+            raise Failed(f"{program} cannot be started: {error.strerror}") from None
+        try:
+            yield trio.SocketStream(here)
+        finally:
+            here.close()
+            with trio.move_on_after(MAX_END_S, shield=True):
+                await process.wait()
+
+
+async def _send_request(supervisor: trio.SocketStream, request: dict[str, Any], kept: ExitStack) -> list[FdStream]:
+    """Sends the request and three pipes to the supervisor. Returns this process's ends of stdin, stdout and stderr."""
+    ours, theirs = [], []
+    with ExitStack() as given:
+        for our_end in (1, 0, 0):
+            ends = os.pipe()
+            ours.append(FdStream(ends[our_end]))
+            theirs.append(ends[1 - our_end])
+            kept.callback(ours[-1].close)
+            given.callback(os.close, theirs[-1])
+            with suppress(OSError):
+                os.fchmod(ends[0], 0o666)  # Lets another user open /dev/stdin.
+        rights = array.array("i", [*theirs, ours[0].fileno()]).tobytes()
+        await supervisor.socket.sendmsg([b"."], [(socket.SOL_SOCKET, socket.SCM_RIGHTS, rights)])
+    await supervisor.send_all(json.dumps(request).encode() + b"\n")
+    return ours
+
+
+async def _communicate(supervisor: trio.SocketStream, request: dict[str, Any], stdin: AsyncIterable[bytes] | None,
+                       sink: Sink | None) -> Ran:
+    program = request["args"][0]
+    output, errors, end = bytearray(), bytearray(), bytearray()
+
+    async def feed(pipe: FdStream) -> None:
+        if stdin is not None:
+            async for piece in stdin:
+                try:
+                    await pipe.send_all(piece)
+                except trio.BrokenResourceError:  # The program need not read its input.
+                    return
+        pipe.close()
+        with suppress(trio.BrokenResourceError):
+            await supervisor.send_all(b".")
+
+    async def gather(stream: trio.abc.ReceiveStream, into: bytearray, sink: Sink | None = None) -> None:
+        async for piece in stream:
+            if sink:
+                await sink(bytes(piece))
+            elif len(into) + len(piece) > MAX_OUTPUT_BYTES:
+                raise Failed(f"{program} wrote more than {MAX_OUTPUT_BYTES >> 20} MiB and was killed; reduce its "
+                             "output")
+            else:
+                into += piece
+
+    with ExitStack() as kept:
+        try:
+            pipes = await _send_request(supervisor, request, kept)
+        except (OSError, trio.BrokenResourceError) as error:
+            raise Failed(f"{program} cannot be started: {error}") from None
+        try:
+            async with trio.open_nursery() as feeding:
+                feeding.start_soon(feed, pipes[0])
+                async with trio.open_nursery() as reading:
+                    reading.start_soon(gather, pipes[1], output, sink)
+                    reading.start_soon(gather, pipes[2], errors)
+                    with suppress(trio.BrokenResourceError):
+                        await gather(supervisor, end)
+                feeding.cancel_scope.cancel()
+        except ExceptionGroup as group:
+            first: Exception = group
+            while isinstance(first, ExceptionGroup):
+                first = first.exceptions[0]
+            raise first from None
+    try:
+        return Ran(int(end), bytes(output), bytes(errors))
+    except ValueError:
+        why = clipped(end.decode(errors="replace").strip('"')) or "its supervisor process exited; see the system log"
+        raise Failed(f"{program} cannot be run: {why}") from None

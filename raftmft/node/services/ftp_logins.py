@@ -1,0 +1,99 @@
+"""Begins FTP sessions. A password is checked exactly as for SFTP (node/auth/logins.py).
+
+A client that lacks a factor, whether the password, the one-time code or the certificate, always gets the same answer
+after the same time, and the attempt counts toward brute-force protection. The audit log has the reason.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from raftmft.core.identity.access.fields import RAW_NAMES, UNCLEAN_CLOSE
+from raftmft.core.identity.commands import FtpLogin, FtpTransport, Login, SessionClient
+from raftmft.core.identity.credentials.password_policy import MUST_CHANGE
+from raftmft.core.identity.ftp_logins import transport_problem
+from raftmft.core.levels import THIRTEENTH
+from raftmft.core.outcome import Code
+from raftmft.core.protocols import FTPS
+from raftmft.node.auth.logins import Logins, OtherProtocol
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.errors import Rejected
+from raftmft.node.runtime.state import ReplicatedState
+from raftmft.node.services.bandwidth import Bandwidth
+from raftmft.node.services.dispatch import register_session
+from raftmft.node.services.files import own_session
+from raftmft.node.workers.workers import Worker
+from raftmft.wire.worker.ftp import (
+    DATA_PROBLEMS,
+    AllowsUncleanClose,
+    DataProblems,
+    LogInByFtp,
+    NameClient,
+    WantsRawNames,
+)
+from raftmft.wire.worker.logins import LoggedIn
+from raftmft.wire.worker.routing import handles
+
+INCORRECT = "Login incorrect."
+CHANGE_PASSWORD = "The password must be changed first. Log in by SFTP or to the web client to choose a new one."
+
+
+class FtpLogins:
+    """Answers the workers' messages about FTP. `data_problems` counts each of DATA_PROBLEMS."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch, logins: Logins, bandwidth: Bandwidth) -> None:
+        self._state, self._epoch, self._logins, self._bandwidth = state, epoch, logins, bandwidth
+        self.data_problems: Counter[str] = Counter(dict.fromkeys(DATA_PROBLEMS, 0))
+
+    @handles
+    async def _log_in(self, worker: Worker, request: LogInByFtp) -> LoggedIn:
+        machine, logins, transport = self._state.machine, self._logins, request.transport
+        code_is_pending = False
+
+        def objection(user: str) -> str:
+            nonlocal code_is_pending
+            code_is_pending = logins.codes.is_needed(user)
+            profile = machine.profiles.get(user)
+            return transport_problem(machine.options, profile, user, request.address, transport) if profile else ""
+
+        ftp = OtherProtocol(FTPS, objection, lambda login: _command(login, transport))
+        try:
+            value = await logins.password(logins.known_as(request.user), request.password, request.address,
+                                          client=request.client, other=ftp)
+        except Rejected as refusal:
+            if refusal.code == MUST_CHANGE:
+                raise Rejected(MUST_CHANGE, CHANGE_PASSWORD) from None
+            # A session limit is checked before the one-time code, and would confirm the password.
+            if refusal.code in (Code.LIMIT, Code.STALE_EPOCH) and not code_is_pending:
+                raise
+            raise Rejected(Code.PERMISSION, INCORRECT) from None
+        worker.ftp_half_open.pop(request.connection, None)
+        register_session(worker, self._bandwidth, value["session"], value["user"], request.address)
+        return LoggedIn(value["session"], value["uid"])
+
+    @handles
+    async def _name_client(self, worker: Worker, request: NameClient) -> None:
+        await self._epoch.value(SessionClient(own_session(worker, request.session), request.client))
+
+    @handles
+    async def _allows_unclean_close(self, _: Worker, request: AllowsUncleanClose) -> bool:
+        return self._has_setting(request.user, UNCLEAN_CLOSE)
+
+    @handles
+    async def _wants_raw_names(self, _: Worker, request: WantsRawNames) -> bool:
+        """Members of an older version would not understand an escaped name."""
+        return self._state.machine.settings.level < THIRTEENTH or self._has_setting(request.user, RAW_NAMES)
+
+    def _has_setting(self, user: str, name: str) -> bool:
+        profile = self._state.machine.profiles.get(user)
+        return profile is not None and bool(profile.each(name))
+
+    @handles
+    def _count(self, _: Worker, report: DataProblems) -> None:
+        self.data_problems.update({problem: max(0, report.counts.get(problem, 0)) for problem in DATA_PROBLEMS})
+
+
+def _command(login: Login, transport: FtpTransport) -> FtpLogin:
+    method = login.method + ("+certificate" if transport.fingerprint else "" if transport.is_tls else " without TLS")
+    return FtpLogin(login.member, login.epoch, login.user, login.address, method, login.credential, None, login.step,
+                    getattr(login, "client", ""), FTPS, "", *transport)

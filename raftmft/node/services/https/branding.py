@@ -1,0 +1,24 @@
+"""Gives workers the operator's name and logo."""
+
+from __future__ import annotations
+
+from raftmft.core.options import SITE_NAME_KEY
+from raftmft.node.runtime.state import ReplicatedState
+from raftmft.wire.worker.branding import Branding, GetBranding
+from raftmft.wire.worker.routing import handles
+
+
+class BrandingService:
+    """Answers GetBranding."""
+
+    def __init__(self, state: ReplicatedState) -> None:
+        self._state = state
+
+    @handles
+    async def _get(self, _: object, request: GetBranding) -> Branding:
+        machine = self._state.machine
+        name, logo = machine.options.get(SITE_NAME_KEY), machine.logo.info()
+        if logo is None:
+            return Branding(name)
+        image = b"" if logo.sha256 == request.known_sha256 else machine.logo.image()
+        return Branding(name, logo.sha256, logo.media_type, image)

@@ -1,0 +1,1 @@
+"""Assembles the admin API, and has its operations on the cluster itself, one module for each area."""

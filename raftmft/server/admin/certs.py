@@ -1,0 +1,63 @@
+"""Admin API operations that list, renew and revoke the certificates with which members authenticate each other."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from raftmft.core import commands as c
+from raftmft.core.members.certificates import LISTED
+from raftmft.core.outcome import Code
+from raftmft.features.audit.api import iso
+from raftmft.node.api.fields import Field
+from raftmft.node.api.operations import ADMIN, OPERATOR, V1, Call, Operation
+from raftmft.node.members.handover import Handover
+from raftmft.node.members.renewal import Renewal
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.errors import Rejected
+from raftmft.node.runtime.state import ReplicatedState
+
+CERTIFICATE = {"fingerprint": str, "member": str, "name": str, "state": str, "not_after": (str, None), "added": str}
+
+
+class CertsApi:
+    """The operations behind `raftmft cert`."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch, renewal: Renewal, handover: Handover) -> None:
+        self._state, self._epoch, self._renewal, self._handover = state, epoch, renewal, handover
+
+    def operations(self) -> list[Operation]:
+        """Returns the operations."""
+        which = (Field("which", "text", "a fingerprint (at least its first 16 digits), or a member's name or id"),)
+        return [
+            Operation("GET", f"{V1}/certs", "List the members' certificates", self._list, {"certs": [CERTIFICATE]}),
+            Operation("POST", f"{V1}/certs", "Renew the certificate of this node", self._renew, {"fingerprint": str},
+                      OPERATOR, deed="cert renew"),
+            Operation("DELETE", f"{V1}/certs/{{which}}",
+                      "Revoke a member's certificate, and immediately disconnect any node that uses it", self._revoke,
+                      {"revoked": [str]}, ADMIN, where=which),
+        ]
+
+    async def _list(self, _: Call) -> Any:
+        await self._epoch.barrier()
+        return {"certs": [
+            {"fingerprint": row.fingerprint, "member": row.member, "name": row.name, "state": row.state,
+             "not_after": iso(row.not_after_ms) if row.not_after_ms else None, "added": iso(row.added_ms)}
+            for row in self._state.machine.certificates.list()]}
+
+    async def _renew(self, _: Call) -> Any:
+        return {"fingerprint": await self._renewal.renew()}
+
+    async def _revoke(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        which = call.path["which"]
+        found = [row for row in self._state.machine.certificates.list() if row.state == LISTED and (
+            row.fingerprint == which or (len(which) >= 16 and row.fingerprint.startswith(which))
+            or which in (row.name, row.member))]
+        if not found:
+            raise Rejected(Code.NOT_FOUND, f"no listed certificate has the fingerprint or member {which[:64]!r}; "
+                                           "see raftmft cert list")
+        for row in found:
+            if len(self._state.machine.members.list()) > 1:
+                await self._handover.lead(None, other_than=row.member)
+            await self._epoch.value(c.CertRevoke(row.fingerprint, call.actor))
+        return {"revoked": [row.fingerprint for row in found]}

@@ -1,0 +1,164 @@
+"""Reads the values of the metrics in metrics.py from the parts of a node.
+
+The cost of reading a value must not grow with the number of files or audit records.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Iterator
+from typing import Any
+
+from raftmft.coordination.swim import Activity, Load
+from raftmft.core.machine.state_machine import Machine
+from raftmft.core.members.certificates import LISTED
+from raftmft.core.members.key_exports import OUTDATED
+from raftmft.core.protocols import FTPS, HTTPS
+from raftmft.features.backup.health import OVERDUE, health_of
+from raftmft.features.pulls.health import JobSummary
+from raftmft.node.host.clock import now_ms
+from raftmft.server.admin.context import NodeContext
+from raftmft.server.admin.status import status_of
+from raftmft.wire.worker.ftp import BAD_HEADER, BOUNCE, EXHAUSTED, STRANGER, TIMED_OUT
+
+ATTENTION = {"events_retrying": "retrying-events", "events_overdue": "overdue-events", "syslog_failing": "syslog",
+             "inspections_stuck": "stuck-inspections", "inspectors_failing": "failing-inspectors",
+             "directories_failing": "directory", "expectations_broken": "broken-expectations",
+             "configuration_unchecked": "unchecked"}
+"""The metrics whose value is the count of an entry of the status document's `attention`, with that entry's kind."""
+
+
+def measure(node: NodeContext) -> dict[str, float]:
+    """Returns the current value of every metric, by its name without the prefix."""
+    return {**_of_cluster(node), **_of_raft(node), **_of_clients(node), **_of_content(node), **_expiries(node),
+            **_of_state_file(node.state.machine.path)}
+
+
+def measure_targets(machine: Machine) -> dict[str, dict[str, float]]:
+    """Returns the values of the metrics that each backup target has, by the target's name."""
+    return {
+        health.target.name: {
+            "backup_last_good_timestamp_seconds": health.target.good_ms / 1000, "backup_overdue": health.has(OVERDUE),
+            "backup_failing": bool(health.target.errors), "backup_damaged_snapshots": len(health.target.damaged),
+            "backup_running": health.job is not None, "backup_failures": health.target.failures}
+        for health in health_of(machine, now_ms())}
+
+
+def measure_jobs(jobs: dict[str, JobSummary]) -> Iterator[tuple[str, dict[str, float]]]:
+    """Yields the name of each pull job, with the values of its metrics."""
+    for name, job in jobs.items():
+        yield name, {
+            "pull_job_last_success_timestamp_seconds": job.succeeded_ms / 1000,
+            "pull_job_last_file_timestamp_seconds": job.taken_ms / 1000,
+            "pull_job_enabled": job.is_enabled, "pull_job_running": job.is_running,
+            "pull_job_failing": bool(job.problem or job.error), "pull_job_failed_files": job.failed_files,
+            "pull_job_failures": job.failures, "pull_job_files": job.taken_files, "pull_job_bytes": job.taken_bytes}
+
+
+def _of_cluster(node: NodeContext) -> dict[str, float]:
+    facts, machine = node.view.facts(), node.state.machine
+    status, (files, size) = status_of(node), machine.namespace.all_chunk_totals()
+    counts = {entry["kind"]: entry["count"] for entry in status["attention"]}
+    load = Load(**facts.loads[node.seed.me])
+    activity, name = load.activity or Activity(), next((m.name for m in facts.members if m.id == node.seed.me), "")
+    return {
+        "routing_score": sum(member["score"] or 0 for member in status["members"] if member["name"] == name),
+        "routing_active_sessions": load.sessions - activity.idle_sessions,
+        "routing_workers_ratio": activity.workers_percent / 100, "routing_node_ratio": activity.node_percent / 100,
+        "routing_host_ratio": activity.host_percent / 100, "routing_quota_ratio": activity.quota_percent / 100,
+        "routing_lag_seconds": activity.lag_ms / 1000,
+        **{metric: counts.get(kind, 0) for metric, kind in ATTENTION.items()},
+        "inspector_failures": node.outages.inspector_failures,
+        "members": len(facts.members), "members_alive": list(facts.states.values()).count("alive"),
+        "voters": len(facts.voters), "voters_alive": sum(facts.states.get(one) == "alive" for one in facts.voters),
+        "can_lose_members": status["can_lose"]["members"], "can_lose_disks": status["can_lose"]["disks"],
+        "copies_to_make": status["to_copy"]["chunks"], "feature_level": facts.level,
+        "copies_kept": status["copies"]["kept"], "copies_configured": status["copies"]["configured"],
+        "rules_broken": len(status["broken_rules"]),
+        "inspection_rules_broken": sum(rule["affects_inspection"] for rule in status["broken_rules"]),
+        "misses_open": machine.expectations.open_count(), "misses": machine.expectations.total_count(),
+        "files": files, "file_bytes": size, "partial_bytes": status["partial_bytes"],
+        "audit_records": machine.audit.count, **_of_recovery(status),
+        **{f"events_{name}": count for name, count in machine.rules.counts().items()}}
+
+
+def _of_recovery(status: dict[str, Any]) -> dict[str, float]:
+    export, restore = status["key_export"], status.get("restore")
+    return {
+        "backup_targets": len(status["backups"]), "paused": status["paused"] is not None,
+        "key_export_outdated": export["state"] == OUTDATED and bool(export["warning"]),
+        "restore_progress_ratio": restore["percent"] / 100 if restore else 1,
+        "restore_failing": bool(restore and restore["error"])}
+
+
+def _of_raft(node: NodeContext) -> dict[str, float]:
+    raft = node.driver.status()
+    return {
+        "raft_term": raft.term, "raft_commit_index": raft.commit_index, "raft_applied_index": node.state.applied,
+        "raft_log_bytes": node.replica.journal.size_bytes, "raft_snapshot_index": node.driver.compaction.latest_index,
+        "raft_is_voter": raft.member in raft.configuration.voters,
+        "raft_is_leader": raft.role == "leader", "has_quorum": node.view.has_quorum(),
+        "raft_leader_changes": node.driver.leader_changes, "dropped_raft_messages": raft.dropped_messages,
+        "reads_leased": node.state.machine.options.reads_are_leased, "has_read_lease": raft.has_lease,
+        "waiting_commits": len(node.replica.table), "waiting_reads": node.driver.waiting_reads}
+
+
+def _of_state_file(path: str) -> dict[str, float]:
+    return {"state_bytes": _file_size(path), "state_wal_bytes": _file_size(f"{path}-wal"),
+            "state_disk_free_bytes": shutil.disk_usage(os.path.dirname(path)).free}
+
+
+def _file_size(path: str) -> int:
+    try:
+        return os.path.getsize(path)
+    except FileNotFoundError:
+        return 0
+
+
+def _of_clients(node: NodeContext) -> dict[str, float]:
+    workers, (received, sent) = list(node.workers.live.values()), node.workers.moved
+    https, ftp = node.ports.https, node.ports.ftp.values()
+    protocols = node.state.machine.sessions.count_by_protocol(node.seed.me)
+    problems = node.ftp_logins.data_problems
+    return {
+        "sessions": node.workers.sessions, "workers": len(workers),
+        "https_sessions": protocols[HTTPS], "ftp_sessions": protocols[FTPS],
+        "waiting_logins": sum(worker.waiting for worker in workers), "connections": node.client_listener.accepted,
+        "https_connections": https.accepted, "https_relayed_connections": https.begun_relays,
+        "https_refused_connections": https.unserved + https.counts.total(),
+        "https_waiting_connections": sum(worker.https_waiting for worker in workers),
+        "ftp_connections": sum(port.accepted for port in ftp),
+        "ftp_relayed_connections": sum(port.begun_relays for port in ftp),
+        "relayed_connections": sum(len(worker.relays) for worker in workers),
+        "ftp_refused_connections": sum(port.unserved + port.counts.total() for port in ftp),
+        "ftp_waiting_connections": sum(worker.ftp_waiting for worker in workers),
+        "ftp_passive_exhausted": problems[EXHAUSTED], "ftp_data_timeouts": problems[TIMED_OUT],
+        "ftp_refused_data_connections": problems[STRANGER] + problems[BAD_HEADER] + problems[BOUNCE],
+        "received_bytes": received, "sent_bytes": sent, "operations": node.dispatch.operations,
+        "refused_logins": node.logins.refused_count, "last_stop_unclean": node.had_crashed}
+
+
+def _of_content(node: NodeContext) -> dict[str, float]:
+    return {
+        **node.space.numbers(), "missing_chunks": node.repairer.missing,
+        "repair_queue_length": node.repairer.lacking + node.stand_ins.lacking,
+        "repair_queue_age_seconds": max(node.repairer.age_s, node.stand_ins.age_s),
+        "copying_bytes": sum(map(node.pool.in_flight_bytes, node.view.states())) + node.outgoing.in_flight_bytes,
+        "unsynced_bytes": node.storage.writer.unsynced_bytes + node.local_chunks.delayed_bytes,
+        "chunk_syncs": node.local_chunks.syncs,
+        "repaired_chunks": node.repairer.repaired, "scrubbed_bytes": node.scrubber.read_bytes,
+        "damaged_chunks": node.storage.damaged, **node.gc.numbers()}
+
+
+def _expiries(node: NodeContext) -> dict[str, float]:
+    mine = [row.not_after_ms for row in node.state.machine.certificates.list()
+            if row.member == node.seed.me and row.state == LISTED]
+    due = [key.due_ms for key in node.host_keys.list() if key.due_ms]
+    return {
+        "certificate_end_timestamp_seconds": max(mine, default=0) / 1000,
+        "authority_end_timestamp_seconds": node.authority.end_ms() / 1000,
+        "authority_overlap_end_timestamp_seconds": node.authority.switch_ms() / 1000,
+        "admin_certificate_end_timestamp_seconds": node.admin_tls.end_s,
+        "https_certificate_end_timestamp_seconds": node.ports.certificate_end_s,
+        "host_key_end_timestamp_seconds": min(due, default=0) / 1000}

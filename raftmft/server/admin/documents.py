@@ -1,0 +1,110 @@
+"""Admin API operations on the whole configuration: `raftmft apply` and `raftmft export`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Any, TypeVar
+
+import trio
+
+from raftmft.core.identity.admins.commands import AdminDid
+from raftmft.core.outcome import Code
+from raftmft.node.api.fields import SECRETS, Field
+from raftmft.node.api.large_json import release, resume_full_collections
+from raftmft.node.api.operations import ADMIN, OPERATOR, V1, Call, Operation
+from raftmft.node.config.keyring import DryRunVault, Keyring
+from raftmft.node.config.plan import Plan, Step
+from raftmft.node.config.plans import run_plan
+from raftmft.node.config.stored import Stored
+from raftmft.node.config.view import open_view
+from raftmft.node.host.clock import now_ms
+from raftmft.node.keys.vault import Vault
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.errors import BadRequest, Rejected
+from raftmft.node.runtime.state import ReplicatedState
+from raftmft.server.documents import planning
+from raftmft.server.documents.export import export
+from raftmft.server.documents.left_out import left_out
+from raftmft.server.documents.model import SECTIONS, schema
+
+T = TypeVar("T")
+MAX_DOCUMENT_BYTES = 24 << 20
+_HASHES = Field("hashes", "flag", "include the users' password hashes in the export")
+
+
+class DocumentsApi:
+    """Exports and applies configuration documents, one at a time."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch, vault: Vault) -> None:
+        self._state, self._epoch, self._vault = state, epoch, vault
+        self._thread = trio.CapacityLimiter(1)
+
+    def operations(self) -> list[Operation]:
+        """Returns the operations."""
+        applied = {"changes": [str], "skipped": [str], "warnings": [str], "losses": [str]}
+        return [
+            Operation("GET", f"{V1}/export", "Export the whole configuration as one document, without secrets",
+                      self._export, role=ADMIN, query=(_HASHES,), is_large=True),
+            Operation("GET", f"{V1}/export/left-out", "List the parts of this cluster that an export does not contain",
+                      self._left_out, {"left_out": [str]}, ADMIN, query=(_HASHES,)),
+            Operation("GET", f"{V1}/apply/schema", "Get the JSON Schema of the configuration document", self._schema),
+            Operation("POST", f"{V1}/apply",
+                      "Apply a configuration document, either completely or not at all; some sections need the role "
+                      "admin", self._apply, applied, OPERATOR, most_bytes=MAX_DOCUMENT_BYTES, is_large=True, body=(
+                          Field("document", "object", "the configuration, in the format of an export", required=True),
+                          SECRETS, Field("dry_run", "flag", "report the changes without applying them"),
+                          Field("prune", "flag", "remove resources that the document's sections do not list"),
+                          Field("only_new", "flag", "add new resources, and leave existing ones unchanged"))),
+        ]
+
+    async def _export(self, call: Call) -> Any:
+        if call.query.get("hashes"):
+            await self._epoch.value(AdminDid("export with password hashes", call.actor))
+        return await self._read(partial(export, keyring=Keyring(self._vault), **call.query))
+
+    async def _left_out(self, call: Call) -> Any:
+        return {"left_out": await self._read(partial(left_out, keyring=Keyring(self._vault), **call.query))}
+
+    async def _schema(self, _: Call) -> Any:
+        return await trio.to_thread.run_sync(schema, limiter=self._thread)
+
+    async def _apply(self, call: Call) -> Any:
+        document = call.body["document"]
+        prune, dry_run = call.body.get("prune", False), call.body.get("dry_run", False)
+        reserved = [name for name, section in SECTIONS.items()
+                    if section.needs_admin and (document.get(name) or (prune and name in document))]
+        if reserved and call.caller.role != ADMIN:
+            raise Rejected(Code.PERMISSION, f"these sections need the role admin: {', '.join(reserved)}; omit them")
+        keyring = Keyring(DryRunVault(self._vault) if dry_run else self._vault)
+
+        def prepare(stored: Stored) -> tuple[list[Step], dict[str, list[str]]]:
+            plan = planning.fill(Plan(stored, keyring, document, call.body.get("secrets", {}), call.actor, now_ms(),
+                                      prune, call.body.get("only_new", False)))
+            release(document)
+            release(vars(stored))
+            return plan.steps, {"changes": plan.changes, "skipped": plan.skipped, "warnings": plan.warnings,
+                                "losses": plan.losses}
+
+        steps, report = await self._read(prepare)
+        await run_plan(self._epoch, self._state, _handed_over(steps), call.actor, dry_run=dry_run,
+                       on_encoded=resume_full_collections)
+        return report
+
+    async def _read(self, work: Callable[[Stored], T]) -> T:
+        def read() -> T:
+            with open_view(self._state.machine.path) as view:
+                return work(Stored(view))
+
+        await self._epoch.barrier()
+        try:
+            return await trio.to_thread.run_sync(read, limiter=self._thread)
+        except ValueError as error:
+            raise BadRequest(str(error)) from None
+
+
+def _handed_over(steps: list[Step]) -> Iterator[Step]:
+    """Yields the steps and empties the list, so that they do not occupy memory while the plan runs."""
+    steps.reverse()
+    while steps:
+        yield steps.pop()

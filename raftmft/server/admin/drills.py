@@ -1,0 +1,44 @@
+"""Admin API operations that inject faults for `raftmft drill`."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from raftmft.core.identity.admins.commands import AdminDid
+from raftmft.core.members.registry import MemberRow
+from raftmft.core.outcome import Code
+from raftmft.node.api.fields import Field
+from raftmft.node.api.operations import V1, Call, Operation
+from raftmft.node.members.faults import KINDS, MAX_SECONDS, Faults
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.errors import Rejected
+
+
+class DrillsApi:
+    """Injects and reports faults. `member(call)` returns the member that a request names."""
+
+    def __init__(self, epoch: Epoch, faults: Faults, member: Callable[[Call], Awaitable[MemberRow]]) -> None:
+        self._epoch, self._faults, self._member = epoch, faults, member
+
+    def operations(self) -> list[Operation]:
+        """Returns the operations."""
+        path, name = f"{V1}/members/{{name}}/fault", (Field("name", "text", "the member's name or id"),)
+        return [
+            Operation("GET", path, "Show the fault that a drill has injected into a member, and whether it is ready",
+                      self._get, {"fault": str, "not_ready": str, "kinds": [str]}, where=name),
+            Operation("POST", path, "Inject a temporary fault into a member, if the cluster can tolerate it",
+                      self._begin, {}, where=name, body=(
+                          Field("kind", "text", "the kind of fault", required=True, choices=KINDS),
+                          Field("seconds", "whole", "the duration of the fault", required=True, high=MAX_SECONDS)))]
+
+    async def _get(self, call: Call) -> Any:
+        return await self._faults.standing((await self._member(call)).id)
+
+    async def _begin(self, call: Call) -> Any:
+        member, kind = await self._member(call), call.body["kind"]
+        await self._epoch.value(AdminDid(f"drill: {kind} of {member.name} is asked for", call.actor))
+        if refusal := await self._faults.begin(member.id, kind, call.body["seconds"]):
+            raise Rejected(Code.CONFLICT,
+                           f"cannot inject the fault {kind} into {member.name}: {refusal}; see raftmft status")
+        return {}

@@ -1,0 +1,137 @@
+"""Admin API operations that change, drain and remove members, and transfer the leadership."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import asdict, replace
+from typing import Any
+
+from raftmft.core import commands as c
+from raftmft.core.members.registry import MAX_WEIGHT, MODES, STORELESS, UNDRAIN, MemberRow
+from raftmft.core.outcome import Code
+from raftmft.node.api.fields import Field
+from raftmft.node.api.operations import ADMIN, OPERATOR, V1, Call, Operation
+from raftmft.node.members.copies import WITNESS, Copies, count_copies
+from raftmft.node.members.handover import COPYING, DEAD, STUCK, Handover
+from raftmft.node.members.redundancy import RedundancyCheck
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.errors import BadRequest, Rejected
+from raftmft.node.runtime.state import ReplicatedState
+
+SETTABLE = (*MODES, UNDRAIN)
+LEAVING = {"mode": str, "state": str, "sessions": int, "waiting_for": [str],
+           "lacking": [{"name": str, "state": str, "chunks": (int, None), "bytes": (int, None)}]}
+
+
+class MembersApi:
+    """The operations behind `raftmft member`. A path identifies a member by its name or id."""
+
+    def __init__(self, state: ReplicatedState, epoch: Epoch, handover: Handover, redundancy: RedundancyCheck) -> None:
+        self._state, self._epoch, self._handover, self._redundancy = state, epoch, handover, redundancy
+
+    def operations(self) -> list[Operation]:
+        """Returns the operations."""
+        name = (Field("name", "text", "the member's name or id"),)
+        one = f"{V1}/members/{{name}}"
+        return [
+            Operation("PATCH", one, "Change a member's mode, weight or zone", self._set, {}, where=name, role=OPERATOR,
+                      body=(Field("mode", "text", "the new mode; witness and leaving need the role admin",
+                                  choices=SETTABLE),
+                            Field("weight", "whole", "the member's relative share of chunks and sessions, normally 100",
+                                  high=MAX_WEIGHT),
+                            Field("zone", "text", "the member's rack or site; an empty string removes the zone"))),
+            Operation("GET", f"{one}/leaving", "Show which members still have to copy the content of a leaving member",
+                      self._leaving, LEAVING, where=name),
+            Operation("GET", f"{one}/stopping",
+                      "Show whether the cluster needs a member, and what stopping it would interrupt", self._stopping,
+                      {"needed": str, "waiting_for": [str]}, where=name),
+            Operation("POST", f"{one}/lead", "Transfer the leadership to a member", self._lead, {}, where=name,
+                      role=OPERATOR, deed="member transfer-leader {name}"),
+            Operation("DELETE", one,
+                      "Remove a member and invalidate its certificate immediately, without copying its content first",
+                      self._remove, {}, where=name),
+        ]
+
+    async def _set(self, call: Call) -> Any:
+        if not call.body:
+            raise BadRequest("nothing to set; give at least one of mode, weight, zone")
+        member, mode = await self.named(call), call.body.get("mode")
+        if call.caller.role != ADMIN:
+            self._check_keeps_copies(member, mode)
+        copies_before = self._count(self._state.machine.members.list()).kept
+        if "zone" in call.body:
+            await self._epoch.value(c.MemberZone(member.id, call.body["zone"], actor=call.actor))
+        if call.body.keys() - {"zone"}:
+            await self._epoch.value(c.MemberSet(member.id, mode=mode, weight=call.body.get("weight"), actor=call.actor))
+        if mode == WITNESS:
+            await self._keep_configured(copies_before, call.actor)
+        return {}
+
+    def _check_keeps_copies(self, member: MemberRow, mode: str | None) -> None:
+        """Refuses what only an admin may do. Weights and zones move copies, but do not change their number.
+
+        Modes without storage are refused even while enough other members store: two requests through different nodes
+        could each count on the other's member.
+        """
+        if mode in STORELESS:
+            raise Rejected(Code.PERMISSION, f"the mode {mode} can reduce the copies of all files, so it needs the role "
+                                            f"admin; for maintenance use raftmft member drain {member.name}")
+        if mode != UNDRAIN or member.mode != "draining":
+            return
+        # A witness stores while it is drained, and an admin may have relied on its copies since.
+        machine = self._state.machine
+        witnesses = {one for one, in machine.catalog.rows("SELECT id FROM members WHERE home_mode = ?", WITNESS)}
+        after = self._count([replace(row, mode=WITNESS) if row.id in witnesses else row
+                             for row in machine.members.list()])
+        if member.id in witnesses and after.are_too_few:
+            raise Rejected(Code.PERMISSION, f"undraining makes {member.name} a witness again, and then {after.text}; "
+                                            "this needs the role admin")
+
+    async def _keep_configured(self, copies_before: int, actor: str) -> None:
+        """Turns the default of `replicas` into a set value once a new witness has taken the cluster below it.
+
+        Otherwise the cluster would pass for one that was built with fewer copies, and status would say "ok".
+        """
+        machine = self._state.machine
+        row = machine.options.row("replicas")
+        if row and not row.is_set and self._count(machine.members.list()).kept < copies_before == int(row.value):
+            await self._epoch.value(c.ConfigSet("replicas", row.value, actor))
+
+    def _count(self, members: Sequence[MemberRow]) -> Copies:
+        row = self._state.machine.options.row("replicas")
+        assert row is not None
+        return count_copies(members, int(row.value), row.is_set)
+
+    async def _leaving(self, call: Call) -> Any:
+        member = await self.named(call)
+        machine = self._state.machine
+        placement, sessions = machine.settings.placement, machine.sessions.count(member.id)
+        lacking = [] if member.stores else await self._handover.lacking(placement, placement)
+        waiting_for = [one.name if one.state in (COPYING, STUCK) else f"{one.name} (unreachable)" for one in lacking]
+        if member.stores:
+            waiting_for = [f"{member.name} still stores content; set its mode to leaving"]
+        return {"mode": member.mode, "state": self._handover.states().get(member.id, DEAD), "sessions": sessions,
+                "waiting_for": waiting_for, "lacking": [asdict(one) for one in lacking]}
+
+    async def _stopping(self, call: Call) -> Any:
+        return await self._redundancy.obstacles(await self.named(call))
+
+    async def _lead(self, call: Call) -> Any:
+        member = await self.named(call)
+        await self._handover.lead(member.id)
+        return {}
+
+    async def _remove(self, call: Call) -> Any:
+        member = await self.named(call)
+        if len(self._state.machine.members.list()) > 1:
+            await self._handover.lead(None, other_than=member.id)
+        return await self._epoch.value(c.MemberRemove(member.id, call.actor))
+
+    async def named(self, call: Call) -> MemberRow:
+        """Returns the member that the request's path names. Raises Rejected if there is none."""
+        await self._epoch.barrier()
+        name = call.path["name"]
+        for row in self._state.machine.members.list():
+            if name in (row.name, row.id):
+                return row
+        raise Rejected(Code.NOT_FOUND, f"there is no member {name[:64]!r}; see raftmft member list")

@@ -1,0 +1,226 @@
+"""The Prometheus endpoint, with the names and help texts of the metrics that are read at each scrape.
+
+collectors.py reads their values from the node. Metrics that are recorded as events happen are in
+node/runtime/meters.py.
+"""
+
+from __future__ import annotations
+
+import platform
+from collections.abc import Callable, Iterable, Mapping
+
+from prometheus_client import CollectorRegistry, ProcessCollector
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, InfoMetricFamily, Metric
+from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import Route
+
+from raftmft import __version__
+from raftmft.cluster.walks import Walk
+from raftmft.node.runtime import meters
+
+GAUGES = {
+    "sessions": "Open client sessions on this node",
+    "https_sessions": "Open client sessions on this node that use HTTPS; the others use SFTP",
+    "workers": "Running worker processes of this node",
+    "last_stop_unclean": "1 if this node was killed, crashed or lost power before its current start, otherwise 0",
+    "state_bytes": "Size of the database file of the replicated state on this node",
+    "state_wal_bytes": "Size of the write-ahead log of that database",
+    "state_disk_free_bytes": "Free space on the disk that contains that database",
+    "raft_term": "The current Raft term on this node",
+    "raft_commit_index": "The highest Raft index that this node knows to be committed",
+    "raft_applied_index": "The highest Raft index that this node has applied to its state",
+    "raft_log_bytes": "Size of the Raft log on this node's disk",
+    "raft_snapshot_index": "The Raft index of this node's latest state checkpoint or snapshot, or 0 if it has none",
+    "raft_is_leader": "1 if this node is the Raft leader, otherwise 0",
+    "raft_is_voter": "1 if this member votes, otherwise 0",
+    "has_quorum": "1 if this node is in contact with a quorum; at 0 it serves no clients",
+    "reads_leased": "1 if the option reads.mode is leased, otherwise 0",
+    "has_read_lease": "1 if this node holds a read lease, so that it answers reads without asking the leader",
+    "members": "Number of members in the cluster",
+    "members_alive": "Members that this node considers alive, including itself",
+    "routing_score": "This member's routing score, where lower is better, or 0 while it receives no new sessions",
+    "routing_active_sessions": "Sessions on this node that are logging in, have a file open or were recently active",
+    "routing_workers_ratio": "Average part of the time for which this node's workers use or await a core",
+    "routing_node_ratio": "Part of one core that the event loop of the node process uses",
+    "routing_host_ratio": "Part of this node's cores that all programs together use",
+    "routing_quota_ratio": "Used part of this node's CPU quota, or the part of the time for which it is throttled",
+    "routing_lag_seconds": "Average lag of the event loop of this node or of its workers, whichever is greater",
+    "missing_chunks":
+        "Chunks that this node should store but cannot fetch from any member; see raftmft file list --damaged",
+    "repair_queue_length": "Chunks that this node still has to fetch for repair or rebalancing",
+    "repair_queue_age_seconds": "How long the oldest chunk in the repair queue has waited, or 0 if the queue is empty",
+    "copying_bytes": "Bytes that this node is sending to other members and that they have not acknowledged yet",
+    "unsynced_bytes": "Bytes received from other members that are not synced to this node's disk yet",
+    "disk_free_bytes": "Free space on this node's data disk",
+    "disk_size_bytes": "Size of this node's data disk, limited to the amount that the node may use",
+    "disk_room_bytes": "Space available for new content on this node: the free space minus the reserve",
+    "disk_full": "1 if this node refuses new content because its disk is full, otherwise 0",
+    "chunk_bytes": "Total size of the chunks that this node stores",
+    "deletion_queue_length": "Chunks that this node may be able to delete, including those that clients still use",
+    "deletion_queue_age_seconds": "How long the oldest queued chunk that is not known to be in use has been waiting",
+    "gc_disagreements": "Ranges of chunks in which this node has found wrong reference counts; see raftmft gc status",
+    "reclaimable_bytes": "Space on this node's disk that deleted chunks still occupy and that can be reclaimed",
+    "files": "Published files in the whole cluster",
+    "file_bytes": "Total size of the published files in the whole cluster, counting each file once",
+    "partial_bytes":
+        "Total size of the partial uploads in the whole cluster; included in quotas, but not in raftmft_file_bytes",
+    "audit_records": "Records in the cluster's audit log",
+    "events_waiting": "Events of rules that are queued, running or waiting for a retry, in the whole cluster",
+    "events_failed": "Events that have failed and are not retried automatically; see raftmft event list --failed",
+    "events_missed": "Events that were discarded because the queue of their rule was full",
+    "events_retrying": "Events that keep failing and are being retried, among the 1,000 oldest waiting events",
+    "events_overdue": "Events that have waited for more than 15 minutes without an error, among the 1,000 oldest",
+    "inspections_stuck": "Pending files whose inspection has failed or has taken more than 15 minutes",
+    "inspectors_failing": "Rules whose inspectors failed at their last use, so that an upload was refused",
+    "directories_failing": "LDAP directories with a server that is unavailable to some member",
+    "syslog_failing": "1 if the last attempt to send audit records to the syslog receiver failed, otherwise 0",
+    "rules_broken": "Enabled rules that refer to something that is missing or not allowed; see raftmft rule list",
+    "inspection_rules_broken": "Broken rules whose inspection or quarantine does not work as configured",
+    "misses_open": "Misses of expected files that are neither resolved nor dismissed; see raftmft expect misses",
+    "expectations_broken": "Enabled expectations whose user or folder does not exist; see raftmft expect list",
+    "configuration_unchecked": "Kinds of item (rules, expectations, pull jobs) whose metrics await a background check",
+    "copies_kept": "Copies that the cluster keeps of each file, limited by the number of members that store content",
+    "copies_configured": "Copies that the cluster is configured to keep of each file",
+    "feature_level": "The cluster's current feature level, which rises once all members have been upgraded",
+    "voters": "Number of members that vote; a majority of them is a quorum",
+    "voters_alive": "Number of voters that this node considers alive",
+    "can_lose_members": "Number of additional member failures that the cluster can tolerate and still serve clients",
+    "can_lose_disks": "Number of additional disks that can be lost without losing an acknowledged file",
+    "copies_to_make": "Copies of chunks that live members are still missing; automatic repair reduces this to 0",
+    "waiting_commits": "Changes proposed by this node that are waiting to be committed by a quorum",
+    "waiting_reads": "Metadata reads on this node that are waiting for the leader's confirmation",
+    "relayed_connections": "Client connections that this node relays to other members, without FTP data connections",
+    "waiting_logins": "Client connections to this node that have not logged in yet",
+    "certificate_end_timestamp_seconds":
+        "Expiry of this member's certificate, in Unix time; it is renewed automatically 30 days earlier",
+    "authority_end_timestamp_seconds": "Expiry of the cluster's CA certificate, in Unix time",
+    "authority_overlap_end_timestamp_seconds":
+        "Time from which clients need the cluster's new CA, in Unix time; 0 if no overlap is in progress",
+    "admin_certificate_end_timestamp_seconds":
+        "Expiry of the admin port's certificate, in Unix time, or 0 if the port does not use TLS",
+    "https_certificate_end_timestamp_seconds":
+        "Expiry of the certificate for HTTPS and FTPS, in Unix time, or 0 if those ports are off",
+    "https_waiting_connections": "HTTPS connections to this node whose first request has not arrived yet",
+    "ftp_sessions": "FTP sessions that this node serves, with or without TLS",
+    "ftp_waiting_connections": "FTP connections to this node that have not logged in yet",
+    "host_key_end_timestamp_seconds":
+        "When the SSH host keys are replaced by their successors, in Unix time, or 0 if no rotation is in progress",
+    "backup_targets": "Number of backup targets of the cluster",
+    "key_export_outdated":
+        "1 if the cluster key was rotated after the last recorded key export and no target has a good backup",
+    "paused": "1 while a restored cluster is paused and waits for raftmft resume, otherwise 0",
+    "restore_progress_ratio": "Share of the content that a restored cluster has copied from its backup; otherwise 1",
+    "restore_failing": "1 if a restored cluster cannot copy content from its backup; see raftmft status",
+}
+TARGET_GAUGES = {
+    "backup_last_good_timestamp_seconds": "Time of the target's last good backup, in Unix time, or 0 if it has none",
+    "backup_overdue": "1 if the target should have a newer good backup by now, or a first one, otherwise 0",
+    "backup_failing": "1 if the latest backup, verification or prune of the target failed, otherwise 0",
+    "backup_damaged_snapshots": "Snapshots on the target that its latest verification found to be damaged",
+    "backup_running": "1 while a backup, verification or prune of the target is in progress, otherwise 0",
+}
+TARGET_COUNTERS = {"backup_failures": "Backups, verifications and prunes that have failed since the target was added"}
+JOB_GAUGES = {
+    "pull_job_last_success_timestamp_seconds": "End of the job's last successful run, in Unix time, or 0 without one",
+    "pull_job_last_file_timestamp_seconds": "When the job last took a file, in Unix time, or 0 if it has taken none",
+    "pull_job_enabled": "1 if the job is enabled, otherwise 0",
+    "pull_job_running": "1 while a run of the job is in progress, otherwise 0",
+    "pull_job_failing": "1 if the job is enabled and keeps failing or is broken; see raftmft job list",
+    "pull_job_failed_files": "Remote files that the enabled job could not take, delete or move in its last full run",
+}
+JOB_COUNTERS = {
+    "pull_job_failures": "Runs that have failed since the job was added",
+    "pull_job_files": "Files that the job has taken since it was added",
+    "pull_job_bytes": "Bytes of the files that the job has taken since it was added",
+}
+COUNTERS = {
+    "operations": "SFTP requests other than READ and WRITE that this node has received since it started",
+    "raft_leader_changes":
+        "Leader changes that this node has observed since it started; each pauses writes for about a second",
+    "connections": "SFTP connections that this node has accepted since it started",
+    "https_connections": "Connections that this node's HTTPS port has accepted since it started",
+    "https_relayed_connections":
+        "Attempts of this node to relay an HTTPS connection to another member since it started",
+    "https_refused_connections":
+        "HTTPS connections that this node has closed since it started because of a ban, a limit or a lack of members",
+    "ftp_connections": "Control connections that this node's FTP ports have accepted since it started",
+    "ftp_relayed_connections": "Attempts of this node to relay an FTPS session to another member since it started",
+    "ftp_refused_connections":
+        "FTP connections that this node has closed since it started because of a ban or a limit, or while unavailable",
+    "ftp_passive_exhausted": "PASV and EPSV commands for which this node has had no free port since it started",
+    "ftp_data_timeouts": "FTP transfers since this node started whose client never reached the passive port",
+    "ftp_refused_data_connections":
+        "FTP data connections that this node has refused since it started, for their address or their PROXY header",
+    "dropped_raft_messages": "Incoming Raft messages that this node has discarded since it started",
+    "chunk_syncs": "Number of times that this node has synced chunks to its disk since it started",
+    "received_bytes": "Bytes that this node has received from clients since it started",
+    "sent_bytes": "Bytes that this node has sent to clients since it started",
+    "refused_logins": "Logins that this node has refused since it started",
+    "inspector_failures": "Uploads that this node has refused since it started because an inspector failed",
+    "misses": "Misses of expected files that the whole cluster has reported since it was created",
+    "repaired_chunks": "Chunks that this node has fetched for repair since it started",
+    "scrubbed_bytes": "Bytes of chunks that this node's scrub has read and verified since the node started",
+    "damaged_chunks": "Damaged copies of chunks that this node has found on its disk since it started",
+}
+
+
+class Metrics:
+    """A Prometheus collector. `values()` returns the current value of each metric in GAUGES and COUNTERS.
+
+    `of_targets()` returns those in TARGET_GAUGES and TARGET_COUNTERS, by the name of the backup target, and
+    `of_jobs()` those in JOB_GAUGES and JOB_COUNTERS, by the name of the pull job.
+    """
+
+    def __init__(self, values: Callable[[], Mapping[str, float]], cluster: str, member: str,
+                 of_targets: Callable[[], Mapping[str, Mapping[str, float]]] = dict,
+                 of_jobs: Callable[[], Iterable[tuple[str, Mapping[str, float]]]] = list) -> None:
+        self._values, self._of_targets, self._of_jobs = values, of_targets, of_jobs
+        self._build = {"version": __version__, "python": platform.python_version(), "cluster_name": cluster,
+                       "member": member}
+        self._registry = CollectorRegistry(auto_describe=False)
+        self._registry.register(self)
+        ProcessCollector(registry=self._registry)
+
+    def collect(self) -> Iterable[Metric]:
+        """Yields all metrics of this node, except those of pull jobs."""
+        values = self._values()
+        yield InfoMetricFamily("raftmft_build", "Always 1; the labels give the raftmft and Python versions, the "
+                                                "cluster's name and this member's name", value=self._build)
+        yield from meters.REGISTRY.collect()
+        for name, text in GAUGES.items():
+            yield GaugeMetricFamily(f"raftmft_{name}", text, value=values[name])
+        for name, text in COUNTERS.items():
+            yield CounterMetricFamily(f"raftmft_{name}", text, value=values[name])
+        yield from labeled_families("target", TARGET_GAUGES, TARGET_COUNTERS, self._of_targets())
+
+    def open_routes(self) -> list[Route]:
+        """Returns the routes that need no authentication."""
+        return [Route("/metrics", self._metrics)]
+
+    async def _metrics(self, _: Request) -> Response:
+        text = b"".join([generate_latest(self._registry), *await self._job_families()])
+        return Response(text, headers={"content-type": CONTENT_TYPE_LATEST})
+
+    async def _job_families(self) -> Iterable[bytearray]:
+        """Formats the jobs' metrics in slices, which the library cannot do. The name of a job needs no escaping."""
+        exposed = {name: f"raftmft_{name}{'_total' * (name in JOB_COUNTERS)}" for name in JOB_GAUGES | JOB_COUNTERS}
+        families = {name: bytearray(f"# HELP {exposed[name]} {text}\n# TYPE {exposed[name]} {kind}\n".encode())
+                    for kind, texts in (("gauge", JOB_GAUGES), ("counter", JOB_COUNTERS))
+                    for name, text in texts.items()}
+        async for job, values in Walk().over(self._of_jobs(), 4):
+            for name, family in families.items():  # Prometheus sets the label "job" itself
+                family += f'{exposed[name]}{{pull_job="{job}"}} {float(values[name])}\n'.encode()
+        return families.values()
+
+
+def labeled_families(label: str, gauges: Mapping[str, str], counters: Mapping[str, str],
+                     values: Mapping[str, Mapping[str, float]]) -> Iterable[Metric]:
+    """Yields metrics that have a sample for each key of `values`, with that key as the value of `label`."""
+    for name, text in {**gauges, **counters}.items():
+        kind = GaugeMetricFamily if name in gauges else CounterMetricFamily
+        family = kind(f"raftmft_{name}", text, labels=[label])
+        for key, of_key in values.items():
+            family.add_metric([key], of_key[name])
+        yield family

@@ -1,0 +1,73 @@
+"""Admin API operations that preview and end the pause of a restored cluster (core/pause.py)."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import trio
+
+from raftmft.core.commands import ClusterResume
+from raftmft.core.machine.state_machine import Machine
+from raftmft.core.outcome import Code
+from raftmft.core.pause import NOT_PAUSED, Pause
+from raftmft.node.api.fields import Field
+from raftmft.node.api.operations import ADMIN, V1, Call, Operation
+from raftmft.node.chunks.unreferenced import UnreferencedCounter
+from raftmft.node.config.impact import SHAPE, Impact
+from raftmft.node.config.view import open_view
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.errors import Rejected
+from raftmft.server.impact import resume
+
+_DROP = Field("drop_events", "flag", "drop the events that were waiting in the backup, and skip the scheduled runs "
+                                     "that were due before the restore")
+
+
+class ResumeApi:
+    """The operations behind `raftmft resume`."""
+
+    def __init__(self, machine: Machine, epoch: Epoch, unreferenced: UnreferencedCounter) -> None:
+        self._machine, self._epoch, self._unreferenced = machine, epoch, unreferenced
+        self._threads = trio.CapacityLimiter(1)
+
+    def operations(self) -> list[Operation]:
+        """Returns the operations."""
+        return [
+            Operation("GET", f"{V1}/impact/resume", "Preview the effects of `raftmft resume`, without changing "
+                      "anything", self._preview, SHAPE, ADMIN, query=(_DROP,)),
+            Operation("POST", f"{V1}/resume", "End the pause of a restored cluster", self._resume,
+                      {"done": bool, "dropped_events": int}, body=(_DROP,))]
+
+    async def _preview(self, call: Call) -> Any:
+        await self._epoch.barrier(timed=True)
+        machine, drop_events = self._machine, call.query.get("drop_events", False)
+        if (pause := machine.pause.current()) is None:
+            return Impact(refusal=NOT_PAUSED).document()
+        counts = await self._count(only_former=False)
+        now_ms = machine.now_ms
+        impact = await trio.to_thread.run_sync(self._scan, pause, drop_events, now_ms, limiter=self._threads)
+        await resume.complete(impact, machine, pause, counts, drop_events, now_ms)
+        return impact.document()
+
+    def _scan(self, pause: Pause, drop_events: bool, now_ms: int) -> Impact:
+        with open_view(self._machine.path) as view:
+            return resume.stored_effects(view, pause, drop_events, now_ms)
+
+    async def _resume(self, call: Call) -> Any:
+        await self._epoch.barrier()
+        if not self._machine.settings.is_paused:
+            raise Rejected(Code.CONFLICT, NOT_PAUSED)
+        # The count only decides whether keepers must agree. Without it, assume the worst: a hold may be added next.
+        deletes_former = not self._machine.pause.protects_files() or resume.may_delete_former_content(
+            await self._count(only_former=True))
+        command, dropped = ClusterResume(call.body.get("drop_events", False), deletes_former, call.actor), 0
+        while True:
+            value = await self._epoch.value(command)
+            dropped += value["dropped"]
+            if not value["more"]:
+                return {"done": value["done"], "dropped_events": dropped}
+
+    async def _count(self, *, only_former: bool) -> resume.Counts:
+        names = {member.id: member.name for member in self._machine.members.list()}
+        counts = await self._unreferenced.count(names, only_former=only_former)
+        return {names[member]: count for member, count in counts.items()}

@@ -1,0 +1,161 @@
+"""Finds the broken rules and expectations, and the health of all pull jobs, for the status and the metrics.
+
+A few items of a kind are checked for each request, which therefore sees the current state. More are checked by a walk
+in the background, after the commands that can affect them, and requests get the result of the last complete walk.
+A kind is reported as *unchecked* before its first walk ends, after a failed one, and while a change is overdue.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import time
+from collections.abc import Callable, Iterable
+from functools import partial
+from itertools import islice
+from typing import Generic, NamedTuple, TypeVar
+
+import trio
+
+from raftmft.cluster.walks import QUERY_COST, Walk
+from raftmft.core import commands as c
+from raftmft.features.expectations.references import is_broken
+from raftmft.features.pulls.health import JobSummary, summary_of
+from raftmft.features.rules.problems import RuleChecker
+from raftmft.node.host.clock import now_ms
+from raftmft.node.host.settings import Settings
+from raftmft.node.members.status import BrokenRule
+from raftmft.node.runtime.state import ReplicatedState
+
+log = logging.getLogger(__name__)
+
+T = TypeVar("T")
+MAX_CHECKED_AT_ONCE = 50
+MIN_PAUSE_S, PAUSE_FACTOR = 1.0, 30
+"""After a walk, the next one waits this many times its CPU time."""
+REPEAT_AFTER_S = 600.0
+"""The interval without a relevant command. An account can expire without one."""
+OVERDUE_AFTER_S = 5.0
+"""How long the results may lag behind a change of the configuration without a notice."""
+_ACCOUNTS = (c.Arrange, c.PlanStep, c.UserAdd, c.UserSet, c.UserRemove)
+_JOBS = (c.PullJobSet, c.PullJobRemove)
+_RUNS = (c.PullBegin, c.PullAssign, c.PullEnd, c.PullCancel)
+"""These are never overdue, because a site with many jobs always has runs that are newer than the last walk."""
+
+
+class Problems(NamedTuple):
+    """The items that need attention, by name. Rules that affect an inspection come first."""
+
+    rules: list[BrokenRule]
+    expectations: list[str]
+    jobs: dict[str, JobSummary]
+    unchecked: tuple[str, ...] = ()
+    """The kinds of item, as plural nouns, that may have further problems."""
+
+
+class _Checks(Generic[T]):
+    """Checks one kind of item. `begin` returns a function that gives an item's result, or None if it has none."""
+
+    def __init__(self, state: ReplicatedState, commands: Iterable[type[c.Command]], names: Callable[[], Iterable[str]],
+                 begin: Callable[[], Callable[[str], T | None]], is_problem: Callable[[T], bool] = bool) -> None:
+        self._names, self._begin, self._is_problem = names, begin, is_problem
+        self._results: dict[str, T] = {}
+        self._problems: dict[str, T] = {}
+        self._changed = trio.Event()
+        # When the last complete walk, and the one in progress, become overdue.
+        self._overdue_s, self._next_overdue_s = -math.inf, math.inf
+        state.subscribe(self._note_change, (*_ACCOUNTS, *commands))
+        state.on_installed(self._note_change)
+
+    def request_walk(self, *_: object) -> None:
+        """Causes another walk after the pause."""
+        self._changed.set()
+
+    def _note_change(self, *_: object) -> None:
+        self._next_overdue_s = min(self._next_overdue_s, time.monotonic() + OVERDUE_AFTER_S)
+        self._overdue_s = min(self._overdue_s, self._next_overdue_s)
+        self.request_walk()
+
+    def is_unchecked(self) -> bool:
+        """Returns whether the results are missing or overdue."""
+        return time.monotonic() >= self._overdue_s and self._few_names() is None
+
+    def results(self) -> dict[str, T]:
+        """Returns the results by name. The dictionary is never changed afterwards."""
+        if (names := self._few_names()) is not None:
+            check = self._begin()
+            self._results = {name: result for name in names if (result := check(name))}
+            self._problems = {name: result for name, result in self._results.items() if self._is_problem(result)}
+        return self._results
+
+    def problems(self) -> dict[str, T]:
+        """Returns the results that need attention."""
+        self.results()
+        return self._problems
+
+    async def run(self) -> None:
+        """Walks until cancelled."""
+        while True:
+            self._changed = trio.Event()
+            try:
+                cpu_s = await self._walk() if self._few_names() is None else 0
+            except Exception:  # Every member checks the same items, so a crash would stop all of them.
+                log.exception("the configuration could not be checked, so the status may be outdated")
+                self._overdue_s = -math.inf
+                self.request_walk()
+                cpu_s = MIN_PAUSE_S
+            await trio.sleep(max(MIN_PAUSE_S, PAUSE_FACTOR * cpu_s))
+            with trio.move_on_after(REPEAT_AFTER_S):
+                await self._changed.wait()
+
+    def _few_names(self) -> list[str] | None:
+        names = list(islice(self._names(), MAX_CHECKED_AT_ONCE + 1))
+        return names if len(names) <= MAX_CHECKED_AT_ONCE else None
+
+    async def _walk(self) -> float:
+        check, cpu_s = self._begin(), 0.0
+        results, problems = {}, {}
+        self._next_overdue_s = math.inf
+        async for name in Walk().over(self._names(), QUERY_COST):
+            began_s = time.thread_time()
+            if result := check(name):
+                results[name] = result
+                if self._is_problem(result):
+                    problems[name] = result
+            cpu_s += time.thread_time() - began_s
+        self._results, self._problems = results, problems
+        self._overdue_s = self._next_overdue_s
+        return cpu_s
+
+
+class ConfigurationMonitor:
+    """Needs `run` once there are more than MAX_CHECKED_AT_ONCE items of a kind. `clock` returns Unix milliseconds."""
+
+    def __init__(self, state: ReplicatedState, settings: Settings | None, clock: Callable[[], int] = now_ms) -> None:
+        machine = state.machine
+        self._rules = _Checks[BrokenRule](
+            state, (c.RuleSet, c.ConnectionSet, c.ConfigSet), lambda: machine.rules.all,
+            lambda: RuleChecker(machine, settings).if_broken)
+        self._expectations = _Checks[bool](
+            state, (c.ExpectationSet,), machine.expectations.store.names, lambda: partial(is_broken, machine))
+        self._jobs = _Checks[JobSummary](
+            state, _JOBS, machine.pulls.names, lambda: partial(summary_of, machine, now_ms=clock()),
+            lambda summary: summary.needs_attention)
+        state.subscribe(self._jobs.request_walk, _RUNS)
+
+    def problems(self) -> Problems:
+        """Returns what needs attention."""
+        rules = sorted(self._rules.problems().values(), key=lambda rule: not rule.affects_inspection)
+        kinds = (("rules", self._rules), ("expectations", self._expectations), ("pull jobs", self._jobs))
+        return Problems(rules, list(self._expectations.problems()), self._jobs.problems(),
+                        tuple(noun for noun, checks in kinds if checks.is_unchecked()))
+
+    def jobs(self) -> dict[str, JobSummary]:
+        """Returns the summaries of all jobs, by name."""
+        return self._jobs.results()
+
+    async def run(self) -> None:
+        """Keeps the results up to date until cancelled."""
+        async with trio.open_nursery() as nursery:
+            for checks in (self._rules, self._expectations, self._jobs):
+                nursery.start_soon(checks.run)

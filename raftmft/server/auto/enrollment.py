@@ -1,0 +1,141 @@
+"""Makes a pod whose volume contains no member join the cluster, or create it.
+
+Two clusters can never be created. Only pod 0 creates one, and only if every founder and every other address of the DNS
+name has answered, in a single round, that its volume has never belonged to a cluster. A missing answer does not count,
+so a pod 0 that has lost its volume waits for as long as the others are down. A pod does not answer while it is trying
+to join. This relies on the guarantee of a StatefulSet that two pods with the same name never run at the same time.
+
+The process may be killed at any point. The seed is written last, and a pod without a seed joins again, replacing its
+earlier admission.
+"""
+
+from __future__ import annotations
+
+import logging
+import socket
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+
+import trio
+
+from raftmft.cluster.accepting import accept
+from raftmft.cluster.certificates import write_file
+from raftmft.cluster.discovery import DISCOVERY_ERRORS, DiscoveryReply
+from raftmft.cluster.limited_log import LimitedLog
+from raftmft.cluster.listener import MAX_HANDSHAKES, open_port
+from raftmft.errors import ConfigError, RaftmftError
+from raftmft.node.host.datadir import LOST_FOUND, DataDir
+from raftmft.node.host.preflight import check_host
+from raftmft.node.host.settings import FILE_NAME, render
+from raftmft.server.auto.environment import Auto
+from raftmft.server.offline.bootstrap import FirstMember, make_cluster
+from raftmft.server.offline.joining import join_cluster
+from raftmft.wire.frames import FrameError
+from raftmft.wire.token import decode_token
+
+log = logging.getLogger(__name__)
+
+PAUSE_S, MAX_PAUSE_S = 0.5, 60.0
+"""The backoff between attempts to join. Each attempt uses a join token, and a cluster keeps only a limited number."""
+
+
+def enter(auto: Auto, data_dir: DataDir) -> None:
+    """Returns once the directory contains a member with the settings from the environment. It has no timeout."""
+    settings = data_dir.path / FILE_NAME
+    data_dir.path.mkdir(mode=0o700, parents=True, exist_ok=True)
+    if not settings.exists() and not data_dir.seed.exists():
+        if any(path.name != LOST_FOUND and not path.name.startswith(".") for path in data_dir.path.iterdir()):
+            raise ConfigError(f"{data_dir.path} is neither empty nor a member's data directory; give an empty or new "
+                              "directory")
+        data_dir.path.chmod(0o700)
+        settings.touch(0o600)
+    with data_dir.replacing_member() as clear:
+        if not settings.exists() or settings.read_bytes() != render(auto.settings).encode():  # The disk may be full.
+            write_file(settings, render(auto.settings).encode())
+        if not data_dir.seed.exists() and not data_dir.rejoin_record.exists():
+            check_host(auto.settings, data_dir)
+            _become_member(auto, data_dir, clear)
+
+
+def why_not_found(me: DiscoveryReply, founders: Sequence[str], answers: Sequence[DiscoveryReply | str]) -> str:
+    """Returns why this pod must not create a cluster, or "" if it should.
+
+    In `answers`, a string describes an address that did not answer.
+    """
+    replies = [me, *(answer for answer in answers if isinstance(answer, DiscoveryReply))]
+    if used := sorted({answer.name for answer in replies if not answer.is_blank}):
+        return f"a cluster exists (with {', '.join(used)}), but no member that has a quorum is answering"
+    if silent := [answer for answer in answers if isinstance(answer, str)]:
+        return "; ".join(silent)
+    if missing := sorted(set(founders) - {answer.name for answer in replies}):
+        return f"not started yet: {', '.join(missing)}"
+    return "" if me.name == founders[0] else f"{founders[0]} will create the cluster"
+
+
+def _become_member(auto: Auto, data_dir: DataDir, clear: Callable[[], None]) -> None:
+    settings, pause_s = auto.settings, PAUSE_S
+    me = DiscoveryReply(settings.name, not data_dir.started_mark.exists() and not any(data_dir.chunks.glob("*")))
+    with open_port(settings.listen, settings.peer_port) as listening:
+        while token := trio.run(_wait, auto, me, listening):
+            try:
+                admitted = join_cluster(decode_token(token), settings, data_dir, clear, replace=True,
+                                        listening=listening)
+                log.info("admitted to the cluster %s", admitted.cluster)
+                return
+            except RaftmftError as error:
+                log.warning("not admitted yet: %s", error)
+                time.sleep(pause_s := min(2 * pause_s, MAX_PAUSE_S))
+    clear()
+    host_key, *_ = make_cluster(auto.cluster, [FirstMember(data_dir.path, settings)], is_cleared=True)
+    log.info("created the cluster %s; its SSH host key is %s", auto.cluster, host_key)
+
+
+async def _wait(auto: Auto, me: DiscoveryReply, listening: socket.socket) -> str:
+    """Returns a join token, or "" if this pod should create the cluster. Answers other pods while it waits."""
+    logged = ""
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(_answer, auto, me, listening, nursery)
+        while True:
+            token, answers = await _ask_all(auto)
+            if token or not (why_not := why_not_found(me, auto.founders, answers)):
+                break
+            if why_not != logged:
+                log.info("waiting: %s", logged := why_not)
+            await trio.sleep(PAUSE_S)
+        nursery.cancel_scope.cancel()
+    return token
+
+
+async def _ask_all(auto: Auto) -> tuple[str, list[DiscoveryReply | str]]:
+    try:
+        found = await trio.socket.getaddrinfo(auto.peers, None, socket.AF_UNSPEC if ":" in auto.settings.listen
+                                              else socket.AF_INET, socket.SOCK_STREAM)
+    except OSError as error:
+        return "", [f"{auto.peers} has no address ({error.strerror})"]
+    answers: list[DiscoveryReply | str] = []
+    for host in sorted({str(row[4][0]) for row in found}):
+        try:
+            answers.append(standing := await auto.discovery.ask(host, auto.settings.peer_port))
+            if standing.token:
+                return standing.token, []
+        except DISCOVERY_ERRORS as error:
+            answers.append(f"{host} {error if isinstance(error, FrameError) else 'does not answer'}")
+    return "", answers
+
+
+async def _answer(auto: Auto, me: DiscoveryReply, listening: socket.socket, nursery: trio.Nursery) -> None:
+    slots, unaccepted = trio.Semaphore(MAX_HANDSHAKES), LimitedLog(log)
+
+    async def standing() -> DiscoveryReply:
+        return me
+
+    async def one(connection: socket.socket) -> None:
+        with connection, suppress(*DISCOVERY_ERRORS):
+            await auto.discovery.answer(standing, connection)
+        slots.release()
+
+    with trio.socket.from_stdlib_socket(listening.dup()) as taking:
+        while True:
+            await slots.acquire()
+            nursery.start_soon(one, (await accept(taking, unaccepted, "the peer port"))[0])

@@ -1,0 +1,587 @@
+"""Creates the components of a node from its opened files (opening.py). Each may depend on those before it.
+
+ 1. The locked data directory, keys, settings       no other process can use the files
+ 2. The chunk store                                 peers can store and fetch chunks
+ 3. State machine, journal, replica, driver         Raft can vote and apply, but nothing is served yet
+ 4. Peer links, the peer listener, gossip           other members see this node, and it can win an election
+ 5. The leader's duties, this member's epoch        commands can be proposed
+ 6. Workers, the client listener                    clients are served
+ 7. The admin API and the panel                     available from step 4, so that administrators can watch the start
+"""
+
+from __future__ import annotations
+
+import secrets
+import socket
+from collections.abc import Collection, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+import trio
+
+from raftmft import __version__
+from raftmft.cluster import hello
+from raftmft.cluster.bulk import BulkPool
+from raftmft.cluster.bulk_server import BulkServer
+from raftmft.cluster.certificates import CLUSTER_KEY_SIZE
+from raftmft.cluster.discovery import Discovery
+from raftmft.cluster.fetcher import Fetcher
+from raftmft.cluster.forwarding import Forwarding
+from raftmft.cluster.gossip import Gossip
+from raftmft.cluster.joining import JoinServer
+from raftmft.cluster.links import PeerLinks
+from raftmft.cluster.listener import PeerListener
+from raftmft.cluster.local_chunks import LocalChunks
+from raftmft.cluster.relay import PrefaceGuard, RelayServer
+from raftmft.cluster.repair_marker import Marker
+from raftmft.cluster.repair_pipeline import BUSY_ENTRIES_S, RateBudget
+from raftmft.cluster.repair_queue import RepairQueue
+from raftmft.cluster.repairer import Repairer
+from raftmft.cluster.replicator import Replicator
+from raftmft.coordination.swim import Load
+from raftmft.core.commands import ConfigSet, ExpireMember
+from raftmft.core.identity.commands import Arrange, PlanStep
+from raftmft.core.levels import EIGHTH, SECOND, TENTH
+from raftmft.core.machine.state_machine import Entry
+from raftmft.core.options import GC_AUDIT_KEY, REPAIR_KEY, REPAIR_RATE_KEY, SCRUB_KEY
+from raftmft.core.outcome import Outcome
+from raftmft.errors import PromisesLost
+from raftmft.features.accounts.directory_monitor import DirectoryMonitor
+from raftmft.features.accounts.web.services import add_web_accounts
+from raftmft.features.audit.reading import AuditReader
+from raftmft.features.audit.service import AuditService
+from raftmft.features.backup.access import TargetAccess
+from raftmft.features.backup.activity import ClientActivity
+from raftmft.features.backup.restore.source import RESTORE_COMMANDS, BackupSource
+from raftmft.features.backup.restore.wiring import Restoring
+from raftmft.features.backup.run import RunServices
+from raftmft.features.backup.service import BackupService
+from raftmft.features.backup.sources.chunks import ChunkImport
+from raftmft.features.backup.sources.recreation import Recreation
+from raftmft.features.backup.sources.source import BackupSources
+from raftmft.features.backup.uploader import Uploader
+from raftmft.features.pulls.service import PullService
+from raftmft.features.retention.file_restore.job import Services as RestoreServices
+from raftmft.features.retention.file_restore.service import FileRestores
+from raftmft.features.rules.attempt import Services as ActionServices
+from raftmft.features.rules.delivery import Delivery
+from raftmft.features.rules.inspection import InspectionRunner
+from raftmft.features.rules.scheduler import RuleScheduler
+from raftmft.features.share_links.services import add_share_links
+from raftmft.features.transfers.service import Transfers
+from raftmft.node.api.outages import Outages
+from raftmft.node.api.tls import AdminTls
+from raftmft.node.auth.logins import Logins
+from raftmft.node.auth.session_limits import SessionLimitWaiter
+from raftmft.node.chunks.chunks import Chunks
+from raftmft.node.chunks.confirmation import Confirmation
+from raftmft.node.chunks.contents import Contents
+from raftmft.node.chunks.count_audit import CountAudit
+from raftmft.node.chunks.coverage import Coverage
+from raftmft.node.chunks.dedup import Deduplicator
+from raftmft.node.chunks.gc_control import GcControl
+from raftmft.node.chunks.health import Placing
+from raftmft.node.chunks.incoming import IncomingCopies
+from raftmft.node.chunks.inuse import InUse
+from raftmft.node.chunks.locator import ChunkLocator
+from raftmft.node.chunks.logged import LoggedChunks
+from raftmft.node.chunks.outgoing import OutgoingCopies
+from raftmft.node.chunks.presence import Presence
+from raftmft.node.chunks.reclaimer import Reclaimer
+from raftmft.node.chunks.reference_counts import ReferenceCounts
+from raftmft.node.chunks.references import files_of
+from raftmft.node.chunks.scrubber import Scrubber
+from raftmft.node.chunks.scrubs import Scrubs
+from raftmft.node.chunks.space import DiskSpace
+from raftmft.node.chunks.standins import StandIns
+from raftmft.node.chunks.surplus import Surplus
+from raftmft.node.chunks.survey import Survey
+from raftmft.node.chunks.sweep import CONTENT_COMMANDS, Sweeper
+from raftmft.node.chunks.unreferenced import UnreferencedCounter
+from raftmft.node.host.clock import now_ms
+from raftmft.node.host.full_disk import FullDiskWait
+from raftmft.node.host.settings import Settings
+from raftmft.node.host.sockets import Listeners
+from raftmft.node.host.spare import SpareUpdater
+from raftmft.node.keys.authority import Authority
+from raftmft.node.keys.clusterkeys import ClusterKeys
+from raftmft.node.keys.hostkeys import HostKeys
+from raftmft.node.keys.retired import RetiredKeys
+from raftmft.node.keys.vault import Vault
+from raftmft.node.listener.https_certificate import RsaRequests
+from raftmft.node.listener.ports import ClientPorts
+from raftmft.node.listener.relays import Relays
+from raftmft.node.members.address import Address
+from raftmft.node.members.admitting import Admitting
+from raftmft.node.members.broken_links import BrokenLinks
+from raftmft.node.members.copies import WITNESS
+from raftmft.node.members.divergence import Divergence
+from raftmft.node.members.faults import Faults
+from raftmft.node.members.handover import Handover
+from raftmft.node.members.inviting import Inviting
+from raftmft.node.members.leader import LeaderDuties
+from raftmft.node.members.quorum import QuorumWatch
+from raftmft.node.members.redundancy import RedundancyCheck
+from raftmft.node.members.renewal import Renewal
+from raftmft.node.members.rollover import Rollover
+from raftmft.node.members.roster import INTRODUCTION, Roster
+from raftmft.node.members.view import ClusterView
+from raftmft.node.members.worker_peers import WorkerPeers
+from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.runtime.state import ReplicatedState
+from raftmft.node.services.bandwidth import Bandwidth
+from raftmft.node.services.dispatch import Dispatch
+from raftmft.node.services.failures import Failures
+from raftmft.node.services.files import Files
+from raftmft.node.services.ftp_logins import FtpLogins
+from raftmft.node.services.https.services import HttpsServices
+from raftmft.node.services.inline_uploads import InlineUploads
+from raftmft.node.services.local_opens import LocalOpens
+from raftmft.node.services.logouts import Logouts
+from raftmft.node.services.open_journals import JournalService
+from raftmft.node.services.reads import Reads
+from raftmft.node.services.resumable import ResumableUploads
+from raftmft.node.services.whole_files import WholeFiles
+from raftmft.node.services.writer_probes import WriterProbes
+from raftmft.node.workers.board import Board
+from raftmft.node.workers.evictions import Evictions
+from raftmft.node.workers.leftovers import adopt_segments, check_exit
+from raftmft.node.workers.places import PlaceCache
+from raftmft.node.workers.pressure import PressureMeter
+from raftmft.node.workers.settings import WorkerSettings
+from raftmft.node.workers.workers import Worker, Workers
+from raftmft.polling import Poller
+from raftmft.raft.checkpointer import Checkpointer
+from raftmft.raft.driver import RaftDriver
+from raftmft.raft.replica import Replica
+from raftmft.raft.snapshotter import Snapshotter
+from raftmft.server.attention.configuration import ConfigurationMonitor
+from raftmft.server.attention.symlinks import SymlinkMonitor
+from raftmft.server.doctor.doctor import Doctor
+from raftmft.server.doctor.ftp import examine as examine_ftp
+from raftmft.server.doctor.https import examine as examine_https
+from raftmft.server.fault_injection import fault_injectors
+from raftmft.server.offline.bootstrap import bootstrap_command
+from raftmft.server.opening import NodeFiles
+from raftmft.wire.joining import JOIN, RENEW, RETURN, Admitted
+from raftmft.wire.preface import Preface
+from raftmft.wire.worker.control import Greeting
+
+WINDOW_CHUNKS = 8
+RAFT, GOSSIP = "raft", "gossip"
+
+
+class Components:
+    """The components of a node, and the callbacks between them. `Node` (app.py) runs them."""
+
+    def __init__(self, opened: NodeFiles, state: ReplicatedState, settings: Settings, listeners: Listeners,
+                 log_fd: int | None = None, secret: Discovery | None = None) -> None:
+        self._secret, self.starts_again = secret, False
+        self.data_dir, self.settings, self.listeners, self._log_fd = opened.data_dir, settings, listeners, log_fd
+        self.stop, self.removed, self.serving = trio.Event(), trio.Event(), trio.Event()
+        self.drain_s = float(settings.drain_timeout_s)
+        self.seed, self.me = opened.seed, opened.seed.me
+        self.measured, self._was_ready = Load(), False
+        self.pressure = PressureMeter(lambda: self.workers.live.values())
+        self.state, self.ring, self.had_crashed = state, opened.ring, opened.had_crashed
+        self.poller = Poller()
+        self._make_store(opened)
+        try:
+            self._make_raft(opened)
+        except PromisesLost:  # The process continues, and rejoins as a new member (process.py).
+            self.storage.close()
+            raise
+        self._make_links()
+
+    # --- creating ---------------------------------------------------------------------------------
+    def _make_raft(self, opened: NodeFiles) -> None:
+        journal, self.snapshots, self._checkpoint = opened.journal, opened.snapshots, opened.checkpoint
+        founders = [m.id for m in self.seed.members] if self.seed.founder else []
+        self.full_disk = FullDiskWait(self.data_dir.path, lambda: self.driver.has_failed)
+        journal.await_space = self.full_disk.wait
+        self.replica = Replica(self.me, founders, journal, self.state, snapshots=self.snapshots.held)
+        self.replica.compaction.fit(self.space.now.size)
+        self.replica.reads.may_confirm_itself = lambda: self.state.machine.settings.level >= EIGHTH
+        self.driver = RaftDriver(self.replica, lambda member, body: self.links.send(member, RAFT, body),
+                                 lambda: self.links.together, self.poller)
+
+    def _make_store(self, opened: NodeFiles) -> None:
+        self.storage, self.run_name, self.repair_mark = opened.storage, opened.run_name, opened.repair_mark
+        self.local_chunks = LocalChunks(self.storage)
+        self.space = DiskSpace(self.settings.name, self.storage.directory, self.settings.segment_bytes,
+                               lambda member: self.gossip.load_of(member),
+                               lambda: max(self.local_chunks.syncing_s, self.replica.persisting_s),
+                               lambda: self.storage.space.last)
+
+    def _make_links(self) -> None:
+        files = self.data_dir.certificates
+        placeholder_key = secrets.token_bytes(CLUSTER_KEY_SIZE)  # until ClusterKeys sets the current key
+        self.roster = Roster(self.seed, self.state, self._members_changed, now_ms)
+        me = hello.LocalIdentity.load(self.me, self.seed.cluster_id, files, self.roster.endorsed)
+        self.view = ClusterView(self.seed, self.state, self.driver, self.roster)
+        self.gossip = Gossip(self.me, (self.settings.listen, self.settings.gossip_port), placeholder_key,
+                             self.roster.gossip_addresses,
+                             by_link=lambda member, datagram: self.links.send(member, GOSSIP, datagram))
+        self.view.listen_to(self.gossip, self._load, lambda member: self.links.hears(member))
+        self.gossip.subscribe(self.view.note_gossip)
+        self.links = PeerLinks(me, self.roster.peer_addresses, self.roster.directory,
+                               on_up=self._link_up, on_down=self._link_down,
+                               dial_all=lambda: self.address.is_stale(), on_removed=self.removed.set,
+                               voters=self.view.voters, poller=self.poller)
+        self.links.on_message(RAFT, self.driver.receive)
+        self.links.on_message(GOSSIP, self.gossip.came_by_link)
+        self.links.on_message(INTRODUCTION, self.roster.introduced)
+        self.outages = Outages(self.me, self.links, lambda: self.state.machine.settings.level >= TENTH)
+        self.spare = SpareUpdater(self.data_dir, self.roster.others)
+        self.divergence = Divergence(self.me, self.state, self.driver, self.links)
+        self.locator = ChunkLocator(self.me, self.links, self.local_chunks.find_many)
+        self._dial = lambda member: hello.dial(
+            me, member, self.roster.peer_addresses()[member], "bulk", self.roster.directory)
+        self.pool = BulkPool(self._dial, self.view.is_link_broken)
+        self.replicator = Replicator(self.me, self.pool.chain, self.view.reaches, self.links.hears,
+                                     lambda chunk_id: self.view.takers(chunk_id, self.space.takes), self.space.takes)
+        self.restore_source = source = BackupSource(self.state, self.storage)
+        self.fetcher = Fetcher(self.me, self.pool.get, self.local_chunks, self.view.alive, self.view.places,
+                               has_space=self.space.has_space, backup=source, get_many=self.pool.get_many,
+                               all_own_all=lambda: self.view.replicas() == len(self.view.storing()))
+        self.reference_counts = counts = ReferenceCounts(self.data_dir.reference_counts, self.state, self.fetcher.read,
+                                                         self.space.is_above_floor)
+        self.logged = LoggedChunks(self.state, self.replica, self.storage, self.local_chunks, self.view.owns)
+        budget = RateBudget(lambda: self.state.machine.options.get(REPAIR_RATE_KEY))
+        is_busy = ClientActivity(self.view.is_busy, lambda: self.state.applied, BUSY_ENTRIES_S).is_busy
+        self.repairer = Repairer(source.manifests_after_snapshot, self.view.owns,
+                                 lambda: self.state.applied, self.local_chunks, self.fetcher, self.repair_mark,
+                                 placement=self.placement,
+                                 stores=lambda: any(member.id == self.me for member in self.view.storing()),
+                                 copies=lambda ids: self._copies_on_any(ids, self.view.full_replicas()),
+                                 is_busy=is_busy, logged=self.logged, budget=budget,
+                                 left_to_restore=source.known_in_backup, queue=RepairQueue(self.data_dir.repair_queue))
+        self.scrubber = Scrubber(self.storage, self.local_chunks, self.repairer, self.data_dir.scrub_mark,
+                                 lambda: self.state.machine.options.get(SCRUB_KEY), now_ms,
+                                 lambda ids: files_of(ids, self.state, self.fetcher.read, counts))
+        self.stand_ins = StandIns(
+            self.me, self.view.storing, self.view.replicas, self.view.dead,
+            lambda: self.state.machine.options.get(REPAIR_KEY) if self.state.machine.settings.level >= SECOND else 0,
+            source.manifests_after_snapshot, lambda: self.state.applied, self.local_chunks, self.fetcher,
+            Marker(self.data_dir.stand_in_mark), self._copies_on_any, is_busy, self.placement,
+            lambda member: self.state.machine.members.epoch(member), RepairQueue(self.data_dir.stand_in_queue), budget)
+        self.scrubs = Scrubs(self.me, self.links, self.scrubber)
+        self.survey = Survey(self.me, self.links, self.state, self.repairer, self.placing, self.locator.who_holds,
+                             self.fetcher.read, self.logged.is_here)
+        self.coverage = Coverage(self.me, self.links, self.local_chunks, self.fetcher, self.replicator,
+                                 self.view.storing, self.view.replicas, self.placement, self.view.write_quorum)
+        self.presence = Presence(self.logged.is_here,
+                                 lambda: {m.id: m.name for m in self.view.members() if m.id != self.me},
+                                 self.view.alive, self.locator.who_holds, self.fetcher.read, source.in_backup)
+        self.state.subscribe(self._applied, (*CONTENT_COMMANDS, ConfigSet, Arrange, PlanStep, *RESTORE_COMMANDS))
+        self.deduplicator = Deduplicator(self.me, self.links, self.local_chunks, self.fetcher.read, self.state, counts)
+        self.forwarding = Forwarding(self.me, self.pool.chain, lambda member: self.view.member(member) is not None)
+        self.checkpointer = Checkpointer(self.driver, self.state, self.data_dir.state, self._checkpoint,
+                                         self.logged.sync)
+        self.snapshotter = Snapshotter(self.driver, self.snapshots, self.checkpointer, self.pool.get)
+        self.bulk = BulkServer(self.local_chunks, on_damaged=self.repairer.damaged, other=self.snapshotter.find,
+                               shares=self.deduplicator.shares, forwarding=self.forwarding)
+        self.prefaces = PrefaceGuard(placeholder_key, self.me)
+        self.retired_keys = RetiredKeys(self.data_dir.retired_key, lambda: self.state.machine.settings.key,
+                                        self.snapshotter.save)
+        self.keys = ClusterKeys(
+            self.ring, self.retired_keys, self.seed, self.state, self.links,
+            (self.gossip.rekey, self.prefaces.rekey), leads=lambda: self.driver.status().role == "leader",
+            voters=self.view.voters, execute=lambda command: self.epoch.execute(command))
+        join_server = JoinServer(self.seed.cluster_id, files,
+                                 {JOIN: self._admit, RENEW: self._renew, RETURN: self._take_back}, self.keys.present)
+        self.worker_peers = WorkerPeers(self.seed, self.state, self.roster, self.view, files, self.links.connected,
+                                        lambda: self.workers)
+        self.gossip.subscribe(self.worker_peers.gossiped)
+        self._reloads = (me.reload, join_server.reload, self.worker_peers.reload)
+        self.authority = Authority(self.state, files.authority, self.keys.authority_keys, now_ms)
+        self.listener = PeerListener(me, self.roster.directory, on_control=self.links.serve, on_bulk=self.bulk.serve,
+                                     on_relay=RelayServer(self.prefaces, self._relayed).take, join_server=join_server,
+                                     on_data=self.worker_peers.take,
+                                     on_secret=None if self._secret is None else partial(
+                                         self._secret.answer, lambda: self.inviting.standing()))
+
+    def make_services(self) -> None:
+        """Creates the remaining components. With the constructor, this would be too long a step of the event loop."""
+        self.epoch = Epoch(self.driver, self.me, lambda: self.state.machine.settings.level,
+                           lambda: self.state.machine.members.epoch(self.me), lambda: self.duties.level_due())
+        self.state.subscribe(self.epoch.applied, [ExpireMember])
+        self.admitting = Admitting(self.state, self.epoch, self.data_dir.certificates,
+                                   self.keys.present, now_ms, self._is_dead, self.authority)
+        self.renewal = Renewal(self.seed.cluster_id, self.me, self.data_dir.certificates, self.state, self.epoch,
+                               self.authority, self._reloads, now_ms)
+        self.address = Address(self.settings, self.roster, self.epoch, lambda: self.state.machine.settings.level)
+        self.logins = Logins(self.state, self.epoch, self.me, self.keys.present,
+                             lambda user, login: self.limit_waiter.wait(user, login))
+        in_use = InUse(self.state.machine.uploads.is_live, self.state.machine.namespace.is_current, self.fetcher.read)
+        self.outgoing = OutgoingCopies(self.pool.chain, self.links.hears, self.storage.read_unverified)
+        incoming = IncomingCopies(self.storage.index, self.local_chunks, self.deduplicator)
+        self.chunks = Chunks(self.me, self.storage, self.replicator, self.fetcher, self.repairer, self.view.storing,
+                             self.view.replicas, self.coverage, self.view.write_quorum, self.deduplicator, in_use,
+                             self.outgoing,
+                             lambda: self.space.volume([m.id for m in self.view.storing()], self.view.replicas()),
+                             self.presence)
+        surplus = Surplus(self.me, self.links, self.local_chunks, self.storage, self.state.machine.path,
+                          self.view.placed, self.deduplicator.shares, self.fetcher.read, self.reference_counts,
+                          lambda: not self._is_joined(), self.data_dir.surplus_mark)
+        self.sweeper = Sweeper(self.me, self.state, self.epoch, self.links, self.local_chunks, self.storage, in_use,
+                               surplus, self.fetcher.read, self.reference_counts)
+        self.count_audit = CountAudit(self.reference_counts, self.data_dir.gc_report, self.data_dir.recount,
+                                      lambda: self.state.machine.options.get(GC_AUDIT_KEY), self.outages.audited)
+        self.gc = GcControl(self.me, self.links, self.reference_counts, self.count_audit, self.sweeper)
+        self.unreferenced = UnreferencedCounter(self.me, self.links, self.state.machine, self.storage,
+                                                self.fetcher.read, self.data_dir.seed)
+        self.vault = Vault(self.state, self.epoch, self.keys.present)
+        self.contents = Contents(self.me, self.state.machine, self.epoch, self.fetcher, self.coverage, in_use,
+                                 self.vault.content_keys, self.presence)
+        access = TargetAccess(self.state.machine, self.vault, self.settings, self.data_dir)
+        uploader = Uploader(self.state.machine, self.epoch, self.links, access, self.local_chunks, self.fetcher)
+        self.backups = BackupService(RunServices(self.me, self.state.machine, self.epoch, self.driver, self.view,
+                                                 self.keys, in_use, uploader, self.snapshotter, self.checkpointer),
+                                     self.state, self.links, access)
+        self.restoring = Restoring(self.me, self.state, self.epoch, self.links, self.view, self.restore_source,
+                                   self.storage, self.space, self.fetcher, self.repair_mark, access, self.vault,
+                                   self.logged.is_here, self._copies_on_any, self.repairer.check_all)
+        self.reads = Reads(self.state, self.epoch, self.me)
+        self.inspection_runner = InspectionRunner(self.me, self.state, self.epoch, self.vault, self.contents,
+                                                  self.settings,
+                                                  lambda: [m.id for m in self.view.storing() if self.view.alive(m.id)])
+        self.inspection_runner.on_result = self.outages.inspected
+        self.directory_monitor = DirectoryMonitor(self.logins.directories, self.outages,
+                                                  lambda: self.state.machine.settings.is_paused)
+        self.state.subscribe(self.directory_monitor.configuration_changed, (Arrange, PlanStep))
+        self.configuration_monitor = ConfigurationMonitor(self.state, self.settings)
+        self.symlink_monitor = SymlinkMonitor(self.state, self.epoch)
+        self.files = Files(self.state, self.epoch, self.chunks, self.reads, self.inspection_runner)
+        self.bandwidth = Bandwidth(self.me, self.links, self.driver,
+                                   lambda user: self.state.machine.profiles.rates(user),
+                                   lambda: self.workers.live.values())
+        self.state.subscribe(self.bandwidth.changed, Bandwidth.COMMANDS)
+        self.open_journals = JournalService(self.state, self.epoch, self.me, self.reads, self.data_dir, self.poller)
+        self.place_cache = PlaceCache(self.storage.index)
+        self.local_opens = LocalOpens(self.state, self.reads, in_use, self.place_cache, self.open_journals)
+        inline_uploads = InlineUploads(self.state, self.epoch, self.chunks,
+                                       lambda: self.view.can_store(self.space.takes), self.view.has_witness)
+        self.failures = Failures(self.state.machine, self.epoch, self.me)
+        self.https_services = HttpsServices(self.state, self.epoch, self.me, self.logins, self.bandwidth, self.outages,
+                                            self.links)
+        self.link_visitors = add_share_links(self.https_services, self.state, self.epoch, self.me, self.keys.present,
+                                             self.settings)
+        self.https_services.handlers.append(ResumableUploads(self.state, self.epoch, self.chunks, inline_uploads))
+        self.https_services.handlers.append(WholeFiles(self.state, self.epoch, self.chunks, self.reads))
+        self.sign_ins = add_web_accounts(self.https_services, self.state, self.epoch, self.logins, self.keys.present)
+        self.relays = Relays(lambda: self.workers, self.prefaces, self.roster.peer_addresses)
+        self.ftp_logins = FtpLogins(self.state, self.epoch, self.logins, self.bandwidth)
+        self.logouts = Logouts(self.state.machine, self.epoch, self.me, self.files, self.failures,
+                               lambda: self.workers.live.values())
+        probes = WriterProbes(self.state, self.me, self.links, lambda: self.workers.live.values())
+        self.dispatch = Dispatch(self.epoch, self.logins, self.logouts, self.files, self.chunks, self.bandwidth,
+                                 self._greet, lambda: self.worker_settings.settled(), self.local_opens, inline_uploads,
+                                 self.failures,
+                                 [*self.https_services.handlers, self.relays, self.ftp_logins, self.outgoing, incoming,
+                                  self.place_cache, probes, RsaRequests(lambda: self.ports.certificates)])
+        self.board = self.replica.lease.host = Board(self.state, self._wants_lease)
+        self.workers = Workers(self.settings.worker_count, self.dispatch.handle, self._worker_gone,
+                               lambda start: f"worker{self.run_name}x{start}",
+                               ("--log-level", self.settings.log_level, "--log-format", self.settings.log_format),
+                               self._log_fd, (self.board.descriptor,), self.poller)
+        self.worker_settings = WorkerSettings(self.state, self.keys.host_keys, self.vault.content_keys, self.workers)
+        self.ports = ClientPorts(self)
+        self.rollover = Rollover(self.me, self.state, self.epoch, self.authority, self.renewal, self.keys.present,
+                                 lambda: self.driver.status().role == "leader", self.ports.check_names, now_ms)
+        self.client_listener = self.ports.sftp
+        self.limit_waiter = SessionLimitWaiter(self.me, self.state.machine, self.links, self.epoch, self.workers,
+                                               self.client_listener.origins.of, self._is_dead)
+        self.redundancy = RedundancyCheck(self.me, self.links, self.view.facts, self.ports.lasting_relays)
+        self.evictions = Evictions(self.workers, self.ports.cut)
+        self.host_keys = HostKeys(self.state, self.epoch, self.keys, self.driver, now_ms)
+        self.state.subscribe(self.evictions.applied, Evictions.COMMANDS)
+        self.state.on_installed(self._installed)
+        bootstrap = bootstrap_command(self.seed) if self.seed.founder else None
+        self.duties = LeaderDuties(self.driver, self.state, bootstrap, self.view.dead, self.me)
+        self.broken_links = BrokenLinks(self.me, self.links, self.driver, self.view, lambda: self.stop.is_set())
+        self.handover = Handover(self.me, self.links, self.driver, self.roster, self.repairer,
+                                 self.view.states, self.restoring.lacks_share, self.duties.nominate)
+        self.confirmation = Confirmation(
+            self.me, self.logged, lambda: self.state.applied, self.view.placed, self.handover.markers,
+            lambda chunk_id: self.view.takers(chunk_id, self.space.takes), self.coverage.ensure_chunks)
+        # If this node's disk does not respond, its clients are better served by another member.
+        self.watch = QuorumWatch(self.epoch, lambda: self.view.has_quorum() and self.space.answers(),
+                                 self.workers.kill_all_sessions)
+        self.reclaimer = Reclaimer(self.storage, lambda: list(self.workers.live.values()), self.chunks.uploads_of,
+                                   lambda: self.measured.bytes_per_s, self.repairer.damaged)
+        self.admin_tls = AdminTls(self.settings, self.data_dir, self.listeners.admin.getsockname()[0],
+                                  self.authority.for_ports)
+        self.audit_service = AuditService(self.state, self.epoch, self.fetcher.read, self.contents, self.vault,
+                                          lambda: self.driver.status().role == "leader")
+        self.transfers = Transfers(self.data_dir.transfer_index, self.state, self.epoch.barrier,
+                                   AuditReader(self.state.machine.path, self.fetcher.read), lambda: self.space.disk,
+                                   lambda: self._mode() == WITNESS, self.had_crashed)
+        self.inviting = Inviting(self.seed, self.authority, self.epoch, self.view, self.keys.present)
+        self.faults = Faults(self.me, self.links, self.view.facts, fault_injectors(self), self.not_ready)
+        self.doctor = Doctor(self.me, self.settings, self.data_dir, self.view, self.links, self.gossip, self._dial,
+                             self.had_crashed, lambda: self.admin_tls.end_s, partial(examine_https, self.ports),
+                             [lambda: examine_ftp(self.ports, self.settings, self.state.machine.options)])
+        self.delivery = Delivery(self.me, self.state, ActionServices(
+            self.state.machine, self.epoch, self.vault, self.contents, self.inspection_runner, self.settings,
+            lambda: self.space.volume([member.id for member in self.view.storing()], self.view.replicas()),
+            self.transfers))
+        self.rule_scheduler = RuleScheduler(self.state.machine, self.epoch, self.driver, self.view.dead, lambda: {
+            f"the certificate of {self.settings.name}'s admin port": self.admin_tls.end_s,
+            f"the certificate of {self.settings.name}'s {self.ports.certificate_protocol} port":
+                self.ports.certificate_end_s,
+            "the certificate of the cluster's authority":
+                (self.authority.switch_ms() or self.authority.end_ms()) / 1000})
+        self.file_restores = FileRestores(RestoreServices(self.state.machine, self.epoch, self.presence,
+                                                          self.inspection_runner, self.data_dir.state.parent))
+        sources = BackupSources(self.state.machine, self.backups.access, ChunkImport(
+            self.me, self.state.machine, self.epoch, self.fetcher, self.coverage, self.chunks.in_use, self.locator,
+            lambda: [m.id for m in self.view.members() if self.view.alive(m.id)], self.vault.content_keys))
+        self.file_restores.open_backup = sources.open
+        self.recreation = Recreation(self.state, self.epoch, self.vault, sources.open_tree)
+        self.pulls = PullService(self)
+
+    def _load(self) -> Load:
+        """Returns this node's load, combining the periodic measurements with current values."""
+        return replace(
+            self.measured, sessions=sum(w.load for w in self.workers.live.values()), applied_index=self.state.applied,
+            missing_chunks=self.repairer.lacking + self.replicator.owed,
+            activity=self.pressure.activity(*self.view.arrivals()),
+            mode="draining" if self.stop.is_set() else self.measured.mode,
+            https_port=self.settings.https_port, https_audience=self.ports.audience,
+            ftps_audience=self.ports.ftp_routing.audience,
+            has_quorum=self.serving.is_set() and bool(self.workers.live) and self.view.has_quorum()
+            and self.epoch.is_valid and self._is_joined())
+
+    def _mode(self) -> str:
+        mine = self.roster.mine()
+        return mine.mode if mine is not None else self.seed.member(self.me).mode
+
+    def _is_joined(self) -> bool:
+        mine = self.roster.mine()
+        return mine is not None and bool(mine.joined)
+
+    def _applied(self, _: Sequence[Entry], __: Sequence[Outcome]) -> None:
+        self.repairer.kick()  # Checks that this member has received its copies.
+        self.reclaimer.stored()
+
+    def _installed(self) -> None:
+        """Ends this node's sessions after a snapshot was installed, because its components missed those entries."""
+        self.repairer.kick()
+        if self.epoch.begun.is_set():
+            self.epoch.over.set()
+
+    # --- callbacks for the components -------------------------------------------------------------
+    def placement(self) -> int:
+        """Returns the current placement epoch."""
+        return self.state.machine.settings.placement
+
+    async def _copies_on_any(self, ids: list[bytes], presumed: Collection[str] = ()) -> list[int]:
+        """Counts the copies on the other members, including those that are leaving."""
+        return await self.locator.copies(ids, [m.id for m in self.view.members()
+                                               if m.id != self.me and self.view.alive(m.id)], presumed)
+
+    def placing(self) -> Placing:
+        """Returns the inputs that currently determine the owners of chunks."""
+        storing = self.view.storing()
+        return Placing(self.view.members(), storing, self.view.replicas(),
+                       frozenset(member.id for member in storing if not self.space.takes(member.id)),
+                       self.restore_source.in_backup if self.restore_source.is_active else None)
+
+    def _link_up(self, member: str) -> None:
+        self.driver.peer_connected(member)
+        self.links.send(member, INTRODUCTION, self.roster.introduction())
+        self.divergence.link_up(member)
+        self.outages.link_up(member)
+        self.worker_peers.refresh()
+
+    def _members_changed(self, gone: set[str]) -> None:
+        """Reacts to a change of the members or their addresses, and disconnects those that have lost access."""
+        self.links.refresh()
+        self.listener.recheck()
+        self.worker_peers.refresh()
+        self.spare.kick()
+        self.ports.check_names()
+        for member in gone:
+            self.pool.cut_off(member)
+        self.repairer.kick()
+        if self.roster.is_removed:
+            self.removed.set()
+
+    def _link_down(self, member: str) -> None:
+        self.driver.peer_disconnected(member)
+        self.outages.link_down(member)
+        self.worker_peers.refresh()
+        self.pool.cut_off(member)  # Otherwise, pending requests would wait for a stopped process.
+
+    def _is_dead(self, member: str) -> bool:
+        return self.view.states().get(member, "dead") == "dead" and not self.links.hears(member)
+
+    async def _admit(self, table: dict[str, Any]) -> Admitted:
+        return await self.admitting.join(table)
+
+    async def _renew(self, table: dict[str, Any]) -> Admitted:
+        return await self.admitting.renew(table)
+
+    async def _take_back(self, table: dict[str, Any]) -> Admitted:
+        return await self.admitting.take_back(table)
+
+    def _wants_lease(self) -> bool:
+        """A node that is stopping lets its read lease expire first, so that its absence delays no commit."""
+        return self.epoch.is_valid and not self.stop.is_set() and self.measured.mode != WITNESS
+
+    def _greet(self, worker: Worker) -> Greeting:
+        self.worker_peers.greet(worker)
+        return Greeting(self.settings.name, self.worker_settings.greet(worker), str(self.data_dir.chunks), worker.name,
+                        self.settings.segment_bytes, WINDOW_CHUNKS, f"raftmft_{__version__}",
+                        self.settings.traces_endpoint, self.board.descriptor, self.state.machine.path)
+
+    async def _worker_gone(self, worker: Worker) -> None:
+        check_exit(worker, self.data_dir.chunks)
+        self.local_chunks.note_delay(worker.name, 0.0, 0)
+        await self.dispatch.worker_gone(worker)
+        losses = self.repair_mark.losses
+        await adopt_segments(worker, self.data_dir.chunks, self.storage.index)
+        if self.repair_mark.losses != losses:
+            self.repairer.kick()
+
+    async def _relayed(self, sock: socket.socket, preface: Preface) -> None:
+        await self.ports.arrived(sock, preface)
+
+    def not_wanted(self) -> str | None:
+        """Returns why load balancers should not send clients here, or None if they should.
+
+        An election is not a reason, because it would take all members out of rotation at the same time.
+        """
+        if self.stop.is_set():
+            return "this node is stopping"
+        if self._mode() in ("draining", "leaving"):
+            return f"this member is {self._mode()}"
+        if not self.serving.is_set() or not self.workers.live:
+            return "this node is starting"
+        if not self.epoch.is_valid:
+            return "this node was declared dead and is rejoining its cluster"
+        return "no quorum" if self.watch.has_given_up else None
+
+    def not_ready(self) -> str | None:
+        """Returns why this node is not ready, or None if it serves clients and stores all chunks that it should."""
+        if self.stop.is_set():
+            return "this node is stopping"
+        if not self.serving.is_set():
+            return "this node has not joined its cluster yet"
+        if not self.view.has_quorum():
+            return "no quorum"
+        if self.epoch.over.is_set():
+            return "this node was declared dead and is rejoining its cluster"
+        if not self.workers.live:
+            return "no worker is running yet"
+        # If all members are alive, do not wait for chunks that none of them stores. `status` reports those.
+        lost = self.repairer.given_up if set(self.view.states().values()) <= {"alive"} else 0
+        if self.replica.can_apply() or self.repairer.missing > lost or not self.repairer.caught_up:
+            return "this node is still catching up"
+        # Only until it is first ready, so that finishing an upgrade does not take all members out of rotation.
+        if not self._was_ready and (self.duties.level_due() or self.keys.needs_vault()):
+            return "the cluster is still setting up its feature level and keys"
+        self._was_ready = True
+        return None

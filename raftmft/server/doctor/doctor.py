@@ -1,0 +1,147 @@
+"""Runs all checks: in a running node, which also asks the other members, or without a node."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Awaitable, Callable, Sequence
+from datetime import UTC, datetime
+from functools import partial
+from typing import Any
+
+import trio
+
+from raftmft.cluster.gossip import Gossip
+from raftmft.cluster.links import PeerLinks
+from raftmft.cluster.relay import FRESH_S
+from raftmft.cluster.tls import TlsStream
+from raftmft.core.members.registry import MemberRow
+from raftmft.errors import ConfigError, RaftmftError
+from raftmft.node.api.finding import OK, PROBLEM, WARNING, Finding, judged
+from raftmft.node.host.datadir import DataDir
+from raftmft.node.host.preflight import check_host
+from raftmft.node.host.settings import Settings
+from raftmft.node.host.spare import read_spare
+from raftmft.node.members.copies import count_copies
+from raftmft.node.members.view import ClusterView
+from raftmft.server.doctor import host, network
+from raftmft.server.doctor.network import LIMIT_S
+from raftmft.text.addresses import address_text
+
+CLOCK, CALL_BACK = "doctor.clock", "doctor.call_back"
+SKEW_S, HOST_LIMIT_S = 1.0, 10.0
+
+
+async def without_node(settings: Settings, data_dir: DataDir) -> list[Finding]:
+    """Returns the findings for a host whose node is not running, including what may prevent it from starting."""
+    findings = [Finding("node", PROBLEM, "it does not respond, so UDP, clocks and versions are not checked",
+                        "start it (systemctl start raftmft), or read its log (journalctl -u raftmft)")]
+    try:
+        check_host(settings, data_dir)
+    except ConfigError as error:
+        findings.append(Finding("ports", PROBLEM, str(error).partition(";")[0],
+                                "stop the program that uses the port, or change raftmft.toml"))
+    spare, seed = read_spare(data_dir), data_dir.read_seed()
+    others = sorted({(one.host, one.port) for one in spare.others} if spare else
+                    {(one.host, one.peer_port) for one in seed.members if one.id != seed.me})
+    return findings + host.examine(settings, data_dir) + await network.run_concurrently([
+        *(partial(network.dns, name) for name in sorted({settings.advertise, *dict(others)})),
+        *(partial(network.port, "a member", *address) for address in others)])
+
+
+class Doctor:
+    """The checks of a running node. `dial(member)` opens a new, authenticated connection to a member."""
+
+    def __init__(self, me: str, settings: Settings, data_dir: DataDir, view: ClusterView, links: PeerLinks,
+                 gossip: Gossip, dial: Callable[[str], Awaitable[TlsStream]], had_crashed: bool,
+                 admin_end_s: Callable[[], float], https: Callable[[], list[Finding]] = list,
+                 others: Sequence[network.Check] = ()) -> None:
+        self._me, self._settings, self._data_dir, self._view = me, settings, data_dir, view
+        self._links, self._gossip, self._dial = links, gossip, dial
+        self._had_crashed, self._admin_end_s, self._https = had_crashed, admin_end_s, https
+        self._others = others
+        self._turn, self._at_disk = trio.Lock(), trio.CapacityLimiter(1)
+        links.handle(CLOCK, self._report_clock)
+        links.handle(CALL_BACK, lambda member, _: self._connection_error(member))
+
+    async def examine(self) -> list[Finding]:
+        """Runs all checks, which takes a few seconds. Concurrent calls run one after another."""
+        members = sorted(self._view.members(), key=lambda member: member.name)
+        async with self._turn:
+            return await network.run_concurrently([
+                self._node, *self._others, self._host,
+                *(partial(network.dns, name) for name in sorted({m.host for m in members})),
+                *(partial(check, member) for member in members if member.id != self._me
+                  for check in (self._tcp, self._udp, self._ask))])
+
+    async def _node(self) -> list[Finding]:
+        runs: dict[str, list[str]] = {}
+        for member in self._view.members():
+            runs.setdefault(f"{member.version or 'unknown'} (feature level {member.supports})", []).append(member.name)
+        has_quorum, end_s = self._view.has_quorum(), self._admin_end_s()
+        return [
+            judged("node", f"{self._settings.name} is running {'with' if has_quorum else 'without'} a quorum",
+                   "start the other members, or repair the connections to them", problem=not has_quorum),
+            judged("last stop", "killed, crashed or lost power" if self._had_crashed else "clean",
+                   "look for the cause in the log from before this start", warning=self._had_crashed),
+            judged("versions", "; ".join(f"{what} on {', '.join(sorted(who))}" for what, who in runs.items()),
+                   "finish the upgrade (docs/operations/upgrade.md)", warning=len(runs) > 1),
+            self._copies(),
+            *([host.expiry("admin port", datetime.fromtimestamp(end_s, UTC),
+                           "renew the certificate that admin_certificate names")] if end_s else []),
+            *self._https()]
+
+    def _copies(self) -> Finding:
+        facts = self._view.facts()
+        copies = count_copies(facts.members, facts.replicas, facts.is_replicas_set)
+        return judged("copies", copies.text, copies.advice, warning=copies.are_too_few)
+
+    async def _host(self) -> list[Finding]:
+        with trio.move_on_after(HOST_LIMIT_S):
+            return await trio.to_thread.run_sync(host.examine, self._settings, self._data_dir, abandon_on_cancel=True,
+                                                 limiter=self._at_disk)
+        return [Finding("disk sync", PROBLEM, f"no response within {HOST_LIMIT_S:g} s",
+                        "check the disk for errors (dmesg)")]
+
+    async def _tcp(self, member: MemberRow) -> list[Finding]:
+        if not (why := await self._connection_error(member.id)):
+            return [Finding(f"TCP to {member.name}", OK, f"{address_text(member.host, member.peer_port)} responds")]
+        (plain,) = await network.port(member.name, member.host, member.peer_port)
+        if plain.verdict != OK:
+            return [plain]
+        return [Finding(plain.check, PROBLEM, why, "run raftmft doctor on that host")]
+
+    async def _udp(self, member: MemberRow) -> list[Finding]:
+        answers = await self._gossip.answers_by_udp(member.id, LIMIT_S)
+        advice = (f"TCP works, so check the firewall: also allow {member.gossip_port}/udp in both directions"
+                  if self._links.hears(member.id) else "fix the TCP connection first")
+        where = address_text(member.host, member.gossip_port)
+        return [judged(f"UDP to {member.name}", f"{where} {'responds' if answers else 'does not respond'}", advice,
+                       problem=not answers)]
+
+    async def _ask(self, member: MemberRow) -> list[Finding]:
+        try:
+            asked = time.time()
+            theirs = float(await self._links.request(member.id, CLOCK, timeout_s=LIMIT_S))
+            ahead_s = theirs - min(max(theirs, asked), time.time())  # a lower bound, since the reply takes time
+            why = await self._links.request(member.id, CALL_BACK, timeout_s=2 * LIMIT_S)
+        except RaftmftError:
+            return [Finding(f"clock of {member.name}", WARNING, "the member does not report its time",
+                            "start or upgrade that member")]
+        here = address_text(self._settings.advertise, self._settings.peer_port)
+        return [
+            judged(f"clock of {member.name}", f"{ahead_s:+.1f} s", "synchronize both clocks (timedatectl set-ntp true)",
+                   warning=abs(ahead_s) > SKEW_S, problem=abs(ahead_s) > FRESH_S),
+            judged("advertised address", f"{member.name} {'cannot' if why else 'can'} reach this member at {here}",
+                   "check advertise and listen in raftmft.toml, and this host's firewall", problem=bool(why))]
+
+    async def _connection_error(self, member: str) -> str:
+        with trio.move_on_after(LIMIT_S):
+            try:
+                (await self._dial(member)).close()
+                return ""
+            except (RaftmftError, KeyError) as error:  # KeyError: the member was removed meanwhile
+                return str(error)
+        return "the port is open, but the member does not identify itself"
+
+    async def _report_clock(self, _: str, __: dict[str, Any]) -> float:
+        return time.time()

@@ -1,0 +1,71 @@
+"""Plans all sections of a document."""
+
+from __future__ import annotations
+
+from raftmft.core.command import THIRTEENTH
+from raftmft.core.identity.access.fields import OPTION, Change
+from raftmft.core.identity.credentials.host_keys import ALGORITHMS_KEY
+from raftmft.core.identity.staging import MAX_CHANGES, MAX_PLANNED_CHANGES
+from raftmft.core.levels import not_yet
+from raftmft.core.options import DELETE_AFTER_KEY, OPTIONS
+from raftmft.core.retention.audit_expiry import is_shorter
+from raftmft.core.retention.enforcement.policies import period_text
+from raftmft.features.accounts import access_document as access
+from raftmft.features.accounts import document as tenants
+from raftmft.features.connections import document as connections
+from raftmft.features.expectations import document as expectations
+from raftmft.features.pulls import document as pull_jobs
+from raftmft.features.retention import document as retention
+from raftmft.features.rules import document as rules
+from raftmft.node.config.options import OptionValues
+from raftmft.node.config.plan import Phase, Plan, about
+from raftmft.server.documents.model import LEFT_OUT, SECTIONS
+from raftmft.text.display import clipped
+
+
+def fill(plan: Plan) -> Plan:
+    """Adds the steps that make each listed resource match the document, and returns the plan.
+
+    An omitted field gets its default. The exceptions, which are kept if omitted, are passwords, secrets, second
+    factors, revocations, and the groups and keys that come from an LDAP directory. Raises ValueError with one line that
+    says where the error is.
+    """
+    if unknown := sorted(plan.document.keys() - {*SECTIONS, LEFT_OUT}):
+        raise ValueError(f"there is no section '{clipped(unknown[0], 64)}'; the sections are {', '.join(SECTIONS)}")
+    policies = retention.read(plan)
+    tenants.plan_all(plan, guarded_homes={path[1:] for path in policies})
+    _plan_options(plan)
+    retention.plan_all(plan, policies)
+    connections.plan_all(plan)
+    rules.plan_all(plan)
+    expectations.plan_all(plan)
+    pull_jobs.plan_all(plan)
+    access.plan_all(plan)
+    limit = MAX_PLANNED_CHANGES if plan.stored.level >= THIRTEENTH else MAX_CHANGES
+    if len(plan.changes) > limit:
+        raise ValueError(f"one step makes at most {limit} changes; apply the file in parts")
+    return plan
+
+
+def _plan_options(plan: Plan) -> None:
+    stored, given = plan.stored.options, plan.section("options")
+    if unknown := sorted(given.keys() - OPTIONS.keys()):
+        raise ValueError(f"there is no option '{clipped(unknown[0], 64)}'; see raftmft config list")
+    with about("options"):
+        wanted = OptionValues.read(given)
+    for key, text in (dict.fromkeys(stored if plan.prunes("options") else (), "") | wanted).items():
+        is_unchanged = text in (stored.get(key, ""), plan.stored.inherited_options.get(key))
+        if is_unchanged or (plan.only_new and key in stored):
+            continue
+        if (needed := OPTIONS[key].level_of(text)) > plan.stored.level:
+            raise ValueError(f"option {key}: {not_yet(needed, plan.stored.level)}")
+        if key == DELETE_AFTER_KEY and is_shorter(int(text or 0), int(stored.get(key, 0))):
+            raise ValueError(f"option {key}: only two keepers can set or shorten this period; have both run raftmft "
+                             f"config set {key} {period_text(int(text))} first")
+        plan.add(Phase.LAST_OPTIONS if key == ALGORITHMS_KEY else Phase.OPTIONS,
+                 Change("set", OPTION, key, {"value": text}))
+        before, after = (OPTIONS[key].shown(one) or "its default" for one in (stored.get(key, ""), text))
+        plan.describe("change", OPTION, key, [f"from {before} to {after}"])
+        if key == "replicas" and (copies := int(text or plan.stored.settings.first_replicas)) < (
+                plan.stored.settings.replicas):
+            plan.lose("change option replicas", [f"all copies of each file beyond {copies} are deleted"])

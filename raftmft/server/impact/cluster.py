@@ -1,0 +1,95 @@
+"""Previews of changes to the cluster itself: fewer members, fewer copies, and other SSH host keys."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from raftmft.core.identity.credentials.host_keys import CURRENT, NEXT, HostKey
+from raftmft.core.members.registry import MemberRow
+from raftmft.core.outcome import Code
+from raftmft.core.state import Refuse
+from raftmft.node.config.impact import Amount, Impact, some_of
+from raftmft.node.members.status import Facts
+from raftmft.text.amounts import size_text
+from raftmft.text.display import counted
+
+
+def member_removal(facts: Facts, member: MemberRow, stored: Amount, force: bool) -> Impact:
+    """Previews the removal of a member. `stored` counts all files; with `force`, nothing is copied first.
+
+    The members are not asked which chunks they have, so the number of files at risk is an upper bound.
+    """
+    impact = Impact()
+    impact.count("members", Amount(1))
+    size = size_text(facts.load_of(member).live_mib << 20)
+    if force:
+        impact.lines.append(f"Disconnects {member.name} immediately, without first copying its content (about {size}).")
+    else:
+        impact.lines.append(f"Copies the content of {member.name} (about {size}) to the other members first.")
+    impact.lose("sessions", Amount(facts.recorded_sessions.get(member.id, 0)), "Ends")
+    if len(facts.members) == 1:
+        impact.refusal = f"{member.name} is the only member"
+    _add_fewer_copies(impact, stored, _copies(facts), _copies(facts, without=member))
+    if force and stored.number and (reason := _why_at_risk(facts, member)):
+        impact.count("files_at_risk", stored)
+        impact.warnings.append(f"Up to {stored.text('files')} may be lost, because {reason}.")
+    return impact
+
+
+def witness_change(facts: Facts, member: MemberRow, stored: Amount) -> Impact:
+    """Previews making a member a witness, which stores no content."""
+    impact = Impact()
+    _add_fewer_copies(impact, stored, _copies(facts), _copies(facts, without=member))
+    return impact
+
+
+def replicas_change(facts: Facts, replicas: int, stored: Amount) -> Impact:
+    """Previews another value of the option `replicas`."""
+    impact = Impact()
+    _add_fewer_copies(impact, stored, _copies(facts), min(replicas, sum(one.stores for one in facts.members)))
+    return impact
+
+
+def host_key_removal(keys: Sequence[HostKey], fingerprint: str) -> Impact:
+    """Previews the removal of a host key. Raises Refuse if it does not exist."""
+    found = [key for key in keys if key.fingerprint == fingerprint]
+    if not found:
+        raise Refuse(Code.NOT_FOUND, "there is no such host key; see raftmft hostkey list")
+    return _retirement([key for key in found if key.state == CURRENT])
+
+
+def host_key_replacement(keys: Sequence[HostKey], kind: str | None, announced: bool) -> Impact:
+    """Previews replacing current host keys: all, those of one `kind`, or those with an `announced` successor."""
+    successors = {key.kind for key in keys if key.state == NEXT}
+    return _retirement([key for key in keys if key.state == CURRENT and kind in (None, key.kind)
+                        and (key.kind in successors or not announced)])
+
+
+def _retirement(keys: Sequence[HostKey]) -> Impact:
+    impact = Impact(lines=[f"Deletes the {key.kind} host key {key.fingerprint}, which is in use." for key in keys])
+    impact.count("host_keys", Amount(len(keys)))
+    if keys:
+        impact.warnings.append("Clients that know no other host key of this cluster will warn or refuse to connect.")
+    return impact
+
+
+def _copies(facts: Facts, without: MemberRow | None = None) -> int:
+    return min(facts.replicas, sum(one.stores and one is not without for one in facts.members))
+
+
+def _add_fewer_copies(impact: Impact, stored: Amount, before: int, after: int) -> None:
+    if 0 < after < before:
+        impact.count("copies", Amount(stored.number * (before - after), stored.size * (before - after)))
+        impact.warnings.append(f"Every file goes from {before} copies to {after}; the cluster has "
+                               f"{stored.text('files')}." + " A single disk failure then loses files." * (after == 1))
+
+
+def _why_at_risk(facts: Facts, member: MemberRow) -> str:
+    """Returns why some content may be on this member only, or ""."""
+    others = [one for one in facts.members if one.stores and one is not member]
+    dead = [one.name for one in others if facts.states.get(one.id) == "dead"]
+    if member.stores and len(dead) + 1 >= _copies(facts):
+        return f"their other copies are on dead members ({some_of(dead)})" if dead else "each has only one copy"
+    if missing := sum(facts.load_of(one).missing_chunks for one in others):
+        return f"the other members still have to copy {counted(missing, 'chunk')}"
+    return ""

@@ -1,0 +1,104 @@
+"""Restores a new cluster from a snapshot of a backup target.
+
+Only the state and the packs of the audit log are read here. The journal records the location (core/restore/source.py),
+and the members get the content of files from there while they serve clients (node/restore/). Nothing is written to the
+location.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Callable
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+
+from raftmft.cluster.certificates import SealBroken, unseal
+from raftmft.core import levels
+from raftmft.core.audit.log import AuditLog
+from raftmft.core.commands import ClusterPause, Refound, RestoreBegin
+from raftmft.core.fs.content_registry import total_bytes
+from raftmft.core.machine.state_machine import discard, open_reader
+from raftmft.core.sqlite_errors import failure
+from raftmft.errors import ConfigError, CorruptFile, ProgramTooOld, RaftmftError
+from raftmft.features.backup.restore import sealed_source
+from raftmft.node.host.datadir import DataDir
+from raftmft.node.host.settings import Settings
+from raftmft.node.keys.vault import HOST_KEY, sealed_with
+from raftmft.raft.configuration import Configuration
+from raftmft.raft.snapshots import SnapshotFolder
+from raftmft.repository.errors import BlobUnavailable
+from raftmft.repository.repository import Repository
+from raftmft.repository.snapshots import Snapshot, cluster_key_of, load_state
+from raftmft.repository.storage.locations import Location
+from raftmft.server.offline.backups import Backup, Origin, found_cluster, verify_state
+from raftmft.server.offline.restored_journal import begin_journal
+from raftmft.store.disk import SegmentStore
+from raftmft.text.display import counted
+
+
+def restore(repository: Repository, location: Location, snapshot: Snapshot, made: DataDir, settings: Settings, *,
+            incomplete: bool, on_demand: bool, progress: Callable[[str], None]) -> Backup:
+    """Restores the snapshot as the first member of a new cluster, in a directory that `made.made()` has just created.
+
+    The repository must have been unlocked with its passphrase. With `incomplete`, packs of the audit log may be
+    missing. For `on_demand`, see RestoreBegin. Raises RaftmftError or OSError.
+    """
+    info, name, state = snapshot.info, f"snapshot {snapshot.id} in {location}", made.state.parent / "backup.db"
+    if info.level > levels.CURRENT.newest:
+        raise ProgramTooOld(levels.too_old(info.level, levels.CURRENT.newest))
+    progress("reading the state")
+    try:
+        load_state(repository, snapshot, state)
+    except BlobUnavailable as error:
+        raise CorruptFile(f"the state of snapshot {snapshot.id} cannot be read: {error}, or choose another with "
+                          "--snapshot or --as-of") from None
+    progress("verifying the state and the audit log")
+    backup, content_bytes = _verified(repository, snapshot, name, state, made, settings)
+    if backup.audit_missing and not incomplete:
+        raise ConfigError(f"{name} lacks {counted(backup.audit_missing, 'old audit record')}; choose another snapshot, "
+                          "or restore without them with --incomplete")
+    old_key = cluster_key_of(repository, snapshot)
+
+    def begin(refound: Refound, cluster_key: bytes) -> None:
+        sealed = sealed_with(cluster_key, refound.sealed_vault, sealed_source.NAME,
+                             sealed_source.encode(location, repository.keys.for_cluster()))
+        SnapshotFolder(str(made.snapshots)).make(str(state), info.index, info.term,
+                                                 Configuration((refound.member.id,)).encode())
+        source = RestoreBegin(str(location), snapshot.id, info.index, content_bytes, sealed, on_demand=on_demand)
+        begin_journal(made, info.index, info.term, refound,
+                      ClusterPause(str(location), snapshot.id, info.time_ms, info.index), [source])
+
+    progress("creating the cluster")
+    try:
+        restored = found_cluster(backup, made, settings, (old_key, unseal(old_key, HOST_KEY, backup.sealed_host_key)),
+                                 begin)
+    except SealBroken:
+        raise CorruptFile(f"the cluster key in {name} does not decrypt its secrets; choose another snapshot") from None
+    discard(str(state))
+    return replace(restored, time_ms=info.time_ms)
+
+
+def _verified(repository: Repository, snapshot: Snapshot, name: str, state: Path, made: DataDir,
+              settings: Settings) -> tuple[Backup, int]:
+    """Stores the packs of the audit log, verifies the state, and returns its summary and the size of its content."""
+    info = snapshot.info
+    try:
+        with closing(open_reader(str(state))) as reader:
+            pack_ids, content_bytes = [pack.chunk_id for pack in AuditLog(reader).packs()], total_bytes(reader)
+    except sqlite3.DatabaseError as error:
+        raise failure(error, f"the database in {name}", CorruptFile, "use another backup") from None
+
+    def skip_lost(_: bytes, error: RaftmftError) -> None:
+        if not isinstance(error, BlobUnavailable):
+            raise error
+
+    with closing(SegmentStore(made.chunks, "restored", settings.segment_bytes)) as store:
+        places = {chunk_id: store.append(chunk_id, data)
+                  for chunk_id, data in repository.read_many(pack_ids, skip_lost)}
+        backup = verify_state(name, state, Origin(snapshot.id, info.index, info.term), places,
+                              lambda chunk_id: store.read(places[chunk_id], chunk_id))
+    if (backup.cluster_id, backup.audit_records, backup.audit_head) != (
+            info.cluster_id, info.audit_records, info.audit_head):
+        raise CorruptFile(f"the audit log in {name} is not the one that was backed up; choose another snapshot")
+    return backup, content_bytes

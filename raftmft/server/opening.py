@@ -1,0 +1,71 @@
+"""Opens and repairs the files of a node, before its event loop starts.
+
+This can take minutes, for example when the first start after an upgrade creates the checkpoint and the chunk index.
+Every step survives a kill, and the marker of a clean stop stays in place unless the state is damaged.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from raftmft.cluster.certificates import load_member
+from raftmft.cluster.keyring import KeyRing
+from raftmft.cluster.renewing import settle
+from raftmft.cluster.repair_marker import Marker
+from raftmft.errors import PromisesLost
+from raftmft.node.host.datadir import DataDir
+from raftmft.node.host.settings import Settings
+from raftmft.node.runtime.state import open_journal, prepare_state
+from raftmft.raft.snapshots import SnapshotFolder
+from raftmft.store.disk import SegmentStore
+
+log = logging.getLogger(__name__)
+
+REPORT_EVERY_S = 5.0
+
+
+class NodeFiles:
+    """The opened files of a data directory. The constructor blocks, and raises RaftmftError or OSError."""
+
+    def __init__(self, data_dir: DataDir, settings: Settings) -> None:
+        self.data_dir, self.seed = data_dir, data_dir.read_seed()
+        settle(data_dir.certificates)
+        load_member(data_dir.certificates)
+        self.ring = KeyRing.load(data_dir.cluster_key)
+        self.had_crashed = data_dir.started_mark.exists() and not data_dir.clean_mark.exists()
+        self.run_name = f"{time.time_ns():x}"
+        """Makes this process's segment names differ from those of earlier processes."""
+        self.repair_mark = Marker(data_dir.repair_mark)
+        with _reported("indexing the chunk store"):
+            self.storage = SegmentStore(data_dir.chunks, f"node{self.run_name}", settings.segment_bytes,
+                                        on_lost=self.repair_mark.reset)
+        try:
+            with _reported("reading the Raft log"):
+                self.journal = open_journal(data_dir)
+                self.snapshots = SnapshotFolder(str(data_dir.snapshots))
+                self.snapshots.drop_beyond(self.journal.last_index)
+            with _reported("verifying the state and its checkpoint"):
+                self.checkpoint = prepare_state(data_dir, self.journal, self.snapshots)
+        except PromisesLost:  # The process continues, and rejoins as a new member (process.py).
+            self.storage.close()
+            raise
+
+
+@contextmanager
+def _reported(step: str) -> Iterator[None]:
+    """Logs `step` at intervals until the block ends."""
+    done, began = threading.Event(), time.monotonic()
+
+    def report() -> None:
+        while not done.wait(REPORT_EVERY_S):
+            log.info("starting: still %s after %.0f s", step, time.monotonic() - began)
+
+    threading.Thread(target=report, name="start report", daemon=True).start()
+    try:
+        yield
+    finally:
+        done.set()

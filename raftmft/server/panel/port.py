@@ -1,0 +1,88 @@
+"""Assembles the admin port from the API and the panel. Routes below /panel/ are private to the panel."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import trio
+from starlette.responses import JSONResponse
+
+from raftmft.core.command import THIRD
+from raftmft.features.accounts.model import is_private_way
+from raftmft.node.api import server
+from raftmft.node.api.fields import Field
+from raftmft.node.api.guard import Guard
+from raftmft.node.api.operations import ANYBODY, MANAGER, Call, Operation, build
+from raftmft.node.api.tokens import Tokens
+from raftmft.node.auth.sign_in_attempts import Attempts
+from raftmft.node.host.sockets import Listeners
+from raftmft.node.runtime.errors import BadRequest
+from raftmft.server.admin.app import admin_api
+from raftmft.server.admin.context import NodeContext
+from raftmft.server.panel import pages
+from raftmft.server.panel.downloads import Downloads
+from raftmft.server.panel.history import LoadHistory
+from raftmft.server.panel.live import Live
+from raftmft.server.panel.names import Names
+from raftmft.server.panel.oidc import Oidc
+from raftmft.server.panel.onboarding import Onboarding
+from raftmft.server.panel.passwords import Passwords
+from raftmft.server.panel.tickets import Tickets
+from raftmft.server.panel.uploads import Uploads
+from raftmft.text.amounts import duration_of, size_of
+
+
+class AdminPort:
+    """The server of the admin port. It must be created before the node's peer links start."""
+
+    def __init__(self, node: NodeContext, listeners: Listeners) -> None:
+        self._node, self._listeners = node, listeners
+        state, epoch, url = node.state, node.epoch, node.admin_tls.url
+        self._tokens = Tokens(node.data_dir.admin_token.read_bytes().strip(), state, epoch.barrier)
+        tickets = self._tickets = Tickets(state, epoch, self._tokens, node.seed.cluster_id, url.startswith("https"))
+        all_on_one_host = is_private_way(f"http://{node.settings.advertise}")
+        self._history = LoadHistory(
+            node.seed.me, node.links, lambda: (*node.workers.moved, node.dispatch.operations, node.workers.sessions),
+            url if tickets.is_secure or all_on_one_host else "", lambda: state.machine.settings.level >= THIRD)
+        # Counted separately, so that an unresponsive provider cannot lock out administrators who have a password.
+        attempts, at_provider = Attempts(node.logins.record_refusal), Attempts(node.logins.record_refusal)
+        oidc = Oidc(state, epoch, node.vault, node.keys.present, tickets, at_provider, node.settings.admin_url)
+        api, open_routes = admin_api(node)
+        self._operations = [
+            *api, *oidc.operations(), *Downloads(api).operations(), *Live(node, self._history, tickets).operations(),
+            *Passwords(state, epoch, node.vault, self._tokens, tickets, attempts).operations(),
+            *Names(state, epoch).operations(), *Onboarding(state, epoch).operations(),
+            *Uploads(state, epoch, api).operations(),
+            Operation("GET", "/panel/me", "Show the current sign-in and sign-in methods", self._me, role=ANYBODY),
+            Operation("POST", "/panel/sign-out", "Sign out", self._sign_out, role=MANAGER),
+            Operation("GET", "/panel/amount", "Parse a size or duration", _amount, role=MANAGER, query=(
+                Field("kind", "text", "", required=True, choices=("size", "duration")),
+                Field("text", "text", "", required=True))),
+        ]
+        self._open_routes = [*open_routes, *oidc.open_routes()]
+
+    async def run(self) -> None:
+        """Serves the Unix socket and the TCP port until cancelled."""
+        # Compiling the routes and reading the panel's files takes too long for the event loop.
+        app = await trio.to_thread.run_sync(lambda: build(self._operations, [*self._open_routes, *pages.open_routes()]))
+        guarded = Guard(app, self._tokens.authenticate, self._tickets.recognise)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(server.run, Guard(app, None), self._listeners.admin_unix)
+            nursery.start_soon(server.run, guarded, self._listeners.admin, self._node.admin_tls)
+            nursery.start_soon(self._node.admin_tls.run)
+            nursery.start_soon(self._history.run)
+
+    async def _me(self, call: Call) -> Any:
+        node, person = self._node, self._tickets.find(call.caller.ticket)
+        return {"name": person and person.name, "role": person and person.role, "cluster": node.seed.cluster,
+                "has_provider": node.state.machine.admins.provider() is not None, "has_quorum": node.view.has_quorum()}
+
+    async def _sign_out(self, call: Call) -> Any:
+        return await self._tickets.end(call.caller, JSONResponse({}))
+
+
+async def _amount(call: Call) -> Any:
+    try:
+        return (size_of if call.query["kind"] == "size" else duration_of)(call.query["text"])
+    except ValueError as error:
+        raise BadRequest(str(error)) from None
