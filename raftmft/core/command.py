@@ -13,8 +13,20 @@ from dataclasses import dataclass, field
 from typing import Any, ClassVar, TypeVar, dataclass_transform
 
 Path = tuple[bytes, ...]
-FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, EIGHTH, NINTH, TENTH, ELEVENTH, TWELFTH, THIRTEENTH = range(1, 14)
-"""Feature levels: see levels.py."""
+BASELINE = 1
+ENCRYPTION = 2
+ADMIN_PANEL = 3
+SHARING = 4
+AUTOMATION = 5
+EVENT_ORDER = 6
+SAFE_TRASH = 7
+SMALL_FILES = 8
+FULL_BACKUPS = 9
+EXPECTED_FILES = 10
+WEB_ACCESS = 11
+PULL_JOBS = 12
+CONFINED_LINKS = 13
+"""Feature levels, each named for one of the things that it brings. levels.py lists the others."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,7 +46,7 @@ class Command:
 
     __slots__ = ()
     wire_number: ClassVar[int]
-    feature_level: ClassVar[int] = FIRST
+    feature_level: ClassVar[int] = BASELINE
 
 
 _C = TypeVar("_C", bound=Command)

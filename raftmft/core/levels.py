@@ -23,19 +23,19 @@ from dataclasses import dataclass, field
 
 from raftmft.core.audit import tables as audit
 from raftmft.core.backup import tables as backup
-from raftmft.core.command import EIGHTH as EIGHTH
-from raftmft.core.command import ELEVENTH as ELEVENTH
-from raftmft.core.command import FIFTH as FIFTH
-from raftmft.core.command import FIRST as FIRST
-from raftmft.core.command import FOURTH as FOURTH
-from raftmft.core.command import NINTH as NINTH
-from raftmft.core.command import SECOND as SECOND
-from raftmft.core.command import SEVENTH as SEVENTH
-from raftmft.core.command import SIXTH as SIXTH
-from raftmft.core.command import TENTH as TENTH
-from raftmft.core.command import THIRD as THIRD
-from raftmft.core.command import THIRTEENTH as THIRTEENTH
-from raftmft.core.command import TWELFTH as TWELFTH
+from raftmft.core.command import ADMIN_PANEL as ADMIN_PANEL
+from raftmft.core.command import AUTOMATION as AUTOMATION
+from raftmft.core.command import BASELINE as BASELINE
+from raftmft.core.command import CONFINED_LINKS as CONFINED_LINKS
+from raftmft.core.command import ENCRYPTION as ENCRYPTION
+from raftmft.core.command import EVENT_ORDER as EVENT_ORDER
+from raftmft.core.command import EXPECTED_FILES as EXPECTED_FILES
+from raftmft.core.command import FULL_BACKUPS as FULL_BACKUPS
+from raftmft.core.command import PULL_JOBS as PULL_JOBS
+from raftmft.core.command import SAFE_TRASH as SAFE_TRASH
+from raftmft.core.command import SHARING as SHARING
+from raftmft.core.command import SMALL_FILES as SMALL_FILES
+from raftmft.core.command import WEB_ACCESS as WEB_ACCESS
 from raftmft.core.command import Command
 from raftmft.core.connections import tables as connections
 from raftmft.core.expectations import tables as expectations
@@ -67,10 +67,11 @@ class Level:
 
 
 class Features:
-    """The levels that a program supports: FIRST and the following ones, without gaps."""
+    """The levels that a program supports: BASELINE and the following ones, without gaps."""
 
     def __init__(self, levels: Sequence[Level]) -> None:
-        assert [level.number for level in levels] == list(range(FIRST, FIRST + len(levels))), "levels have no gaps"
+        assert [level.number
+                for level in levels] == list(range(BASELINE, BASELINE + len(levels))), "levels have no gaps"
         assert not levels[0].changes, "all begin with the first level, without being raised"
         self._levels = tuple(levels)
 
@@ -89,7 +90,8 @@ class Features:
 
     def tables(self, level: int) -> dict[str, str]:
         """Maps all tables of a state at `level`, in digest order, to the order of their rows."""
-        return {name: order for step in (INITIAL, *self.between(FIRST, level)) for name, order in step.tables.items()}
+        return {name: order for step in (INITIAL, *self.between(BASELINE, level)) for name,
+                order in step.tables.items()}
 
 
 def _collect(number: int, brings: str) -> Level:
@@ -98,7 +100,7 @@ def _collect(number: int, brings: str) -> Level:
                web_accounts, connections, pulls)
     layouts = [domain.LAYOUTS[number] for domain in domains if number in domain.LAYOUTS]
     changes = tuple(statement for layout in layouts for statement in layout.statements)
-    if number >= THIRTEENTH:
+    if number >= CONFINED_LINKS:
         # SQLite parses the whole schema again for each added column, so these precede the level's many triggers.
         # A table of the same level therefore needs all its columns in CREATE TABLE.
         changes = tuple(sorted(changes, key=lambda statement: " ADD COLUMN " not in statement))
@@ -107,23 +109,23 @@ def _collect(number: int, brings: str) -> Level:
     return Level(number, brings, changes, {table.name: table.order_by for table in tables})
 
 
-INITIAL = _collect(FIRST, "the tables of a new state")
+INITIAL = _collect(BASELINE, "the tables of a new state")
 """A new state is created with this layout. The first level is never raised, so it has no changes in LEVELS."""
 LEVELS: tuple[Level, ...] = (
-    Level(FIRST, "all that the first release has"),
-    _collect(SECOND, "the option session.keepalive_s; exclusive create holds the name; zones; "
+    Level(BASELINE, "all that the first release has"),
+    _collect(ENCRYPTION, "the option session.keepalive_s; exclusive create holds the name; zones; "
                      "damaged members come back; content is encrypted on disks"),
-    _collect(THIRD, "administrators sign in to the control panel"),
-    _collect(FOURTH, "groups, shared folders, directories, limits, bans for guessing"),
-    _collect(FIFTH, "rules and events, inspection of uploads, retention, evidence"),
-    _collect(SIXTH, "temporary names, complete downloads, events in order, results of actions"),
-    _collect(SEVENTH, "safer trash and expiry, large changes in steps, per-user subdirectories, directory limits"),
-    _collect(EIGHTH, "small uploads in one log entry, read leases"),
-    _collect(NINTH, "backups with content, restores to a point in time"),
-    _collect(TENTH, "audit records of failures and deliveries, expected files, last logins"),
-    _collect(ELEVENTH, "HTTPS for users: protocols, API keys, resumable uploads, share links"),
-    _collect(TWELFTH, "FTPS for users, connections to partners' servers, pull jobs"),
-    _collect(THIRTEENTH, "confined symbolic links, restorable deletions after downloads"),
+    _collect(ADMIN_PANEL, "administrators sign in to the control panel"),
+    _collect(SHARING, "groups, shared folders, directories, limits, bans for guessing"),
+    _collect(AUTOMATION, "rules and events, inspection of uploads, retention, evidence"),
+    _collect(EVENT_ORDER, "temporary names, complete downloads, events in order, results of actions"),
+    _collect(SAFE_TRASH, "safer trash and expiry, large changes in steps, per-user subdirectories, directory limits"),
+    _collect(SMALL_FILES, "small uploads in one log entry, read leases"),
+    _collect(FULL_BACKUPS, "backups with content, restores to a point in time"),
+    _collect(EXPECTED_FILES, "audit records of failures and deliveries, expected files, last logins"),
+    _collect(WEB_ACCESS, "HTTPS for users: protocols, API keys, resumable uploads, share links"),
+    _collect(PULL_JOBS, "FTPS for users, connections to partners' servers, pull jobs"),
+    _collect(CONFINED_LINKS, "confined symbolic links, restorable deletions after downloads"),
 )
 CURRENT = Features(LEVELS)
 """The levels that this program supports."""

@@ -23,18 +23,18 @@ from raftmft.core.identity.credentials.host_keys import (
     listed,
 )
 from raftmft.core.levels import (
-    EIGHTH,
-    ELEVENTH,
-    FIFTH,
-    FIRST,
-    FOURTH,
-    SECOND,
-    SEVENTH,
-    SIXTH,
-    TENTH,
-    THIRD,
-    THIRTEENTH,
-    TWELFTH,
+    ADMIN_PANEL,
+    AUTOMATION,
+    BASELINE,
+    CONFINED_LINKS,
+    ENCRYPTION,
+    EVENT_ORDER,
+    EXPECTED_FILES,
+    PULL_JOBS,
+    SAFE_TRASH,
+    SHARING,
+    SMALL_FILES,
+    WEB_ACCESS,
 )
 from raftmft.core.machine.commands import ConfigSet
 from raftmft.core.names import user_name_problem
@@ -87,7 +87,7 @@ class Option:
     help: str
     parse: Callable[[str], Any]
     render: Callable[[Any], str] = str
-    level: int = FIRST
+    level: int = BASELINE
     max_chars: int = MAX_VALUE_CHARS
 
     def shown(self, text: str) -> str:
@@ -99,12 +99,12 @@ class Option:
     def level_of(self, text: str) -> int:
         """Returns the feature level from which the option can have this value."""
         if (self.key, text) == (OPENS_KEY, JOURNALED):
-            return THIRTEENTH
+            return CONFINED_LINKS
         return max(self.level, level_of_protocols(text) if self.kind == "protocols" else 0)
 
     def allowed_at(self, level: int) -> str:
         """Returns `allowed` as the rejections at a feature level word it."""
-        return "strict or relaxed" if self.key == OPENS_KEY and level < THIRTEENTH else self.allowed
+        return "strict or relaxed" if self.key == OPENS_KEY and level < CONFINED_LINKS else self.allowed
 
 
 @dataclass(frozen=True, slots=True)
@@ -236,13 +236,13 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
            "seconds that a client has to log in before it is disconnected", _whole(1, 3600)),
     Option(KEEPALIVE_KEY, "int", "0", "a whole number, 0 to 86400",
            "seconds of inactivity after which a client is sent a keepalive request; a client that misses three is "
-           "disconnected; 0 disables keepalives", _whole(0, 86_400), level=SECOND),
+           "disconnected; 0 disables keepalives", _whole(0, 86_400), level=ENCRYPTION),
     Option("dedup.scope", "word", "home", "home or cluster",
            "whether identical content is stored once per home or once in the whole cluster; with cluster, a user can "
            "infer from the duration of an upload that another user has the same content", _one_of("home", "cluster")),
     Option(ENCRYPTION_KEY, "word", OFF, "on or off",
            "whether newly uploaded content is encrypted on disk; the default is on, but off in clusters that had "
-           "files before feature level 2", _one_of(ON, OFF), level=SECOND),
+           "files before feature level 2", _one_of(ON, OFF), level=ENCRYPTION),
     Option(OPENS_KEY, "word", STRICT, "strict, journaled or relaxed",
            "when opening a file for reading is recorded in the audit log: with strict, before the client gets a "
            "response; with journaled, on the node's disk before the response and in the log within 1 second, so the "
@@ -250,150 +250,150 @@ OPTIONS: dict[str, Option] = {option.key: option for option in (
            "be lost if the node crashes", _one_of(STRICT, JOURNALED, RELAXED)),
     Option(KEEP_RECORDS_KEY, "int", "20000", "a whole number, 0 to 100000000",
            "number of recent audit records that stay in the replicated state; older records are packed into chunks; "
-           "0 disables packing", _whole(0, 100_000_000), level=FIFTH),
+           "0 disables packing", _whole(0, 100_000_000), level=AUTOMATION),
     Option(GC_AUDIT_KEY, "int", "30", "a whole number, 0 to 3650",
            "days after which each member compares its reference counts with all files again; with 0, an audit runs "
-           "only when 'raftmft gc audit' starts it", _whole(0, 3650), level=THIRTEENTH),
+           "only when 'raftmft gc audit' starts it", _whole(0, 3650), level=CONFINED_LINKS),
     Option(SCRUB_KEY, "int", "14", "a whole number, 0 to 3650",
            "days in which each member reads and verifies every copy on its disk once; with 0, a scrub runs only when "
-           "'raftmft scrub --now' starts it", _whole(0, 3650), level=SECOND),
+           "'raftmft scrub --now' starts it", _whole(0, 3650), level=ENCRYPTION),
     Option(REPAIR_KEY, "int", "600", "a whole number, 0 to 31536000",
            "seconds after which the copies of a dead member are recreated on other members; with 0, this happens "
-           "only when the member is removed", _whole(0, 31_536_000), level=SECOND),
+           "only when the member is removed", _whole(0, 31_536_000), level=ENCRYPTION),
     Option(REPAIR_RATE_KEY, "size", "0", "bytes a second, like 100MB",
            "maximum bandwidth with which each member fetches copies for repair and rebalancing; 0 means no limit",
-           _rate, level=THIRTEENTH),
+           _rate, level=CONFINED_LINKS),
     Option(TRANSPORT_KEY, "word", "tls", "tls or direct",
            "how members send each other large chunks that are already encrypted: direct omits TLS for them, which "
            "saves CPU time, but an eavesdropper sees which chunks are equal, and can read recorded chunks if a "
-           "content key ever leaks", _one_of("tls", DIRECT), level=THIRTEENTH),
+           "content key ever leaks", _one_of("tls", DIRECT), level=CONFINED_LINKS),
     Option(ALGORITHMS_KEY, "word", MODERN, "modern, fips or compat",
            "the algorithms that new SSH connections may use; fips permits only those that FIPS 140-3 allows, and "
            "compat adds SHA-1 for old clients", _one_of(*SERVED)),
     Option(IDLE_KEY, "int", "1800", "a whole number, 60 to 43200",
            "seconds of inactivity after which an administrator is signed out of the control panel",
-           _whole(60, 43_200), level=THIRD),
+           _whole(60, 43_200), level=ADMIN_PANEL),
     Option(SESSIONS_KEY, "int", "0", "a whole number, 0 to 1000000",
            "maximum number of concurrent sessions in the whole cluster; 0 means no limit", _whole(0, 1_000_000),
-           level=FOURTH),
+           level=SHARING),
     *(Option(key, "size", "0", "bytes a second, like 100MB",
-             f"maximum combined bandwidth of all {what} in the cluster; 0 means no limit", _rate, level=FOURTH)
+             f"maximum combined bandwidth of all {what} in the cluster; 0 means no limit", _rate, level=SHARING)
       for key, what in ((UPLOAD_KEY, "uploads"), (DOWNLOAD_KEY, "downloads"))),
     Option(BAN_AFTER_KEY, "int", "20", "a whole number, 0 to 1000",
            "number of failed login attempts after which an address is banned; 0 disables both bans and delays, and "
-           "is the default in clusters that had users before feature level 4", _whole(0, 1000), level=FOURTH),
+           "is the default in clusters that had users before feature level 4", _whole(0, 1000), level=SHARING),
     Option(WINDOW_KEY, "int", "600", "a whole number, 1 to 86400",
-           "seconds for which a failed login attempt counts toward a ban", _whole(1, 86_400), level=FOURTH),
+           "seconds for which a failed login attempt counts toward a ban", _whole(1, 86_400), level=SHARING),
     Option(BAN_KEY, "int", "600", "a whole number, 1 to 86400",
            "seconds that the first automatic ban of an address lasts; each further ban is twice as long, up to a day",
-           _whole(1, 86_400), level=FOURTH),
+           _whole(1, 86_400), level=SHARING),
     Option(ALWAYS_KEY, "networks", "127.0.0.0/8,::1/128", f"networks like 10.0.0.0/8 (at most {MAX_NETWORKS}), or none",
            "networks that brute-force protection never delays or bans",
            lambda text: _networks("" if text == "none" else text),
-           lambda networks: ",".join(map(str, networks)) or "none", FOURTH),
+           lambda networks: ",".join(map(str, networks)) or "none", SHARING),
     Option(LENGTH_KEY, "int", "1", "a whole number, 1 to 128", "minimum number of characters in a user's new password",
-           _whole(1, 128), level=FOURTH),
+           _whole(1, 128), level=SHARING),
     Option(KINDS_KEY, "int", "1", "a whole number, 1 to 4",
            "minimum number of character classes in a user's new password; the classes are lowercase letters, "
-           "uppercase letters, digits and other characters", _whole(1, 4), level=FOURTH),
+           "uppercase letters, digits and other characters", _whole(1, 4), level=SHARING),
     Option(HOSTS_KEY, "hosts", "", "HOST or HOST:PORT with commas between, or nothing",
            "loopback addresses, link-local addresses and members' own ports that rules and connections may use; such "
-           "destinations are otherwise blocked", hosts_of, ",".join, FIFTH),
+           "destinations are otherwise blocked", hosts_of, ",".join, AUTOMATION),
     Option(QUEUE_KEY, "int", "100000", "a whole number, 1 to 1000000",
            "maximum number of waiting and failed events per rule; further events are discarded and reported as missed",
-           _whole(1, 1_000_000), level=FIFTH),
+           _whole(1, 1_000_000), level=AUTOMATION),
     Option(TEMPORARY_KEY, "patterns", temporary_names.DEFAULT,
            f"patterns like *.part,!keep.part (at most {temporary_names.MAX_PATTERNS}, without a slash), or none",
            "temporary file names that clients upload to before they rename the file; the upload counts as finished "
-           "only when the file gets its final name", temporary_names.TemporaryNames.parse, level=SIXTH),
+           "only when the file gets its final name", temporary_names.TemporaryNames.parse, level=EVENT_ORDER),
     Option(DIRECTORIES_KEY, "int", "1000000", "a whole number, 0 (no limit) or more",
            "maximum number of directories and links in a home or folder that has no limit of its own; 0 means no "
            "limit, and is the default in clusters that had users before feature level 7", _whole(0, MAX_DIRECTORIES),
-           level=SEVENTH),
+           level=SAFE_TRASH),
     Option(INLINE_KEY, "word", ON, "on or off",
            "whether a file of up to 64 KiB is uploaded as a single Raft log entry, which is about twice as fast; "
            "an exclusive create then does not notice another session's plain open that is under a second old; off is "
-           "the default in clusters that had users before feature level 8", _one_of(ON, OFF), level=EIGHTH),
+           "the default in clusters that had users before feature level 8", _one_of(ON, OFF), level=SMALL_FILES),
     Option(READS_KEY, "word", "strict", "strict or leased",
            "how a node ensures that a read is current: with strict, it asks the leader each time; with leased, it "
            "answers locally under a lease, which is faster but relies on clocks and lets a failed node briefly delay "
-           "writes", _one_of("strict", LEASED), level=EIGHTH),
+           "writes", _one_of("strict", LEASED), level=SMALL_FILES),
     Option(PUBLIC_ADDRESS_KEY, "hosts", "", "HOST or HOST:PORT with commas between, or nothing",
            "the address that connection sheets give to partners, such as that of a load balancer; the default port is "
-           "22; if this is empty, a sheet lists the members' own addresses", hosts_of, ",".join, TENTH),
+           "22; if this is empty, a sheet lists the members' own addresses", hosts_of, ",".join, EXPECTED_FILES),
     Option(PUBLIC_URL_KEY, "url", "", "https://HOST or https://HOST:PORT, or nothing",
            "the address at which users reach the HTTPS port, such as that of a load balancer; it is used in links, "
            "connection sheets, single sign-on and the cluster's own certificate",
-           lambda text: text and https_origin_of(text), level=ELEVENTH),
+           lambda text: text and https_origin_of(text), level=WEB_ACCESS),
     Option(HTTPS_PROXIES_KEY, "networks", "",
            f"networks like 10.0.0.7,fd00::/64 (at most {MAX_NETWORKS}, and none with the prefix /0), or nothing",
            "addresses of the HTTP reverse proxies whose X-Forwarded-For header is trusted; they can claim any client "
            "address, and are never banned automatically", _proxies, lambda networks: ",".join(map(str, networks)),
-           THIRTEENTH),
+           CONFINED_LINKS),
     Option(SITE_NAME_KEY, "text", "", f"one line of at most {MAX_SITE_NAME_CHARS} characters, or nothing",
            "the name that the web client shows on every page, such as that of your organization", _site_name,
-           level=ELEVENTH),
+           level=WEB_ACCESS),
     Option(PROTOCOLS_KEY, "protocols", SFTP, "a list of protocols like sftp,https or all",
            "the protocols that a user may log in with, if neither the user nor any of their groups sets `protocols`",
-           parse_protocols, ",".join, ELEVENTH),
+           parse_protocols, ",".join, WEB_ACCESS),
     Option(USER_IDLE_KEY, "int", "1800", "a whole number, 60 to 43200",
            "seconds of inactivity after which a user is signed out of the web client; a running transfer counts as "
-           "activity", _whole(60, 43_200), level=ELEVENTH),
+           "activity", _whole(60, 43_200), level=WEB_ACCESS),
     Option(SELF_SERVICE_KEY, "word", ON, "on or off",
            "whether users can change their own password, SSH keys and second factor, and create API keys",
-           _one_of(ON, OFF), level=ELEVENTH),
+           _one_of(ON, OFF), level=WEB_ACCESS),
     Option(LINK_DAYS_KEY, "int", "30", "a whole number, 1 to 3650",
            "maximum number of days for which a share or request link is valid; lowering it also shortens existing "
-           "links", _whole(1, 3650), level=ELEVENTH),
+           "links", _whole(1, 3650), level=WEB_ACCESS),
     Option(LINK_MAIL_KEY, "name", "", "the name of a rule, or nothing",
            "the rule whose first mail action provides the server, login and sender for the one-time codes of links; "
-           "the rule may be disabled; if this is empty, links cannot require a code", _name, level=ELEVENTH),
+           "the rule may be disabled; if this is empty, links cannot require a code", _name, level=WEB_ACCESS),
     Option(FTP_ADDRESS_KEY, "hosts", "", "HOST or HOST:PORT with commas between, or nothing",
            "the address for explicit FTPS that connection sheets give to partners, such as that of a load balancer; "
-           "the default port is 21; the cluster's own certificate includes its hosts", hosts_of, ",".join, TWELFTH),
+           "the default port is 21; the cluster's own certificate includes its hosts", hosts_of, ",".join, PULL_JOBS),
     Option(TLS_CIPHERS_KEY, "word", "modern", "modern or compat",
            "TLS 1.2 ciphers of HTTPS and FTPS; compat adds AES-CBC, and RSA key exchange without forward secrecy, for "
-           "clients that support nothing better", _one_of("modern", "compat"), level=THIRTEENTH),
+           "clients that support nothing better", _one_of("modern", "compat"), level=CONFINED_LINKS),
     Option(FTP_PLAIN_KEY, "networks", "", f"networks like 10.0.0.0/8,fd00::/8 (at most {MAX_NETWORKS}), or nothing",
            "client networks that may use FTP without TLS, which sends passwords and files unencrypted", _networks,
-           lambda networks: ",".join(map(str, networks)), TWELFTH),
+           lambda networks: ",".join(map(str, networks)), PULL_JOBS),
     Option(FTP_ACTIVE_KEY, "word", OFF, "on or off",
            "whether FTP clients may use active mode (PORT and EPRT), in which the node connects to the client",
-           _one_of(ON, OFF), level=TWELFTH),
+           _one_of(ON, OFF), level=PULL_JOBS),
     Option(FTP_REUSE_KEY, "word", OFF, "on or off",
            "whether an FTPS data connection must resume the TLS session of its control connection; some clients "
-           "cannot do that", _one_of(ON, OFF), level=TWELFTH),
+           "cannot do that", _one_of(ON, OFF), level=PULL_JOBS),
     Option(FTP_NUL_KEY, "word", OFF, "on or off",
            "whether FTP's ASCII mode accepts files with NUL bytes, such as a mainframe's low-values; a binary file "
-           "that is sent in ASCII mode is then damaged instead of refused", _one_of(ON, OFF), level=TWELFTH),
+           "that is sent in ASCII mode is then damaged instead of refused", _one_of(ON, OFF), level=PULL_JOBS),
     Option(FTP_ROUTING_KEY, "word", ON, "on or off",
            "whether FTPS sessions are relayed to the least-loaded member that has the same certificate; with off, the "
            "node that a client dials serves it; the default is off in clusters that were created before feature level "
-           "13", _one_of(ON, OFF), level=THIRTEENTH),
+           "13", _one_of(ON, OFF), level=CONFINED_LINKS),
     Option(FTP_UPLOAD_WAIT_KEY, "int", "10", f"a whole number, 0 to {MAX_FTP_WAIT_S}",
            "seconds for which rules wait for a second block (APPE or REST) of an FTP upload, unless the client "
-           "disconnects or uploads another file", _whole(0, MAX_FTP_WAIT_S), level=THIRTEENTH),
+           "disconnects or uploads another file", _whole(0, MAX_FTP_WAIT_S), level=CONFINED_LINKS),
     Option(FTP_BLOCK_WAIT_KEY, "int", "120", f"a whole number, 0 to {MAX_FTP_WAIT_S}",
            "seconds for which rules wait for the next block of an FTP upload that is known to have several, unless the "
-           "client disconnects", _whole(0, MAX_FTP_WAIT_S), level=THIRTEENTH),
+           "client disconnects", _whole(0, MAX_FTP_WAIT_S), level=CONFINED_LINKS),
     Option(FTP_CAS_KEY, "certificates", "",
            f"at most {certificate_lists.MAX_CERTIFICATES} PEM certificates, or nothing",
            "the CAs that may issue the client certificates of FTPS users; see 'raftmft ftp client-ca'",
-           certificate_lists.parse, certificate_lists.render, TWELFTH, MAX_CERTIFICATES_CHARS),
+           certificate_lists.parse, certificate_lists.render, PULL_JOBS, MAX_CERTIFICATES_CHARS),
     Option(FTP_CERTIFICATES_KEY, "word", OFF, "on or off",
            "whether every FTPS login requires a client certificate in addition to the password",
-           _one_of(ON, OFF), level=TWELFTH),
+           _one_of(ON, OFF), level=PULL_JOBS),
     Option(VOTERS_KEY, "int", "5", f"an odd number, 3 to {MAX_VOTERS}, or 0",
            "number of members that vote; the others store content and serve clients, and replace voters that fail; 0 "
            "lets all members vote, and is the default in clusters that were created before feature level 13", _voters,
-           level=THIRTEENTH),
+           level=CONFINED_LINKS),
     Option(SYMLINKS_KEY, "word", ON, "on or off",
            "whether users can create symbolic links; existing links are not affected", _one_of(ON, OFF),
-           level=THIRTEENTH),
+           level=CONFINED_LINKS),
     Option(DELETE_AFTER_KEY, "int", "0", "a whole number, 0 to 31536000000",
            "seconds, or a period like 7y, after which audit records and the history of transfers are deleted; 0 keeps "
            "them forever; setting or shortening the period requires two keepers", _whole(0, 31_536_000_000),
-           level=THIRTEENTH),
+           level=CONFINED_LINKS),
 )}
 
 
@@ -428,7 +428,7 @@ class Options:
     @property
     def uploads_are_inline(self) -> bool:
         """Whether a small upload may be a single log entry (fs/inline_uploads.py)."""
-        return self._settings.level >= EIGHTH and self.get(INLINE_KEY) == ON
+        return self._settings.level >= SMALL_FILES and self.get(INLINE_KEY) == ON
 
     @property
     def voter_limit(self) -> int:
@@ -437,7 +437,7 @@ class Options:
         An inline upload is acknowledged when a majority of the voters has it. The limit is therefore raised until that
         majority is as large as the write quorum of `replicas`.
         """
-        limit = self.get(VOTERS_KEY) if self._settings.level >= THIRTEENTH else 0
+        limit = self.get(VOTERS_KEY) if self._settings.level >= CONFINED_LINKS else 0
         return int(max(limit, self.get("replicas") // 2 * 2 + 1)) if limit else 0
 
     @property

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from raftmft.core.command import TWELFTH
+from raftmft.core.command import PULL_JOBS
 
 SFTP, HTTPS, FTPS = "sftp", "https", "ftps"
 PROTOCOLS = (SFTP, HTTPS, FTPS)
@@ -13,7 +13,7 @@ SESSION_PROTOCOLS = (*PROTOCOLS, PULL)
 ALL = "all"
 """In a list of allowed protocols, this stands for every protocol, including those that later versions add."""
 NOT_ALLOWED = "protocol not allowed"
-_LEVELS = {FTPS: TWELFTH, PULL: TWELFTH}
+_LEVELS = {FTPS: PULL_JOBS, PULL: PULL_JOBS}
 
 
 def parse_protocols(text: str, known: tuple[str, ...] = PROTOCOLS) -> tuple[str, ...]:

@@ -6,7 +6,7 @@ from __future__ import annotations
 from functools import cached_property
 from typing import TypeVar
 
-from raftmft.core.levels import FIRST, LEVEL
+from raftmft.core.levels import BASELINE, LEVEL
 from raftmft.core.members.commands import Bootstrap
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse, State
@@ -105,7 +105,7 @@ class Settings:
     @cached_property
     def level(self) -> int:
         """The current feature level (levels.py)."""
-        return self.get(LEVEL, FIRST)
+        return self.get(LEVEL, BASELINE)
 
     def raise_level(self, level: int) -> None:
         """Stores a new feature level."""

@@ -42,7 +42,7 @@ from raftmft.cluster.replicator import Replicator
 from raftmft.coordination.swim import Load
 from raftmft.core.commands import ConfigSet, ExpireMember
 from raftmft.core.identity.commands import Arrange, PlanStep
-from raftmft.core.levels import EIGHTH, SECOND, TENTH
+from raftmft.core.levels import ENCRYPTION, EXPECTED_FILES, SMALL_FILES
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.options import GC_AUDIT_KEY, REPAIR_KEY, REPAIR_RATE_KEY, SCRUB_KEY
 from raftmft.core.outcome import Outcome
@@ -202,7 +202,7 @@ class Components:
         journal.await_space = self.full_disk.wait
         self.replica = Replica(self.me, founders, journal, self.state, snapshots=self.snapshots.held)
         self.replica.compaction.fit(self.space.now.size)
-        self.replica.reads.may_confirm_itself = lambda: self.state.machine.settings.level >= EIGHTH
+        self.replica.reads.may_confirm_itself = lambda: self.state.machine.settings.level >= SMALL_FILES
         self.driver = RaftDriver(self.replica, lambda member, body: self.links.send(member, RAFT, body),
                                  lambda: self.links.together, self.poller)
 
@@ -232,7 +232,7 @@ class Components:
         self.links.on_message(RAFT, self.driver.receive)
         self.links.on_message(GOSSIP, self.gossip.came_by_link)
         self.links.on_message(INTRODUCTION, self.roster.introduced)
-        self.outages = Outages(self.me, self.links, lambda: self.state.machine.settings.level >= TENTH)
+        self.outages = Outages(self.me, self.links, lambda: self.state.machine.settings.level >= EXPECTED_FILES)
         self.spare = SpareUpdater(self.data_dir, self.roster.others)
         self.divergence = Divergence(self.me, self.state, self.driver, self.links)
         self.locator = ChunkLocator(self.me, self.links, self.local_chunks.find_many)
@@ -262,7 +262,8 @@ class Components:
                                  lambda ids: files_of(ids, self.state, self.fetcher.read, counts))
         self.stand_ins = StandIns(
             self.me, self.view.storing, self.view.replicas, self.view.dead,
-            lambda: self.state.machine.options.get(REPAIR_KEY) if self.state.machine.settings.level >= SECOND else 0,
+            lambda: self.state.machine.options.get(REPAIR_KEY) if self.state.machine.settings.level >= ENCRYPTION
+            else 0,
             source.manifests_after_snapshot, lambda: self.state.applied, self.local_chunks, self.fetcher,
             Marker(self.data_dir.stand_in_mark), self._copies_on_any, is_busy, self.placement,
             lambda member: self.state.machine.members.epoch(member), RepairQueue(self.data_dir.stand_in_queue), budget)

@@ -10,7 +10,7 @@ from typing import Any, Literal, get_args, get_origin, get_type_hints
 from prometheus_client.core import Metric
 
 from raftmft.cli.common.exit_codes import MEANINGS
-from raftmft.core.levels import FIRST
+from raftmft.core.levels import BASELINE
 from raftmft.core.options import ENCRYPTION_KEY, OPTIONS, Option
 from raftmft.node.host.settings import Settings
 from raftmft.server.admin.metrics import JOB_COUNTERS, JOB_GAUGES, Metrics, labeled_families
@@ -37,7 +37,7 @@ def _option(option: Option) -> tuple[str, ...]:
     default = _DEFAULTS_FROM_STATE.get(option.key) or (f"`{option.default}`" if option.default else "Empty")
     allowed = codes(option.allowed.replace(" or ", ", ").split(", ")) if option.kind == "word" else ""
     facts = [f"- Default: {default}", f"- Values: {allowed or sentence(option.allowed).removesuffix('.')}"]
-    if option.level > FIRST:
+    if option.level > BASELINE:
         facts.append(f"- Feature level: {option.level}")
     return f"## {option.key}", paragraph(sentence(option.help)), "\n".join(facts)
 

@@ -10,7 +10,7 @@ from machine_world import World
 from raftmft.core import commands as c
 from raftmft.core.backup import registry
 from raftmft.core.backup.targets import TargetSettings
-from raftmft.core.levels import EIGHTH
+from raftmft.core.levels import SMALL_FILES
 from raftmft.core.outcome import Code
 
 SETTINGS = TargetSettings("/mnt/backup", schedule="* * * * *", keep={"daily": 7})
@@ -42,7 +42,7 @@ def change(world, **changes):
 
 def test_an_earlier_level_has_no_targets():
     world = World(":memory:")
-    world.rise(EIGHTH)
+    world.rise(SMALL_FILES)
     assert world.refused(c.BackupTargetSet("nas", 0, SETTINGS.encode(), b"")) == Code.CONFLICT
     assert world.machine.backups.targets() == world.machine.backups.running() == []
 

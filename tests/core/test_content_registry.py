@@ -6,7 +6,7 @@ import pytest
 from machine_world import World, content
 
 from raftmft.core.fs import content_registry
-from raftmft.core.levels import LEVELS, SEVENTH
+from raftmft.core.levels import LEVELS, SAFE_TRASH
 from raftmft.core.retention.tables import FIRST_SYNTHETIC_VERSION
 from raftmft.node.chunks.health import content_totals
 from tests.core.reference_world import Scenes, referenced, tables_with_manifests
@@ -49,7 +49,7 @@ def test_every_table_with_a_manifest_is_in_the_registry(world, level):
     assert world.machine.browser.contents.totals_outside_quotas() == (0, 0)
 
 
-@pytest.mark.parametrize("scenes", [SEVENTH - 1, SEVENTH], indirect=True)
+@pytest.mark.parametrize("scenes", [SAFE_TRASH - 1, SAFE_TRASH], indirect=True)
 def test_each_kind_is_swept_walked_and_described(scenes):
     assert list(scenes.all) == [kind.name for kind in content_registry.KINDS], "a new kind needs a scene"
     for name, scene in scenes.all.items():

@@ -9,7 +9,7 @@ from machine_world import World, open_machine
 
 from raftmft.core import commands as c
 from raftmft.core import levels
-from raftmft.core.command import FIRST, Command, by_wire_number, command
+from raftmft.core.command import BASELINE, Command, by_wire_number, command
 from raftmft.core.wiring import combine
 
 CORE = Path(c.__file__).parent
@@ -26,7 +26,7 @@ def test_the_index_has_the_commands_of_all_domains() -> None:
 
 
 def test_two_commands_cannot_share_a_wire_number() -> None:
-    @command(c.Mkdir.wire_number, FIRST)
+    @command(c.Mkdir.wire_number, BASELINE)
     class Twin(Command):
         name: str
 

@@ -6,7 +6,7 @@ from machine_world import content
 from raftmft.core import commands as c
 from raftmft.core.audit.formats import cef_line, syslog_frame
 from raftmft.core.audit.kinds import FAILURE_KINDS, Failure
-from raftmft.core.command import NINTH, Verdict
+from raftmft.core.command import FULL_BACKUPS, Verdict
 from raftmft.core.fs import failures
 from raftmft.core.outcome import Code
 from raftmft.core.rules.triggers import INSPECT, TRIGGERS, UPLOAD_FAILED
@@ -68,7 +68,7 @@ def test_many_lost_uploads_share_a_record_and_few_are_remembered(w, monkeypatch)
 
 
 def test_below_level_10_nothing_changes(world):
-    world.rise(NINTH)
+    world.rise(FULL_BACKUPS)
     uid = world.user()
     world.begin(session := world.login(), "a")
     assert world.machine.sessions.get(session).client == "" and world.machine.sessions.last_login(uid) is None

@@ -14,7 +14,7 @@ from test_state_properties import STEPS, Author
 
 from raftmft.core import commands as c
 from raftmft.core import levels
-from raftmft.core.levels import FIFTH, FIRST, LEVELS, SECOND, Features, Level
+from raftmft.core.levels import AUTOMATION, BASELINE, ENCRYPTION, LEVELS, Features, Level
 from raftmft.core.machine.state_machine import Entry, Machine
 from raftmft.core.outcome import Code, Outcome
 from raftmft.errors import ProgramTooOld
@@ -59,7 +59,7 @@ def tables(machine: Machine) -> set[str]:
 
 # --- raising ---------------------------------------------------------------------------------------------------------
 def test_a_cluster_begins_with_the_first_level(world: World) -> None:
-    assert world.machine.settings.level == FIRST
+    assert world.machine.settings.level == BASELINE
     assert levels.CURRENT.newest == LEVELS[-1].number, "what this program knows"
 
 
@@ -117,7 +117,7 @@ def test_a_command_of_a_later_level_leaves_no_trace(tmp_path: Path) -> None:
     for _ in range(2):
         outcome = world.apply(command, identity=identity)
         assert outcome.rejection is not None and outcome.rejection.code == Code.CONFLICT
-        assert f"this needs feature level {NEXT} and the cluster is at level {FIRST}" in outcome.rejection.text
+        assert f"this needs feature level {NEXT} and the cluster is at level {BASELINE}" in outcome.rejection.text
     assert (world.machine.digest(), world.machine.applied) == (digest, applied), "not even the time, or the id"
     world.rise()
     assert world.apply(command, identity=identity).rejection is None
@@ -179,7 +179,7 @@ def test_a_newer_program_takes_an_older_state_and_changes_nothing_in_it(world: W
 def test_the_level_comes_with_a_snapshot(risen: NextWorld, tmp_path: Path) -> None:
     copy_state(risen.machine.path, str(tmp_path / "copy"))
     behind = next_machine(tmp_path / "behind")
-    assert behind.settings.level == FIRST
+    assert behind.settings.level == BASELINE
     behind.load(str(tmp_path / "copy"))
     assert behind.settings.level == NEXT and behind.digest() == risen.machine.digest()
     assert behind.references.newest(1000) == 0, "every reader uses the new database"
@@ -192,13 +192,13 @@ class BusyAuthor(Author):
     def __init__(self, world: World, level: int) -> None:
         self.level, self.tried = level, list[Entry]()
         super().__init__(world)
-        if level > FIRST:
+        if level > BASELINE:
             self.send(c.FeatureRaise(level), False)
 
     def send(self, command: c.Command, has_id: bool) -> Outcome:
         if isinstance(command, c.MemberBoot):
             command = replace(command, supports=self.level)
-        elif isinstance(command, c.ConfigSet) and self.level >= SECOND and len(self.outcomes) % 2:
+        elif isinstance(command, c.ConfigSet) and self.level >= ENCRYPTION and len(self.outcomes) % 2:
             command = c.MemberZone(MEMBERS[len(self.outcomes) % 3].id, ("a", "b", "")[len(command.value) % 3], has_id)
         elif isinstance(command, c.Mkdir) and (len(self.outcomes) % 2 or not self.tried):
             marked = MarkedMkdir(command.session, command.path, None, "m")
@@ -209,7 +209,7 @@ class BusyAuthor(Author):
         return super().send(command, has_id)
 
 
-@pytest.mark.parametrize("level", scaled([FIRST, FIFTH, *range(NEXT - 3, NEXT + 1)], range(FIRST, NEXT + 1)))
+@pytest.mark.parametrize("level", scaled([BASELINE, AUTOMATION, *range(NEXT - 3, NEXT + 1)], range(BASELINE, NEXT + 1)))
 @settings(max_examples=scaled(8, 25), deadline=None, suppress_health_check=list(HealthCheck))
 @given(steps=STEPS, cuts=st.lists(st.integers(0, 120), max_size=6))
 @pytest.mark.slow

@@ -5,14 +5,14 @@ from expectations_world import Expecting, moment
 from machine_world import content, path
 
 from raftmft.core import commands as c
-from raftmft.core.command import THIRTEENTH, Verdict
+from raftmft.core.command import CONFINED_LINKS, Verdict
 from raftmft.core.fs.blocks import MAX_WAITING_PER_SESSION, RESUMABLE_MS, TOO_LATE
 from raftmft.core.inspection.commands import HeldVerdict, ScreenedPublish
 from raftmft.core.outcome import Code
 from raftmft.core.rules.events import INCOMPLETE
 
 HOUR_MS = 3_600_000
-RESTART = c.MemberBoot("id-n1", b"again", "1", THIRTEENTH)
+RESTART = c.MemberBoot("id-n1", b"again", "1", CONFINED_LINKS)
 
 
 def login(r, user="ann"):

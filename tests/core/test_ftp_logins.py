@@ -7,7 +7,7 @@ from tenant_world import change
 from transfers_world import Indexed
 
 from raftmft.core import commands as c
-from raftmft.core.command import ELEVENTH
+from raftmft.core.command import WEB_ACCESS
 from raftmft.core.identity.access.fields import Change
 from raftmft.core.outcome import Code
 from raftmft.node.config.proposing import for_level
@@ -67,12 +67,12 @@ def test_a_pull_is_not_subject_to_the_allowed_protocols_and_cannot_be_listed_the
 
 def test_below_level_12_ftps_is_not_proposed_or_listed():
     w = World(":memory:")
-    w.rise(ELEVENTH)
+    w.rise(WEB_ACCESS)
     w.ok(change("add user u", protocols="all"))
     assert w.machine.profiles.protocols("u") == ["sftp", "https"]
     for fields in ({"protocols": "sftp,ftps"}, {"template": {"protocols": "ftps"}}, {"ftp_certificate_required": True}):
         with pytest.raises(Rejected, match="needs feature level 12"):
-            for_level(Change("set", "user", "u", fields), ELEVENTH)
+            for_level(Change("set", "user", "u", fields), WEB_ACCESS)
 
 
 def test_client_cas_are_stored_on_one_line_whatever_surrounds_them(w):

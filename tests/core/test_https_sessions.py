@@ -5,7 +5,7 @@ from machine_world import World, path
 from tenant_world import Tenants, change
 
 from raftmft.core import commands as c
-from raftmft.core.command import TENTH
+from raftmft.core.command import EXPECTED_FILES
 from raftmft.core.identity.api_keys import MAX_API_KEYS
 from raftmft.core.outcome import Code
 
@@ -105,7 +105,7 @@ def test_a_new_password_or_second_factor_ends_only_the_sessions_that_cache_the_p
 
 def test_below_level_11_a_new_password_has_the_same_outcome_as_before():
     world = World(":memory:")
-    world.rise(TENTH)
+    world.rise(EXPECTED_FILES)
     world.user()
     world.login()
     assert world.ok(c.UserSet("ann", password_hash="new")) == world.ok(c.UserTotp("ann", b"sealed")) == {}

@@ -6,7 +6,7 @@ from rules_world import Ruled
 
 from raftmft.core import commands as c
 from raftmft.core.fs.inline_uploads import MAX_INLINE_BYTES
-from raftmft.core.levels import EIGHTH, SEVENTH
+from raftmft.core.levels import SAFE_TRASH, SMALL_FILES
 from raftmft.core.outcome import Code
 from raftmft.core.retention.commands import HoldAdd
 
@@ -155,11 +155,11 @@ def test_content_of_the_wrong_length_is_refused(r):
 @pytest.mark.parametrize("is_upgraded", [False, True])
 def test_it_is_on_in_a_new_cluster_and_an_upgraded_one_opts_in(is_upgraded):
     world = World(":memory:")
-    world.rise(SEVENTH)
+    world.rise(SAFE_TRASH)
     assert not world.machine.options.uploads_are_inline
     if is_upgraded:
         world.user()
-    world.rise(EIGHTH)
+    world.rise(SMALL_FILES)
     assert world.machine.options.uploads_are_inline != is_upgraded
     world.ok(c.ConfigSet("upload.inline", "on"))
     assert world.machine.options.uploads_are_inline

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.levels import EIGHTH, NINTH
+from raftmft.core.levels import FULL_BACKUPS, SMALL_FILES
 from raftmft.core.members.key_exports import export_state
 from raftmft.core.outcome import Code
 from raftmft.features.backup.key_export import backup_file_warning, key_export_finding, key_export_status
@@ -19,7 +19,7 @@ ME = MEMBERS[0].id
 @pytest.fixture
 def world(tmp_path: Path) -> World:
     world = World(tmp_path / "state.db")
-    world.rise(NINTH)
+    world.rise(FULL_BACKUPS)
     return world
 
 
@@ -67,11 +67,11 @@ def test_a_cluster_that_never_exported_is_warned_only_about_a_backup_file(world:
 @pytest.mark.parametrize("rotates_before_the_upgrade", [True, False])
 def test_an_export_of_an_earlier_version_is_warned_of(tmp_path: Path, rotates_before_the_upgrade: bool) -> None:
     world = World(tmp_path / "state.db")
-    world.rise(EIGHTH)
+    world.rise(SMALL_FILES)
     if rotates_before_the_upgrade:
         rotate(world, "k2")
         assert not warning(world) and "has been rotated" in backup_file_warning(world.machine.settings)
-    world.rise(NINTH)
+    world.rise(FULL_BACKUPS)
     if not rotates_before_the_upgrade:
         assert not warning(world), "any export still has the current key"
         rotate(world, "k2")

@@ -13,7 +13,7 @@ from test_level_5_replay import OldPlay
 from test_rules_together import MOVES, set_rule
 
 from raftmft.core import commands as c
-from raftmft.core.levels import TENTH
+from raftmft.core.levels import EXPECTED_FILES
 from raftmft.core.options import OPTIONS
 from raftmft.wire.commands import encode_envelope, encode_outcome
 from tests.e2e.released import is_in_history, unpack
@@ -55,7 +55,7 @@ def use_names_of_level_11(w):
     for holder in ("user ann", "group all", "folder f"):
         for fields in ({"protocols": "all"}, {"links": "share"}, {"links": 1}, {"unknown": 1}):
             w.apply(change(f"set {holder}", **fields))
-    for key in (*(key for key, option in OPTIONS.items() if option.level > TENTH), "unknown"):
+    for key in (*(key for key, option in OPTIONS.items() if option.level > EXPECTED_FILES), "unknown"):
         w.apply(c.ConfigSet(key, "1"))
     for number, spec in enumerate(({"on": ["link-used"]}, {"protocols": "https"}, {"protocols": 1})):
         set_rule(w, f"new{number}", **{"on": ["upload"], **spec})
@@ -110,4 +110,4 @@ def assert_same_replay(commit, worlds, folder):
 @pytest.mark.slow
 @pytest.mark.soak
 def test_a_random_log_gives_the_older_programs_state_and_outcomes(tmp_path):
-    assert_same_as_released(LEVEL_10, TENTH, use_names_of_level_11, tmp_path)
+    assert_same_as_released(LEVEL_10, EXPECTED_FILES, use_names_of_level_11, tmp_path)

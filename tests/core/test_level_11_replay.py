@@ -6,7 +6,7 @@ from test_level_10_replay import assert_same_as_released
 from test_rules_together import set_rule
 
 from raftmft.core import commands as c
-from raftmft.core.levels import ELEVENTH
+from raftmft.core.levels import WEB_ACCESS
 from raftmft.core.options import OPTIONS
 from tests.e2e.released import is_in_history
 
@@ -21,7 +21,7 @@ def use_names_of_level_12(w):
         for fields in (*({"protocols": text} for text in lists), {"ftp_certificate_required": True},
                        {"ftp_certificates": ""}, {"unknown": 1}):
             w.apply(change(f"set {holder}", **fields))
-    for key in (*(key for key, option in OPTIONS.items() if option.level > ELEVENTH), "unknown"):
+    for key in (*(key for key, option in OPTIONS.items() if option.level > WEB_ACCESS), "unknown"):
         w.apply(c.ConfigSet(key, "on"))
     for text in lists:
         w.apply(c.ConfigSet("login.protocols", text))
@@ -36,4 +36,4 @@ def use_names_of_level_12(w):
 @pytest.mark.slow
 @pytest.mark.soak
 def test_a_random_log_gives_the_older_programs_state_and_outcomes(tmp_path):
-    assert_same_as_released(LEVEL_11, ELEVENTH, use_names_of_level_12, tmp_path)
+    assert_same_as_released(LEVEL_11, WEB_ACCESS, use_names_of_level_12, tmp_path)

@@ -14,7 +14,7 @@ from raftmft.core import commands as c
 from raftmft.core.command import Verdict
 from raftmft.core.fs.commands import ReadReport
 from raftmft.core.fs.downloads import CLOSED, ENDINGS
-from raftmft.core.levels import TWELFTH
+from raftmft.core.levels import PULL_JOBS
 from raftmft.core.options import OPTIONS
 from raftmft.core.pulls.files import STATES, Mark
 from raftmft.core.retention.commands import FileRestore
@@ -47,7 +47,7 @@ class AtLevel12(AtLevel, Pulling):
 def use_names_of_level_13(w):
     """Applies old commands that contain new options, fields and action arguments."""
     for key, option in OPTIONS.items():
-        if option.level > TWELFTH:
+        if option.level > PULL_JOBS:
             for text in ("off", "1h", "invalid", ""):
                 w.apply(c.ConfigSet(key, text))
     w.apply(c.ConfigSet("unknown", "on"))
@@ -154,12 +154,12 @@ def pull_files_with_wrong_sizes(w):
 
 
 def test_a_random_log_gives_the_released_programs_state_and_outcomes(tmp_path):
-    assert_same_as_released(RELEASED_0_3, TWELFTH, use_names_of_level_13, tmp_path)
+    assert_same_as_released(RELEASED_0_3, PULL_JOBS, use_names_of_level_13, tmp_path)
 
 
 def test_links_deletions_and_pulls_give_the_released_programs_state_and_outcomes(tmp_path):
     worlds = []
     for scenario in (leave_subdirectories_by_links, delete_after_downloads, pull_files_with_wrong_sizes):
-        worlds.append(w := AtLevel12(TWELFTH, tmp_path / scenario.__name__))
+        worlds.append(w := AtLevel12(PULL_JOBS, tmp_path / scenario.__name__))
         scenario(w)
     assert_same_replay(RELEASED_0_3, worlds, tmp_path)

@@ -12,7 +12,7 @@ from retention_world import Keeps
 from test_rules_together import MOVES, Play, set_rule
 
 from raftmft.core import commands as c
-from raftmft.core.levels import FIFTH
+from raftmft.core.levels import AUTOMATION
 from raftmft.core.rules.actions.commands import EventFile
 from raftmft.core.rules.commands import EventStep
 from raftmft.wire.commands import encode_envelope
@@ -34,7 +34,7 @@ for log in msgpack.unpack(sys.stdin.buffer):
 
 class AtLevel5(Keeps):
     def rise(self):
-        super().rise(FIFTH)
+        super().rise(AUTOMATION)
 
 
 class OldPlay(Play):

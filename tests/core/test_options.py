@@ -9,7 +9,7 @@ import pytest
 from machine_world import BOOTSTRAP, MEMBERS, World, content, open_machine
 
 from raftmft.core import commands as c
-from raftmft.core.levels import FIRST, SECOND
+from raftmft.core.levels import BASELINE, ENCRYPTION
 from raftmft.core.options import KEEPALIVE_KEY, OPTIONS, Startups
 from raftmft.core.outcome import Code
 
@@ -74,7 +74,7 @@ def test_an_unknown_key_is_refused_and_the_line_lists_the_known(world: World) ->
     assert world.refused(c.ConfigSet("replica", "3")) == Code.NOT_FOUND
     rejection = world.apply(c.ConfigSet("replica\n", "3")).rejection
     assert rejection is not None and all(
-        key in rejection.text for key, option in OPTIONS.items() if option.level == FIRST)
+        key in rejection.text for key, option in OPTIONS.items() if option.level == BASELINE)
 
 
 def test_an_option_of_a_later_level_is_unknown_below_it(world: World) -> None:
@@ -85,8 +85,8 @@ def test_an_option_of_a_later_level_is_unknown_below_it(world: World) -> None:
         "login.rate_per_address, login.limit_s, dedup.scope, audit.opens, ssh.algorithms")
     assert get(world, KEEPALIVE_KEY) == 0
     for member in MEMBERS:
-        world.ok(c.MemberBoot(member.id, b"begun", "1", SECOND))
-    world.ok(c.FeatureRaise(SECOND))
+        world.ok(c.MemberBoot(member.id, b"begun", "1", ENCRYPTION))
+    world.ok(c.FeatureRaise(ENCRYPTION))
     world.ok(c.ConfigSet(KEEPALIVE_KEY, "30"))
     assert get(world, KEEPALIVE_KEY) == 30
 

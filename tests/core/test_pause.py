@@ -11,7 +11,7 @@ from rules_world import Ruled
 
 from raftmft.core import commands as c
 from raftmft.core import pause as pause_module
-from raftmft.core.levels import CURRENT, FIRST, LEVELS
+from raftmft.core.levels import BASELINE, CURRENT, LEVELS
 from raftmft.core.options import OPTIONS, QUEUE_KEY
 from raftmft.core.outcome import Code
 from raftmft.features.rules.scheduler import RuleScheduler, due_run
@@ -56,7 +56,7 @@ def w(tmp_path):
 def test_a_backup_of_any_level_is_paused_and_has_the_options_of_an_upgraded_cluster(tmp_path, level):
     restored, upgraded = worlds = World(tmp_path / "restored.db"), World(tmp_path / "upgraded.db")
     for world in worlds:
-        if level > FIRST:
+        if level > BASELINE:
             world.rise(level)
         world.user()
         world.put(world.login(), "file")

@@ -11,7 +11,7 @@ from rules_world import Ruled
 from tenant_world import change
 
 from raftmft.core import commands as c
-from raftmft.core.command import NINTH
+from raftmft.core.command import FULL_BACKUPS
 from raftmft.core.fs.namespace import DIRECTORY, FILE
 from raftmft.core.outcome import Code
 from raftmft.core.retention.enforcement.policies import OFF
@@ -147,7 +147,7 @@ def test_files_that_a_rule_has_moved_or_a_policy_has_archived_come_back(r):
 
 
 def test_the_history_of_a_policy_from_an_earlier_level_begins_after_the_upgrade(world):
-    world.rise(NINTH - 1)
+    world.rise(FULL_BACKUPS - 1)
     tree = world.user()
     world.ok(c.RetentionSet("/ann", trash_s=DAY))
     world.put(world.login(), "a")

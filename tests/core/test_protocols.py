@@ -13,7 +13,7 @@ from raftmft.core.audit.commands import AuditPack
 from raftmft.core.audit.formats import cef_line, json_line, syslog_frame
 from raftmft.core.audit.log import AuditLog
 from raftmft.core.audit.proofs import draft
-from raftmft.core.command import TENTH
+from raftmft.core.command import EXPECTED_FILES
 from raftmft.core.identity import session_protocols
 from raftmft.core.identity.access.fields import Change
 from raftmft.core.identity.commands import ProtocolLogin, ProtocolLoginRefused
@@ -69,14 +69,14 @@ def test_the_user_and_all_groups_must_allow_a_protocol_and_otherwise_the_option_
 
 def test_below_level_11_the_field_is_rejected_as_by_the_released_program_and_is_never_proposed():
     w = World(":memory:")
-    w.rise(TENTH)
+    w.rise(EXPECTED_FILES)
     assert w.apply(change("add group g", protocols="all")).rejection.text == (
         "a group has no 'protocols'; known are note, managers, max_sessions, max_upload_bytes, upload_rate, "
         "download_rate, names, networks, hours, grants")
     for fields in ({"protocols": "all"}, {"template": {"protocols": "sftp"}}):
         with pytest.raises(Rejected, match="needs feature level 11"):
-            for_level(Change("add", "directory", "d", fields), TENTH)
-    assert for_level(Change("set", "user", "u", {"protocols": "", "note": "x"}), TENTH).fields == {"note": "x"}
+            for_level(Change("add", "directory", "d", fields), EXPECTED_FILES)
+    assert for_level(Change("set", "user", "u", {"protocols": "", "note": "x"}), EXPECTED_FILES).fields == {"note": "x"}
 
 
 def test_every_record_of_a_session_has_its_protocol_wherever_the_packs_end(w):

@@ -9,7 +9,7 @@ from tenant_world import change
 from raftmft.core import commands as c
 from raftmft.core.command import Verdict
 from raftmft.core.inspection.commands import HeldDecide, HeldVerdict, ScreenedPublish
-from raftmft.core.levels import SIXTH
+from raftmft.core.levels import EVENT_ORDER
 from raftmft.core.outcome import Code
 from raftmft.core.retention import commands as rc
 from raftmft.core.retention.enforcement.policies import OFF
@@ -136,7 +136,7 @@ def test_it_can_be_quarantined_or_released(r, outcome):
 def test_so_is_one_that_has_been_held_since_before_the_upgrade():
     class AtLevel6(Ruled):
         def rise(self):
-            super().rise(SIXTH)
+            super().rise(EVENT_ORDER)
 
     w = AtLevel6(":memory:")
     good = w.rule("scan", on=["inspect"], groups=["all"], hold=True)

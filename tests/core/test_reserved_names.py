@@ -6,7 +6,7 @@ import pytest
 from machine_world import MEMBERS, World, path
 
 from raftmft.core import commands as c
-from raftmft.core.levels import FIRST, SECOND
+from raftmft.core.levels import BASELINE, ENCRYPTION
 from raftmft.core.outcome import Code
 
 LOCK = path("lock")
@@ -15,7 +15,7 @@ LOCK = path("lock")
 @pytest.fixture
 def risen(world: World) -> World:
     """A cluster whose members all know of reserved names."""
-    world.rise(SECOND)
+    world.rise(ENCRYPTION)
     world.user()
     return world
 
@@ -87,13 +87,13 @@ def test_who_does_not_ask_for_it_is_not_held_off(risen: World, sessions: tuple[i
 def test_below_its_level_nothing_is_reserved(world: World) -> None:
     """As members of before have it; when the level rises, what was begun then goes on."""
     for member in MEMBERS:
-        world.ok(c.MemberBoot(member.id, b"upgraded", "2", SECOND))
+        world.ok(c.MemberBoot(member.id, b"upgraded", "2", ENCRYPTION))
     world.user()
     one, two = world.login(), world.login(member="id-n2")
     uploads = [world.ok(grab(session))["upload"] for session in (one, two)]
-    assert world.machine.settings.level == FIRST
+    assert world.machine.settings.level == BASELINE
     world.ok(c.Symlink(one, LOCK, b"x"))
     world.ok(c.Remove(one, LOCK))
-    world.ok(c.FeatureRaise(SECOND))
+    world.ok(c.FeatureRaise(ENCRYPTION))
     assert world.refused(grab(two)) == world.refused(c.Symlink(one, LOCK, b"x")) == Code.EXISTS
     world.publish(two, uploads[1])

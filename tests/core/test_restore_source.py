@@ -4,7 +4,7 @@ import pytest
 from machine_world import World
 
 from raftmft.core import commands as c
-from raftmft.core.levels import NINTH
+from raftmft.core.levels import FULL_BACKUPS
 from raftmft.core.outcome import Code
 
 BEGIN = c.RestoreBegin("/mnt/b", "s1", 7, 1000, b"sealed")
@@ -12,7 +12,7 @@ BEGIN = c.RestoreBegin("/mnt/b", "s1", 7, 1000, b"sealed")
 
 @pytest.fixture
 def restoring(world: World) -> World:
-    world.rise(NINTH)
+    world.rise(FULL_BACKUPS)
     world.ok(BEGIN)
     return world
 

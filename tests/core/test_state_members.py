@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.levels import SECOND
+from raftmft.core.levels import ENCRYPTION
 from raftmft.core.members.admission import MAX_TTL_MS
 from raftmft.core.members.registry import STORELESS
 from raftmft.core.outcome import Code
@@ -202,8 +202,8 @@ def test_tokens_are_forgotten_an_hour_after_their_end(world: World) -> None:
 # --- zones -----------------------------------------------------------------------------------------------------------
 def rise(world: World) -> None:
     for member in MEMBERS:
-        world.ok(c.MemberBoot(member.id, b"level 2", "2", SECOND))
-    world.ok(c.FeatureRaise(SECOND))
+        world.ok(c.MemberBoot(member.id, b"level 2", "2", ENCRYPTION))
+    world.ok(c.FeatureRaise(ENCRYPTION))
 
 
 def zones(world: World) -> dict[str, str]:
@@ -240,12 +240,12 @@ def test_who_takes_a_dead_members_place_stands_in_its_zone(world: World) -> None
     rise(world)
     world.ok(c.MemberZone("id-n2", "b"))
     world.ok(c.TokenCreate(TOKEN, "active", HOUR_MS))
-    world.ok(c.MemberAdmit(TOKEN, "host key", replace(NEW, name="n2"), 5, "2", SECOND, replaces="id-n2"))
+    world.ok(c.MemberAdmit(TOKEN, "host key", replace(NEW, name="n2"), 5, "2", ENCRYPTION, replaces="id-n2"))
     assert zones(world)["n2"] == "b"
     world.ok(c.MemberZone("id-n4", ""))
     world.ok(c.TokenCreate("cd" * 32, "active", HOUR_MS))
     again = replace(NEW, id="id-n5", name="n2", fingerprint="5" * 64)
-    world.ok(c.MemberAdmit("cd" * 32, "host key", again, 5, "2", SECOND, replaces="id-n4"))
+    world.ok(c.MemberAdmit("cd" * 32, "host key", again, 5, "2", ENCRYPTION, replaces="id-n4"))
     assert world.ok(c.MemberZone("id-n5", "b", is_first=True)) == {"zone": ""}, "in none, as somebody said of the other"
 
 

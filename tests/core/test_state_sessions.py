@@ -6,7 +6,7 @@ import pytest
 from machine_world import World, path
 
 from raftmft.core import commands as c
-from raftmft.core.command import TWELFTH
+from raftmft.core.command import PULL_JOBS
 from raftmft.core.fs.opens import MAX_OPENS_PER_SESSION, REPORT_LIMIT_MS
 from raftmft.core.manifest import EMPTY
 from raftmft.core.outcome import Code
@@ -265,7 +265,7 @@ def test_very_many_unknown_ends_are_folded_into_one_record(world: World, monkeyp
 def busy(world: World, monkeypatch) -> World:
     """A cluster at level 12 with a file. From level 13, one entry may end two sessions and two opens."""
     monkeypatch.setattr("raftmft.core.identity.sessions.MAX_EXPIRED_AT_ONCE", 2)
-    world.rise(TWELFTH)
+    world.rise(PULL_JOBS)
     world.user()
     world.put(session := world.login(), "f")
     world.ok(c.Logout(session))

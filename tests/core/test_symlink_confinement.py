@@ -5,7 +5,7 @@ from machine_world import World, path
 from tenant_world import change
 
 from raftmft.core import commands as c
-from raftmft.core.command import THIRTEENTH, TWELFTH
+from raftmft.core.command import CONFINED_LINKS, PULL_JOBS
 from raftmft.core.fs import symlinks
 from raftmft.core.fs.namespace import LINK
 from raftmft.core.outcome import Code
@@ -20,7 +20,7 @@ class Exchange(World):
     Everyone sees a file at the same path.
     """
 
-    def __init__(self, layout, level=THIRTEENTH):
+    def __init__(self, layout, level=CONFINED_LINKS):
         super().__init__(":memory:")
         self.rise(level)
         for words in ("add folder t", "add folder u", "add user clerk", "add user ann", "add user bob"):
@@ -203,7 +203,7 @@ def test_creating_links_can_be_forbidden(x):
     ("path", False, "INODES_AT_ONCE")])
 def test_older_links_are_confined_at_once_and_found_in_steps(monkeypatch, layout, is_removed, bound):
     monkeypatch.setattr(symlinks, bound, 2)
-    x = Exchange(layout, TWELFTH)
+    x = Exchange(layout, PULL_JOBS)
     x.link("t/ann/good", "x")
     x.link("t/ann/bad", "../bob/x")
     if is_removed:

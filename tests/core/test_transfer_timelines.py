@@ -10,7 +10,7 @@ from transfers_world import Indexed, digest
 from raftmft.core import commands as c
 from raftmft.core.audit.formats import iso
 from raftmft.core.audit.kinds import LOCATIONS
-from raftmft.core.command import NINTH, Verdict
+from raftmft.core.command import FULL_BACKUPS, Verdict
 from raftmft.core.fs.partials import EXPIRE_AFTER_MS
 from raftmft.core.inspection.commands import HeldDecide, HeldVerdict, ScreenedRename
 from raftmft.core.retention.commands import FileRestore
@@ -31,8 +31,8 @@ def w(tmp_path, monkeypatch, request):
     world.db.close()
 
 
-at_level_9 = pytest.mark.parametrize("w", [NINTH], indirect=True)
-at_both_levels = pytest.mark.parametrize("w", [NINTH, NINTH + 1], indirect=True)
+at_level_9 = pytest.mark.parametrize("w", [FULL_BACKUPS], indirect=True)
+at_both_levels = pytest.mark.parametrize("w", [FULL_BACKUPS, FULL_BACKUPS + 1], indirect=True)
 
 
 # --- rows ------------------------------------------------------------------------------------------------------------
@@ -292,7 +292,7 @@ def test_a_file_is_followed_across_users_directories_and_links(w):
     assert w.story(0) == [
         "uploaded /:f/d/a", "downloaded /:f/d/a", "moved /:f/d/x/b", "moved /:f/y/b", "copied /:f/c", "deleted /:f/c",
         "moved /ann/mine/b", "downloaded /ann/mine/b", ["/ann/mine/b"]]
-    assert bool(w.machine.audit.query(kind=LOCATIONS)) == (w.machine.settings.level > NINTH)
+    assert bool(w.machine.audit.query(kind=LOCATIONS)) == (w.machine.settings.level > FULL_BACKUPS)
 
 
 def test_only_a_rename_in_a_shared_folder_gets_a_record_of_its_locations(w):

@@ -12,7 +12,7 @@ from tenant_world import change
 from raftmft.core import commands as c
 from raftmft.core.fs import directory_limits
 from raftmft.core.identity.access.patterns import name_fits
-from raftmft.core.levels import SIXTH
+from raftmft.core.levels import EVENT_ORDER
 from raftmft.core.outcome import Code
 from raftmft.core.rules import move_budget
 
@@ -51,7 +51,7 @@ def test_the_clusters_limit_applies_unless_a_tree_has_its_own_and_also_to_moves_
 def test_what_existed_before_the_upgrade_is_counted_in_steps_and_not_limited_by_default(monkeypatch):
     class AtLevel6(Ruled):
         def rise(self):
-            super().rise(SIXTH)
+            super().rise(EVENT_ORDER)
 
     monkeypatch.setattr(directory_limits, "SCAN_AT_ONCE", 3)
     w = AtLevel6(":memory:")

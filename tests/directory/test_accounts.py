@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from raftmft.core import commands as c
-from raftmft.core.command import FOURTH
+from raftmft.core.command import SHARING
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.identity.commands import Arrange
 from raftmft.errors import NotApplied
@@ -38,8 +38,8 @@ class Site(World):
     def __init__(self, folder: Path) -> None:
         super().__init__(folder)
         for member in MEMBERS:
-            self.ok(c.MemberBoot(member.id, b"n", "1", FOURTH))
-        self.ok(c.FeatureRaise(FOURTH))
+            self.ok(c.MemberBoot(member.id, b"n", "1", SHARING))
+        self.ok(c.FeatureRaise(SHARING))
         self.ok(Arrange(encode([Change("add", "group", name, {}) for name in ("all", "staff")]), "root"))
         self.one, self.other = (Logins(self.state, self, member.id, lambda: bytes(32)) for member in MEMBERS[:2])
         self.api = Client(DirectoriesApi(self.state, self, self.one.directories).operations())

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from raftmft.core import commands as c
-from raftmft.core.command import ELEVENTH, TENTH
+from raftmft.core.command import EXPECTED_FILES, WEB_ACCESS
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.features.accounts.api.api_keys import ApiKeysApi
 from raftmft.features.accounts.api.directories import DirectoriesApi
@@ -28,7 +28,7 @@ REFUSED = (UNAUTHENTICATED, https_logins.PASSWORD_REFUSED)
 class Node(World, CallbackEpoch):
     """The user ann has the password "right"."""
 
-    def __init__(self, folder, level=ELEVENTH):
+    def __init__(self, folder, level=WEB_ACCESS):
         super().__init__(folder)
         for member in MEMBERS:
             self.ok(c.MemberBoot(member.id, b"n", "1", level))
@@ -80,7 +80,7 @@ def node(tmp_path, hashed):
 
 
 async def test_below_the_feature_level_nothing_is_proposed(tmp_path):
-    node = Node(tmp_path, TENTH)
+    node = Node(tmp_path, EXPECTED_FILES)
     code, text = await node.log_in()
     assert code == UNAVAILABLE and "feature level 11" in text and not node.commands
 

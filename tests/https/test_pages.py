@@ -11,7 +11,7 @@ import pytest
 
 from raftmft.core import commands as c
 from raftmft.core.branding.logo import MAX_LOGO_BYTES
-from raftmft.core.levels import ELEVENTH
+from raftmft.core.levels import WEB_ACCESS
 from raftmft.node.services.https.branding import BrandingService
 from raftmft.protocols.https import branding
 from raftmft.protocols.https.common import pages
@@ -45,8 +45,8 @@ def serving_routes(routes):
 def world(tmp_path):
     world = World(tmp_path)
     for member in MEMBERS:
-        world.ok(c.MemberBoot(member.id, member.id.encode(), "1.0", ELEVENTH))
-    world.ok(c.FeatureRaise(ELEVENTH))
+        world.ok(c.MemberBoot(member.id, member.id.encode(), "1.0", WEB_ACCESS))
+    world.ok(c.FeatureRaise(WEB_ACCESS))
     return world
 
 

@@ -14,7 +14,7 @@ import trio.testing
 from raftmft.core import commands as c
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.identity.credentials.totp import MAX_TRIES
-from raftmft.core.levels import ELEVENTH, TENTH
+from raftmft.core.levels import EXPECTED_FILES, WEB_ACCESS
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.web_accounts.sign_ins import LONGEST_MS
 from raftmft.features.accounts.api.directories import DirectoriesApi
@@ -39,7 +39,7 @@ ADDRESS, HASH = "192.0.2.7:1", hash_password("right")
 class Node(World):
     """ann has the password "right", and everyone may use HTTPS. The cluster's clock is `clock`."""
 
-    def __init__(self, folder: Path, level: int = ELEVENTH) -> None:
+    def __init__(self, folder: Path, level: int = WEB_ACCESS) -> None:
         self.clock = now_ms
         super().__init__(folder)
         for member in MEMBERS:
@@ -149,7 +149,7 @@ async def test_a_forged_cookie_is_refused_without_waiting(tmp_path: Path, autoju
 
 
 async def test_below_the_feature_level_nothing_is_proposed(tmp_path: Path) -> None:
-    node = Node(tmp_path, TENTH)
+    node = Node(tmp_path, EXPECTED_FILES)
     assert "needs feature level 11" in (await node.sign_in())[1]
     assert await node.ask(m.SignOut("raftmft-1-" + "a" * 43)) is None and node.commands == []
 

@@ -11,7 +11,7 @@ from raftmft.core import commands as c
 from raftmft.core.audit.commands import AuditPack
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.audit.proofs import draft
-from raftmft.core.command import TENTH
+from raftmft.core.command import EXPECTED_FILES
 from raftmft.core.manifest import Manifest
 from raftmft.errors import RaftmftError
 from raftmft.features.audit.api import AuditApi
@@ -26,7 +26,7 @@ PACK_RECORDS = 16
 class Node(World):
     """A node whose audit records are written directly. `lost` has the packs that no member returns."""
 
-    def __init__(self, folder, level=TENTH):
+    def __init__(self, folder, level=EXPECTED_FILES):
         folder.mkdir(exist_ok=True)
         super().__init__(folder)
         for member in MEMBERS:

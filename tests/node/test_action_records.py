@@ -8,7 +8,7 @@ from api_world import MEMBERS, Client, World
 
 from raftmft.core import commands as c
 from raftmft.core.audit.kinds import ActionResult, ActionStep
-from raftmft.core.levels import NINTH, TENTH
+from raftmft.core.levels import EXPECTED_FILES, FULL_BACKUPS
 from raftmft.core.manifest import Manifest
 from raftmft.features.audit.reading import AuditReader
 from raftmft.features.rules.actions.base import PLACEHOLDERS, Failed, Kind
@@ -47,7 +47,7 @@ def w(tmp_path, monkeypatch, request):
         monkeypatch.setitem(kinds, "try", Kind({"secret": ""}, len, None, answer, ("secret",),
                                                destination=lambda *_: "to host"))
         monkeypatch.setitem(kinds, "convert", Kind({"overwrite": "no", "exists": ""}, len, None, convert))
-    world, level = World(tmp_path), getattr(request, "param", TENTH)
+    world, level = World(tmp_path), getattr(request, "param", EXPECTED_FILES)
     for member in MEMBERS:
         world.ok(c.MemberBoot(member.id, b"nonce", "1", level))
     world.ok(c.FeatureRaise(level))
@@ -99,7 +99,7 @@ async def test_a_failed_file_action_and_the_drop_of_its_event_are_recorded(w, nu
     assert any("is given up" in record["target"] for record in w.machine.audit.query(kind="admin"))
 
 
-@pytest.mark.parametrize("w", [NINTH], indirect=True)
+@pytest.mark.parametrize("w", [FULL_BACKUPS], indirect=True)
 async def test_nothing_is_recorded_below_the_level(w, nursery, autojump_clock):
     await deliver(w, nursery, ["move to=b", "try"], Failed("no", final=True))
     w.ok(c.EventRetry((1,), True, "root"))

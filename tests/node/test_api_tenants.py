@@ -8,7 +8,7 @@ from api_world import MEMBERS, Client, World
 
 from raftmft.cli.common.yaml_file import read_document
 from raftmft.core import commands as c
-from raftmft.core.levels import FOURTH
+from raftmft.core.levels import SHARING
 from raftmft.features.accounts.api.sessions import SessionsApi
 from raftmft.features.accounts.api.sharing import SharingApi
 from raftmft.features.accounts.api.users import UsersApi
@@ -46,8 +46,8 @@ def cluster(folder):
     value = world.value
     world.value = lambda command, **_: value(command)
     for member in MEMBERS:
-        world.ok(c.MemberBoot(member.id, b"nonce", "1", FOURTH))
-    world.ok(c.FeatureRaise(FOURTH))
+        world.ok(c.MemberBoot(member.id, b"nonce", "1", SHARING))
+    world.ok(c.FeatureRaise(SHARING))
     return world, client_of(world)
 
 

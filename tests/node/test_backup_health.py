@@ -13,7 +13,7 @@ from document_world import Cluster
 from raftmft.cli.cluster.status_backups import backup_lines
 from raftmft.core import commands as c
 from raftmft.core.backup.targets import TargetSettings
-from raftmft.core.levels import EIGHTH, NINTH
+from raftmft.core.levels import FULL_BACKUPS, SMALL_FILES
 from raftmft.features.backup.checks import backup_findings
 from raftmft.features.backup.health import describe_targets
 from raftmft.features.rules.scheduler import RuleScheduler
@@ -48,7 +48,7 @@ def succeed(cluster: Cluster, at_ms: int = NOW_MS) -> None:
 
 
 def lines(cluster: Cluster, at_ms: int = NOW_MS) -> list[str]:
-    return backup_lines({"feature_level": NINTH, "backups": describe_targets(cluster.machine, at_ms)})
+    return backup_lines({"feature_level": FULL_BACKUPS, "backups": describe_targets(cluster.machine, at_ms)})
 
 
 def warned(cluster: Cluster, at_ms: int = NOW_MS) -> list[str]:
@@ -128,7 +128,7 @@ async def test_a_rule_gets_one_event_for_each_problem(cluster: Cluster) -> None:
 
 
 async def test_the_trigger_needs_its_feature_level(tmp_path: Path) -> None:
-    assert "needs feature level 9" in await Cluster(tmp_path, EIGHTH).refusal(RULE)
+    assert "needs feature level 9" in await Cluster(tmp_path, SMALL_FILES).refusal(RULE)
 
 
 async def test_export_names_the_targets_and_apply_never_removes_one(cluster: Cluster) -> None:

@@ -13,7 +13,7 @@ from blake3 import blake3
 from raftmft.cli.backup.file import fetch
 from raftmft.core import commands as c
 from raftmft.core.audit.packs import MAGIC, Pack
-from raftmft.core.levels import SIXTH
+from raftmft.core.levels import EVENT_ORDER
 from raftmft.errors import NoQuorum
 from raftmft.features.backup.state_api import BackupsApi
 from raftmft.node.api.fields import from_query
@@ -29,7 +29,7 @@ BACKUPS = "/api/v1/backups"
 class Node(World):
     """Stands in for the snapshotter and the audit reader too. The log has `pack_count` synthetic packs."""
 
-    def __init__(self, folder, *, level=SIXTH, pack_count=0):
+    def __init__(self, folder, *, level=EVENT_ORDER, pack_count=0):
         super().__init__(folder)
         if level:
             for member in MEMBERS:

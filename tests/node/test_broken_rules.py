@@ -8,7 +8,7 @@ from api_world import MEMBERS, Client, World
 from raftmft.core import commands as c
 from raftmft.core.identity.access.fields import MAX_TEXT, Change, encode
 from raftmft.core.identity.commands import Arrange
-from raftmft.core.levels import SEVENTH, SIXTH
+from raftmft.core.levels import EVENT_ORDER, SAFE_TRASH
 from raftmft.features.rules.api import RulesApi
 from raftmft.features.rules.problems import MAX_PROBLEMS
 from raftmft.features.rules.references import rules_naming
@@ -22,7 +22,7 @@ SCAN = {"on": ["inspect"], "actions": ["icap url=icap://scanner.example/av"]}
 
 @pytest.fixture
 def w(tmp_path, request):
-    world, level = World(tmp_path), getattr(request, "param", SEVENTH)
+    world, level = World(tmp_path), getattr(request, "param", SAFE_TRASH)
     for member in MEMBERS:
         world.ok(c.MemberBoot(member.id, b"nonce", "1", level))
     world.ok(c.FeatureRaise(level))
@@ -122,7 +122,7 @@ async def test_a_long_rule_continues_in_further_records(w):
     assert "".join(parts).endswith(f"users={','.join(users)}; action 1: delete")
 
 
-@pytest.mark.parametrize("w", [SIXTH], indirect=True)
+@pytest.mark.parametrize("w", [EVENT_ORDER], indirect=True)
 async def test_records_keep_their_old_text_until_all_members_are_upgraded(w):
     await add(w)
     assert records(w) == ["rule add r"]

@@ -17,7 +17,7 @@ import pytest
 from document_world import Cluster
 
 from raftmft.core import commands as c
-from raftmft.core.levels import ELEVENTH
+from raftmft.core.levels import WEB_ACCESS
 from raftmft.features.connections import endpoints
 from raftmft.features.connections import pins as connection_pins
 from raftmft.features.connections import urls as connection_urls
@@ -209,7 +209,7 @@ async def test_operators_see_connections_and_only_admins_change_or_test_them(clu
 
 
 async def test_nothing_of_connections_is_available_below_level_12(tmp_path: Path) -> None:
-    old = Cluster(tmp_path, ELEVENTH)
+    old = Cluster(tmp_path, WEB_ACCESS)
     assert await old.do("GET", "/connections") == {"connections": []} and "connections" not in await old.export()
     for line in (await refusal(old, "POST", "/connections", name="bank", **SFTP),
                  await refusal(old, "POST", "/rules", name="r", on=["upload"], actions=[PUSH]),

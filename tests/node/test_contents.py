@@ -8,7 +8,7 @@ import trio.testing
 from blake3 import blake3
 
 from raftmft.core.commands import FeatureRaise
-from raftmft.core.levels import FIFTH
+from raftmft.core.levels import AUTOMATION
 from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.node.chunks.contents import Contents
 from tests.node.chunk_cluster import Cluster
@@ -41,7 +41,7 @@ def test_content_is_encrypted_and_kept_until_its_commit_although_no_session_live
     async def main() -> None:
         async with trio.open_nursery() as background:
             await cluster.start(background)
-            cluster.append(FeatureRaise(FIFTH))
+            cluster.append(FeatureRaise(AUTOMATION))
             for member in cluster.members:
                 await member.barrier()
             assert await contents_of(cluster.members[0]).store(pieces(), commit) == data

@@ -4,7 +4,7 @@ import pytest
 from api_world import MEMBERS, Client, World, bearer
 
 from raftmft.core import commands as c
-from raftmft.core.levels import SEVENTH
+from raftmft.core.levels import SAFE_TRASH
 from raftmft.core.members.registry import MemberRow
 from raftmft.node.api.operations import ADMIN, OPERATOR
 from raftmft.node.members.status import Facts, describe
@@ -24,8 +24,8 @@ def status(members, replicas, is_set):
 def world(tmp_path):
     world = World(tmp_path)
     for member in MEMBERS:
-        world.ok(c.MemberBoot(member.id, b"nonce", "1", SEVENTH))
-    world.ok(c.FeatureRaise(SEVENTH))
+        world.ok(c.MemberBoot(member.id, b"nonce", "1", SAFE_TRASH))
+    world.ok(c.FeatureRaise(SAFE_TRASH))
     return world
 
 

@@ -9,7 +9,7 @@ from api_world import MEMBERS, NOW_MS, Client, World
 from raftmft.core import commands as c
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.identity.commands import Arrange
-from raftmft.core.levels import FIFTH, SIXTH
+from raftmft.core.levels import AUTOMATION, EVENT_ORDER
 from raftmft.core.manifest import Manifest
 from raftmft.core.rules.actions.commands import EventAction
 from raftmft.core.rules.commands import EventStep
@@ -37,7 +37,7 @@ def w(tmp_path, monkeypatch, request):
 
     for kinds in (ACTIONS, KINDS):
         monkeypatch.setitem(kinds, "try", Kind({"secret": ""}, len, None, perform, ("secret",)))
-    world, level = World(tmp_path), getattr(request, "param", SIXTH)
+    world, level = World(tmp_path), getattr(request, "param", EVENT_ORDER)
     for member in MEMBERS:
         world.ok(c.MemberBoot(member.id, b"nonce", "1", level))
     world.ok(c.FeatureRaise(level))
@@ -67,7 +67,7 @@ async def test_a_rule_that_could_not_work_gets_one_line(w, fields, says):
     assert status == 400 and says in line
 
 
-@pytest.mark.parametrize("w", [FIFTH], indirect=True)
+@pytest.mark.parametrize("w", [AUTOMATION], indirect=True)
 async def test_an_option_that_older_members_cannot_run_needs_the_new_level(w):
     body = {"name": "r", "on": ["upload"], "actions": ["move to=a exists=number"]}
     assert "needs feature level 6" in (await w.api.refused("POST", RULES, body))[1]
@@ -105,7 +105,7 @@ def upload(w, session, name, size):
     w.ok(c.Publish(session, begun["upload"], Manifest(size, 0, bytes(32) * bool(size)), begun["placement"]))
 
 
-@pytest.mark.parametrize("w", [FIFTH], indirect=True)
+@pytest.mark.parametrize("w", [AUTOMATION], indirect=True)
 async def test_without_results_the_source_is_not_sent_instead(w, nursery, autojump_clock):
     await rule(w, on=["upload"], attempts=1,
                actions=["encrypt key='-----BEGIN PGP PUBLIC KEY BLOCK-----'", "command run=/bin/true"])

@@ -20,7 +20,7 @@ from raftmft.cli.rules import rule as rule_command
 from raftmft.cluster.certificates import SealBroken
 from raftmft.core import commands as c
 from raftmft.core.identity.commands import PlanStep
-from raftmft.core.levels import EIGHTH, SEVENTH, SIXTH
+from raftmft.core.levels import EVENT_ORDER, SAFE_TRASH, SMALL_FILES
 from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.core.rules.registry import READ_HERE
 from raftmft.features.retention.model import RetentionPolicy
@@ -94,11 +94,11 @@ async def test_only_what_exists_is_named_as_left_out(cluster: Cluster) -> None:
 
 
 async def test_an_upgraded_cluster_exports_that_its_uploads_are_not_inline(tmp_path: Path) -> None:
-    upgraded, new = Cluster(tmp_path / "upgraded", SEVENTH), Cluster(tmp_path / "new")
+    upgraded, new = Cluster(tmp_path / "upgraded", SAFE_TRASH), Cluster(tmp_path / "new")
     upgraded.ok(c.UserAdd("ann"))
     for member in MEMBERS:
-        upgraded.ok(c.MemberBoot(member.id, b"upgraded", "2", EIGHTH))
-    upgraded.ok(c.FeatureRaise(EIGHTH))
+        upgraded.ok(c.MemberBoot(member.id, b"upgraded", "2", SMALL_FILES))
+    upgraded.ok(c.FeatureRaise(SMALL_FILES))
     exported = await upgraded.export()
     assert (await upgraded.apply_file(exported, prune=True))["changes"] == []
     assert "upload.inline" not in str(await upgraded.api.get(f"{V1}/export/left-out"))
@@ -317,7 +317,7 @@ async def test_a_section_needs_the_role_of_its_routes(cluster: Cluster, section:
 
 
 async def test_below_level_7_an_export_still_applies_to_its_own_cluster(tmp_path: Path) -> None:
-    cluster = Cluster(tmp_path, SIXTH)
+    cluster = Cluster(tmp_path, EVENT_ORDER)
     await cluster.do("POST", "/rules", name="r", on=["upload"], actions=["delete"])
     assert (await cluster.apply_file(await cluster.export(), prune=True))["changes"] == []
     assert "needs feature level 7" in await cluster.refusal("bans: {192.0.2.1: }")

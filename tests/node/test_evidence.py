@@ -19,7 +19,7 @@ from raftmft.cli.common import client
 from raftmft.cluster.certificates import issue_member, make_authority, sign_server
 from raftmft.core import commands as c
 from raftmft.core.audit.formats import cef_line
-from raftmft.core.levels import FIFTH
+from raftmft.core.levels import AUTOMATION
 from raftmft.core.manifest import EMPTY
 from raftmft.errors import RaftmftError
 from raftmft.features.audit import syslog
@@ -41,8 +41,8 @@ def world(tmp_path, monkeypatch):
     value = world.value
     world.value = lambda command, **_: value(command)
     for member in MEMBERS:
-        world.ok(c.MemberBoot(member.id, b"nonce", "1", FIFTH))
-    world.ok(c.FeatureRaise(FIFTH))
+        world.ok(c.MemberBoot(member.id, b"nonce", "1", AUTOMATION))
+    world.ok(c.FeatureRaise(AUTOMATION))
     world.ok(c.UserAdd("=ann"))
     read(world, "=ann", b"a")
     world.parts = (world.state, world, AuditReader(world.machine.path, None),

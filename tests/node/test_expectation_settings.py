@@ -7,7 +7,7 @@ from zoneinfo import ZoneInfo
 import pytest
 from document_world import Cluster
 
-from raftmft.core.levels import NINTH
+from raftmft.core.levels import FULL_BACKUPS
 from raftmft.features.expectations.model import changed
 from raftmft.features.expectations.schedule import Schedule
 from raftmft.node.api.operations import V1
@@ -128,7 +128,7 @@ async def test_export_and_apply(tmp_path):
 
 
 async def test_everything_needs_feature_level_10(tmp_path):
-    cluster = Cluster(tmp_path, NINTH)
+    cluster = Cluster(tmp_path, FULL_BACKUPS)
     assert "expectations" not in await cluster.export()
     assert await cluster.api.get(f"{V1}/expectations") == {"expectations": []}
     assert "feature level 10" in await cluster.refusal("expectations: {e: {user: ann, by: 06:00}}")

@@ -11,7 +11,7 @@ import trio
 
 from raftmft.core import commands as c
 from raftmft.core.audit.kinds import FAILURE_KINDS, Failure
-from raftmft.core.command import NINTH
+from raftmft.core.command import FULL_BACKUPS
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.outcome import Outcome
 from raftmft.errors import NoQuorum, OutcomeUnknown, RaftmftError
@@ -163,7 +163,7 @@ async def test_the_longest_paths_fit_into_commands(node: Node) -> None:
 
 
 async def test_below_level_10_failures_are_only_counted_in_the_metric() -> None:
-    node, counter = Node(NINTH), meters.FAILURES["upload_failed", "quota"]
+    node, counter = Node(FULL_BACKUPS), meters.FAILURES["upload_failed", "quota"]
     before, entries = counter._value.get(), node.index
     node.report("upload", "a", "quota")
     await node.service.finish()

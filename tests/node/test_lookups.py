@@ -14,7 +14,7 @@ from document_world import Cluster
 
 from raftmft.core import commands as c
 from raftmft.core import lookups
-from raftmft.core.command import THIRTEENTH, TWELFTH
+from raftmft.core.command import CONFINED_LINKS, PULL_JOBS
 from raftmft.core.expectations import store as expectation_store
 from raftmft.core.expectations.records import Terms
 from raftmft.core.expectations.store import Watch
@@ -39,7 +39,7 @@ DAY_MS = 86_400_000
 
 @pytest.fixture
 async def site(tmp_path):
-    cluster = Cluster(tmp_path, TWELFTH)
+    cluster = Cluster(tmp_path, PULL_JOBS)
     await cluster.do("POST", "/apply", document=many_partners.document((4, 9, 14), "127.0.0.1:9", "0 3 * * *"),
                      secrets=many_partners.SECRETS)
     return cluster
@@ -47,8 +47,8 @@ async def site(tmp_path):
 
 def upgrade(site):
     for member in MEMBERS:
-        site.ok(c.MemberBoot(member.id, b"again", "2", THIRTEENTH))
-    site.ok(c.FeatureRaise(THIRTEENTH))
+        site.ok(c.MemberBoot(member.id, b"again", "2", CONFINED_LINKS))
+    site.ok(c.FeatureRaise(CONFINED_LINKS))
 
 
 def rule(site, name, **fields):

@@ -15,7 +15,7 @@ from pydantic import Field, create_model
 
 from raftmft.core import commands as c
 from raftmft.core.identity.credentials.host_keys import HostKey
-from raftmft.core.levels import NINTH
+from raftmft.core.levels import FULL_BACKUPS
 from raftmft.features.accounts.api.sheet import SheetApi, sheet_of
 from raftmft.node.api.operations import V1, Caller
 from raftmft.node.config.common.values import Flag, Size
@@ -188,7 +188,7 @@ async def test_a_sheet_describes_only_the_protocols_that_its_user_may_use(world:
 
 
 async def test_below_level_10_only_remembering_the_address_is_refused(tmp_path: Path) -> None:
-    world = Panel(tmp_path, level=NINTH)
+    world = Panel(tmp_path, level=FULL_BACKUPS)
     await world.panel.do("POST", "/panel/onboard", {"name": "new"})
     assert (await world.panel.get(f"{V1}/users/new/sheet"))["address_source"] == "members"
     assert "level 10" in (await world.api.refused("PUT", f"{V1}/config/sftp.public_address", {"value": "a"}))[1]

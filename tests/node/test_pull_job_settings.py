@@ -9,7 +9,7 @@ from api_world import NOW_MS
 from document_world import Cluster
 
 from raftmft.core import commands as c
-from raftmft.core.levels import ELEVENTH
+from raftmft.core.levels import WEB_ACCESS
 from raftmft.core.manifest import EMPTY
 from raftmft.core.pulls.files import RemoteFile
 from raftmft.core.pulls.runs import Report
@@ -127,7 +127,7 @@ async def test_only_an_admin_changes_a_job_or_runs_a_disabled_one(cluster):
 
 
 async def test_jobs_need_feature_level_12(tmp_path):
-    cluster = Cluster(tmp_path, ELEVENTH)
+    cluster = Cluster(tmp_path, WEB_ACCESS)
     assert "jobs" not in await cluster.export() and await cluster.do("GET", "/jobs") == {"jobs": []}
     assert "level 12" in (await cluster.api.refused("POST", f"{V1}/jobs", {"name": "in", **BASE}))[1]
     assert "level 12" in await cluster.refusal(JOB)

@@ -19,7 +19,7 @@ from document_world import Cluster
 from raftmft.core import commands as c
 from raftmft.core.audit.formats import iso
 from raftmft.core.identity.access.fields import Change, encode
-from raftmft.core.levels import EIGHTH
+from raftmft.core.levels import SMALL_FILES
 from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.features.accounts.document import MISSING_SEED
 from raftmft.features.backup.recreation_api import RecreationApi
@@ -270,4 +270,4 @@ async def test_only_an_admin_recreates(w: Backed, role: str) -> None:
 
 
 async def test_it_needs_feature_level_9(tmp_path: Path) -> None:
-    assert "feature level 9" in (await Backed(tmp_path, level=EIGHTH).refused("user acme"))[1]
+    assert "feature level 9" in (await Backed(tmp_path, level=SMALL_FILES).refused("user acme"))[1]

@@ -22,7 +22,7 @@ from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.core import commands as c
 from raftmft.core.fs import content_registry, reference_log
 from raftmft.core.fs.tables import REFERENCE_LOG_ROWS
-from raftmft.core.levels import THIRTEENTH, TWELFTH
+from raftmft.core.levels import CONFINED_LINKS, PULL_JOBS
 from raftmft.core.machine.database import open_reader
 from raftmft.core.manifest import CHUNK_SIZE, Manifest, split_ids
 from raftmft.errors import RaftmftError
@@ -53,11 +53,11 @@ def without_threads(monkeypatch):
 class Site:
     """One member whose passes are run by the test."""
 
-    def __init__(self, folder, level=THIRTEENTH):
+    def __init__(self, folder, level=CONFINED_LINKS):
         self.folder, self.path = folder, folder / "references.db"
         self.world, self.disk, self.numbers = World(folder / "state.db"), Disk(), count()
         for member in self.world.machine.members.list():
-            self.world.ok(c.MemberBoot(member.id, b"upgraded", "1.0", THIRTEENTH))
+            self.world.ok(c.MemberBoot(member.id, b"upgraded", "1.0", CONFINED_LINKS))
         with first_raise.remembered(self.world.machine):
             self.world.ok(c.FeatureRaise(level))
         self.machine, self.has_space, self.used, self.published = self.world.machine, True, set(), []
@@ -154,7 +154,7 @@ async def test_the_counts_equal_a_full_scan_after_random_commands(tmp_path, monk
     for module, name, value in ((reference_log, "PAGE", 6), (tally, "STEP_PAGES", 2), (tally, "FOLD_ROWS", 20),
                                 (tally, "MAX_PART_ROWS", 1), (tally, "STEP_INDEXES", 3)):
         monkeypatch.setattr(module, name, value)
-    site, chance, steps, names = Site(tmp_path, TWELFTH), random.Random(seed), [], count()
+    site, chance, steps, names = Site(tmp_path, PULL_JOBS), random.Random(seed), [], count()
     scenes, shared = site.scenes, [site.small(), site.large()]
     kinds = [*scenes.all.values(), scenes.resumable, scenes.continued]
 
@@ -167,7 +167,7 @@ async def test_the_counts_equal_a_full_scan_after_random_commands(tmp_path, monk
 
     for scene in kinds:
         play(scene)
-    site.world.ok(c.FeatureRaise(THIRTEENTH))
+    site.world.ok(c.FeatureRaise(CONFINED_LINKS))
     kinds.append(scenes.replaced)
     scanned_tables = []
     counts = ReferenceCounts(site.path, ReplicatedState(site.machine), AsyncMock(side_effect=site.read))

@@ -13,7 +13,7 @@ from transfer_documents import Partners, ms
 from raftmft.core import commands as c
 from raftmft.core.expectations.records import Terms
 from raftmft.core.identity.access.fields import Change, encode
-from raftmft.core.levels import NINTH
+from raftmft.core.levels import FULL_BACKUPS
 from raftmft.features.rules import delivery, specs
 from raftmft.features.rules.actions import mail
 from raftmft.features.rules.api import RulesApi
@@ -136,4 +136,4 @@ async def test_a_report_is_mailed_only_on_a_schedule_and_at_its_level(w):
     _, line = await api.refused("POST", "/api/v1/rules", {"name": "r", "on": ["upload"], "actions": [MAIL]})
     assert "only with the trigger schedule" in line
     with pytest.raises(ValueError, match="needs feature level 10"):
-        specs.check_level(Action.parse(MAIL), NINTH)
+        specs.check_level(Action.parse(MAIL), FULL_BACKUPS)

@@ -10,7 +10,7 @@ from api_world import MEMBERS, NOW_MS, Client, World
 from raftmft.core import commands as c
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.identity.commands import Arrange
-from raftmft.core.levels import FIFTH, SIXTH
+from raftmft.core.levels import AUTOMATION, EVENT_ORDER
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
 from raftmft.features.audit.reading import AuditReader
 from raftmft.features.rules import delivery, results
@@ -38,8 +38,8 @@ class Node(World):
     def __init__(self, folder):
         super().__init__(folder)
         for member in MEMBERS:
-            self.ok(c.MemberBoot(member.id, b"nonce", "1", SIXTH))
-        self.ok(c.FeatureRaise(SIXTH))
+            self.ok(c.MemberBoot(member.id, b"nonce", "1", EVENT_ORDER))
+        self.ok(c.FeatureRaise(EVENT_ORDER))
         self.ok(c.UserAdd("ann"))
         self.session = self.login("ann")
         self.size = self.stored = self.produced = 0
@@ -188,7 +188,7 @@ async def test_the_chunks_of_an_abandoned_result_are_swept(tmp_path, autojump_cl
     guard = results.ResultGuard("/ann/out", [results.Limit(2 * CHUNK_SIZE, "is too large", is_final=True)], 1, 0)
     async with trio.open_nursery() as background:
         await cluster.start(background)
-        cluster.append(c.FeatureRaise(FIFTH))
+        cluster.append(c.FeatureRaise(AUTOMATION))
         for member in cluster.members:
             await member.barrier()
         async with aclosing(endless()) as pieces:

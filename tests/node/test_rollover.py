@@ -18,7 +18,7 @@ from raftmft.cluster.hello import LocalIdentity, nobody_else
 from raftmft.cluster.joining import check_member
 from raftmft.cluster.keyring import KeyMissing
 from raftmft.core import commands as c
-from raftmft.core.levels import THIRTEENTH, TWELFTH
+from raftmft.core.levels import CONFINED_LINKS, PULL_JOBS
 from raftmft.core.members.authorities import MAX_AUTHORITIES
 from raftmft.errors import ConfigError, RaftmftError
 from raftmft.node.members import renewal, rollover
@@ -57,12 +57,12 @@ class Member:
         return "".join(entry.text for entry in authority_attention(self.machine, self.authority, self.clock_ms()))
 
 
-async def cluster(folder: Path, days_left: int = 3000, level: int = THIRTEENTH,
+async def cluster(folder: Path, days_left: int = 3000, level: int = CONFINED_LINKS,
                   age_of_b: timedelta = timedelta()) -> tuple[World, Member, Member]:
     world = World(folder, age_of_b, timedelta(days=certs.AUTHORITY_DAYS - 1 - days_left))
     await world.make()
     for member in "ab":
-        await world.epoch.value(c.MemberBoot(member, b"n", "1", THIRTEENTH))
+        await world.epoch.value(c.MemberBoot(member, b"n", "1", CONFINED_LINKS))
     await world.epoch.value(c.FeatureRaise(level))
     return world, Member(world, "a"), Member(world, "b")
 
@@ -152,11 +152,11 @@ async def test_a_second_rotation_can_shorten_an_overlap_but_not_extend_it(tmp_pa
 
 
 async def test_members_connect_with_an_expired_ca_and_replace_it_once_all_are_upgraded(tmp_path: Path) -> None:
-    world, a, b = await cluster(tmp_path, days_left=-5, level=TWELFTH)
+    world, a, b = await cluster(tmp_path, days_left=-5, level=PULL_JOBS)
     await a.step()
     assert connects(a, b) and "Upgrade all members" in a.warning()
     assert a.files.authority.read_bytes() == world.authority.certificate
-    await world.epoch.value(c.FeatureRaise(THIRTEENTH))
+    await world.epoch.value(c.FeatureRaise(CONFINED_LINKS))
     await a.step()
     assert connects(a, b) and certs.expires_at(a.authority.for_ports().certificate) > NOW + timedelta(days=3600)
 

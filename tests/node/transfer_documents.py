@@ -7,7 +7,7 @@ from blake3 import blake3
 
 from raftmft.core import commands as c
 from raftmft.core.fs.downloads import CLOSED
-from raftmft.core.levels import TENTH
+from raftmft.core.levels import EXPECTED_FILES
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.manifest import Manifest
 from raftmft.features.audit.evidence_api import EvidenceApi
@@ -29,8 +29,8 @@ class Partners(World):
         self.now_ms = ms("2023-10-01T00:00:00Z")
         super().__init__(folder)
         for member in MEMBERS:
-            self.ok(c.MemberBoot(member.id, b"nonce", "1", TENTH))
-        self.ok(c.FeatureRaise(TENTH))
+            self.ok(c.MemberBoot(member.id, b"nonce", "1", EXPECTED_FILES))
+        self.ok(c.FeatureRaise(EXPECTED_FILES))
         for name in ("acme", "bolt"):
             self.ok(c.UserAdd(name))
         self.acme, self.bolt = self.login("acme"), self.login("bolt")

@@ -217,7 +217,7 @@ def test_a_full_destination_stops_with_one_line_and_no_partial_file(backup: Back
 
 
 def test_a_link_stays_inside_the_subdirectory_that_a_group_grants_to_a_user(backup: Backup) -> None:
-    for level in levels.CURRENT.between(levels.FIRST, levels.SEVENTH):
+    for level in levels.CURRENT.between(levels.BASELINE, levels.SAFE_TRASH):
         for statement in level.changes:
             backup.db.execute(statement)
     backup.db.execute("INSERT INTO folders (id, name, files, file_bytes, partial_bytes) VALUES (1, 'f', 0, 0, 0)")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftmft.core.command import NINTH
+from raftmft.core.command import FULL_BACKUPS
 from raftmft.text.ages import age_text
 
 
@@ -17,7 +17,7 @@ def backup_warnings(status: dict[str, Any]) -> list[str]:
 def backup_lines(status: dict[str, Any]) -> list[str]:
     """Returns a line for each target, and then the warnings."""
     lines = [_target_line(target) for target in status.get("backups", [])]
-    if not lines and status["feature_level"] >= NINTH:
+    if not lines and status["feature_level"] >= FULL_BACKUPS:
         lines.append("no backup target is configured (see raftmft backup target add --help)")
     return [*lines, *(f"warning: {warning}" for warning in backup_warnings(status))]
 

@@ -20,7 +20,7 @@ import click
 
 from raftmft.cli.common.client import Client, NotFound
 from raftmft.cluster.certificates import write_file
-from raftmft.core.command import TWELFTH
+from raftmft.core.command import PULL_JOBS
 from raftmft.core.identity.credentials.host_keys import CURRENT, ED25519, PREVIOUS
 from raftmft.core.sqlite_version import require_sqlite
 from raftmft.errors import ConfigError, RaftmftError
@@ -156,7 +156,7 @@ class DevCluster:
             first.get(f"/api/v1/users/{USER}")
         except NotFound:
             public = (self.folder / f"{USER}.key.pub").read_text().strip()
-            self._wait(lambda: first.get("/api/v1/status")["feature_level"] >= TWELFTH, stop)  # for FTPS
+            self._wait(lambda: first.get("/api/v1/status")["feature_level"] >= PULL_JOBS, stop)  # for FTPS
             if stop.wanted:
                 return
             first.call("POST", "/api/v1/users",

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 from raftmft.core.audit.commands import AuditKeySet, AuditPack, SyslogSent, SyslogSet
 from raftmft.core.audit.log import AuditLog, AuditWriter
 from raftmft.core.audit.packs import fitting
-from raftmft.core.command import FIFTH, Handlers
+from raftmft.core.command import AUTOMATION, Handlers
 from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
@@ -49,7 +49,7 @@ class AuditArchive:
 
     def receiver(self) -> Receiver | None:
         """Returns the syslog receiver, or None if none is configured."""
-        row = self._state.db.execute("SELECT * FROM syslog").fetchone() if self._settings.level >= FIFTH else None
+        row = self._state.db.execute("SELECT * FROM syslog").fetchone() if self._settings.level >= AUTOMATION else None
         return None if row is None else Receiver(*row)
 
     def _pack(self, command: AuditPack) -> dict[str, Any]:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from raftmft.core.command import FIFTH, TENTH, THIRTEENTH, Command, command
+from raftmft.core.command import AUTOMATION, CONFINED_LINKS, EXPECTED_FILES, Command, command
 from raftmft.core.manifest import Manifest
 
 
-@command(160, FIFTH)
+@command(160, AUTOMATION)
 class AuditPack(Command):
     """Moves the oldest `records` out of the state and into the pack `content` (packs.py).
 
@@ -23,7 +23,7 @@ class AuditPack(Command):
     placement: int
 
 
-@command(161, FIFTH)
+@command(161, AUTOMATION)
 class AuditKeySet(Command):
     """Sets the signing key. An existing key is replaced only if `renew` is set. Value: {}."""
 
@@ -33,7 +33,7 @@ class AuditKeySet(Command):
     actor: str = ""
 
 
-@command(162, FIFTH)
+@command(162, AUTOMATION)
 class SyslogSet(Command):
     """Sets the syslog receiver, or removes it if `address` is empty.
 
@@ -49,7 +49,7 @@ class SyslogSet(Command):
     actor: str = ""
 
 
-@command(163, FIFTH)
+@command(163, AUTOMATION)
 class SyslogSent(Command):
     """Records the delivery progress of the receiver that was configured at Raft index `version`.
 
@@ -82,7 +82,7 @@ class FailedOperation:
     upload: int = 0
 
 
-@command(231, TENTH)
+@command(231, EXPECTED_FILES)
 class RecordFailures(Command):
     """Audits client operations that have failed on `member`. Their sessions and users need not exist any more.
 
@@ -95,12 +95,12 @@ class RecordFailures(Command):
     failures: tuple[FailedOperation, ...]
 
 
-@command(380, THIRTEENTH)
+@command(380, CONFINED_LINKS)
 class AuditTick(Command):
     """Advances the retention clock, and marks how far the log has come if a mark is due (DESIGN.md). Value: {}."""
 
 
-@command(381, THIRTEENTH)
+@command(381, CONFINED_LINKS)
 class AuditExpire(Command):
     """Removes the oldest packs, up to the one with the version `through`. `carried` is for removed.py.
 

@@ -6,7 +6,7 @@ hash chain and its number of records, which are both in `clock`, represent it.
 
 from __future__ import annotations
 
-from raftmft.core.command import FIFTH, FIRST, TENTH, THIRTEENTH
+from raftmft.core.command import AUTOMATION, BASELINE, CONFINED_LINKS, EXPECTED_FILES
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_1 = (
@@ -39,9 +39,9 @@ _LEVEL_13 = (
 )
 
 LAYOUTS = {
-    FIRST: Layout(_LEVEL_1),
-    FIFTH: Layout(_LEVEL_5, [
+    BASELINE: Layout(_LEVEL_1),
+    AUTOMATION: Layout(_LEVEL_5, [
         Table("audit_packs", "version", 8), Table("audit_blooms", "version", 9), Table("syslog", "version", 10)]),
-    TENTH: Layout(_LEVEL_10, [Table("failure_batches", "member"), Table("failed_uploads", "number")]),
-    THIRTEENTH: Layout(_LEVEL_13, [Table("audit_marks", "clock_ms")]),
+    EXPECTED_FILES: Layout(_LEVEL_10, [Table("failure_batches", "member"), Table("failed_uploads", "number")]),
+    CONFINED_LINKS: Layout(_LEVEL_13, [Table("audit_marks", "clock_ms")]),
 }

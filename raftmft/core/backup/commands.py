@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import NINTH, Command, command
+from raftmft.core.command import FULL_BACKUPS, Command, command
 
 
-@command(200, NINTH)
+@command(200, FULL_BACKUPS)
 class BackupTargetSet(Command):
     """Adds a target if `base` is 0, and otherwise replaces the settings of the target whose version is `base`.
 
@@ -21,7 +21,7 @@ class BackupTargetSet(Command):
     actor: str = ""
 
 
-@command(201, NINTH)
+@command(201, FULL_BACKUPS)
 class BackupTargetRemove(Command):
     """Forgets a target and its jobs. Nothing is deleted at its location. Value: {}."""
 
@@ -29,7 +29,7 @@ class BackupTargetRemove(Command):
     actor: str = ""
 
 
-@command(202, NINTH)
+@command(202, FULL_BACKUPS)
 class BackupBegin(Command):
     """Queues a job and assigns it to `member`. `arguments` is a JSON object. Value: {"job": its id}.
 
@@ -45,7 +45,7 @@ class BackupBegin(Command):
     actor: str = ""
 
 
-@command(203, NINTH)
+@command(203, FULL_BACKUPS)
 class BackupAssign(Command):
     """Ends the attempt `attempt` of a job, whose member is gone, and begins the next one on `member`. Value: {}."""
 
@@ -54,7 +54,7 @@ class BackupAssign(Command):
     member: str
 
 
-@command(204, NINTH)
+@command(204, FULL_BACKUPS)
 class BackupEnd(Command):
     """Ends a job, unless `attempt` has been superseded. It has failed if there is an `error`. Value: {}.
 
@@ -73,7 +73,7 @@ class BackupEnd(Command):
     damaged: tuple[str, ...] | None = None
 
 
-@command(205, NINTH)
+@command(205, FULL_BACKUPS)
 class BackupCancel(Command):
     """Cancels all unfinished jobs of a target. Value: {"jobs": their ids}."""
 
@@ -81,7 +81,7 @@ class BackupCancel(Command):
     actor: str = ""
 
 
-@command(206, NINTH)
+@command(206, FULL_BACKUPS)
 class BackupClaimed(Command):
     """Records that a recovered or restored cluster has become the owner of a target's repository. Value: {}."""
 

@@ -22,7 +22,7 @@ from raftmft.core.backup.commands import (
 )
 from raftmft.core.backup.jobs import CANCELLED, DONE, FAILED, KINDS, PRUNE, RUN, RUNNING, VERIFY, WAITING, Job
 from raftmft.core.backup.targets import NAME, NAME_RULE, Target, TargetSettings
-from raftmft.core.command import NINTH, Handlers
+from raftmft.core.command import FULL_BACKUPS, Handlers
 from raftmft.core.members.registry import Members
 from raftmft.core.outcome import Code
 from raftmft.core.state import Refuse
@@ -82,7 +82,7 @@ class Backups:
             f"SELECT {jobs.COLUMNS} FROM backup_jobs WHERE {condition} ORDER BY id", value)]
 
     def _rows(self, sql: str, *values: object) -> list[tuple[Any, ...]]:
-        return self._state.db.execute(sql, values).fetchall() if self._settings.level >= NINTH else []
+        return self._state.db.execute(sql, values).fetchall() if self._settings.level >= FULL_BACKUPS else []
 
     # --- targets ---------------------------------------------------------------------------------
     def _set(self, command: BackupTargetSet) -> dict[str, Any]:

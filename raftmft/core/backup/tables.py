@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from raftmft.core.command import NINTH, THIRTEENTH
+from raftmft.core.command import CONFINED_LINKS, FULL_BACKUPS
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_9 = (
@@ -51,5 +51,5 @@ _LEVEL_13 = (
     *(trigger for table, details in _POSITIONS.items() for trigger in _stamp_triggers(table, *details)),
 )
 
-LAYOUTS = {NINTH: Layout(_LEVEL_9, [Table("backup_targets", "name"), Table("backup_jobs", "id")]),
-           THIRTEENTH: Layout(_LEVEL_13, [Table("content_stamps", "span")])}
+LAYOUTS = {FULL_BACKUPS: Layout(_LEVEL_9, [Table("backup_targets", "name"), Table("backup_jobs", "id")]),
+           CONFINED_LINKS: Layout(_LEVEL_13, [Table("content_stamps", "span")])}

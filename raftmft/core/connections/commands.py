@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import TWELFTH, Command, command
+from raftmft.core.command import PULL_JOBS, Command, command
 
 
-@command(350, TWELFTH)
+@command(350, PULL_JOBS)
 class ConnectionSet(Command):
     """Sets a connection to `spec`, which is JSON without secrets, or removes it if `spec` is "". `sealed` has its
     secrets. `version` must be its current version, or 0 for a new one. Value: {}.
@@ -18,7 +18,7 @@ class ConnectionSet(Command):
     actor: str = ""
 
 
-@command(351, TWELFTH)
+@command(351, PULL_JOBS)
 class ConnectionUsed(Command):
     """Reports the latest use of a connection by `purpose`, such as "test" or "rule orders". `error` is "" if it
     succeeded. Nothing happens unless the connection still has this `version`. Value: {}.

@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
-from raftmft.core.command import THIRTEENTH, TWELFTH, Handlers
+from raftmft.core.command import CONFINED_LINKS, PULL_JOBS, Handlers
 from raftmft.core.connections import rule_references
 from raftmft.core.connections.commands import ConnectionSet, ConnectionUsed
 from raftmft.core.connections.store import Connection, ConnectionStore, Reference, leads_elsewhere, missing
@@ -64,14 +64,14 @@ class Connections(ConnectionStore):
 
         def checked(command: RuleSet) -> dict[str, Any]:
             value = set_rule(command)  # first, because it refuses a malformed rule
-            if command.spec and self._settings.level >= TWELFTH:
+            if command.spec and self._settings.level >= PULL_JOBS:
                 for name in rule_references.connections_of(json.loads(command.spec)):
                     self.require(name)
                 self.lookup.put(str(self._state.index), rule_references.keys_of(command.spec))
             return value
 
         def noted(command: EventAttempt) -> dict[str, Any]:
-            is_push = self._settings.level >= TWELFTH and command.action.startswith("push")
+            is_push = self._settings.level >= PULL_JOBS and command.action.startswith("push")
             if is_push and (event := rules.events.get(command.event)) is not None and event.state == WAITING:
                 action = rules.registry.spec_of(event.version)["actions"][event.step]
                 if name := rule_references.connection_of(action):
@@ -94,7 +94,7 @@ class Connections(ConnectionStore):
 
     def _set(self, command: ConnectionSet) -> dict[str, Any]:
         name = command.name
-        limit = MAX_CONNECTIONS if self._settings.level >= THIRTEENTH else MAX_CONNECTIONS_BELOW_13
+        limit = MAX_CONNECTIONS if self._settings.level >= CONFINED_LINKS else MAX_CONNECTIONS_BELOW_13
         before = self.require(name) if command.version or not command.spec else self.get(name)
         if before is not None and before.version != command.version:
             raise (Refuse(Code.CONFLICT, f"the connection {name} was changed concurrently; try again")

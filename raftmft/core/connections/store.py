@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from raftmft.core.command import TWELFTH
+from raftmft.core.command import PULL_JOBS
 from raftmft.core.paging import names_in
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
@@ -59,7 +59,7 @@ class ConnectionStore:
 
     def rows(self, query: str, *values: Any) -> list[Any]:
         """Runs a query. Returns no rows if the tables of this package do not exist yet."""
-        return self._state.db.execute(query, values).fetchall() if self._settings.level >= TWELFTH else []
+        return self._state.db.execute(query, values).fetchall() if self._settings.level >= PULL_JOBS else []
 
     def all(self) -> list[Connection]:
         """Returns all connections, sorted by name."""

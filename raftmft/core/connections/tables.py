@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import THIRTEENTH, TWELFTH
+from raftmft.core.command import CONFINED_LINKS, PULL_JOBS
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_12 = (
@@ -21,5 +21,5 @@ _LEVEL_13 = (
     "BEGIN DELETE FROM lookups WHERE name = CAST(old.version AS TEXT) AND +kind = 'push'; END",
 )
 
-LAYOUTS = {TWELFTH: Layout(_LEVEL_12, [Table("connections", "name"), Table("connection_uses", "name")]),
-           THIRTEENTH: Layout(_LEVEL_13)}
+LAYOUTS = {PULL_JOBS: Layout(_LEVEL_12, [Table("connections", "name"), Table("connection_uses", "name")]),
+           CONFINED_LINKS: Layout(_LEVEL_13)}

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from functools import cached_property, lru_cache
 from typing import Any, NamedTuple
 
-from raftmft.core.command import TENTH
+from raftmft.core.command import EXPECTED_FILES
 from raftmft.core.expectations.records import Expectation, Progress, Terms, name_of
 from raftmft.core.fs.sent_names import SentNames
 from raftmft.core.identity.access.patterns import Patterns, compiled, literal_prefixes
@@ -48,7 +48,7 @@ class ExpectationStore:
 
     def rows(self, query: str, *values: Any) -> list[Any]:
         """Runs a query on the tables of this package. Returns no rows if they do not exist yet."""
-        return self._state.db.execute(query, values).fetchall() if self._settings.level >= TENTH else []
+        return self._state.db.execute(query, values).fetchall() if self._settings.level >= EXPECTED_FILES else []
 
     def all(self) -> list[Expectation]:
         """Returns all expectations, sorted by name."""

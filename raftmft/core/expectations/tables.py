@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import TENTH
+from raftmft.core.command import EXPECTED_FILES
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_10 = (
@@ -45,6 +45,6 @@ _LEVEL_10 = (
     "CREATE INDEX misses_by_user ON misses (user)",
 )
 
-LAYOUTS = {TENTH: Layout(_LEVEL_10, [
+LAYOUTS = {EXPECTED_FILES: Layout(_LEVEL_10, [
     Table("expectations", "name"), Table("expectation_progress", "name"), Table("arrivals", "id"),
     Table("uncollected", "id"), Table("misses", "id")])}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from raftmft.core.command import ELEVENTH
+from raftmft.core.command import WEB_ACCESS
 from raftmft.core.protocols import SFTP
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
@@ -29,7 +29,7 @@ class Clients:
 
     def of(self, session: int) -> Client:
         """Returns the client of a live session, or ENDED."""
-        columns = "protocol, client" if self._settings.level >= ELEVENTH else f"'{SFTP}', ''"
+        columns = "protocol, client" if self._settings.level >= WEB_ACCESS else f"'{SFTP}', ''"
         row = self._state.db.execute(f"SELECT {columns}, address FROM sessions WHERE id = ?", (session,)).fetchone()
         return ENDED if row is None else Client(row[0], row[1], _host(row[2]))
 

@@ -4,7 +4,18 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from raftmft.core.command import EIGHTH, ELEVENTH, FIRST, SIXTH, THIRTEENTH, Attrs, Command, Path, Verdict, command
+from raftmft.core.command import (
+    BASELINE,
+    CONFINED_LINKS,
+    EVENT_ORDER,
+    SMALL_FILES,
+    WEB_ACCESS,
+    Attrs,
+    Command,
+    Path,
+    Verdict,
+    command,
+)
 from raftmft.core.manifest import Manifest
 
 DeferredOpen = tuple[int, str, str, int, int, str, int, str, int, str, int]
@@ -16,7 +27,7 @@ EndedRead = tuple[int, int, int, int, str, tuple[tuple[int, int], ...]]
 """See ReadReport."""
 
 
-@command(30, FIRST)
+@command(30, BASELINE)
 class OpenRead(Command):
     """Opens a file for reading and records that in the audit log.
 
@@ -28,7 +39,7 @@ class OpenRead(Command):
     path: Path
 
 
-@command(36, FIRST)
+@command(36, BASELINE)
 class RecordOpens(Command):
     """Records opens for reading that `member` has already answered, because `audit.opens` is relaxed. Value: {}.
 
@@ -42,14 +53,14 @@ class RecordOpens(Command):
     reads_from: int
 
 
-@command(31, FIRST)
+@command(31, BASELINE)
 class ReadEnd(Command):
     """Records a batch of finished reads in the audit log. Each is (session, open, bytes_read, digest_ok). Value: {}."""
 
     ends: tuple[tuple[int, int, int, bool], ...]
 
 
-@command(172, SIXTH)
+@command(172, EVENT_ORDER)
 class ReadReport(Command):
     """Records a batch of finished reads in the audit log, with the details that identify complete downloads.
 
@@ -60,7 +71,7 @@ class ReadReport(Command):
     ends: tuple[tuple[int, int, int, int, str, tuple[tuple[int, int], ...]], ...]
 
 
-@command(450, THIRTEENTH)
+@command(450, CONFINED_LINKS)
 class RecordReads(Command):
     """RecordOpens and a following ReadReport in one entry. Value: {}.
 
@@ -75,7 +86,7 @@ class RecordReads(Command):
     ends: tuple[EndedRead, ...]
 
 
-@command(451, THIRTEENTH)
+@command(451, CONFINED_LINKS)
 class OpenJournalBegin(Command):
     """Lists a new open journal of `member` (open_journals.py). Value: {}."""
 
@@ -83,7 +94,7 @@ class OpenJournalBegin(Command):
     member: str
 
 
-@command(452, THIRTEENTH)
+@command(452, CONFINED_LINKS)
 class OpenJournalReplay(Command):
     """Records opens from the journal of a process that has ended. Each item begins with its position. Value: {}."""
 
@@ -91,7 +102,7 @@ class OpenJournalReplay(Command):
     opens: tuple[tuple[int, DeferredOpen], ...]
 
 
-@command(453, THIRTEENTH)
+@command(453, CONFINED_LINKS)
 class OpenJournalEnd(Command):
     """Removes a journal from the list. `problem` is "", or says why it was not replayed completely. Value: {}."""
 
@@ -99,7 +110,7 @@ class OpenJournalEnd(Command):
     problem: str
 
 
-@command(32, FIRST)
+@command(32, BASELINE)
 class BeginUpload(Command):
     """Opens a name for writing; see "What each session sees of a name" in docs/contract.md.
 
@@ -127,7 +138,7 @@ class BeginUpload(Command):
     mode: int | None = None
 
 
-@command(492, THIRTEENTH)
+@command(492, CONFINED_LINKS)
 class NoteSentName(Command):
     """Precedes an upload to a free `path` whose name was generated from `sent`. Value: {}."""
 
@@ -136,7 +147,7 @@ class NoteSentName(Command):
     sent: bytes
 
 
-@command(33, FIRST)
+@command(33, BASELINE)
 class Checkpoint(Command):
     """Commits the upload's durable prefix, which remains as a partial upload if the upload is interrupted. Value: {}.
     """
@@ -147,7 +158,7 @@ class Checkpoint(Command):
     placement: int
 
 
-@command(34, FIRST)
+@command(34, BASELINE)
 class Publish(Command):
     """Publishes an upload whose chunks are all stored on a write quorum.
 
@@ -168,7 +179,7 @@ class Publish(Command):
     goes_on: bool = False
 
 
-@command(35, FIRST)
+@command(35, BASELINE)
 class EndUpload(Command):
     """Ends an upload without publishing it. With `keep`, its last checkpoint remains as a partial upload. Value: {}."""
 
@@ -194,7 +205,7 @@ class UploadTarget:
     label: str | None
 
 
-@command(190, EIGHTH)
+@command(190, SMALL_FILES)
 class PutFile(Command):
     """Records the open of an inline upload and publishes it, like BeginUpload followed by Publish.
 
@@ -214,7 +225,7 @@ class PutFile(Command):
     goes_on: bool = False
 
 
-@command(191, EIGHTH)
+@command(191, SMALL_FILES)
 class RegisterUpload(Command):
     """Turns an inline upload into a live one. Value: {"upload": its ID, "file": int, "placement": int}.
 
@@ -242,7 +253,7 @@ class ResumableSpec:
     metadata: str
 
 
-@command(290, ELEVENTH)
+@command(290, WEB_ACCESS)
 class ResumableCreate(Command):
     """Creates a resumable upload, and begins a writer if the request `has_content`. If the key belongs to an unfinished
     upload, it works like ResumableOpen at that upload's offset.
@@ -257,7 +268,7 @@ class ResumableCreate(Command):
     has_content: bool
 
 
-@command(291, ELEVENTH)
+@command(291, WEB_ACCESS)
 class ResumablePut(Command):
     """Creates and publishes a small resumable upload, whose content is as in PutFile. Value: as for ResumableCreate."""
 
@@ -268,7 +279,7 @@ class ResumablePut(Command):
     digest: str
 
 
-@command(292, ELEVENTH)
+@command(292, WEB_ACCESS)
 class ResumableOpen(Command):
     """Begins a writer for a resumable upload that is at `offset`, and revokes the previous one. `length` sets a length
     that was not known at the creation. Value: as for ResumableCreate.
@@ -280,7 +291,7 @@ class ResumableOpen(Command):
     length: int | None
 
 
-@command(293, ELEVENTH)
+@command(293, WEB_ACCESS)
 class ResumableRevoke(Command):
     """Revokes the writers of a resumable upload, so that its offset is stable. Value: as for ResumableCreate."""
 
@@ -288,7 +299,7 @@ class ResumableRevoke(Command):
     key: bytes
 
 
-@command(294, ELEVENTH)
+@command(294, WEB_ACCESS)
 class ResumableDelete(Command):
     """Deletes a resumable upload. If the client has cancelled it, that is recorded as a failure. Value: {}, or
     {"revoked": its writer}.
@@ -299,7 +310,7 @@ class ResumableDelete(Command):
     is_cancelled: bool
 
 
-@command(40, FIRST)
+@command(40, BASELINE)
 class Mkdir(Command):
     """Creates a directory. Value: {}."""
 
@@ -308,7 +319,7 @@ class Mkdir(Command):
     mode: int | None = None
 
 
-@command(41, FIRST)
+@command(41, BASELINE)
 class Rmdir(Command):
     """Removes an empty directory. Value: {}."""
 
@@ -316,7 +327,7 @@ class Rmdir(Command):
     path: Path
 
 
-@command(42, FIRST)
+@command(42, BASELINE)
 class Remove(Command):
     """Removes a file's name, and the user's partial upload to that name. Value: {"uploads": [IDs of revoked uploads]}.
     """
@@ -325,7 +336,7 @@ class Remove(Command):
     path: Path
 
 
-@command(43, FIRST)
+@command(43, BASELINE)
 class Rename(Command):
     """Renames a file, directory or link. With `replace` (posix-rename@openssh.com), an existing target is replaced
     atomically. Value: {}.
@@ -337,7 +348,7 @@ class Rename(Command):
     replace: bool = False
 
 
-@command(44, FIRST)
+@command(44, BASELINE)
 class SetStat(Command):
     """Sets the attributes of a path, or of the open file with the ID `file` if that is not 0. Value: {}.
 
@@ -352,7 +363,7 @@ class SetStat(Command):
     follow: bool = True
 
 
-@command(45, FIRST)
+@command(45, BASELINE)
 class Symlink(Command):
     """Creates a symbolic link. `target` is stored unchanged and does not have to exist. Value: {}."""
 
@@ -361,7 +372,7 @@ class Symlink(Command):
     target: bytes
 
 
-@command(46, FIRST)
+@command(46, BASELINE)
 class Link(Command):
     """Creates a hard link to a published file (hardlink@openssh.com). Value: {}."""
 
@@ -370,7 +381,7 @@ class Link(Command):
     target: Path
 
 
-@command(47, FIRST)
+@command(47, BASELINE)
 class CopyData(Command):
     """Copies `size` bytes from a file that the session has open for reading into one of its uploads (copy-data).
 
@@ -405,7 +416,7 @@ class Precondition:
                 and version not in self.none_of and (self.unmodified_since is None or mtime <= self.unmodified_since))
 
 
-@command(285, ELEVENTH)
+@command(285, WEB_ACCESS)
 class ConditionalPublish(Command):
     """A Publish, or with a `verdict` a ScreenedPublish, that requires the upload to lead to `path` and the condition to
     hold there. Value: that of the plain command.
@@ -422,7 +433,7 @@ class ConditionalPublish(Command):
     condition: Precondition
 
 
-@command(286, ELEVENTH)
+@command(286, WEB_ACCESS)
 class ConditionalRemove(Command):
     """A Remove that requires the condition to hold for what the path leads to. Value: that of Remove."""
 
@@ -431,7 +442,7 @@ class ConditionalRemove(Command):
     condition: Precondition
 
 
-@command(287, ELEVENTH)
+@command(287, WEB_ACCESS)
 class CopyKept(Command):
     """Lets an upload share the chunks of a deleted file or a previous version (retention/user_trash.py). `content` is
     the manifest of that version; its chunks are kept until the upload ends. Value: {}.
@@ -454,7 +465,7 @@ class ArchivedFile:
     digest: str
 
 
-@command(288, ELEVENTH)
+@command(288, WEB_ACCESS)
 class ArchiveEnded(Command):
     """Records the downloads of an archive's files as complete, or as interrupted (archives.py). Value: {}."""
 
@@ -463,7 +474,7 @@ class ArchiveEnded(Command):
     is_delivered: bool
 
 
-@command(460, THIRTEENTH)
+@command(460, CONFINED_LINKS)
 class NoteOverwrite(Command):
     """Records that a session is replacing a version of a file, unless the file has changed (overwrites.py). Value: {}.
     """
@@ -477,7 +488,7 @@ class NoteOverwrite(Command):
     fingerprint: bytes
 
 
-@command(475, THIRTEENTH)
+@command(475, CONFINED_LINKS)
 class FinishBlocks(Command):
     """Ends the wait for further blocks of the user's FTP upload to a path, if there is one (blocks.py). Value: {}."""
 
@@ -485,7 +496,7 @@ class FinishBlocks(Command):
     path: Path
 
 
-@command(500, THIRTEENTH)
+@command(500, CONFINED_LINKS)
 class ReserveSpace(Command):
     """Reserves quota for an upload that has reached `size` bytes, or has announced them (reservations.py).
 
@@ -500,7 +511,7 @@ class ReserveSpace(Command):
     is_announced: bool = False
 
 
-@command(501, THIRTEENTH)
+@command(501, CONFINED_LINKS)
 class DiscardUpload(Command):
     """Discards one of the user's unfinished uploads (unfinished.py). Value: "revoked" if it was in progress."""
 
@@ -508,7 +519,7 @@ class DiscardUpload(Command):
     id: int
 
 
-@command(502, THIRTEENTH)
+@command(502, CONFINED_LINKS)
 class AdminDiscardUpload(Command):
     """Like DiscardUpload, for an upload of any user."""
 

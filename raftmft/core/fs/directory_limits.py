@@ -10,7 +10,7 @@ not reached yet.
 
 from __future__ import annotations
 
-from raftmft.core.command import SEVENTH, THIRTEENTH
+from raftmft.core.command import CONFINED_LINKS, SAFE_TRASH
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.fields import FOLDER, USER
 from raftmft.core.options import DIRECTORIES_KEY, Options
@@ -30,14 +30,14 @@ class DirectoryLimits:
 
     def count(self, tree: int) -> int:
         """Returns the number of directories and links in a tree, excluding its root."""
-        if self._settings.level < SEVENTH:
+        if self._settings.level < SAFE_TRASH:
             return 0
         row = self._state.db.execute("SELECT names FROM directory_counts WHERE tree = ?", (tree,)).fetchone()
         return max(0, row[0] - 1) if row else 0
 
     def check(self, tree: int, more: int = 1) -> None:
         """Raises Refuse(QUOTA) if `more` additional directories or links would exceed the tree's limit."""
-        if self._settings.level < SEVENTH or not more:
+        if self._settings.level < SAFE_TRASH or not more:
             return
         kind, query = ((USER, "SELECT name FROM users WHERE uid = ?") if tree > 0 else
                        (FOLDER, "SELECT name FROM folders WHERE id = ?"))
@@ -45,18 +45,18 @@ class DirectoryLimits:
         limit = self._catalog.terms(kind, name).get("max_directories") or self._options.get(DIRECTORIES_KEY)
         if 0 < limit < self.count(tree) + more:
             free = max(0, limit - self.count(tree))
-            amounts = f": {more} needed, {free} free" if self._settings.level >= THIRTEENTH else ""
+            amounts = f": {more} needed, {free} free" if self._settings.level >= CONFINED_LINKS else ""
             raise Refuse(Code.QUOTA,
                          f"the limit of {limit} directories and links is reached{amounts}; remove some first")
 
     def forget(self, tree: int) -> None:
         """Deletes the count of a tree that was removed."""
-        if self._settings.level >= SEVENTH:
+        if self._settings.level >= SAFE_TRASH:
             self._state.db.execute("DELETE FROM directory_counts WHERE tree = ?", (tree,))
 
     def scan(self) -> bool:
         """Counts the next SCAN_AT_ONCE or so inodes that the scan has not reached. Returns whether more are left."""
-        if self._settings.level < SEVENTH:
+        if self._settings.level < SAFE_TRASH:
             return False
         db = self._state.db
         (after,) = db.execute("SELECT inode FROM directory_scan").fetchone()

@@ -16,7 +16,7 @@ from typing import Any
 from raftmft.core.audit.commands import FailedOperation, RecordFailures
 from raftmft.core.audit.kinds import FAILURE_KINDS, REASONS, UPLOAD_FAILED, Failure
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import TENTH, Handlers
+from raftmft.core.command import EXPECTED_FILES, Handlers
 from raftmft.core.fs.namespace import Namespace
 from raftmft.core.fs.uploads import Uploads
 from raftmft.core.identity.access.permissions import Principal
@@ -66,7 +66,7 @@ class FailureRecords:
         The size is that of the last checkpoint, since only the worker knew how much it had received. The writer of
         a resumable upload is omitted, because that upload continues elsewhere.
         """
-        if self._settings.level < TENTH:
+        if self._settings.level < EXPECTED_FILES:
             return
         rows = self._state.db.execute(
             "SELECT id, parent, name, file, (SELECT size FROM partials WHERE upload = u.id AND upload > 0) "

@@ -20,7 +20,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from raftmft.core.command import SIXTH
+from raftmft.core.command import EVENT_ORDER
 from raftmft.core.fs.blocks import Blocks
 from raftmft.core.identity.access.permissions import Principal
 from raftmft.core.identity.access.rights import ALL, WRITE
@@ -60,7 +60,7 @@ class FreshUploads:
     @property
     def is_on(self) -> bool:
         """Whether the cluster is at feature level 6 or above."""
-        return self._settings.level >= SIXTH
+        return self._settings.level >= EVENT_ORDER
 
     @property
     def names(self) -> TemporaryNames:

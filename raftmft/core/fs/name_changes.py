@@ -13,7 +13,7 @@ from typing import Any
 
 from raftmft.core.audit.kinds import LOCATIONS
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import TENTH, Handlers, Path
+from raftmft.core.command import EXPECTED_FILES, Handlers, Path
 from raftmft.core.fs.attributes import check_attrs, columns_of
 from raftmft.core.fs.commands import Link, Mkdir, Remove, Rename, Rmdir, SetStat, Symlink
 from raftmft.core.fs.moves import Moves
@@ -340,7 +340,8 @@ class NameChanges:
 
     def _record_both(self, kind: str, principal: Principal, source: Resolved, target: Resolved) -> None:
         """Audits an operation on two paths. Its record has no field for their locations in shared folders."""
-        if (source.rule.mount.folder or target.rule.mount.folder) and self._namespace.profiles.catalog.level >= TENTH:
+        if (source.rule.mount.folder
+            or target.rule.mount.folder) and self._namespace.profiles.catalog.level >= EXPECTED_FILES:
             view = self._namespace.view(principal.user)
             before, after = (view.label(end.path) or f"/{principal.user}{path_text(end.path)}"
                              for end in (source, target))

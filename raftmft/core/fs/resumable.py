@@ -23,7 +23,7 @@ from functools import partial
 from typing import Any
 
 from raftmft.core.audit.kinds import UPLOAD_FAILED, Failure
-from raftmft.core.command import ELEVENTH, THIRTEENTH, Attrs, Handler, Handlers
+from raftmft.core.command import CONFINED_LINKS, WEB_ACCESS, Attrs, Handler, Handlers
 from raftmft.core.fs.attributes import check_attrs
 from raftmft.core.fs.commands import (
     BeginUpload,
@@ -191,7 +191,7 @@ class ResumableUploads:
     def _finish(self, inner: Handler, command: Any) -> Value:
         """Completes the upload if its writer publishes it, or leaves it pending inspection."""
         # A writer outlives its row only if its directory or its link is gone, and `inner` then refuses it.
-        if self._settings.level < ELEVENTH or not self._state.cache.may_have_rows["resumable"] or (
+        if self._settings.level < WEB_ACCESS or not self._state.cache.may_have_rows["resumable"] or (
                 upload := self._uploads.get(command.upload)) is None or upload.base >= 0:
             return inner(command)
         row = self._row_of(self._uploads.live(upload.id, command.session))
@@ -244,7 +244,7 @@ class ResumableUploads:
             touched_ms=self._state.now_ms)
 
     def _limit_unfinished(self, principal: Principal, owner: Owner) -> None:
-        if principal.is_visitor and self._settings.level >= THIRTEENTH:
+        if principal.is_visitor and self._settings.level >= CONFINED_LINKS:
             oldest = self._store.by_id(
                 self._namespace.visitors.add_resumable(principal, self._state.now_ms - REPLACEABLE_AFTER_MS))
         else:

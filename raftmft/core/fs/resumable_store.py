@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from raftmft.core.command import ELEVENTH
+from raftmft.core.command import WEB_ACCESS
 from raftmft.core.fs.partials import EXPIRE_AFTER_MS
 from raftmft.core.manifest import Manifest
 from raftmft.core.state import State
@@ -19,7 +19,7 @@ MAX_COMPLETED = 1000
 
 def unfinished_sql(level: int) -> str:
     """Returns a table of all partial uploads and unfinished resumable uploads, with the main columns of `partials`."""
-    if level < ELEVENTH:
+    if level < WEB_ACCESS:
         return "partials"
     return ("(SELECT uid, parent, name, upload, begun, size, touched_ms FROM partials UNION ALL "
             "SELECT uid, parent, name, upload * (upload IN (SELECT id FROM uploads)), id, size, touched_ms "

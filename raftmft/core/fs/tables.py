@@ -10,7 +10,16 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from raftmft.core.command import EIGHTH, ELEVENTH, FIRST, SECOND, SEVENTH, SIXTH, THIRTEENTH, TWELFTH
+from raftmft.core.command import (
+    BASELINE,
+    CONFINED_LINKS,
+    ENCRYPTION,
+    EVENT_ORDER,
+    PULL_JOBS,
+    SAFE_TRASH,
+    SMALL_FILES,
+    WEB_ACCESS,
+)
 from raftmft.core.layout import Layout, Table
 
 
@@ -333,17 +342,17 @@ _SENT_NAMES = (
 )
 
 LAYOUTS = {
-    FIRST: Layout(_LEVEL_1, [
+    BASELINE: Layout(_LEVEL_1, [
         Table("opens", "session, id", 16), Table("inodes", "id", 17), Table("dentries", "parent, name", 18),
         Table("uploads", "id", 19), Table("sources", "upload, inode, version", 20),
         Table("partials", "uid, parent, name", 21)]),
-    SECOND: Layout(_LEVEL_2),
-    SIXTH: Layout(_LEVEL_6, [Table("fresh", "file", 1), Table("downloads", "version, user", 3)]),
-    SEVENTH: Layout(_LEVEL_7, [Table("directory_counts", "tree", 4), Table("directory_scan", "inode", 5)]),
-    EIGHTH: Layout(_LEVEL_8),
-    ELEVENTH: Layout(_RESUMABLE, [Table("resumable", "id")]),
-    TWELFTH: Layout(_OVERWRITES, [Table("overwrites", "file, uid")]),
-    THIRTEENTH: Layout((*_SYMLINKS, *_FTP_UPLOADS, *_REFERENCE_LOG, *_OPEN_JOURNALS, *_RESERVATIONS, *_SENT_NAMES,
+    ENCRYPTION: Layout(_LEVEL_2),
+    EVENT_ORDER: Layout(_LEVEL_6, [Table("fresh", "file", 1), Table("downloads", "version, user", 3)]),
+    SAFE_TRASH: Layout(_LEVEL_7, [Table("directory_counts", "tree", 4), Table("directory_scan", "inode", 5)]),
+    SMALL_FILES: Layout(_LEVEL_8),
+    WEB_ACCESS: Layout(_RESUMABLE, [Table("resumable", "id")]),
+    PULL_JOBS: Layout(_OVERWRITES, [Table("overwrites", "file, uid")]),
+    CONFINED_LINKS: Layout((*_SYMLINKS, *_FTP_UPLOADS, *_REFERENCE_LOG, *_OPEN_JOURNALS, *_RESERVATIONS, *_SENT_NAMES,
                         *_SENDER_VIEW), [
         Table("ftp_uploads", "parent, name"), Table("ftp_replaced", "id"), Table("sent_names", "name, parent, sent"),
         Table("reservations", "upload"), Table("reserved_trees", "tree"),

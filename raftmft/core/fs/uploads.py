@@ -31,7 +31,7 @@ from raftmft.core.fs.overwrites import Overwrites
 from raftmft.core.fs.partials import Partials
 from raftmft.core.identity.access.permissions import Principal, session_of, writer
 from raftmft.core.identity.access.rights import OVERWRITE, READ, WRITE, need
-from raftmft.core.levels import ELEVENTH, FIFTH, SECOND, THIRTEENTH
+from raftmft.core.levels import AUTOMATION, CONFINED_LINKS, ENCRYPTION, WEB_ACCESS
 from raftmft.core.manifest import Manifest
 from raftmft.core.names import path_text, text_of
 from raftmft.core.outcome import Code
@@ -179,7 +179,7 @@ class Uploads:
         mode, size, depth, ids, digest, version, mtime = self._state.db.execute(
             "SELECT mode, size, depth, ids, digest, version, mtime FROM inodes WHERE id = ?", (file,)).fetchone()
         about: dict[str, Any] = {}
-        if size and self._settings.level >= THIRTEENTH:
+        if size and self._settings.level >= CONFINED_LINKS:
             earlier = self.overwrites.get(principal.uid, file, parent, name, self._state.stamp_ms)
             about = {"parent": parent, "name": name, "overwrite": earlier and list(earlier)}
         if about and command.truncate and command.exclusive:
@@ -205,7 +205,7 @@ class Uploads:
         partial = self._partials.get(principal.uid, parent, name)
         # For the session that is writing it, a file exists even before its first checkpoint.
         is_exclusive = command.create and command.exclusive
-        if is_exclusive and self._settings.level >= SECOND:
+        if is_exclusive and self._settings.level >= ENCRYPTION:
             self._check_unwritten(parent, name)
         elif is_exclusive or (partial is None and not command.create):
             is_own = bool(self.own_at(principal.session, parent, name, 0))
@@ -310,7 +310,7 @@ class Uploads:
         """
         row = self.live(upload, session)
         partial = self._partials.get(row.uid, row.parent, row.name)
-        is_reserved = self._settings.level >= THIRTEENTH and self._state.db.execute(
+        is_reserved = self._settings.level >= CONFINED_LINKS and self._state.db.execute(
             "SELECT 1 FROM reservations WHERE upload = ?", (upload,)).fetchone()
         if is_reserved or (partial is not None and partial.upload == upload):
             self.abandon(upload)
@@ -351,7 +351,7 @@ class Uploads:
         An HTTPS session has none of those, because its requests are as independent of each other as separate sessions.
         """
         uploads = self.of_session_at(session, parent, name, file)
-        if uploads and self._settings.level >= ELEVENTH and self._state.db.execute(
+        if uploads and self._settings.level >= WEB_ACCESS and self._state.db.execute(
                 "SELECT 1 FROM sessions WHERE id = ? AND protocol = ?", (session, HTTPS)).fetchone():
             return []
         return uploads
@@ -365,11 +365,11 @@ class Uploads:
     @property
     def _reserves(self) -> str:
         """SQL for the uploads that can keep others from a name. That of a link's visitor gets another name instead."""
-        return NOT_BY_VISITOR if self._settings.level >= THIRTEENTH else "1"
+        return NOT_BY_VISITOR if self._settings.level >= CONFINED_LINKS else "1"
 
     def check_settled(self, parent: int, name: bytes) -> None:
         """Raises Refuse(CONFLICT) if a file that is pending inspection has reserved this name."""
-        if self._state.cache.may_have_rows["held"] and self._settings.level >= FIFTH and self._state.db.execute(
+        if self._state.cache.may_have_rows["held"] and self._settings.level >= AUTOMATION and self._state.db.execute(
                 "SELECT 1 FROM held WHERE parent = ? AND name = ?", (parent, name)).fetchone() is not None:
             raise Refuse(Code.CONFLICT, f"{text_of(name)} waits for its inspection; try again later")
 
@@ -378,7 +378,7 @@ class Uploads:
         it, or Refuse(CONFLICT) if a pending file has.
         """
         self.check_settled(parent, name)
-        if self._settings.level >= SECOND and self._state.db.execute(
+        if self._settings.level >= ENCRYPTION and self._state.db.execute(
                 "SELECT 1 FROM uploads WHERE file = 0 AND parent = ? AND name = ? AND exclusive = 1 "
                 f"AND {self._reserves} LIMIT 1", (parent, name)).fetchone() is not None:
             raise Refuse(Code.EXISTS, f"{text_of(name)} was created exclusively by a session that is writing it")

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import ELEVENTH, Handlers
+from raftmft.core.command import WEB_ACCESS, Handlers
 from raftmft.core.identity.access.permissions import Principal, reader
 from raftmft.core.identity.credentials.commands import ApiKeyAdd, ApiKeyRevoke, OwnApiKeyAdd, OwnApiKeyRevoke
 from raftmft.core.identity.sessions import Sessions
@@ -74,7 +74,7 @@ class ApiKeys:
         return self.of_user(self._manager(session).user)
 
     def _rows(self, condition: str, value: object) -> list[ApiKeyRow]:
-        if self._settings.level < ELEVENTH:
+        if self._settings.level < WEB_ACCESS:
             return []
         return [ApiKeyRow(*row) for row in self._state.db.execute(
             f"{_SELECT} WHERE {condition} ORDER BY k.id", (value,))]
@@ -105,7 +105,7 @@ class ApiKeys:
     # --- for other handlers --------------------------------------------------------------------------------------
     def forget_user(self, uid: int) -> None:
         """Deletes the keys of a user who is being removed."""
-        if self._settings.level >= ELEVENTH:
+        if self._settings.level >= WEB_ACCESS:
             self._state.db.execute("DELETE FROM api_keys WHERE uid = ?", (uid,))
 
     def _use(self, uid: int, key_id: str) -> str:

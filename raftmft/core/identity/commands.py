@@ -4,10 +4,21 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from raftmft.core.command import ELEVENTH, FIRST, FOURTH, NINTH, SEVENTH, TENTH, THIRTEENTH, TWELFTH, Command, command
+from raftmft.core.command import (
+    BASELINE,
+    CONFINED_LINKS,
+    EXPECTED_FILES,
+    FULL_BACKUPS,
+    PULL_JOBS,
+    SAFE_TRASH,
+    SHARING,
+    WEB_ACCESS,
+    Command,
+    command,
+)
 
 
-@command(10, FIRST)
+@command(10, BASELINE)
 class UserAdd(Command):
     """Creates a user and their home. `keys` are OpenSSH public key lines; 0 means unlimited. Value: {"uid": int}."""
 
@@ -20,7 +31,7 @@ class UserAdd(Command):
     actor: str = ""
 
 
-@command(11, FIRST)
+@command(11, BASELINE)
 class UserSet(Command):
     """Changes the fields that are not None. An empty `password_hash` removes the password. Value: {}."""
 
@@ -33,7 +44,7 @@ class UserSet(Command):
     actor: str = ""
 
 
-@command(12, FIRST)
+@command(12, BASELINE)
 class UserRemove(Command):
     """Removes a user, their home and its contents, and ends their sessions. Value: {"sessions": [ids]}."""
 
@@ -41,7 +52,7 @@ class UserRemove(Command):
     actor: str = ""
 
 
-@command(13, FIRST)
+@command(13, BASELINE)
 class UserKeyAdd(Command):
     """Adds an OpenSSH public key line, which may start with restrictions. Value: {"fingerprint": "SHA256:..."}."""
 
@@ -50,7 +61,7 @@ class UserKeyAdd(Command):
     actor: str = ""
 
 
-@command(14, FIRST)
+@command(14, BASELINE)
 class UserKeyRemove(Command):
     """Removes the key with this "SHA256:..." fingerprint. Value: {}."""
 
@@ -59,7 +70,7 @@ class UserKeyRemove(Command):
     actor: str = ""
 
 
-@command(122, FOURTH)
+@command(122, SHARING)
 class PasswordChange(Command):
     """Sets a new password at login. The old one was verified against `credential`. Value: {"credential": int}."""
 
@@ -69,7 +80,7 @@ class PasswordChange(Command):
     address: str
 
 
-@command(20, FIRST)
+@command(20, BASELINE)
 class Login(Command):
     """Starts a session for a client that has authenticated on `member`.
 
@@ -93,14 +104,14 @@ class Login(Command):
     step: int = 0
 
 
-@command(230, TENTH)
+@command(230, EXPECTED_FILES)
 class ClientLogin(Login):
     """A Login that also names the client's software, such as its SSH version string."""
 
     client: str = ""
 
 
-@command(260, ELEVENTH)
+@command(260, WEB_ACCESS)
 class ProtocolLogin(ClientLogin):
     """A Login through another protocol than SSH.
 
@@ -111,7 +122,7 @@ class ProtocolLogin(ClientLogin):
     source: str = ""
 
 
-@command(490, THIRTEENTH)
+@command(490, CONFINED_LINKS)
 class VisitorLogin(ProtocolLogin):
     """A Login through a share link. `visitor` identifies the visitor on all nodes (links/identities.py)."""
 
@@ -126,7 +137,7 @@ class FtpTransport(NamedTuple):
     common_name: str = ""
 
 
-@command(335, TWELFTH)
+@command(335, PULL_JOBS)
 class FtpLogin(ProtocolLogin):
     """A Login by FTP. It adds the fields of FtpTransport (ftp_logins.py)."""
 
@@ -135,7 +146,7 @@ class FtpLogin(ProtocolLogin):
     common_name: str = ""
 
 
-@command(330, TWELFTH)
+@command(330, PULL_JOBS)
 class SessionClient(Command):
     """Records the software of a session whose client has named it only after the login. Value: {}."""
 
@@ -143,7 +154,7 @@ class SessionClient(Command):
     client: str
 
 
-@command(21, FIRST)
+@command(21, BASELINE)
 class LoginRefused(Command):
     """Audits refused logins, aggregated as (address, user, reason, count). Value: {}."""
 
@@ -151,14 +162,14 @@ class LoginRefused(Command):
     refusals: tuple[tuple[str, str, str, int], ...]
 
 
-@command(315, ELEVENTH)
+@command(315, WEB_ACCESS)
 class ProtocolLoginRefused(LoginRefused):
     """A LoginRefused for another protocol than SSH, which becomes the `target` of the records."""
 
     protocol: str = ""
 
 
-@command(22, FIRST)
+@command(22, BASELINE)
 class Logout(Command):
     """Ends a session, with a reason such as "closed", "killed" or "worker died".
 
@@ -169,7 +180,7 @@ class Logout(Command):
     reason: str = "closed"
 
 
-@command(23, FIRST)
+@command(23, BASELINE)
 class SessionKill(Command):
     """Ends a session on any member, at an administrator's request. Value: {"user": str, "member": str}."""
 
@@ -177,14 +188,14 @@ class SessionKill(Command):
     actor: str = ""
 
 
-@command(123, FOURTH)
+@command(123, SHARING)
 class Guessed(Command):
     """Reports failed logins, as (address, user) pairs, to brute-force protection. Value: {}."""
 
     attempts: tuple[tuple[str, str], ...]
 
 
-@command(120, FOURTH)
+@command(120, SHARING)
 class Arrange(Command):
     """Applies a list of changes (access/fields.py) atomically.
 
@@ -198,7 +209,7 @@ class Arrange(Command):
     parts: int = 0
 
 
-@command(121, FOURTH)
+@command(121, SHARING)
 class Stage(Command):
     """Stores one part of a list that is too long for one command. Empty `data` discards all parts. Value: {}."""
 
@@ -207,7 +218,7 @@ class Stage(Command):
     data: bytes = b""
 
 
-@command(180, SEVENTH)
+@command(180, SAFE_TRASH)
 class PlanStart(Command):
     """Starts a plan (plans.py). Its steps are the `parts` that were staged as `plan`, followed by `rest`.
 
@@ -220,7 +231,7 @@ class PlanStart(Command):
     actor: str = ""
 
 
-@command(375, THIRTEENTH)
+@command(375, CONFINED_LINKS)
 class PlanStartStaged(Command):
     """Like PlanStart, for `steps` lines that each end with a line break and are all in the `parts` staged as `plan`.
 
@@ -233,7 +244,7 @@ class PlanStartStaged(Command):
     actor: str = ""
 
 
-@command(181, SEVENTH)
+@command(181, SAFE_TRASH)
 class PlanStep(Command):
     """Applies the next step of a plan, or stops the plan if `give_up` is set. Any member may propose it at any time.
 
@@ -244,7 +255,7 @@ class PlanStep(Command):
     give_up: bool = False
 
 
-@command(220, NINTH)
+@command(220, FULL_BACKUPS)
 class TreeRecreate(Command):
     """Creates an empty user or folder that nobody can access, to restore it from a snapshot of the target `backup`.
 
@@ -259,7 +270,7 @@ class TreeRecreate(Command):
     actor: str = ""
 
 
-@command(221, NINTH)
+@command(221, FULL_BACKUPS)
 class TreeRestored(Command):
     """Records that the settings of a recreated tree are back, and with `is_complete`, all its files. Value: {}."""
 

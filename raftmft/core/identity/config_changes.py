@@ -32,7 +32,7 @@ from raftmft.core.identity.commands import Arrange, PasswordChange, UserRemove
 from raftmft.core.identity.managers import Managers
 from raftmft.core.identity.staging import Staging
 from raftmft.core.identity.users import Users
-from raftmft.core.levels import SEVENTH, TWELFTH, not_yet
+from raftmft.core.levels import PULL_JOBS, SAFE_TRASH, not_yet
 from raftmft.core.machine.commands import ConfigSet
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.options import Options
@@ -123,7 +123,7 @@ class ConfigChanges:
 
     def _check_unchanged(self, key: str, fields: Fields) -> None:
         """A new value that was derived from the old one gives that as `expected`, so that no other change is lost."""
-        if "expected" in fields and self._catalog.level >= TWELFTH:
+        if "expected" in fields and self._catalog.level >= PULL_JOBS:
             row = self._options.row(key)
             if row is not None and row.value != fields["expected"]:
                 raise Refuse(Code.CONFLICT, f"{key} was changed at the same time; nothing was done, so try again")
@@ -186,8 +186,8 @@ class ConfigChanges:
         db, rest = self._state.db, dict(fields)
         if kind != DIRECTORY:
             check(kind, fields, self._catalog.level)
-            if self._catalog.level < SEVENTH and needs_level_7(fields):
-                raise Refuse(Code.CONFLICT, not_yet(SEVENTH, self._catalog.level))
+            if self._catalog.level < SAFE_TRASH and needs_level_7(fields):
+                raise Refuse(Code.CONFLICT, not_yet(SAFE_TRASH, self._catalog.level))
             if "groups" in rest:
                 self._set_groups(name, rest.pop("groups"))
             if "grants" in rest:

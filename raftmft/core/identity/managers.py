@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from raftmft.core.command import ELEVENTH, Handler
+from raftmft.core.command import WEB_ACCESS, Handler
 from raftmft.core.identity.access.catalog import Catalog, missing
 from raftmft.core.identity.access.fields import GROUP, USER, Change
 from raftmft.core.identity.access.permissions import session_of
@@ -64,7 +64,7 @@ class Managers:
         if verb != "add":
             self._require(part, name)
         if fields.get("links") and fields["links"] != self._catalog.terms(USER, name).get("links") and (
-                self._catalog.level >= ELEVENTH):
+                self._catalog.level >= WEB_ACCESS):
             raise Refuse(Code.PERMISSION, "this needs the role operator: a manager cannot allow links")
         if (verb == "add" or "groups" in fields) and not _within(part, fields.get("groups", [])):
             raise Refuse(Code.PERMISSION, "a manager's users are in its groups, and in no others: give some of "

@@ -28,7 +28,7 @@ from typing import Any
 
 from raftmft.core.audit.commands import SyslogSet
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import SEVENTH, THIRTEENTH, Command, Handlers
+from raftmft.core.command import CONFINED_LINKS, SAFE_TRASH, Command, Handlers
 from raftmft.core.connections.commands import ConnectionSet
 from raftmft.core.expectations.commands import ExpectationSet
 from raftmft.core.identity.access.fields import Change
@@ -115,7 +115,7 @@ class Plans:
 
     def in_progress(self) -> str | None:
         """Returns the plan that has steps left, if there is one."""
-        if self._settings.level < SEVENTH:
+        if self._settings.level < SAFE_TRASH:
             return None
         row = self._state.db.execute("SELECT plan FROM plans WHERE done < steps AND code = ''").fetchone()
         return None if row is None else str(row[0])
@@ -194,7 +194,7 @@ class Plans:
             self._state.db.execute("DELETE FROM plan_steps")
             self._state.db.execute("UPDATE plans SET code = ?, error = ?, touched_ms = ? WHERE plan = ?",
                                    (str(code), str(refusal), self._state.now_ms, plan))
-            if self._settings.level >= THIRTEENTH:
+            if self._settings.level >= CONFINED_LINKS:
                 self._staging.stage(Stage(plan))
             self._audit.admin(f"changes stopped in step {done + 1} of {steps}: {cause}", actor=actor)
 

@@ -16,7 +16,7 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import NINTH, Handlers
+from raftmft.core.command import FULL_BACKUPS, Handlers
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.fields import FOLDER, USER, Change
 from raftmft.core.identity.commands import TreeRecreate, TreeRestored
@@ -41,7 +41,7 @@ class Lineage(NamedTuple):
 def lineage_of(catalog: Catalog, kind: str, name: str) -> Lineage | None:
     """Returns the lineage of a user or folder, or None if it does not exist. Needs feature level 4."""
     for tree, in catalog.rows(_TREES[kind], name):
-        rows = catalog.level >= NINTH and catalog.rows(
+        rows = catalog.level >= FULL_BACKUPS and catalog.rows(
             "SELECT tree, origin, snapshot, stage FROM restored_trees WHERE tree = ?", tree)
         return Lineage(*rows[0]) if rows else Lineage(tree, tree)
     return None

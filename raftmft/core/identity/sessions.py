@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 from raftmft.core import paging
 from raftmft.core.audit.kinds import CLIENT, PROTOCOL
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import ELEVENTH, TENTH, THIRTEENTH, Handlers
+from raftmft.core.command import CONFINED_LINKS, EXPECTED_FILES, WEB_ACCESS, Handlers
 from raftmft.core.fs.failures import FailureRecords
 from raftmft.core.fs.opens import Opens
 from raftmft.core.fs.uploads import Uploads
@@ -114,12 +114,12 @@ class Sessions:
 
     @property
     def _is_level_10(self) -> bool:
-        return self._profiles.catalog.level >= TENTH
+        return self._profiles.catalog.level >= EXPECTED_FILES
 
     @property
     def _select(self) -> str:
         return _ROW.format(client="s.client" if self._is_level_10 else "''",
-                           protocol="s.protocol" if self._profiles.catalog.level >= ELEVENTH else f"'{SFTP}'")
+                           protocol="s.protocol" if self._profiles.catalog.level >= WEB_ACCESS else f"'{SFTP}'")
 
     def last_login(self, uid: int) -> LastLogin | None:
         """Returns the user's last login, or None if there was none since the cluster reached feature level 10."""
@@ -154,7 +154,7 @@ class Sessions:
 
     def count_by_protocol(self, member: str) -> Counter[str]:
         """Returns the number of live sessions of each protocol on a member."""
-        if self._profiles.catalog.level < ELEVENTH:
+        if self._profiles.catalog.level < WEB_ACCESS:
             return Counter({SFTP: self.count(member)})
         return Counter(dict(self._state.db.execute(
             "SELECT protocol, count(*) FROM sessions WHERE member = ? GROUP BY protocol", (member,))))
@@ -186,7 +186,7 @@ class Sessions:
     def pooled_under_limit(self, user: str, login: Login | None, member: str, most: int) -> Ids:
         """Returns the oldest HTTPS sessions on a member that count toward the limit that the user has reached."""
         message, which, value = self._reached(user, login)
-        if not message or self._profiles.catalog.level < ELEVENTH:
+        if not message or self._profiles.catalog.level < WEB_ACCESS:
             return []
         return [session for session, in self._state.db.execute(
             f"SELECT id FROM sessions {which} AND member = ? AND protocol = ? ORDER BY id LIMIT ?",
@@ -207,7 +207,7 @@ class Sessions:
         if isinstance(login, ProtocolLogin) and login.protocol == HTTPS:
             client = f"{uid} {login.source} {clipped(login.address).rstrip('0123456789')}"
             is_link = login.source.startswith(LINK_SOURCE)
-        has_sources = self._profiles.catalog.level >= ELEVENTH
+        has_sources = self._profiles.catalog.level >= WEB_ACCESS
         for whose, most, which, value in limits[-1:] if is_link else limits:
             if not most or self.count() < most:  # SQLite counts a whole table without reading its rows
                 continue
@@ -243,7 +243,7 @@ class Sessions:
             if detail := self.source_checks[kind](uid, source_id):
                 description = clipped(f"{method} {detail}")
         is_visitor = source.startswith(LINK_SOURCE)
-        if self._profiles.catalog.level >= ELEVENTH and is_visitor != method.startswith(VISITOR_METHOD):
+        if self._profiles.catalog.level >= WEB_ACCESS and is_visitor != method.startswith(VISITOR_METHOD):
             raise Refuse(Code.INVALID, "the method and the source of the login disagree")
         if isinstance(command, FtpLogin):
             transport = FtpTransport(command.is_tls, command.fingerprint, command.common_name)
@@ -388,7 +388,7 @@ class Sessions:
         The member must not serve until nothing is left. A session remains until then, so `has_expired` is true.
         """
         sessions = self._ids_before(member, below_epoch, MAX_EXPIRED_AT_ONCE + 1)
-        if sessions and self._profiles.catalog.level >= THIRTEENTH:
+        if sessions and self._profiles.catalog.level >= CONFINED_LINKS:
             if self._opens.end_some(member, MAX_EXPIRED_AT_ONCE):
                 return True
             if len(sessions) > MAX_EXPIRED_AT_ONCE:
@@ -432,7 +432,7 @@ class Sessions:
 
     def end_by_password(self, uid: int, why: str) -> Ids:
         """Ends a user's HTTPS sessions that stand in for a password check, and returns their ids."""
-        if self._profiles.catalog.level < ELEVENTH:
+        if self._profiles.catalog.level < WEB_ACCESS:
             return []
         rows = self._state.db.execute("SELECT id FROM sessions WHERE uid = ? AND protocol = ? AND source = '' "
                                       "ORDER BY id", (uid, HTTPS)).fetchall()
@@ -451,7 +451,7 @@ class Sessions:
 
     def _end(self, who: Principal, kind: str, outcome: str) -> None:
         self._uploads.end_session(who, is_expired=kind == "session_expired")
-        if self._profiles.catalog.level >= ELEVENTH:
+        if self._profiles.catalog.level >= WEB_ACCESS:
             remember_ending(self._state, who.session)
             self.on_end(who.session)
         self._state.db.execute("DELETE FROM sessions WHERE id = ?", (who.session,))

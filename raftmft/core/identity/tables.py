@@ -2,7 +2,16 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import ELEVENTH, FIRST, FOURTH, NINTH, SEVENTH, TENTH, THIRD, THIRTEENTH
+from raftmft.core.command import (
+    ADMIN_PANEL,
+    BASELINE,
+    CONFINED_LINKS,
+    EXPECTED_FILES,
+    FULL_BACKUPS,
+    SAFE_TRASH,
+    SHARING,
+    WEB_ACCESS,
+)
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_1 = (
@@ -142,21 +151,21 @@ _TOTALS = (
 )
 
 LAYOUTS = {
-    FIRST: Layout(_LEVEL_1, [
+    BASELINE: Layout(_LEVEL_1, [
         Table("host_keys", "line", 3), Table("bans", "network", 4), Table("admin_tokens", "name", 5),
         Table("users", "uid", 10), Table("user_keys", "uid, fingerprint", 11), Table("user_cas", "fingerprint", 12),
         Table("revoked_proofs", "authority, what", 13), Table("totp", "uid", 14), Table("sessions", "id", 15)]),
-    THIRD: Layout(_LEVEL_3, [
+    ADMIN_PANEL: Layout(_LEVEL_3, [
         Table("admins", "name", 1), Table("sign_ins", "ticket", 2), Table("provider", "since", 3)]),
-    FOURTH: Layout(_LEVEL_4, [
+    SHARING: Layout(_LEVEL_4, [
         Table("terms", "kind, name", 1), Table("folders", "id", 2), Table("memberships", "user, of_group", 3),
         Table("grants", "kind, name, at, path", 4), Table("staged", "plan, part", 5),
         Table("guesses", "network, user", 6), Table("offenders", "network", 7)]),
-    SEVENTH: Layout(_LEVEL_7, [Table("plans", "plan", 1), Table("plan_steps", "step", 2)]),
-    NINTH: Layout(_LEVEL_9, [Table("restored_trees", "tree")]),
-    TENTH: Layout(_LEVEL_10, [Table("last_logins", "uid")]),
-    ELEVENTH: Layout((*_LEVEL_11, *_API_KEYS), [
+    SAFE_TRASH: Layout(_LEVEL_7, [Table("plans", "plan", 1), Table("plan_steps", "step", 2)]),
+    FULL_BACKUPS: Layout(_LEVEL_9, [Table("restored_trees", "tree")]),
+    EXPECTED_FILES: Layout(_LEVEL_10, [Table("last_logins", "uid")]),
+    WEB_ACCESS: Layout((*_LEVEL_11, *_API_KEYS), [
         Table("api_keys", "id"),
         Table("ended_sessions", "number")]),
-    THIRTEENTH: Layout((*_BAN_INDEXES, *_TOTALS)),
+    CONFINED_LINKS: Layout((*_BAN_INDEXES, *_TOTALS)),
 }

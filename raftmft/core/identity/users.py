@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import TENTH, Handlers
+from raftmft.core.command import EXPECTED_FILES, Handlers
 from raftmft.core.fs.namespace import DIRECTORY, DIRECTORY_MODE, Namespace
 from raftmft.core.fs.partials import Partials
 from raftmft.core.identity.access.catalog import COLUMNS
@@ -261,7 +261,7 @@ def search_users(db: sqlite3.Connection, level: int, *, contains: str = "", afte
 
     This may read all users, so call it in a thread.
     """
-    order = order_by(sort, ORDERS if level >= TENTH else {**ORDERS, "last_login": "NULL"}, "name")
+    order = order_by(sort, ORDERS if level >= EXPECTED_FILES else {**ORDERS, "last_login": "NULL"}, "name")
     return [name for name, in db.execute(
         f"SELECT name FROM users WHERE name > ? AND instr(lower(name), lower(?)) {order} LIMIT ? OFFSET ?",
         (after, contains, limit, offset))]

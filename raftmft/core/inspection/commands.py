@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import FIFTH, Attrs, Command, Path, Verdict, command
+from raftmft.core.command import AUTOMATION, Attrs, Command, Path, Verdict, command
 from raftmft.core.manifest import Manifest
 
 
-@command(141, FIFTH)
+@command(141, AUTOMATION)
 class ScreenedPublish(Command):
     """A Publish with its verdict. Value: that of Publish, {} if the file is left pending, or {"refused": message}."""
 
@@ -21,7 +21,7 @@ class ScreenedPublish(Command):
     verdict: Verdict
 
 
-@command(142, FIFTH)
+@command(142, AUTOMATION)
 class ScreenedRename(Command):
     """A Rename with the verdict on this `version` of the file. Value: {}, or {"refused": message}."""
 
@@ -33,7 +33,7 @@ class ScreenedRename(Command):
     verdict: Verdict
 
 
-@command(143, FIFTH)
+@command(143, AUTOMATION)
 class HeldVerdict(Command):
     """Reports the inspectors' verdict on a pending file. Value: {}."""
 
@@ -41,7 +41,7 @@ class HeldVerdict(Command):
     verdict: Verdict
 
 
-@command(144, FIFTH)
+@command(144, AUTOMATION)
 class HeldDecide(Command):
     """Publishes a pending file without a verdict, or deletes it, for an administrator. Value: {"id": int}."""
 

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 from typing import Any, NamedTuple
 
-from raftmft.core.command import FIFTH, SEVENTH, Attrs, Path
+from raftmft.core.command import AUTOMATION, SAFE_TRASH, Attrs, Path
 from raftmft.core.fs.attributes import columns_of
 from raftmft.core.fs.commands import Publish
 from raftmft.core.fs.namespace import FILE, Entry, Namespace, entry_of
@@ -162,13 +162,13 @@ class PendingFiles:
 
     def record_uploader(self, number: int, user: str, parent: int, name: bytes) -> None:
         """Stores the user's current groups and mount with a pending file."""
-        if self._settings.level >= SEVENTH:
+        if self._settings.level >= SAFE_TRASH:
             self._rows("UPDATE held SET uploader = ? WHERE id = ?",
                        uploaders.describe(self._namespace, user, parent, name), number)
 
     def removing_user(self, user: str, uid: int) -> None:
         """Before a user is removed, records the uploader of their files that have been pending since before level 7."""
-        if self._settings.level >= SEVENTH:
+        if self._settings.level >= SAFE_TRASH:
             for number, parent, name in self._rows(
                     "SELECT id, parent, name FROM held CROSS JOIN inodes USING (id) WHERE uploader = '' AND gid = ? "
                     "AND EXISTS (SELECT 1 FROM inodes WHERE id = held.parent)", uid):
@@ -194,11 +194,12 @@ class PendingFiles:
         self.on_drop(row.session)
 
     def _uploader(self, row: PendingFile) -> str:
-        rows = self._rows("SELECT uploader FROM held WHERE id = ?", row.id) if self._settings.level >= SEVENTH else []
+        rows = self._rows("SELECT uploader FROM held WHERE id = ?",
+                          row.id) if self._settings.level >= SAFE_TRASH else []
         return str(rows[0][0]) if rows else ""
 
     def _one(self, where: str, *values: Any) -> PendingFile | None:
         return next((PendingFile(*row) for row in self._rows(f"{_SELECT} WHERE {where} LIMIT 1", *values)), None)
 
     def _rows(self, query: str, *values: Any) -> list[Any]:
-        return self._state.db.execute(query, values).fetchall() if self._settings.level >= FIFTH else []
+        return self._state.db.execute(query, values).fetchall() if self._settings.level >= AUTOMATION else []

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import FIFTH, SEVENTH, SIXTH
+from raftmft.core.command import AUTOMATION, EVENT_ORDER, SAFE_TRASH
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_5 = (
@@ -23,7 +23,7 @@ _LEVEL_7 = (
 )
 
 LAYOUTS = {
-    FIFTH: Layout(_LEVEL_5, [Table("held", "id", 17)]),
-    SIXTH: Layout(_LEVEL_6),
-    SEVENTH: Layout(_LEVEL_7),
+    AUTOMATION: Layout(_LEVEL_5, [Table("held", "id", 17)]),
+    EVENT_ORDER: Layout(_LEVEL_6),
+    SAFE_TRASH: Layout(_LEVEL_7),
 }

@@ -13,7 +13,7 @@ from typing import Any
 
 from raftmft.core.audit.kinds import UPLOAD_FAILED, Failure
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import TENTH, Handler, Handlers, Verdict
+from raftmft.core.command import EXPECTED_FILES, Handler, Handlers, Verdict
 from raftmft.core.fs.commands import Publish
 from raftmft.core.fs.namespace import FILE, FILE_MODE, Namespace
 from raftmft.core.fs.partials import Partials
@@ -237,7 +237,7 @@ class Inspection:
 
     def _record_failure(self, principal: Principal, case: Case, verdict: Verdict) -> None:
         """Records the refusal of a pending file as a failed upload. No worker reports it, as no client was waiting."""
-        if self._settings.level >= TENTH:
+        if self._settings.level >= EXPECTED_FILES:
             facts = case.facts
             self._audit.record(UPLOAD_FAILED, user=principal.user, path=facts["path"], member=principal.member,
                                address=principal.address, target=facts["file"] if facts["folder"] else None,

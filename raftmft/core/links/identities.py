@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftmft.core.command import THIRTEENTH, Handlers
+from raftmft.core.command import CONFINED_LINKS, Handlers
 from raftmft.core.identity.access.permissions import Principal, session_of
 from raftmft.core.identity.commands import VisitorLogin
 from raftmft.core.identity.credentials.bans import parse_host
@@ -36,7 +36,7 @@ class Identities:
     @property
     def is_on(self) -> bool:
         """Whether the cluster is at feature level 13 or above."""
-        return self._settings.level >= THIRTEENTH
+        return self._settings.level >= CONFINED_LINKS
 
     def of_session(self, session: int) -> str:
         """Returns the visitor of a live or recently ended session, or "" if it did not begin with VisitorLogin."""

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.kinds import SHARE_LINK
-from raftmft.core.command import ELEVENTH, THIRTEENTH, Path
+from raftmft.core.command import CONFINED_LINKS, WEB_ACCESS, Path
 from raftmft.core.fs.namespace import DIRECTORY, Namespace, Resolved
 from raftmft.core.identity.access.fields import REQUEST, SHARE, moment_ms
 from raftmft.core.identity.access.rights import LIST, READ, WRITE
@@ -109,7 +109,7 @@ class ShareLinkRecords:
 
     def select(self, condition: str, *values: Any) -> Iterator[ShareLink]:
         """Yields the links that match an SQL condition."""
-        if self._settings.level >= ELEVENTH:
+        if self._settings.level >= WEB_ACCESS:
             for row in self._state.db.execute(f"{_SELECT} WHERE {condition}", values):
                 fields = list(row)
                 fields[5] = tuple(name for name in row[5].split(b"/") if name)
@@ -119,7 +119,7 @@ class ShareLinkRecords:
 
     def shares(self, directory: int) -> bool:
         """Returns whether a share link names the directory or one above it. It is False below feature level 13."""
-        if not self._state.cache.may_have_rows["share_links"] or self._settings.level < THIRTEENTH:
+        if not self._state.cache.may_have_rows["share_links"] or self._settings.level < CONFINED_LINKS:
             return False
         return self._state.db.execute(
             "WITH RECURSIVE above(id) AS (SELECT ? UNION SELECT parent FROM above JOIN dentries ON inode = above.id) "
@@ -167,7 +167,7 @@ class ShareLinkRecords:
 
     def is_temporary(self, found: Resolved) -> bool:
         """Returns whether something is a file that no link shares, because its name is temporary."""
-        return (self._settings.level >= THIRTEENTH and found.kind != DIRECTORY
+        return (self._settings.level >= CONFINED_LINKS and found.kind != DIRECTORY
                 and has_temporary_name(self._namespace, found.parent, found.name))
 
     def status(self, link: ShareLink, now_ms: int) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import ELEVENTH, THIRTEENTH
+from raftmft.core.command import CONFINED_LINKS, WEB_ACCESS
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_11 = (
@@ -49,8 +49,8 @@ _LEVEL_13 = (
 )
 
 LAYOUTS = {
-    ELEVENTH: Layout(_LEVEL_11, [
+    WEB_ACCESS: Layout(_LEVEL_11, [
         Table("share_links", "id"), Table("share_link_downloads", "id"), Table("share_link_codes", "link, email"),
         Table("share_link_mail", "uid")]),
-    THIRTEENTH: Layout(_LEVEL_13, [Table("visitor_sessions", "session"), Table("visitor_uploads", "id")]),
+    CONFINED_LINKS: Layout(_LEVEL_13, [Table("visitor_sessions", "session"), Table("visitor_uploads", "id")]),
 }

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import FIRST, Command, command
+from raftmft.core.command import BASELINE, Command, command
 
 
-@command(1, FIRST)
+@command(1, BASELINE)
 class NoOp(Command):
     """Changes nothing, and may be proposed without an id. Used as a read barrier and in benchmarks. Value: {}."""
 
     payload: bytes = b""
 
 
-@command(60, FIRST)
+@command(60, BASELINE)
 class ConfigSet(Command):
     """Sets a cluster option (core/options.py), or resets it if `value` is "". Value: {"value": the new value}."""
 

@@ -17,7 +17,7 @@ import sqlite3
 from contextlib import closing, suppress
 
 from raftmft.core import levels
-from raftmft.core.levels import FIRST, LEVEL, Features
+from raftmft.core.levels import BASELINE, LEVEL, Features
 from raftmft.core.sqlite_errors import Cause, cause_of, describe
 from raftmft.errors import CorruptFile, ProgramTooOld, RaftmftError
 
@@ -203,7 +203,7 @@ def _check(path: str, application: int, version: int) -> None:
 
 def _level(db: sqlite3.Connection) -> int:
     row = db.execute("SELECT value FROM settings WHERE key = ?", (LEVEL,)).fetchone()
-    return FIRST if row is None else int(row[0])
+    return BASELINE if row is None else int(row[0])
 
 
 def _check_level(path: str, db: sqlite3.Connection, known: Features) -> None:

@@ -385,7 +385,7 @@ class Machine:
             state.save_audit()  # on a member that is catching up, the packed records may be from this batch
         half = POINT_EVERY // 2
         if ((entry.index + half) // POINT_EVERY > (state.index + half) // POINT_EVERY
-                and self.settings.level >= levels.THIRTEENTH):
+                and self.settings.level >= levels.CONFINED_LINKS):
             self._outcomes.save()  # the cursors must not depend on how entries are batched
             self._end_series()
             advance_slices(self._db, self.tables)
@@ -493,19 +493,19 @@ class Machine:
         """Removes a bounded number of expired rows. If more remain, it runs again with the next entry."""
         def sweep() -> bool:
             more = [self.partials.expire(), self.opens.sweep(), self.admission.sweep(), self.bans.sweep()]
-            if self.settings.level >= levels.FOURTH:
+            if self.settings.level >= levels.SHARING:
                 more += [self.brute_force.sweep(), self._staging.sweep(), self.events.sweep()]
-            if self.settings.level >= levels.SIXTH:
+            if self.settings.level >= levels.EVENT_ORDER:
                 more += [self.namespace.fresh.sweep(), self.opens.downloads.sweep()]
-            if self.settings.level >= levels.SEVENTH:
+            if self.settings.level >= levels.SAFE_TRASH:
                 more += [self.plans.sweep(), self.namespace.directories.scan()]
-            if self.settings.level >= levels.NINTH:
+            if self.settings.level >= levels.FULL_BACKUPS:
                 more.append(self.namespace.gate.history.sweep())
-            if self.settings.level >= levels.ELEVENTH:
+            if self.settings.level >= levels.WEB_ACCESS:
                 more.append(self.resumable.expire())
-            if self.settings.level >= levels.ELEVENTH:
+            if self.settings.level >= levels.WEB_ACCESS:
                 more.append(self.share_links.registry.sweep())
-            if self.settings.level >= levels.TWELFTH:
+            if self.settings.level >= levels.PULL_JOBS:
                 more.append(self._pulls.records.sweep())
             more += [self.namespace.symlinks.scan(), self.namespace.fresh.blocks.sweep()]
             more.append(self.namespace.sent_names.sweep())

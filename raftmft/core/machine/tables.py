@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import FIRST, THIRTEENTH
+from raftmft.core.command import BASELINE, CONFINED_LINKS
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_1 = (
@@ -28,7 +28,7 @@ _LEVEL_13 = (
 )
 
 LAYOUTS = {
-    FIRST: Layout(_LEVEL_1, [
+    BASELINE: Layout(_LEVEL_1, [
         Table("clock", "one", 1), Table("settings", "key", 2), Table("outcomes", "member, seq", 9)]),
-    THIRTEENTH: Layout(_LEVEL_13, [Table("digest_cursors", "name"), Table("lookups", "kind, scope, prefix, name")]),
+    CONFINED_LINKS: Layout(_LEVEL_13, [Table("digest_cursors", "name"), Table("lookups", "kind, scope, prefix, name")]),
 }

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import TWELFTH, Handlers
+from raftmft.core.command import PULL_JOBS, Handlers
 from raftmft.core.members.commands import CertAdd, CertRetire, CertRevoke, KeyRotate
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
@@ -142,7 +142,7 @@ class Certificates:
         The request of a process that was killed can be committed after that of its successor, so the host may be using
         an earlier certificate. They are all for the same key, and the member retires the unused ones once it runs.
         """
-        kept = MAX_EARLIER if self._settings.level >= TWELFTH else 0
+        kept = MAX_EARLIER if self._settings.level >= PULL_JOBS else 0
         self._state.db.execute(
             "DELETE FROM certificates WHERE member = ?1 AND fingerprint NOT IN (SELECT fingerprint FROM certificates "
             "WHERE member = ?1 ORDER BY added_ms DESC, fingerprint LIMIT ?2)", (member, kept))

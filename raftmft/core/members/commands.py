@@ -2,10 +2,19 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import FIFTH, FIRST, NINTH, SECOND, THIRTEENTH, Command, MemberSpec, command
+from raftmft.core.command import (
+    AUTOMATION,
+    BASELINE,
+    CONFINED_LINKS,
+    ENCRYPTION,
+    FULL_BACKUPS,
+    Command,
+    MemberSpec,
+    command,
+)
 
 
-@command(2, FIRST)
+@command(2, BASELINE)
 class Bootstrap(Command):
     """Creates the cluster, or is rejected with EXISTS. The secrets are sealed with the cluster key. Value: {}."""
 
@@ -18,7 +27,7 @@ class Bootstrap(Command):
     replicas: int = 3
 
 
-@command(70, FIRST)
+@command(70, BASELINE)
 class Refound(Command):
     """Makes `member` the only member of the cluster, under a new `cluster_id`.
 
@@ -41,7 +50,7 @@ class Refound(Command):
     sealed_vault: bytes = b""
 
 
-@command(210, NINTH)
+@command(210, FULL_BACKUPS)
 class ClusterPause(Command):
     """Pauses a restored cluster (core/pause.py). Like Refound, it is written directly into the journal.
 
@@ -55,7 +64,7 @@ class ClusterPause(Command):
     backup_index: int
 
 
-@command(211, NINTH)
+@command(211, FULL_BACKUPS)
 class ClusterResume(Command):
     """Ends the pause, or is rejected with CONFLICT if there is none.
 
@@ -71,7 +80,7 @@ class ClusterResume(Command):
     actor: str = ""
 
 
-@command(3, FIRST)
+@command(3, BASELINE)
 class MemberBoot(Command):
     """Starts a new boot epoch for a member whose process has started, and ends its sessions from earlier epochs.
 
@@ -84,10 +93,10 @@ class MemberBoot(Command):
     member: str
     nonce: bytes
     version: str
-    supports: int = FIRST
+    supports: int = BASELINE
 
 
-@command(15, FIRST)
+@command(15, BASELINE)
 class FeatureRaise(Command):
     """Raises the feature level (core/levels.py) to `level`, starting with the next entry.
 
@@ -98,7 +107,7 @@ class FeatureRaise(Command):
     level: int
 
 
-@command(4, FIRST)
+@command(4, BASELINE)
 class ExpireMember(Command):
     """Ends the boot `epoch` of a member that the leader has declared dead.
 
@@ -110,7 +119,7 @@ class ExpireMember(Command):
     epoch: int
 
 
-@command(5, FIRST)
+@command(5, BASELINE)
 class MemberAdmit(Command):
     """Adds a host that presented a join token to the cluster, as a learner that stores no chunks yet.
 
@@ -126,11 +135,11 @@ class MemberAdmit(Command):
     member: MemberSpec
     not_after_ms: int
     version: str = ""
-    supports: int = FIRST
+    supports: int = BASELINE
     replaces: str = ""
 
 
-@command(17, SECOND)
+@command(17, ENCRYPTION)
 class MemberReturn(Command):
     """Replaces `member`, which has lost its Raft log, with a learner that has the same name and a new id.
 
@@ -149,14 +158,14 @@ class MemberReturn(Command):
     supports: int
 
 
-@command(6, FIRST)
+@command(6, BASELINE)
 class MemberReady(Command):
     """Records that `member` has caught up with the log, which includes it in chunk placement. Value: {}."""
 
     member: str
 
 
-@command(7, FIRST)
+@command(7, BASELINE)
 class MemberSet(Command):
     """Changes the fields that are not None. The mode "undrain" restores the mode from before draining. Value: {}."""
 
@@ -170,7 +179,7 @@ class MemberSet(Command):
     actor: str = ""
 
 
-@command(16, SECOND)
+@command(16, ENCRYPTION)
 class MemberZone(Command):
     """Sets the zone of `member`, or clears it if `zone` is "".
 
@@ -184,7 +193,7 @@ class MemberZone(Command):
     actor: str = ""
 
 
-@command(8, FIRST)
+@command(8, BASELINE)
 class MemberRemove(Command):
     """Removes `member`, revokes its certificates, ends its sessions, and marks a key rotation as owed. Value: {}."""
 
@@ -192,14 +201,14 @@ class MemberRemove(Command):
     actor: str = ""
 
 
-@command(140, FIFTH)
+@command(140, AUTOMATION)
 class MemberWrites(Command):
     """Registers the member as a writer (writers.py) for its current boot epoch. Value: {}."""
 
     member: str
 
 
-@command(9, FIRST)
+@command(9, BASELINE)
 class KeyRotate(Command):
     """Replaces the cluster key `base` with `key`, and stores the secrets that are sealed with the new key. Value: {}.
 
@@ -221,7 +230,7 @@ class KeyRotate(Command):
     sealed_vault: bytes = b""
 
 
-@command(224, NINTH)
+@command(224, FULL_BACKUPS)
 class KeyExported(Command):
     """Records that the cluster keys with these names were exported from the member's data directory. Value: {}."""
 
@@ -230,7 +239,7 @@ class KeyExported(Command):
     made_ms: int
 
 
-@command(50, FIRST)
+@command(50, BASELINE)
 class TokenCreate(Command):
     """Creates a single-use join token that is valid for `ttl_ms` of the state's time.
 
@@ -243,7 +252,7 @@ class TokenCreate(Command):
     actor: str = ""
 
 
-@command(52, FIRST)
+@command(52, BASELINE)
 class CertAdd(Command):
     """Lists an additional certificate for a member. Repeating it changes nothing. Value: {}."""
 
@@ -252,7 +261,7 @@ class CertAdd(Command):
     not_after_ms: int
 
 
-@command(53, FIRST)
+@command(53, BASELINE)
 class CertRetire(Command):
     """Retires a certificate that its member has stopped using. Value: {}."""
 
@@ -260,7 +269,7 @@ class CertRetire(Command):
     fingerprint: str
 
 
-@command(54, FIRST)
+@command(54, BASELINE)
 class CertRevoke(Command):
     """Revokes a certificate. If it was listed, a rotation of the cluster key is owed. Value: {"member": id}."""
 
@@ -268,7 +277,7 @@ class CertRevoke(Command):
     actor: str = ""
 
 
-@command(390, THIRTEENTH)
+@command(390, CONFINED_LINKS)
 class AuthorityRotate(Command):
     """Replaces the CA whose PEM certificate is `base`, and deletes all join tokens (authorities.py). Value: {}.
 
@@ -287,7 +296,7 @@ class AuthorityRotate(Command):
     actor: str = ""
 
 
-@command(391, THIRTEENTH)
+@command(391, CONFINED_LINKS)
 class AuthorityAdopt(Command):
     """Reports that the member has moved to the CA with this PEM `certificate`. Ignored for a former CA. Value: {}."""
 
@@ -295,7 +304,7 @@ class AuthorityAdopt(Command):
     certificate: str
 
 
-@command(392, THIRTEENTH)
+@command(392, CONFINED_LINKS)
 class AuthorityFinish(Command):
     """Ends the overlap in which clients see a former CA. Value: {}."""
 

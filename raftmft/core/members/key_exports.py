@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import NINTH, Handlers
+from raftmft.core.command import FULL_BACKUPS, Handlers
 from raftmft.core.members.certificates import MAX_TIME_MS
 from raftmft.core.members.commands import KeyExported
 from raftmft.core.outcome import Code
@@ -30,7 +30,7 @@ def export_state(settings: Settings) -> str:
     """
     if exported_ms(settings):
         return CURRENT if _has_current_key(settings) and not settings.owes_rotation else OUTDATED
-    return UNKNOWN if settings.level < NINTH or settings.get(_UNRECORDED, 0) else NONE
+    return UNKNOWN if settings.level < FULL_BACKUPS or settings.get(_UNRECORDED, 0) else NONE
 
 
 def exported_ms(settings: Settings) -> int:

@@ -13,7 +13,7 @@ from typing import Any
 from raftmft.core.audit.log import AuditWriter
 from raftmft.core.command import Handlers, MemberSpec
 from raftmft.core.identity.sessions import Sessions
-from raftmft.core.levels import SECOND, too_old
+from raftmft.core.levels import ENCRYPTION, too_old
 from raftmft.core.members.certificates import Certificates
 from raftmft.core.members.commands import (
     Bootstrap,
@@ -267,7 +267,7 @@ class Members:
     # --- helpers -------------------------------------------------------------------------------------------------
     def _select(self) -> str:
         """Returns the SELECT statement for a MemberRow. At feature level 1, the table has no zone column."""
-        zone = "ifnull(zone, ''), zone IS NOT NULL" if self._settings.level >= SECOND else "'', 0"
+        zone = "ifnull(zone, ''), zone IS NOT NULL" if self._settings.level >= ENCRYPTION else "'', 0"
         return f"SELECT {_COLUMNS}, epoch, version, joined, supports, {zone} FROM members"
 
     def _known(self, member: str) -> MemberRow:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import FIFTH, FIRST, NINTH, SECOND, THIRTEENTH
+from raftmft.core.command import AUTOMATION, BASELINE, CONFINED_LINKS, ENCRYPTION, FULL_BACKUPS
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_1 = (
@@ -44,10 +44,10 @@ _LEVEL_13 = tuple(
     for option, value in (("raft.max_voters", "0"), ("ftp.routing", "off")))
 
 LAYOUTS = {
-    FIRST: Layout(_LEVEL_1, [
+    BASELINE: Layout(_LEVEL_1, [
         Table("members", "id", 6), Table("certificates", "fingerprint", 7), Table("tokens", "token", 8)]),
-    SECOND: Layout(_LEVEL_2),
-    FIFTH: Layout(_LEVEL_5, [Table("writers", "id", 16)]),
-    NINTH: Layout(_LEVEL_9),
-    THIRTEENTH: Layout(_LEVEL_13),
+    ENCRYPTION: Layout(_LEVEL_2),
+    AUTOMATION: Layout(_LEVEL_5, [Table("writers", "id", 16)]),
+    FULL_BACKUPS: Layout(_LEVEL_9),
+    CONFINED_LINKS: Layout(_LEVEL_13),
 }

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftmft.core.command import FIFTH, Handlers
+from raftmft.core.command import AUTOMATION, Handlers
 from raftmft.core.members.commands import MemberWrites
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
@@ -24,7 +24,7 @@ class Writers:
 
     def has(self, member: str) -> bool:
         """Returns whether the member is a writer in its current boot epoch."""
-        return self._settings.level >= FIFTH and self._state.db.execute(
+        return self._settings.level >= AUTOMATION and self._state.db.execute(
             "SELECT 1 FROM writers JOIN members USING (id, epoch) WHERE id = ?", (member,)).fetchone() is not None
 
     def add(self, command: MemberWrites) -> dict[str, Any]:

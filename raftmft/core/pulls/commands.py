@@ -5,10 +5,10 @@ A command with `run` and `attempt` is rejected unless that attempt is the curren
 
 from __future__ import annotations
 
-from raftmft.core.command import TWELFTH, Command, command
+from raftmft.core.command import PULL_JOBS, Command, command
 
 
-@command(360, TWELFTH)
+@command(360, PULL_JOBS)
 class PullJobSet(Command):
     """Adds a job if `base` is 0, and otherwise replaces the settings of the job whose version is `base`.
 
@@ -25,7 +25,7 @@ class PullJobSet(Command):
     location: str = ""
 
 
-@command(361, TWELFTH)
+@command(361, PULL_JOBS)
 class PullJobRemove(Command):
     """Removes a job with its runs, its records and its partial uploads. Value: {}."""
 
@@ -33,7 +33,7 @@ class PullJobRemove(Command):
     actor: str = ""
 
 
-@command(362, TWELFTH)
+@command(362, PULL_JOBS)
 class PullBegin(Command):
     """Starts a run on `member`, unless the job has one. Value: {"run": its id}.
 
@@ -47,7 +47,7 @@ class PullBegin(Command):
     actor: str = ""
 
 
-@command(363, TWELFTH)
+@command(363, PULL_JOBS)
 class PullAssign(Command):
     """Ends an attempt whose member is gone or draining, and begins the next one on `member`. Value: {}."""
 
@@ -56,7 +56,7 @@ class PullAssign(Command):
     member: str
 
 
-@command(364, TWELFTH)
+@command(364, PULL_JOBS)
 class PullEnd(Command):
     """Ends a run, which has failed if there is an `error`. Value: {}.
 
@@ -70,7 +70,7 @@ class PullEnd(Command):
     wants_retry: bool = False
 
 
-@command(365, TWELFTH)
+@command(365, PULL_JOBS)
 class PullCancel(Command):
     """Cancels the job's run. Value: {"run": its id, or 0 if there was none}."""
 
@@ -78,7 +78,7 @@ class PullCancel(Command):
     actor: str = ""
 
 
-@command(366, TWELFTH)
+@command(366, PULL_JOBS)
 class PullForget(Command):
     """Deletes the job's records of a remote path, so that the file is fetched again.
 
@@ -90,7 +90,7 @@ class PullForget(Command):
     actor: str = ""
 
 
-@command(367, TWELFTH)
+@command(367, PULL_JOBS)
 class PullLogin(Command):
     """Begins the session in which an attempt stores its files, and ends its previous one. `address` is the server's.
 
@@ -102,7 +102,7 @@ class PullLogin(Command):
     address: str
 
 
-@command(368, TWELFTH)
+@command(368, PULL_JOBS)
 class PullNote(Command):
     """Records why a file was not taken or, if `state` is TAKEN, why it is still on the server. Value: {}.
 
@@ -118,7 +118,7 @@ class PullNote(Command):
     max_pause_ms: int = 0
 
 
-@command(369, TWELFTH)
+@command(369, PULL_JOBS)
 class PullMark(Command):
     """Records the same fact, a Mark (files.py), about the files or markers that have these keys. Value: {}."""
 

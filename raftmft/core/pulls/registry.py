@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftmft.core.command import THIRTEENTH, Handlers
+from raftmft.core.command import CONFINED_LINKS, Handlers
 from raftmft.core.connections.registry import Connections
 from raftmft.core.identity.access.profiles import Profiles
 from raftmft.core.identity.sessions import Sessions
@@ -112,7 +112,7 @@ class PullJobs:
             raise Refuse(Code.INVALID, NAME_RULE)
         if self._store.job(name) is not None:
             raise Refuse(Code.EXISTS, f"the job {name} exists; change it with raftmft job set")
-        limit = MAX_JOBS if self._settings.level >= THIRTEENTH else MAX_JOBS_BELOW_13
+        limit = MAX_JOBS if self._settings.level >= CONFINED_LINKS else MAX_JOBS_BELOW_13
         if self._store.rows("SELECT count(*) FROM pull_jobs")[0][0] >= limit:
             raise Refuse(Code.LIMIT, f"a cluster can have at most {limit} jobs; remove one first")
 

@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from raftmft.core.command import TWELFTH
+from raftmft.core.command import PULL_JOBS
 from raftmft.core.identity.access.fields import moment_ms
 from raftmft.core.lookups import Key, Lookup, key_of
 from raftmft.core.outcome import Code
@@ -34,7 +34,7 @@ class PullStore:
 
     def rows(self, sql: str, *values: object) -> list[tuple[Any, ...]]:
         """Runs a statement, unless the tables do not exist yet."""
-        return self._state.db.execute(sql, values).fetchall() if self._settings.level >= TWELFTH else []
+        return self._state.db.execute(sql, values).fetchall() if self._settings.level >= PULL_JOBS else []
 
     # --- jobs ------------------------------------------------------------------------------------
     def jobs(self) -> list[Job]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import THIRTEENTH, TWELFTH
+from raftmft.core.command import CONFINED_LINKS, PULL_JOBS
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_12 = (
@@ -47,7 +47,7 @@ _LEVEL_12 = (
         WHERE number = old.id AND state = 'held'; END""",
 )
 
-LAYOUTS = {TWELFTH: Layout(_LEVEL_12, [Table("pull_jobs", "id"), Table("pull_runs", "id"),
+LAYOUTS = {PULL_JOBS: Layout(_LEVEL_12, [Table("pull_jobs", "id"), Table("pull_runs", "id"),
                                        Table("pull_files", "job, key")]),
-           THIRTEENTH: Layout(["CREATE INDEX pull_jobs_by_version ON pull_jobs (version)",
+           CONFINED_LINKS: Layout(["CREATE INDEX pull_jobs_by_version ON pull_jobs (version)",
                                "CREATE INDEX pull_runs_by_end ON pull_runs (ended_ms)"])}

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any
 
 from raftmft.core.audit.kinds import PULL, PullOrigin
-from raftmft.core.command import THIRTEENTH, TWELFTH, Handlers, Path
+from raftmft.core.command import CONFINED_LINKS, PULL_JOBS, Handlers, Path
 from raftmft.core.fs.commands import Mkdir, Publish, ResumableCreate, ResumablePut, ResumableSpec
 from raftmft.core.fs.namespace import LINK, Resolved
 from raftmft.core.fs.resumable_store import Owner, ResumableStore
@@ -53,7 +53,7 @@ class PullUploads:
 
     def _job_of(self, session: int) -> Job | None:
         """Returns the job whose session this is, or None for any other session."""
-        if self._settings.level < TWELFTH or not self._state.cache.may_have_rows["pull_jobs"]:
+        if self._settings.level < PULL_JOBS or not self._state.cache.may_have_rows["pull_jobs"]:
             return None
         rows = self._store.rows(f"SELECT source FROM sessions WHERE id = ? AND source GLOB '{SOURCE_KIND}:*'", session)
         return self._store.job_by_id(int(rows[0][0].partition(":")[2])) if rows else None
@@ -75,7 +75,7 @@ class PullUploads:
         elif row is not None:
             self._resumables.touch(row, name=resolved.name, metadata=spec.metadata)
         value = self._inner[ResumableCreate](replace(command, spec=spec))
-        if self._settings.level >= THIRTEENTH and (row := self._resumables.get(owner, spec.key)) is not None:
+        if self._settings.level >= CONFINED_LINKS and (row := self._resumables.get(owner, spec.key)) is not None:
             self._resumables.touch(row, length=None)
             return value | {"length": None}
         return value
@@ -85,7 +85,7 @@ class PullUploads:
             return self._inner[ResumablePut](command)
         who, file = session_of(self._state, command.session), decoded(command.spec.metadata)
         spec, resolved = self._admit(job, who, file)
-        if self._settings.level >= THIRTEENTH:
+        if self._settings.level >= CONFINED_LINKS:
             spec = replace(spec, length=command.manifest.size)
         value = self._inner[ResumablePut](replace(command, spec=spec))
         self._record(job, who, file, (resolved.parent, resolved.name), command)
@@ -103,7 +103,7 @@ class PullUploads:
         if job.settings.if_exists == RENAME and not self._is_free(upload.parent, name):
             name = self._free_name(who, upload.parent, file.name)
             self._resumables.touch(row, name=name)
-        if self._settings.level >= THIRTEENTH and row.length is None and command.manifest.size >= row.size:
+        if self._settings.level >= CONFINED_LINKS and row.length is None and command.manifest.size >= row.size:
             self._resumables.touch(row, name=name, length=command.manifest.size)
         publish = partial(self._inner[type(command)], command)
         value = self._renaming.publish_as(upload, name, [file.name], publish)

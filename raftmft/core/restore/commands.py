@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import NINTH, Command, command
+from raftmft.core.command import FULL_BACKUPS, Command, command
 
 
-@command(213, NINTH)
+@command(213, FULL_BACKUPS)
 class RestoreBegin(Command):
     """Makes a snapshot of a backup the source of content that no member stores. It replaces an earlier source.
 
@@ -24,7 +24,7 @@ class RestoreBegin(Command):
     on_demand: bool = False
 
 
-@command(214, NINTH)
+@command(214, FULL_BACKUPS)
 class RestoreEnd(Command):
     """Ends the copy, because the members store their shares under the placement epoch `placement`.
 
@@ -36,7 +36,7 @@ class RestoreEnd(Command):
     examples: str = ""
 
 
-@command(215, NINTH)
+@command(215, FULL_BACKUPS)
 class RestoreAbandon(Command):
     """Ends the copy although content may still be only in the backup."""
 

@@ -6,11 +6,11 @@ has approved.
 
 from __future__ import annotations
 
-from raftmft.core.command import FIFTH, NINTH, SEVENTH, THIRTEENTH, Command, Verdict, command
+from raftmft.core.command import AUTOMATION, CONFINED_LINKS, FULL_BACKUPS, SAFE_TRASH, Command, Verdict, command
 from raftmft.core.manifest import Manifest
 
 
-@command(150, FIFTH)
+@command(150, AUTOMATION)
 class RetentionSet(Command):
     """Changes the policy of a home or folder. None leaves a setting unchanged, and 0 or "" turns it off."""
 
@@ -24,7 +24,7 @@ class RetentionSet(Command):
     actor: str = ""
 
 
-@command(151, FIFTH)
+@command(151, AUTOMATION)
 class RetentionTick(Command):
     """Advances the retention clock and finds the trees in which work is due.
 
@@ -35,7 +35,7 @@ class RetentionTick(Command):
     most: int = 100
 
 
-@command(415, THIRTEENTH)
+@command(415, CONFINED_LINKS)
 class RetentionCheck(Command):
     """Replaces RetentionTick, which visits every tree. Advances the retention clock and examines up to 100 trees.
 
@@ -46,14 +46,14 @@ class RetentionCheck(Command):
     trees: tuple[int, ...]
 
 
-@command(152, FIFTH)
+@command(152, AUTOMATION)
 class RetentionStep(Command):
     """Performs a bounded part of the work that is due in a tree. Value: {}."""
 
     tree: int
 
 
-@command(153, FIFTH)
+@command(153, AUTOMATION)
 class HoldAdd(Command):
     """Places a legal hold on a file, or on a directory and everything that is in it or is added later. Value: {}."""
 
@@ -63,7 +63,7 @@ class HoldAdd(Command):
     actor: str = ""
 
 
-@command(154, FIFTH)
+@command(154, AUTOMATION)
 class HoldRelease(Command):
     """Requests or approves the release of a legal hold, as one keeper."""
 
@@ -71,7 +71,7 @@ class HoldRelease(Command):
     actor: str = ""
 
 
-@command(155, FIFTH)
+@command(155, AUTOMATION)
 class KeepersSet(Command):
     """Replaces the list of keepers. Accounts are given by name, and admin tokens as "token:NAME"."""
 
@@ -79,7 +79,7 @@ class KeepersSet(Command):
     actor: str = ""
 
 
-@command(156, FIFTH)
+@command(156, AUTOMATION)
 class RequestCancel(Command):
     """Cancels a request that is waiting for a second keeper. Value: {}."""
 
@@ -87,7 +87,7 @@ class RequestCancel(Command):
     actor: str = ""
 
 
-@command(157, FIFTH)
+@command(157, AUTOMATION)
 class FileRestore(Command):
     """Publishes kept content of a path again: `version`, or the latest if that is 0. Value: {"path", "version"}."""
 
@@ -98,7 +98,7 @@ class FileRestore(Command):
     actor: str = ""
 
 
-@command(182, SEVENTH)
+@command(182, SAFE_TRASH)
 class TrashEvict(Command):
     """Purges these versions from a tree's trash early, as long as the tree exceeds its size limit. Value: {}."""
 
@@ -106,7 +106,7 @@ class TrashEvict(Command):
     versions: tuple[int, ...]
 
 
-@command(216, NINTH)
+@command(216, FULL_BACKUPS)
 class RestoreRecord(Command):
     """Audits the start or the end of a restore to a point in time. Value: {}.
 
@@ -119,7 +119,7 @@ class RestoreRecord(Command):
     actor: str = ""
 
 
-@command(217, NINTH)
+@command(217, FULL_BACKUPS)
 class RestorePut(Command):
     """Puts a file, directory or link at `path`, in place of `inode` at `inode_version`, or of nothing if that is 0.
 
@@ -150,7 +150,7 @@ class RestorePut(Command):
     actor: str = ""
 
 
-@command(218, NINTH)
+@command(218, FULL_BACKUPS)
 class RestoreRemove(Command):
     """Removes a file, link or empty directory, if it still is `inode` at `inode_version`. Value: {}.
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sqlite3
 from dataclasses import dataclass
 
-from raftmft.core.command import FIFTH, SEVENTH
+from raftmft.core.command import AUTOMATION, SAFE_TRASH
 from raftmft.core.retention import eviction
 from raftmft.core.retention.commands import RetentionSet
 from raftmft.core.retention.enforcement.policies import MAX_GAP_MS, OFF, RESTORABLE_MS, Policies, Policy
@@ -62,7 +62,7 @@ def forecast(reader: sqlite3.Connection, command: RetentionSet, now_ms: int) -> 
     state = State(reader)
     settings = Settings(state)
     name = command.path.strip("/")
-    if settings.level < FIFTH or (row := reader.execute(
+    if settings.level < AUTOMATION or (row := reader.execute(
             "SELECT uid FROM users WHERE name = ?1 UNION ALL SELECT id FROM folders WHERE ':' || name = ?1",
             (name,)).fetchone()) is None:
         return Forecast()
@@ -75,10 +75,10 @@ def forecast(reader: sqlite3.Connection, command: RetentionSet, now_ms: int) -> 
     purged = {} if new.holds else dict(reader.execute(
         _PURGED, {"tree": new.tree, "versions": new.versions, "oldest": clock_ms - new.trash_ms}))
     if not new.holds and 0 < new.max_kept_bytes < new.kept_bytes - sum(purged.values()):
-        purged |= (eviction.choose(reader, new.tree, new.max_kept_bytes, clock_ms) if settings.level >= SEVENTH else
+        purged |= (eviction.choose(reader, new.tree, new.max_kept_bytes, clock_ms) if settings.level >= SAFE_TRASH else
                    _oldest(reader, new))
     return Forecast(files, size, bool(new.archive and new.expire_s), len(purged), sum(purged.values()),
-                    RESTORABLE_MS // 1000 if settings.level >= SEVENTH else 0)
+                    RESTORABLE_MS // 1000 if settings.level >= SAFE_TRASH else 0)
 
 
 def _oldest(reader: sqlite3.Connection, policy: Policy) -> list[tuple[int, int]]:

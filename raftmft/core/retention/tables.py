@@ -6,7 +6,7 @@ times in milliseconds are on the retention clock (enforcement/policies.py).
 
 from __future__ import annotations
 
-from raftmft.core.command import FIFTH, NINTH, SEVENTH, THIRTEENTH
+from raftmft.core.command import AUTOMATION, CONFINED_LINKS, FULL_BACKUPS, SAFE_TRASH
 from raftmft.core.layout import Layout, Table
 
 FIRST_SYNTHETIC_VERSION = 1 << 52
@@ -100,12 +100,12 @@ _LEVEL_13 = (
 )
 
 LAYOUTS = {
-    FIFTH: Layout(_LEVEL_5, [
+    AUTOMATION: Layout(_LEVEL_5, [
         Table("retention", "clock_ms", 1), Table("policies", "tree", 2), Table("ages", "file", 3),
         Table("kept", "version", 4), Table("holds", "id", 5), Table("keepers", "name", 6),
         Table("keeper_requests", "id", 7)]),
-    SEVENTH: Layout(_LEVEL_7, [Table("expiry_grace", "tree", 3)]),
-    NINTH: Layout(_LEVEL_9, [Table("histories", "tree"), Table("past_names", "tree, parent, name, time_ms"),
+    SAFE_TRASH: Layout(_LEVEL_7, [Table("expiry_grace", "tree", 3)]),
+    FULL_BACKUPS: Layout(_LEVEL_9, [Table("histories", "tree"), Table("past_names", "tree, parent, name, time_ms"),
                              Table("past_inodes", "tree, inode, time_ms")]),
-    THIRTEENTH: Layout(_LEVEL_13, [Table("protected_trash", "version"), Table("stale_histories", "tree")]),
+    CONFINED_LINKS: Layout(_LEVEL_13, [Table("protected_trash", "version"), Table("stale_histories", "tree")]),
 }

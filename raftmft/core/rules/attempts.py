@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from raftmft.core.audit.kinds import ACTION, DROPPED, GAVE_UP, RETRYING, SUCCEEDED, ActionResult, ActionStep
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import TENTH, Handlers
+from raftmft.core.command import EXPECTED_FILES, Handlers
 from raftmft.core.rules.commands import EventAttempt, EventRetry, EventStep
 from raftmft.core.rules.events import DONE, Event, Events
 from raftmft.core.rules.registry import RuleRegistry
@@ -41,7 +41,7 @@ class Attempts:
                            outcome=ActionResult(result.state, clipped(result.answer, MAX_ANSWER_CHARS)).text)
 
     def _retried(self, event: Event, command: EventRetry, state: str) -> None:
-        if self._settings.level < TENTH:
+        if self._settings.level < EXPECTED_FILES:
             return
         if command.drop:
             self.record(event, "", ActionResult(GAVE_UP, f"{DROPPED} by {command.actor or 'the cluster'}"))

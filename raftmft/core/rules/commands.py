@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import FIFTH, SIXTH, TENTH, Command, command
+from raftmft.core.command import AUTOMATION, EVENT_ORDER, EXPECTED_FILES, Command, command
 
 
-@command(130, FIFTH)
+@command(130, AUTOMATION)
 class RuleSet(Command):
     """Sets a rule to `spec`, which is JSON, or removes it if `spec` is "". `version` must be the rule's current
     version, or 0 for a new rule. Value: {}.
@@ -17,7 +17,7 @@ class RuleSet(Command):
     actor: str = ""
 
 
-@command(131, FIFTH)
+@command(131, AUTOMATION)
 class Happened(Command):
     """Reports a trigger that only a clock or gossip can detect. It creates an event only if `mark` differs from the
     last mark for this rule and `subject`, so repeating it is safe. Value: {}.
@@ -31,7 +31,7 @@ class Happened(Command):
     user: str = ""
 
 
-@command(132, FIFTH)
+@command(132, AUTOMATION)
 class EventStep(Command):
     """Reports the result of the action that was started in the event's `turn`. Value: {}.
 
@@ -45,7 +45,7 @@ class EventStep(Command):
     delay_ms: int = 0
 
 
-@command(245, TENTH)
+@command(245, EXPECTED_FILES)
 class EventAttempt(Command):
     """Like EventStep, which it supersedes at level 10, but also writes the attempt to the audit log. Value: {}.
 
@@ -62,7 +62,7 @@ class EventAttempt(Command):
     result: int = 0
 
 
-@command(174, SIXTH)
+@command(174, EVENT_ORDER)
 class EventProgress(Command):
     """Saves the progress of the current action for its later attempts. This does not end the turn. Value: {}."""
 
@@ -71,7 +71,7 @@ class EventProgress(Command):
     progress: str
 
 
-@command(134, FIFTH)
+@command(134, AUTOMATION)
 class EventsTake(Command):
     """Distributes a batch of the waiting events of an unavailable member among the members in `heirs`. Value: {}."""
 
@@ -79,7 +79,7 @@ class EventsTake(Command):
     heirs: tuple[str, ...]
 
 
-@command(135, FIFTH)
+@command(135, AUTOMATION)
 class EventRetry(Command):
     """Makes unfinished events due immediately, under the current definitions of their rules. With `drop`, it deletes
     them instead. Value: {"events": int}.

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any, NamedTuple
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import SIXTH, Handlers
+from raftmft.core.command import EVENT_ORDER, Handlers
 from raftmft.core.manifest import Manifest
 from raftmft.core.members.registry import Members
 from raftmft.core.options import QUEUE_KEY, Options
@@ -99,7 +99,7 @@ class Events:
 
     @property
     def _is_ordered(self) -> bool:
-        return self._settings.level >= SIXTH
+        return self._settings.level >= EVENT_ORDER
 
     def get(self, number: int) -> Event | None:
         """Returns an event, or None if it does not exist or has been deleted."""

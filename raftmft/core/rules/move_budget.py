@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftmft.core.command import SEVENTH, Handlers
+from raftmft.core.command import SAFE_TRASH, Handlers
 from raftmft.core.fs.commands import Rename
 from raftmft.core.fs.moves import MAX_MOVED, Moves
 from raftmft.core.fs.namespace import DIRECTORY, Namespace, Resolved
@@ -45,7 +45,7 @@ class MoveBudget:
         self.handlers: Handlers = dict.fromkeys((Rename, ScreenedRename), self._rename)
 
     def _rename(self, command: Rename | ScreenedRename) -> dict[str, Any]:
-        if self._settings.level >= SEVENTH and command.source and command.target:
+        if self._settings.level >= SAFE_TRASH and command.source and command.target:
             self._check(command)
         return self._inner[type(command)](command)
 

@@ -13,7 +13,7 @@ from functools import cache, cached_property
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import ELEVENTH, SEVENTH, THIRTEENTH, Handlers
+from raftmft.core.command import CONFINED_LINKS, SAFE_TRASH, WEB_ACCESS, Handlers
 from raftmft.core.fs.sent_names import SentNames
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.patterns import compiled
@@ -123,7 +123,7 @@ class RuleRegistry:
             if spec[condition] and not holds(spec[condition]):
                 return condition
         # Programs that do not know feature level 11 ignore this condition. Only a client's operation has a protocol.
-        protocols = spec.get("protocols") if self._settings.level >= ELEVENTH else ""
+        protocols = spec.get("protocols") if self._settings.level >= WEB_ACCESS else ""
         if protocols and facts.get("protocol") not in protocols.split(","):
             return "protocols"
         return ""
@@ -145,14 +145,14 @@ class RuleRegistry:
         """Returns the fact "protocol" of a session, or with the given value. Below feature level 11, returns no facts,
         because facts are stored in the state.
         """
-        if self._settings.level < ELEVENTH:
+        if self._settings.level < WEB_ACCESS:
             return {}
         return {"protocol": protocol or (protocol_of(self._state, session) if session else "")}
 
     def counts(self, name: str | None = None) -> dict[str, int]:
         """Returns the counters of one rule, or their totals over all rules."""
         source, values = ("rules", ()) if name is None else ("rules WHERE name = ?", (name,))
-        if name is None and self._settings.level >= THIRTEENTH:
+        if name is None and self._settings.level >= CONFINED_LINKS:
             source = "rule_totals"
         rows = self._rows(f"SELECT {', '.join(COUNTS)} FROM {source}", *values) if self.exist else []
         return {count: sum(row[at] for row in rows) for at, count in enumerate(COUNTS)}
@@ -171,7 +171,7 @@ class RuleRegistry:
     def set(self, command: RuleSet) -> dict[str, Any]:
         """Applies RuleSet. A rule with unfinished events cannot be removed, so that no event is lost unnoticed."""
         state, name, before = self._state, command.name, self.all.get(command.name)
-        limit = MAX_RULES if self._settings.level >= THIRTEENTH else MAX_RULES_BELOW_13
+        limit = MAX_RULES if self._settings.level >= CONFINED_LINKS else MAX_RULES_BELOW_13
         if before is None and (command.version or not command.spec):
             raise Refuse(Code.NOT_FOUND, missing("rule", name))
         if before is not None and before.version != command.version:
@@ -201,7 +201,7 @@ class RuleRegistry:
                                      "this one to a user, a group, a folder, or names with a fixed beginning")
 
     def _delete_unused_specs(self, replaced: int) -> None:
-        if self._settings.level < THIRTEENTH:
+        if self._settings.level < CONFINED_LINKS:
             self._rows("DELETE FROM rule_specs WHERE version NOT IN (SELECT version FROM rules) AND NOT EXISTS "
                        "(SELECT 1 FROM events WHERE version = rule_specs.version)")
             return
@@ -213,7 +213,7 @@ class RuleRegistry:
                             [replaced, *versions])
 
     def _record(self, command: RuleSet, before: Rule | None) -> None:
-        if self._settings.level >= SEVENTH:
+        if self._settings.level >= SAFE_TRASH:
             after = json.loads(command.spec) if command.spec else None
             records = audit_records(command.name, before.spec if before else None, after)
         else:
@@ -230,7 +230,7 @@ class RuleRegistry:
         self._rows("DELETE FROM rules WHERE name = ?", name)
         self._rows("DELETE FROM rule_marks WHERE rule = ?", name)
         # Finished events are limited in number, unlike the waiting events of all other rules.
-        finished = " AND state = 'done'" if self._settings.level >= THIRTEENTH else ""
+        finished = " AND state = 'done'" if self._settings.level >= CONFINED_LINKS else ""
         self._rows(f"DELETE FROM events WHERE rule = ?{finished}", name)
         self.lookup.put(name)
 
@@ -252,7 +252,7 @@ def _check(text: str, level: int) -> None:
     try:
         spec = json.loads(text)
         is_sound = spec["actions"] and all(type(spec[field]) is type(value) for field, value in READ_HERE.items())
-        ",".join([*spec["groups"], spec["names"], spec.get("protocols", "") if level >= ELEVENTH else ""]).encode()
+        ",".join([*spec["groups"], spec["names"], spec.get("protocols", "") if level >= WEB_ACCESS else ""]).encode()
     except (ValueError, TypeError, KeyError):
         is_sound = False
     if not is_sound or (spec["networks"] and ",".join(parse_sources(spec["networks"])) != spec["networks"]):

@@ -9,7 +9,7 @@ from itertools import product
 from math import prod
 from typing import Any, NamedTuple
 
-from raftmft.core.command import FIFTH
+from raftmft.core.command import AUTOMATION
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.patterns import literal_prefixes
 from raftmft.core.lookups import MAX_KEYS, Key, scope_of
@@ -76,7 +76,7 @@ class RuleStore(Mapping[str, Rule]):
             yield Rule(name, version, since_ms, json.loads(spec))
 
     def _rows(self, query: str, *values: Any) -> list[Any]:
-        return self._catalog.rows(query, *values) if self._catalog.level >= FIFTH else []
+        return self._catalog.rows(query, *values) if self._catalog.level >= AUTOMATION else []
 
 
 def triggers_of(spec: Mapping[str, Any]) -> list[Any]:

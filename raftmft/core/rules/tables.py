@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import FIFTH, SEVENTH, SIXTH, THIRTEENTH
+from raftmft.core.command import AUTOMATION, CONFINED_LINKS, EVENT_ORDER, SAFE_TRASH
 from raftmft.core.layout import Layout, Table
 
 RESULT_POSITION = "max(file_version, 1)"
@@ -81,10 +81,11 @@ _LEVEL_13 = (
 )
 
 LAYOUTS = {
-    FIFTH: Layout(_LEVEL_5, [
+    AUTOMATION: Layout(_LEVEL_5, [
         Table("rules", "name", 11), Table("rule_specs", "version", 12), Table("rule_marks", "rule, subject", 13),
         Table("events", "id", 14), Table("unclosed", "upload", 15)]),
-    SIXTH: Layout(_LEVEL_6, [Table("tombstones", "uid, parent, name", 2), Table("event_results", "event, step", 4)]),
-    SEVENTH: Layout(_LEVEL_7),
-    THIRTEENTH: Layout(_LEVEL_13, [Table("rule_totals", "one")]),
+    EVENT_ORDER: Layout(_LEVEL_6,
+                        [Table("tombstones", "uid, parent, name", 2), Table("event_results", "event, step", 4)]),
+    SAFE_TRASH: Layout(_LEVEL_7),
+    CONFINED_LINKS: Layout(_LEVEL_13, [Table("rule_totals", "one")]),
 }

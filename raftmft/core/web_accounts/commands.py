@@ -6,10 +6,10 @@ Unless a docstring says otherwise, the value of an outcome is {"sessions": [ids 
 
 from __future__ import annotations
 
-from raftmft.core.command import ELEVENTH, Command, command
+from raftmft.core.command import WEB_ACCESS, Command, command
 
 
-@command(270, ELEVENTH)
+@command(270, WEB_ACCESS)
 class UserSignIn(Command):
     """Starts a sign-in, under the same conditions as a Login with these fields.
 
@@ -29,7 +29,7 @@ class UserSignIn(Command):
     subject: str = ""
 
 
-@command(271, ELEVENTH)
+@command(271, WEB_ACCESS)
 class UserSignOut(Command):
     """Ends a sign-in, if it exists. `reason` is "" if the user signs out."""
 
@@ -37,12 +37,12 @@ class UserSignOut(Command):
     reason: str = ""
 
 
-@command(272, ELEVENTH)
+@command(272, WEB_ACCESS)
 class UserSignInsExpire(Command):
     """Removes some of the sign-ins that have expired."""
 
 
-@command(273, ELEVENTH)
+@command(273, WEB_ACCESS)
 class UserConfirm(Command):
     """Records that a signed-in user has entered the password again. It was verified against `credential`."""
 
@@ -50,7 +50,7 @@ class UserConfirm(Command):
     credential: int
 
 
-@command(274, ELEVENTH)
+@command(274, WEB_ACCESS)
 class OwnPasswordSet(Command):
     """Sets the user's password, and ends all their sign-ins. The old password was verified against `credential`.
 
@@ -63,7 +63,7 @@ class OwnPasswordSet(Command):
     ticket: str
 
 
-@command(275, ELEVENTH)
+@command(275, WEB_ACCESS)
 class OwnKeyAdd(Command):
     """Adds an OpenSSH public key line to the user. Value: {"fingerprint": "SHA256:..."}."""
 
@@ -71,7 +71,7 @@ class OwnKeyAdd(Command):
     key: str
 
 
-@command(276, ELEVENTH)
+@command(276, WEB_ACCESS)
 class OwnKeyRemove(Command):
     """Removes the user's key with this fingerprint. Value: {}."""
 
@@ -79,7 +79,7 @@ class OwnKeyRemove(Command):
     fingerprint: str
 
 
-@command(277, ELEVENTH)
+@command(277, WEB_ACCESS)
 class OwnTotpSet(Command):
     """Sets the user's sealed seed, confirmed by the code of `step`, or turns codes off if `sealed` is empty.
 
@@ -91,7 +91,7 @@ class OwnTotpSet(Command):
     step: int = 0
 
 
-@command(278, ELEVENTH)
+@command(278, WEB_ACCESS)
 class UserProviderSet(Command):
     """Sets the OpenID Connect provider for users, or removes it if `issuer` is "". Sign-ins by single sign-on end."""
 
@@ -103,7 +103,7 @@ class UserProviderSet(Command):
     actor: str = ""
 
 
-@command(279, ELEVENTH)
+@command(279, WEB_ACCESS)
 class UserUnbind(Command):
     """Forgets which identity at the provider belongs to a user, and ends the user's sign-ins by single sign-on."""
 

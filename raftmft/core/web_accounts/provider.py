@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import ELEVENTH
+from raftmft.core.command import WEB_ACCESS
 from raftmft.core.identity.admins.accounts import Provider
 from raftmft.core.outcome import Code
 from raftmft.core.settings import Settings
@@ -40,14 +40,14 @@ class UserProvider:
 
     def get(self) -> Provider | None:
         """Returns the provider, or None. Its `claim` contains the user's name, and it has no `grants`."""
-        if self._settings.level < ELEVENTH:
+        if self._settings.level < WEB_ACCESS:
             return None
         row = self._state.db.execute("SELECT * FROM user_provider").fetchone()
         return None if row is None else Provider._make((*row, {}))
 
     def bindings(self, after: str = "", limit: int = -1) -> list[Binding]:
         """Returns the bindings of the users after the name `after`, ordered by name."""
-        if self._settings.level < ELEVENTH:
+        if self._settings.level < WEB_ACCESS:
             return []
         rows = self._state.db.execute(f"{_BINDINGS} WHERE name > ? ORDER BY name LIMIT ?", (after, limit))
         return [Binding(*row) for row in rows]

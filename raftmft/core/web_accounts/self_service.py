@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from raftmft.core.command import ELEVENTH, Handler, Handlers
+from raftmft.core.command import WEB_ACCESS, Handler, Handlers
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.fields import USER
 from raftmft.core.identity.access.permissions import session_of
@@ -193,7 +193,7 @@ class SelfService:
         """Wraps the handler of an administrator's UserTotp: it overrides the user's choice, and signs the user out."""
         def handler(command: UserTotp) -> dict[str, Any]:
             value, user = set_totp(command), self._users.get(command.name)
-            if user is None or self._settings.level < ELEVENTH:
+            if user is None or self._settings.level < WEB_ACCESS:
                 return value
             self._state.db.execute("DELETE FROM own_totp WHERE uid = ?", (user.uid,))
             ended = value.get("sessions", []) + self._sign_ins.end_all_of(user.uid, "second factor changed")
@@ -202,7 +202,7 @@ class SelfService:
 
     def _forget(self, uid: int) -> None:
         """Deletes what is stored about a user who is being removed."""
-        if self._settings.level >= ELEVENTH:
+        if self._settings.level >= WEB_ACCESS:
             for table in ("own_keys", "own_totp", "user_subjects", "user_sign_ins"):
                 self._state.db.execute(f"DELETE FROM {table} WHERE uid = ?", (uid,))
 

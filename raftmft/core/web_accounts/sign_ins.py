@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from raftmft.core.command import ELEVENTH, Handler, Handlers
+from raftmft.core.command import WEB_ACCESS, Handler, Handlers
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import USER
 from raftmft.core.identity.commands import ProtocolLogin, SessionKill
@@ -87,7 +87,7 @@ class UserSignIns:
         return rows[0].until_ms if rows else None
 
     def _rows(self, condition: str, *values: object) -> list[UserSignInRow]:
-        if self._settings.level < ELEVENTH:
+        if self._settings.level < WEB_ACCESS:
             return []
         return [UserSignInRow(*row) for row in self._state.db.execute(
             "SELECT id, uid, name, method, confirmed_ms, until_ms FROM user_sign_ins i CROSS JOIN users USING (uid) "

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import ELEVENTH
+from raftmft.core.command import WEB_ACCESS
 from raftmft.core.layout import Layout, Table
 
 _LEVEL_11 = (
@@ -25,7 +25,7 @@ _LEVEL_11 = (
 )
 
 LAYOUTS = {
-    ELEVENTH: Layout(_LEVEL_11, [
+    WEB_ACCESS: Layout(_LEVEL_11, [
         Table("user_sign_ins", "id"), Table("user_provider", "since"), Table("user_subjects", "uid"),
         Table("own_keys", "uid, fingerprint"), Table("own_totp", "uid")]),
 }

@@ -11,7 +11,7 @@ from raftmft.core.identity.access.fields import Fields, told
 from raftmft.core.identity.admins.commands import ProviderSet
 from raftmft.core.identity.credentials.bans import MAX_REASON_CHARS
 from raftmft.core.identity.credentials.public_keys import parse_key
-from raftmft.core.levels import ELEVENTH, FIFTH, not_yet
+from raftmft.core.levels import AUTOMATION, WEB_ACCESS, not_yet
 from raftmft.core.web_accounts.commands import UserProviderSet
 from raftmft.errors import ConfigError
 from raftmft.features.accounts import model as access
@@ -123,8 +123,8 @@ def _plan_user_provider(plan: Plan, given: Fields) -> None:
         plan.lose("remove user_oidc", ["users can no longer sign in through the provider"])
     if not given or plan.skips("user_oidc", "provider", present is not None):
         return
-    if plan.stored.level < ELEVENTH:
-        raise ValueError(not_yet(ELEVENTH, plan.stored.level))
+    if plan.stored.level < WEB_ACCESS:
+        raise ValueError(not_yet(WEB_ACCESS, plan.stored.level))
     wanted = access.UserProviderInFile.complete(filled(given))
     reference, before = wanted.pop("client_secret"), user_provider_fields(present) if present else {}
     is_same_client = all(before.get(field) == wanted[field] for field in ("issuer", "client_id"))
@@ -146,8 +146,8 @@ def _plan_syslog(plan: Plan, given: Fields) -> None:
         plan.lose("remove syslog", ["the audit log is no longer sent there"])
     if not given or plan.skips("syslog", "receiver", present is not None):
         return
-    if plan.stored.level < FIFTH:
-        raise ValueError(not_yet(FIFTH, plan.stored.level))
+    if plan.stored.level < AUTOMATION:
+        raise ValueError(not_yet(AUTOMATION, plan.stored.level))
     wanted = SyslogInFile.complete(filled(given))
     reference, before = wanted.pop("identity"), receiver_fields(present) if present else {}
     try:

@@ -10,7 +10,7 @@ from raftmft.core.commands import UserTotp
 from raftmft.core.fs.resumable_store import unfinished_sql
 from raftmft.core.identity.access.fields import DIRECTORY, FOLDER, GROUP, SECTIONS, USER, Change, Fields
 from raftmft.core.identity.config_changes import not_empty
-from raftmft.core.levels import FIFTH
+from raftmft.core.levels import AUTOMATION
 from raftmft.node.auth import totp
 from raftmft.node.auth.directory.model import SEALED, DirectoryInFile, sealed_as
 from raftmft.node.config.common.references import Reference
@@ -183,8 +183,8 @@ def _folder_losses(view: StateView, name: str) -> list[str]:
     """For a folder without files. Unlike `data.folder_removal`, this does not visit every user."""
     ((tree,),) = view.rows("SELECT id FROM folders WHERE name = ?", name)
     impact = Impact()
-    impact.lose("versions", view.total("kept WHERE tree = ? AND file > 0", tree, size="size", level=FIFTH))
-    impact.lose("trash", view.total("kept WHERE tree = ? AND file = 0", tree, size="size", level=FIFTH))
+    impact.lose("versions", view.total("kept WHERE tree = ? AND file > 0", tree, size="size", level=AUTOMATION))
+    impact.lose("trash", view.total("kept WHERE tree = ? AND file = 0", tree, size="size", level=AUTOMATION))
     impact.lose("partials", view.total(f"{unfinished_sql(view.level)} p JOIN inodes directory ON "
                                        "directory.id = p.parent WHERE directory.uid = ?", tree, size="p.size"))
     return impact.lines

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from raftmft.core.audit.log import AuditLog
 from raftmft.core.audit.query import END
-from raftmft.core.command import THIRTEENTH
+from raftmft.core.command import CONFINED_LINKS
 from raftmft.core.retention.audit_expiry import is_shorter
 from raftmft.node.config.impact import Amount, Impact
 from raftmft.node.config.view import StateView
@@ -24,7 +24,7 @@ def period_change(view: StateView, period_s: int, before_s: int, now_ms: int) ->
 
 def add_due(impact: Impact, view: StateView, period_s: int, now_ms: int) -> None:
     """Adds the records that are older than a period. It goes by their dates, so the number is an estimate."""
-    if not period_s or view.level < THIRTEENTH:
+    if not period_s or view.level < CONFINED_LINKS:
         return
     through_ms = now_ms - 1000 * period_s
     ((packed,),) = view.rows("SELECT coalesce(sum(records), 0) FROM audit_packs WHERE last_ms <= ?", through_ms)

@@ -12,7 +12,7 @@ from raftmft.core.audit.commands import AuditPack
 from raftmft.core.audit.log import AuditLog
 from raftmft.core.audit.packs import fitting
 from raftmft.core.audit.proofs import Draft, draft
-from raftmft.core.command import FIFTH
+from raftmft.core.command import AUTOMATION
 from raftmft.core.commands import Arrange, ConfigSet, FeatureRaise, PlanStep, Refound
 from raftmft.core.options import KEEP_RECORDS_KEY
 from raftmft.errors import RaftmftError
@@ -55,7 +55,7 @@ class Packer:
         last_error = ""
         while True:
             self._due, keep = trio.Event(), self._machine.options.get(KEEP_RECORDS_KEY)
-            is_possible = self._machine.settings.level >= FIFTH
+            is_possible = self._machine.settings.level >= AUTOMATION
             self._due_at = _due_at(self._machine.audit.packed()[0], keep) if is_possible else math.inf
             if not self._is_due():
                 await self._due.wait()

@@ -131,8 +131,8 @@ class BackupTargetsApi:
 
     def _check_new(self, name: str) -> None:
         backups, level = self._machine.backups, self._machine.settings.level
-        if level < levels.NINTH:
-            raise Rejected(Code.CONFLICT, levels.not_yet(levels.NINTH, level))
+        if level < levels.FULL_BACKUPS:
+            raise Rejected(Code.CONFLICT, levels.not_yet(levels.FULL_BACKUPS, level))
         if not NAME.fullmatch(name):
             raise BadRequest(NAME_RULE)
         if backups.target(name) is not None:

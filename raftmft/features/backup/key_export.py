@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Any
 
 from raftmft.core.audit.formats import iso
-from raftmft.core.levels import NINTH
+from raftmft.core.levels import FULL_BACKUPS
 from raftmft.core.members.key_exports import CURRENT, NONE, OUTDATED, UNKNOWN, export_state, exported_ms
 from raftmft.core.settings import Settings
 from raftmft.node.api.finding import OK, WARNING, Finding
@@ -37,7 +37,7 @@ def key_export_finding(settings: Settings, has_good_backup: bool) -> Finding:
     if state == OUTDATED:
         return Finding(CHECK, WARNING, _outdated(settings), ADVICE)
     # Below level 9, a new export cannot be recorded, so nothing would end the warning.
-    if state == UNKNOWN and settings.key and settings.level >= NINTH:
+    if state == UNKNOWN and settings.key and settings.level >= FULL_BACKUPS:
         return Finding(CHECK, WARNING, _UNRECORDED, f"if you keep one, {ADVICE}", is_advisory=True)
     return Finding(CHECK, OK, "none is recorded; only the files of raftmft backup create need one")
 

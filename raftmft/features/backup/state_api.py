@@ -21,7 +21,7 @@ import trio
 
 from raftmft.core.audit.packs import Pack
 from raftmft.core.identity.admins.commands import AdminDid
-from raftmft.core.levels import THIRD
+from raftmft.core.levels import ADMIN_PANEL
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.features.audit.api import iso
@@ -109,7 +109,7 @@ class BackupsApi:
         route = "the panel" if call.caller.ticket else "the admin socket" if call.caller is LOCAL else "the admin API"
         origin = f" from {call.request.client.host}" if call.request.client and call.caller is not LOCAL else ""
         what = f"backup create: {size} bytes as of entry {index}, through {route}{origin}"
-        if self._state.machine.settings.level >= THIRD:
+        if self._state.machine.settings.level >= ADMIN_PANEL:
             await self._epoch.value(AdminDid(what, call.actor))
         else:
             log.warning("%s, by %s", what, call.actor, extra=fields(actor=call.actor, index=index))

@@ -9,7 +9,7 @@ from typing import Any
 from raftmft.core.connections.commands import ConnectionSet, ConnectionUsed
 from raftmft.core.connections.store import Connection, missing
 from raftmft.core.identity.credentials.saslprep import composed
-from raftmft.core.levels import TWELFTH, not_yet
+from raftmft.core.levels import PULL_JOBS, not_yet
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.outcome import Code
@@ -132,8 +132,8 @@ class ConnectionsApi:
 
     async def _begin(self, call: Call) -> None:
         await self._epoch.barrier()
-        if (level := self._machine.settings.level) < TWELFTH:
-            raise Rejected(Code.CONFLICT, not_yet(TWELFTH, level))
+        if (level := self._machine.settings.level) < PULL_JOBS:
+            raise Rejected(Code.CONFLICT, not_yet(PULL_JOBS, level))
         for secret in resources.SECRETS:
             refuse_file_reference(call, secret, "raftmft connection add or set")
 

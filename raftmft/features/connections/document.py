@@ -12,7 +12,7 @@ from raftmft.core.connections.commands import ConnectionSet
 from raftmft.core.connections.registry import in_use
 from raftmft.core.connections.store import missing
 from raftmft.core.identity.access.fields import Fields, told
-from raftmft.core.levels import TWELFTH, not_yet
+from raftmft.core.levels import PULL_JOBS, not_yet
 from raftmft.features.connections import model as resources
 from raftmft.features.connections import specs
 from raftmft.features.pulls.impact import of_connection_change
@@ -53,8 +53,8 @@ def check_rules(plan: Plan, rules: Mapping[str, Fields]) -> None:
 
 def _plan_one(plan: Plan, name: str, given: Fields) -> None:
     """An entry without any secret keeps the stored ones. Otherwise it lists all that the connection is to have."""
-    if plan.stored.level < TWELFTH:
-        raise ValueError(not_yet(TWELFTH, plan.stored.level))
+    if plan.stored.level < PULL_JOBS:
+        raise ValueError(not_yet(PULL_JOBS, plan.stored.level))
     fields = resources.ConnectionInFile.read(given)
     references = {secret: fields.pop(secret) for secret in resources.SECRETS if secret in fields}
     before, spec = plan.stored.connections.get(name), resources.changed({}, fields)

@@ -17,7 +17,7 @@ from raftmft.core.expectations.registry import missing
 from raftmft.core.identity.access import catalog
 from raftmft.core.identity.access.fields import FOLDER
 from raftmft.core.identity.credentials.saslprep import composed
-from raftmft.core.levels import TENTH, not_yet
+from raftmft.core.levels import EXPECTED_FILES, not_yet
 from raftmft.core.names import bytes_of
 from raftmft.core.outcome import Code
 from raftmft.features.expectations import model as resources
@@ -115,8 +115,8 @@ class ExpectationsApi:
 
     async def _set(self, call: Call) -> Any:
         await self._epoch.barrier()
-        if (level := self._machine.settings.level) < TENTH:
-            raise Rejected(Code.CONFLICT, not_yet(TENTH, level))
+        if (level := self._machine.settings.level) < EXPECTED_FILES:
+            raise Rejected(Code.CONFLICT, not_yet(EXPECTED_FILES, level))
         before = await self._known(call.path["name"]) if call.path else None
         name = before.name if before else composed(call.body.pop("name"))
         try:

@@ -7,7 +7,7 @@ from functools import partial
 from raftmft.core.expectations.commands import ExpectationSet
 from raftmft.core.expectations.records import Terms
 from raftmft.core.identity.access.fields import Fields
-from raftmft.core.levels import TENTH, not_yet
+from raftmft.core.levels import EXPECTED_FILES, not_yet
 from raftmft.features.expectations import references
 from raftmft.features.expectations.model import Expectation, changed
 from raftmft.features.expectations.schedule import set_command
@@ -37,8 +37,8 @@ def plan_all(plan: Plan) -> None:
 
 
 def _plan_one(plan: Plan, name: str, given: Fields) -> Fields:
-    if plan.stored.level < TENTH:
-        raise ValueError(not_yet(TENTH, plan.stored.level))
+    if plan.stored.level < EXPECTED_FILES:
+        raise ValueError(not_yet(EXPECTED_FILES, plan.stored.level))
     present, spec = plan.stored.expectations.get(name), changed({}, given)
     if present is None or spec != present.spec:
         plan.add(Phase.EXPECTATIONS, set_command(name, spec, present.version if present else 0, plan.now_ms,

@@ -10,7 +10,7 @@ from typing import Any
 from raftmft.core.connections.store import missing as no_connection
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import USER
-from raftmft.core.levels import TWELFTH, not_yet
+from raftmft.core.levels import PULL_JOBS, not_yet
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
 from raftmft.core.pulls.commands import PullJobRemove, PullJobSet
@@ -79,8 +79,8 @@ class PullJobsApi:
     async def _set(self, call: Call) -> Any:
         machine = self._machine
         await self._epoch.barrier()
-        if machine.settings.level < TWELFTH:
-            raise Rejected(Code.CONFLICT, not_yet(TWELFTH, machine.settings.level))
+        if machine.settings.level < PULL_JOBS:
+            raise Rejected(Code.CONFLICT, not_yet(PULL_JOBS, machine.settings.level))
         before = await known_job(machine, self._epoch, call.path["name"]) if call.path else None
         name = before.name if before else call.body.pop("name")
         try:

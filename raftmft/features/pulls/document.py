@@ -6,7 +6,7 @@ import functools
 
 from raftmft.core.identity.access.fields import DEFAULTS, FOLDER, GROUP, USER, Change, Fields
 from raftmft.core.identity.credentials.saslprep import composed
-from raftmft.core.levels import TWELFTH, not_yet
+from raftmft.core.levels import PULL_JOBS, not_yet
 from raftmft.core.pulls.commands import PullJobRemove, PullJobSet
 from raftmft.core.pulls.jobs import NAME, NAME_RULE, Job, JobSettings
 from raftmft.core.pulls.locations import has_other_target, moved_text
@@ -53,8 +53,8 @@ def _new_name(name: str) -> str:
 
 def _plan_one(plan: Plan, name: str, present: Job | None, given: Fields, afterwards: Lookup) -> bool:
     """Returns whether the job is added or changed. One that is already broken stays, since an export contains it."""
-    if plan.stored.level < TWELFTH:
-        raise ValueError(not_yet(TWELFTH, plan.stored.level))
+    if plan.stored.level < PULL_JOBS:
+        raise ValueError(not_yet(PULL_JOBS, plan.stored.level))
     settings = changed(None, given)
     _check_connection(plan, settings)
     target = target_of(settings, afterwards)

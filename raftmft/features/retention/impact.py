@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import FIFTH
+from raftmft.core.command import AUTOMATION
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
 from raftmft.core.retention.commands import RetentionSet
@@ -42,7 +42,7 @@ def policy_change(view: StateView, command: RetentionSet, now_ms: int) -> Impact
 
 def hold_release(view: StateView, name: str, now_ms: int, audit_period_s: int = 0) -> Impact:
     """Previews what expires once a legal hold is released. Raises Refuse if it does not exist."""
-    found = view.rows("SELECT id, tree, path FROM holds WHERE name = ?", name, level=FIFTH)
+    found = view.rows("SELECT id, tree, path FROM holds WHERE name = ?", name, level=AUTOMATION)
     if not found:
         raise Refuse(Code.NOT_FOUND, f"there is no hold {clipped(name, 64)}; see raftmft hold list")
     hold, tree, path = found[0]

@@ -17,7 +17,7 @@ import trio
 from blake3 import blake3
 
 from raftmft.core.identity.admins.commands import AdminDid
-from raftmft.core.levels import FIFTH, not_yet
+from raftmft.core.levels import AUTOMATION, not_yet
 from raftmft.core.machine.state_machine import Machine
 from raftmft.errors import RaftmftError
 from raftmft.features.connections import endpoints
@@ -91,8 +91,8 @@ class ActionTester:
 
     def _check_member(self) -> None:
         settings, name = self._machine.settings, self._settings.name
-        if settings.level < FIFTH:
-            raise ValueError(not_yet(FIFTH, settings.level))
+        if settings.level < AUTOMATION:
+            raise ValueError(not_yet(AUTOMATION, settings.level))
         if settings.is_paused:
             raise ValueError("the cluster is paused after a restore and contacts no receivers; run raftmft resume")
         if any(member.name == name and not member.stores for member in self._machine.members.list()):

@@ -10,7 +10,7 @@ from functools import partial
 
 import trio
 
-from raftmft.core.levels import SIXTH, TENTH, not_yet
+from raftmft.core.levels import EVENT_ORDER, EXPECTED_FILES, not_yet
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.manifest import EMPTY, Manifest
 from raftmft.core.outcome import Code
@@ -65,7 +65,7 @@ def content_for_retry(machine: Machine, event: Event) -> Manifest:
     if not kind.needs_file or name == "delete":
         return EMPTY
     input_step = specs.inputs_of(rule.spec)[step]
-    has_results = input_step and machine.settings.level >= SIXTH
+    has_results = input_step and machine.settings.level >= EVENT_ORDER
     result = machine.events.with_result(event, input_step) if has_results else None
     return (result or event).content
 
@@ -142,8 +142,8 @@ class Attempt:
         """The event with this step's file. It never falls back to the source, which may be the clear text."""
         if not self.input_step:
             return self._event
-        if (level := self._machine.settings.level) < SIXTH:
-            raise Failed(f"{self._name} needs the result of step {self.input_step}; {not_yet(SIXTH, level)}")
+        if (level := self._machine.settings.level) < EVENT_ORDER:
+            raise Failed(f"{self._name} needs the result of step {self.input_step}; {not_yet(EVENT_ORDER, level)}")
         if self._machine.events.with_result(self._event, self.input_step) is None:  # that step ran below level 6
             await Attempt(self._services, self._event, self.input_step).run()
         if (result := self._machine.events.with_result(self._event, self.input_step)) is None:
@@ -151,7 +151,7 @@ class Attempt:
         return result
 
     async def _save_progress(self, text: str) -> None:
-        if self._machine.settings.level >= SIXTH:
+        if self._machine.settings.level >= EVENT_ORDER:
             await self._services.epoch.value(EventProgress(self._event.id, self._event.turn, f"{self._name} {text}"))
 
     async def _write(self, file: Event, path: str, pieces: AsyncIterator[bytes]) -> None:
@@ -187,11 +187,11 @@ class Attempt:
 
     async def _propose(self, action: EventAction) -> None:
         command: EventAction | EventFile | EventFileAttempt = action
-        if self._machine.settings.level >= TENTH:
+        if self._machine.settings.level >= EXPECTED_FILES:
             command = EventFileAttempt(action.event, action.turn, action.verb, action.target, action.exists,
                                        action.result, action.content, action.digest, action.placement, action.verdict,
                                        self.label, self.answer)
-        elif self._machine.settings.level < SIXTH:
+        elif self._machine.settings.level < EVENT_ORDER:
             command = EventFile(action.event, action.turn, action.verb, action.target, action.exists == OVERWRITE,
                                 action.content, action.digest, action.placement)
         while (await self._services.epoch.value(command)).get("again"):  # once for each directory that is missing

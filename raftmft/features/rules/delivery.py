@@ -14,7 +14,7 @@ from dataclasses import replace
 import trio
 
 from raftmft.cluster.walks import QUERY_COST, Walk
-from raftmft.core.levels import TENTH
+from raftmft.core.levels import EXPECTED_FILES
 from raftmft.core.outcome import Code
 from raftmft.core.rules.commands import EventAttempt, EventStep
 from raftmft.core.rules.events import MAX_REQUESTED_DELAY_MS, WAITING, Event
@@ -144,7 +144,7 @@ class Delivery:
         """Commits the outcome, retrying while the event's turn lasts, so that an election causes no second delivery."""
         step = replace(step, error=step.error.encode(errors="replace").decode())
         command: EventAttempt | EventStep = step
-        if self._machine.settings.level < TENTH:
+        if self._machine.settings.level < EXPECTED_FILES:
             command = EventStep(step.event, step.turn, step.error, step.delay_ms)
         while (now := self._machine.events.get(event.id)) is not None and now.turn == event.turn:
             with suppress(RaftmftError):

@@ -8,7 +8,7 @@ from typing import Any
 
 from raftmft.core.audit.packs import PackUnreadable
 from raftmft.core.identity.access.catalog import missing
-from raftmft.core.levels import TENTH
+from raftmft.core.levels import EXPECTED_FILES
 from raftmft.core.outcome import Code
 from raftmft.core.rules.commands import EventRetry
 from raftmft.core.rules.events import DONE, FAILED, HELD_MS, INCOMPLETE, MAX_RETRIED, STATES, WAITING, Event, page_of
@@ -72,7 +72,7 @@ class EventsApi:
         await self._epoch.barrier()
         event = self._known(call.path["id"])
         shown = {**self._shown(event), "history": []}
-        if self._reader is not None and event.turn and self._machine.settings.level >= TENTH:
+        if self._reader is not None and event.turn and self._machine.settings.level >= EXPECTED_FILES:
             with suppress(PackUnreadable):  # the event itself is still worth showing
                 shown["history"] = await self._reader.read(lambda audit: attempts_of(audit, event))
         return shown

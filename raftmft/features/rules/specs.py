@@ -15,7 +15,15 @@ from contextlib import suppress
 from typing import Any, NamedTuple, Protocol
 
 from raftmft.cluster.certificates import SealBroken
-from raftmft.core.levels import ELEVENTH, NINTH, SIXTH, TENTH, THIRTEENTH, TWELFTH, not_yet
+from raftmft.core.levels import (
+    CONFINED_LINKS,
+    EVENT_ORDER,
+    EXPECTED_FILES,
+    FULL_BACKUPS,
+    PULL_JOBS,
+    WEB_ACCESS,
+    not_yet,
+)
 from raftmft.core.protocols import level_of_protocols
 from raftmft.core.rules.triggers import BACKUP_FAILED, FILE_LATE, FILE_MISSED, LINK_USED, SCHEDULE, UPLOAD_FAILED
 from raftmft.errors import RaftmftError
@@ -32,8 +40,9 @@ OPTIONAL: Spec = {name: DEFAULTS[name] for name in ("protocols", "restorable")}
 HIDDEN = "HIDDEN"
 NO_SECRETS = "its secrets were not available when the rule was applied; give them with raftmft apply or rule set"
 _SEALED_AS = "secrets of an action"
-_LEVEL_OF_TRIGGER = {BACKUP_FAILED: NINTH, UPLOAD_FAILED: TENTH, FILE_MISSED: TENTH, FILE_LATE: TENTH,
-                     LINK_USED: ELEVENTH}
+_LEVEL_OF_TRIGGER = {BACKUP_FAILED: FULL_BACKUPS, UPLOAD_FAILED: EXPECTED_FILES, FILE_MISSED: EXPECTED_FILES,
+                     FILE_LATE: EXPECTED_FILES,
+                     LINK_USED: WEB_ACCESS}
 _PROTOCOL_PLACEHOLDER = re.compile(r"\{\{\s*protocol\s*\}\}")
 _LEVEL_6_OPTIONS = {"file", "exists", "temporary", "ssh_rsa", "mdc", "proxy"}
 """A member that knows only feature level 5 could not run an action that has one of these."""
@@ -92,10 +101,10 @@ async def assembled(before: Spec, fields: Spec, wanted: Sequence[Wanted] | None,
     for trigger, needed in _LEVEL_OF_TRIGGER.items():
         if level < needed and trigger in spec["on"]:
             raise ValueError(f"the trigger {trigger}: {not_yet(needed, level)}")
-    if spec["protocols"] and level < (needed := max(ELEVENTH, level_of_protocols(spec["protocols"]))):
+    if spec["protocols"] and level < (needed := max(WEB_ACCESS, level_of_protocols(spec["protocols"]))):
         raise ValueError(f"the condition protocols: {not_yet(needed, level)}")
-    if level < THIRTEENTH and spec["restorable"] != OPTIONAL["restorable"]:
-        raise ValueError(f"the setting restorable: {not_yet(THIRTEENTH, level)}")
+    if level < CONFINED_LINKS and spec["restorable"] != OPTIONAL["restorable"]:
+        raise ValueError(f"the setting restorable: {not_yet(CONFINED_LINKS, level)}")
     check_rule(spec, actions)
     for name, default in OPTIONAL.items():
         if spec[name] == default:
@@ -108,14 +117,14 @@ async def assembled(before: Spec, fields: Spec, wanted: Sequence[Wanted] | None,
 
 def check_level(action: Action, level: int) -> None:
     """Raises ValueError if the action, or one of its options, needs a higher feature level."""
-    if level < TENTH and action.name == "report":
-        raise ValueError(f"the action report: {not_yet(TENTH, level)}")
-    if level < ELEVENTH and any(_PROTOCOL_PLACEHOLDER.search(value) for value in action.given.values()):
-        raise ValueError(f"the placeholder protocol: {not_yet(ELEVENTH, level)}")
-    if level < TWELFTH and "connection" in action.given:
-        raise ValueError(f"{action.name} connection=: {not_yet(TWELFTH, level)}")
-    if level < SIXTH and (newer := sorted(_LEVEL_6_OPTIONS & action.given.keys())):
-        raise ValueError(f"{action.name} {newer[0]}=: {not_yet(SIXTH, level)}")
+    if level < EXPECTED_FILES and action.name == "report":
+        raise ValueError(f"the action report: {not_yet(EXPECTED_FILES, level)}")
+    if level < WEB_ACCESS and any(_PROTOCOL_PLACEHOLDER.search(value) for value in action.given.values()):
+        raise ValueError(f"the placeholder protocol: {not_yet(WEB_ACCESS, level)}")
+    if level < PULL_JOBS and "connection" in action.given:
+        raise ValueError(f"{action.name} connection=: {not_yet(PULL_JOBS, level)}")
+    if level < EVENT_ORDER and (newer := sorted(_LEVEL_6_OPTIONS & action.given.keys())):
+        raise ValueError(f"{action.name} {newer[0]}=: {not_yet(EVENT_ORDER, level)}")
 
 
 def opened(stored: Spec, vault: Sealer | None = None) -> tuple[str, Kind, dict[str, str]]:

@@ -31,7 +31,7 @@ from raftmft.core.identity.credentials.password_policy import MUST_CHANGE, probl
 from raftmft.core.identity.credentials.saslprep import decomposed, password_forms, password_of
 from raftmft.core.identity.credentials.user_certificates import is_certificate
 from raftmft.core.identity.sessions import MAX_CLIENT_CHARS
-from raftmft.core.levels import ELEVENTH, TENTH
+from raftmft.core.levels import EXPECTED_FILES, WEB_ACCESS
 from raftmft.core.options import KINDS_KEY, LENGTH_KEY, Options
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import HTTPS, SFTP
@@ -272,7 +272,7 @@ class Logins:
                 if is_password:
                     credential = await self._renewed(user, address, credential, new)
                 login = (self._member, self._epoch.number, user, address, method, credential, key, step)
-                if client and self._epoch.level >= TENTH:
+                if client and self._epoch.level >= EXPECTED_FILES:
                     command: Login = ClientLogin(*login, clipped(client, MAX_CLIENT_CHARS))
                 else:
                     command = Login(*login)
@@ -354,7 +354,7 @@ class Logins:
         refusals = tuple((*key[1:], count) for key, count in taken.items())
         try:
             await self._epoch.execute(
-                LoginRefused(self._member, refusals) if protocol == SFTP or self._epoch.level < ELEVENTH
+                LoginRefused(self._member, refusals) if protocol == SFTP or self._epoch.level < WEB_ACCESS
                 else ProtocolLoginRefused(self._member, refusals, protocol))
         except OutcomeUnknown:
             # A retry under a new id could record them twice. A missing record is less misleading than a duplicate.

@@ -19,7 +19,7 @@ from typing import Any, TypeVar
 import trio
 
 from raftmft.core.fs.reference_log import Cursor, LogDamaged, LogGap
-from raftmft.core.levels import THIRTEENTH
+from raftmft.core.levels import CONFINED_LINKS
 from raftmft.core.machine.database import discard
 from raftmft.core.manifest import ID_SIZE
 from raftmft.core.sqlite_errors import Cause, InvalidContent, cause_of, describe, log_sql_error
@@ -73,8 +73,8 @@ class ReferenceCounts:
     @property
     def obstacle(self) -> str:
         """Why the counts can be neither used nor built, or ""."""
-        if self._machine.settings.level < THIRTEENTH:
-            return f"reference counts need feature level {THIRTEENTH}; see raftmft member list"
+        if self._machine.settings.level < CONFINED_LINKS:
+            return f"reference counts need feature level {CONFINED_LINKS}; see raftmft member list"
         if self.is_distrusted:
             return "an audit has found wrong reference counts; run raftmft gc rebuild"
         if not self._is_running:

@@ -50,7 +50,7 @@ from raftmft.core import commands as c
 from raftmft.core.audit.commands import SyslogSent
 from raftmft.core.fs.content_registry import all_contents
 from raftmft.core.fs.reference_log import all_changes
-from raftmft.core.levels import SECOND, THIRTEENTH
+from raftmft.core.levels import CONFINED_LINKS, ENCRYPTION
 from raftmft.core.machine.database import open_reader
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.manifest import Manifest
@@ -223,7 +223,7 @@ class Sweeper:
         """Returns whether this node stores or has queued any chunks, and the cluster allows deletions."""
         settings = self._state.machine.settings
         return (bool(len(self._storage) or self._counts.queue.length) and settings.is_bootstrapped
-                and settings.level >= SECOND and not self.is_paused)
+                and settings.level >= ENCRYPTION and not self.is_paused)
 
     async def _until_due(self, held: int, pause_s: float) -> None:
         """Waits until the state changes, the number of stored chunks differs from `held`, or `pause_s` passes."""
@@ -245,7 +245,7 @@ class Sweeper:
             try:
                 dropped = await self._look_at_queue(names)
             except CountsUnavailable as obstacle:
-                if str(obstacle) != self._obstacle and self._state.machine.settings.level >= THIRTEENTH:
+                if str(obstacle) != self._obstacle and self._state.machine.settings.level >= CONFINED_LINKS:
                     log.warning("garbage collection reads all files for now: %s", obstacle)
                 self._obstacle = str(obstacle)
                 return await self._look_at_all(names)
@@ -347,7 +347,7 @@ class Sweeper:
 
         A long read transaction delays checkpoints, so it is used only if the log of references is missing or fails.
         """
-        if self._state.machine.settings.level >= THIRTEENTH:
+        if self._state.machine.settings.level >= CONFINED_LINKS:
             with suppress(RaftmftError):
                 return await self._mark_with(self._mark_changes)
         return await self._mark_with(self._mark_contents)

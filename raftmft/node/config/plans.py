@@ -11,13 +11,13 @@ from contextlib import closing, suppress
 import trio
 
 from raftmft.cluster.walks import Walk
-from raftmft.core.command import THIRTEENTH, Command
+from raftmft.core.command import CONFINED_LINKS, Command
 from raftmft.core.commands import Envelope
 from raftmft.core.identity import plans
 from raftmft.core.identity.access.fields import Change
 from raftmft.core.identity.commands import PlanStart, PlanStartStaged, PlanStep, Stage
 from raftmft.core.identity.staging import PART_BYTES
-from raftmft.core.levels import SEVENTH, not_yet
+from raftmft.core.levels import SAFE_TRASH, not_yet
 from raftmft.core.machine.database import open_reader
 from raftmft.core.machine.state_machine import Entry, Machine
 from raftmft.core.outcome import Code, Outcome
@@ -53,9 +53,9 @@ async def run_plan(epoch: Epoch, state: ReplicatedState, steps: Iterable[plans.S
     changes = [step async for step in walk.over(steps) if isinstance(step, Change)]
     if not steps:
         return []
-    if (level := state.machine.settings.level) < SEVENTH:
+    if (level := state.machine.settings.level) < SAFE_TRASH:
         if len(changes) < len(steps):
-            raise Rejected(Code.CONFLICT, not_yet(SEVENTH, level))
+            raise Rejected(Code.CONFLICT, not_yet(SAFE_TRASH, level))
         return [] if dry_run else list((await arrange(epoch, changes, actor))["sessions"])
     await epoch.barrier()
     level = state.machine.settings.level
@@ -81,7 +81,7 @@ async def run_plan(epoch: Epoch, state: ReplicatedState, steps: Iterable[plans.S
         plan = secrets.token_hex(16)
         staging = [Stage(plan, number, part) for number, part in enumerate(parts)]
         start: Start = PlanStart(plan, len(parts), rest, actor)
-        if parts and level >= THIRTEENTH:
+        if parts and level >= CONFINED_LINKS:
             staging.append(Stage(plan, len(parts), rest + b"\n"))
             start = PlanStartStaged(plan, len(staging), count, actor)
         await trio.to_thread.run_sync(_rehearse, state.machine.path, staging, start)

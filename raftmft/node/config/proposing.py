@@ -10,7 +10,7 @@ from typing import Any
 from raftmft.core.identity.access.fields import TERMS, Change, Fields, encode, needs_level_7
 from raftmft.core.identity.commands import Arrange, Stage
 from raftmft.core.identity.staging import PART_BYTES
-from raftmft.core.levels import SEVENTH, not_yet
+from raftmft.core.levels import SAFE_TRASH, not_yet
 from raftmft.core.outcome import Code
 from raftmft.core.protocols import level_of_protocols
 from raftmft.errors import NotApplied, OutcomeUnknown, RaftmftError
@@ -53,16 +53,16 @@ def for_level(change: Change, level: int) -> Change:
 
 
 def _for_older_members(fields: Fields, level: int) -> Fields:
-    if level < SEVENTH and needs_level_7(fields):
-        raise Rejected(Code.CONFLICT, not_yet(SEVENTH, level))
+    if level < SAFE_TRASH and needs_level_7(fields):
+        raise Rejected(Code.CONFLICT, not_yet(SAFE_TRASH, level))
     if isinstance(protocols := fields.get("protocols"), str) and (needed := level_of_protocols(protocols)) > level:
         raise Rejected(Code.CONFLICT, not_yet(needed, level))
     known: Fields = {}
     for name, value in fields.items():
         term = TERMS.get(name)
-        if term is not None and term.level > max(level, SEVENTH):
+        if term is not None and term.level > max(level, SAFE_TRASH):
             if value != term.default:
                 raise Rejected(Code.CONFLICT, not_yet(term.level, level))
-        elif name != "max_directories" or level >= SEVENTH:
+        elif name != "max_directories" or level >= SAFE_TRASH:
             known[name] = _for_older_members(value, level) if name == "template" else value
     return known

@@ -13,7 +13,7 @@ from raftmft.core.expectations.records import Expectation
 from raftmft.core.expectations.store import ExpectationStore
 from raftmft.core.identity.admins.accounts import Provider
 from raftmft.core.identity.credentials.user_cas import UserCaRow, UserCas
-from raftmft.core.levels import ELEVENTH, FIFTH, THIRD
+from raftmft.core.levels import ADMIN_PANEL, AUTOMATION, WEB_ACCESS
 from raftmft.core.options import INLINE_KEY, OPTIONS, OptionRow, Options
 from raftmft.core.retention.enforcement.policies import OFF, Policy
 from raftmft.core.retention.keepers import Keepers
@@ -69,7 +69,7 @@ class Stored:
     def rules(self) -> dict[str, Rule]:
         """The rules, by name."""
         rows = self.view.rows("SELECT name, version, since_ms, spec FROM rules JOIN rule_specs USING (version) "
-                              "ORDER BY name", level=FIFTH)
+                              "ORDER BY name", level=AUTOMATION)
         return {name: Rule(name, version, since_ms, json.loads(spec)) for name, version, since_ms, spec in rows}
 
     @cached_property
@@ -115,7 +115,7 @@ class Stored:
     @cached_property
     def provider(self) -> Provider | None:
         """The OpenID Connect provider."""
-        rows = self.view.rows("SELECT * FROM provider", level=THIRD)
+        rows = self.view.rows("SELECT * FROM provider", level=ADMIN_PANEL)
         return Provider._make((*rows[0][:-1], dict(json.loads(rows[0][-1])))) if rows else None
 
     @cached_property
@@ -126,10 +126,10 @@ class Stored:
     @cached_property
     def own_seeds(self) -> set[str]:
         """The users who have turned on their second factor themselves, and may turn it off."""
-        return {name for name, in self.view.rows("SELECT name FROM own_totp JOIN users USING (uid)", level=ELEVENTH)}
+        return {name for name, in self.view.rows("SELECT name FROM own_totp JOIN users USING (uid)", level=WEB_ACCESS)}
 
     @cached_property
     def receiver(self) -> Receiver | None:
         """The syslog receiver."""
-        rows = self.view.rows("SELECT * FROM syslog", level=FIFTH)
+        rows = self.view.rows("SELECT * FROM syslog", level=AUTOMATION)
         return Receiver(*rows[0]) if rows else None

@@ -7,7 +7,7 @@ from typing import NamedTuple, Protocol
 
 from raftmft.coordination.routing import SERVING
 from raftmft.core.identity.credentials.bans import covers, parse_host
-from raftmft.core.levels import THIRTEENTH, TWELFTH
+from raftmft.core.levels import CONFINED_LINKS, PULL_JOBS
 from raftmft.core.options import FTP_PLAIN_KEY, FTP_ROUTING_KEY, ON
 from raftmft.node.host.settings import Settings
 from raftmft.node.listener.https_certificate import Certificate
@@ -60,7 +60,7 @@ class FtpRouting:
             return Unavailable(NO_QUORUM, is_brief=True)
         if mine is None or not mine.joined or not node.workers.live or self._certificate() is None:
             return Unavailable("this node is starting; try again in a moment", is_brief=True)
-        if node.state.machine.settings.level < TWELFTH:
+        if node.state.machine.settings.level < PULL_JOBS:
             return Unavailable("FTPS begins to work when all members of the cluster are upgraded", is_brief=True)
         return None
 
@@ -92,5 +92,5 @@ class FtpRouting:
     def _is_on(self) -> bool:
         """Workers get their FTP settings only when the first epoch has begun."""
         machine = self._node.state.machine
-        return bool(self.audience and self._node.epoch.begun.is_set() and machine.settings.level >= THIRTEENTH
+        return bool(self.audience and self._node.epoch.begun.is_set() and machine.settings.level >= CONFINED_LINKS
                     and machine.options.get(FTP_ROUTING_KEY) == ON)

@@ -13,7 +13,7 @@ import logging
 from collections.abc import Callable
 
 from raftmft.core.commands import MemberSet, MemberZone
-from raftmft.core.levels import SECOND
+from raftmft.core.levels import ENCRYPTION
 from raftmft.errors import RaftmftError
 from raftmft.logs.lines import fields
 from raftmft.node.host.settings import Settings
@@ -54,7 +54,7 @@ class Address:
                                                       here.sftp_port))
                 except RaftmftError as error:
                     log.warning("cannot register the new address with the cluster yet: %s", error)
-            if has_zone_to_tell and row is not None and self._level() >= SECOND:
+            if has_zone_to_tell and row is not None and self._level() >= ENCRYPTION:
                 try:
                     await self._epoch.value(MemberZone(row.id, here.zone, is_first=True))
                     has_zone_to_tell = False

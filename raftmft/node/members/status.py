@@ -19,7 +19,7 @@ from typing import Any
 
 from raftmft.coordination import routing, scores
 from raftmft.coordination.swim import Disk, Load
-from raftmft.core.levels import FIRST
+from raftmft.core.levels import BASELINE
 from raftmft.core.members.registry import MemberRow
 from raftmft.node.chunks.space import describe_disk, files_bytes, percent_full
 from raftmft.node.members import zone_tolerance
@@ -66,7 +66,7 @@ class Facts:
     replicas: int
     chunk_count: int
     voters: Sequence[str] = ()
-    level: int = FIRST
+    level: int = BASELINE
     content_bytes: int = 0
     without_udp: Sequence[str] = ()
     is_replicas_set: bool = False

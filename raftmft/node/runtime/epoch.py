@@ -25,7 +25,7 @@ from raftmft import __version__, traces
 from raftmft.core import levels
 from raftmft.core.commands import Command, Envelope, ExpireMember, Login, MemberBoot
 from raftmft.core.identity.credentials.commands import TotpTry
-from raftmft.core.levels import FIRST
+from raftmft.core.levels import BASELINE
 from raftmft.core.machine.state_machine import Entry
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.errors import NotApplied, OutcomeUnknown, RaftmftError
@@ -48,7 +48,7 @@ NOT_JOINED = "this node has not joined its cluster yet; try again in a moment"
 class Epoch:
     """Proposes this member's commands under its current epoch."""
 
-    def __init__(self, driver: RaftDriver, member: str, level: Callable[[], int] = lambda: FIRST,
+    def __init__(self, driver: RaftDriver, member: str, level: Callable[[], int] = lambda: BASELINE,
                  recorded: Callable[[], int] = lambda: 0, level_due: Callable[[], int] = lambda: 0) -> None:
         """`level` and `recorded` return the feature level and this member's epoch in the locally applied state.
         `level_due` returns the level that the leader is about to activate, or 0.
@@ -133,7 +133,7 @@ class Epoch:
         return await self._propose(command, timeout_s)
 
     def _is_first_raise_due(self) -> bool:
-        return self._level() == FIRST and bool(self._level_due())
+        return self._level() == BASELINE and bool(self._level_due())
 
     async def _execute_login(self, command: Login | TotpTry, deadline: float) -> Outcome:
         """Proposes a step of a login under a valid epoch, and again under the next one if that ends meanwhile."""

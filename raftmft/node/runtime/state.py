@@ -13,7 +13,7 @@ from pathlib import Path
 
 from raftmft.cluster.certificates import write_file
 from raftmft.core.command import Command
-from raftmft.core.levels import THIRTEENTH
+from raftmft.core.levels import CONFINED_LINKS
 from raftmft.core.machine import database
 from raftmft.core.machine.database import check_format
 from raftmft.core.machine.state_machine import Entry, Machine, discard
@@ -62,7 +62,7 @@ class ReplicatedState:
     @property
     def needs_snapshot_files(self) -> bool:
         """Whether the feature level still admits releases that have no checkpoints."""
-        return self.machine.settings.level < THIRTEENTH
+        return self.machine.settings.level < CONFINED_LINKS
 
     def stop_flushing(self) -> None:
         """See Machine.stop_flushing."""

@@ -17,7 +17,7 @@ from raftmft.core.audit.kinds import DOWNLOAD_FAILED, OPERATION_FAILED, REASONS,
 from raftmft.core.command import Path
 from raftmft.core.fs.failures import MAX_DETAIL_CHARS, MAX_FAILURES
 from raftmft.core.fs.namespace import DIRECTORY
-from raftmft.core.levels import TENTH
+from raftmft.core.levels import EXPECTED_FILES
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import MAX_PATH_BYTES, path_text
 from raftmft.core.outcome import Code
@@ -64,7 +64,7 @@ class Failures:
             return  # clients create a directory to make sure that it exists
         kind = _KINDS.get(report.operation, OPERATION_FAILED)
         meters.FAILURES[kind, report.reason].inc()
-        if self._machine.settings.level < TENTH:
+        if self._machine.settings.level < EXPECTED_FILES:
             return
         detail = f"{report.operation}: {report.detail}" if kind == OPERATION_FAILED else report.detail
         size = None if report.size is None else min(max(0, report.size), MAX_SIZE)

@@ -30,7 +30,7 @@ from raftmft.core.commands import Arrange, ConfigSet, FeatureRaise, Path, PlanSt
 from raftmft.core.fs import downloads
 from raftmft.core.fs.commands import DeferredOpen, OpenRead, ReadEnd, ReadReport, RecordOpens, RecordReads
 from raftmft.core.fs.ranges import Range
-from raftmft.core.levels import SIXTH, THIRTEENTH
+from raftmft.core.levels import CONFINED_LINKS, EVENT_ORDER
 from raftmft.core.outcome import Rejection
 from raftmft.errors import NoQuorum, RaftmftError
 from raftmft.logs.lines import fields
@@ -272,7 +272,7 @@ class Reads:
         taken, left = self._waiting[:length], self._waiting[length:]
         oldest = min([self._state.applied, *self.uncollected_from(), *[one.at for one in left]])
         positions = {one.journal: one.position for one in taken if one.position}
-        if is_combined := self._state.machine.settings.level >= THIRTEENTH:
+        if is_combined := self._state.machine.settings.level >= CONFINED_LINKS:
             await self._epoch.value(RecordReads(self._member, tuple([one[:2] for one in taken]), oldest,
                                                 tuple(positions.items()), tuple([end[:] for end in ends if not left])))
         else:
@@ -322,7 +322,7 @@ class Reads:
             while self._waiting and self._waiting[0].number <= last:
                 if await self._record_some(ends):
                     return
-        if self._state.machine.settings.level >= SIXTH:
+        if self._state.machine.settings.level >= EVENT_ORDER:
             await self._epoch.execute(ReadReport(tuple(end[:] for end in ends)))
         else:
             await self._epoch.execute(ReadEnd(tuple(end.for_level_5 for end in ends)))

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 
 import trio
 
-from raftmft.core.command import ELEVENTH
+from raftmft.core.command import WEB_ACCESS
 from raftmft.core.commands import COMMANDS, BanAdd, SessionKill, UserRemove, UserSet, UserTotp
 from raftmft.core.identity.commands import Arrange, PlanStep
 from raftmft.core.identity.credentials.bans import Network, covers, parse_host, parse_network
@@ -34,7 +34,7 @@ class Evictions:
     """
 
     COMMANDS = (Arrange, BanAdd, PlanStep, SessionKill, UserRemove, UserSet, UserTotp,
-                *(kind for kind in COMMANDS.values() if kind.feature_level >= ELEVENTH))
+                *(kind for kind in COMMANDS.values() if kind.feature_level >= WEB_ACCESS))
     """The commands that `applied` needs."""
 
     def __init__(self, workers: Workers, cut: Callable[[Network], None]) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from raftmft.core.identity.access.fields import OPTION, Change
-from raftmft.core.levels import TWELFTH, not_yet
+from raftmft.core.levels import PULL_JOBS, not_yet
 from raftmft.core.options import FTP_CAS_KEY, MAX_CERTIFICATES_CHARS, OPTIONS
 from raftmft.core.outcome import Code
 from raftmft.features.audit.api import iso
@@ -86,8 +86,8 @@ class FtpApi:
 
     async def _stored(self) -> tuple[bytes, ...]:
         await self._node.epoch.barrier()
-        if (level := self._node.epoch.level) < TWELFTH:
-            raise Rejected(Code.CONFLICT, not_yet(TWELFTH, level))
+        if (level := self._node.epoch.level) < PULL_JOBS:
+            raise Rejected(Code.CONFLICT, not_yet(PULL_JOBS, level))
         return tuple(self._node.state.machine.options.get(FTP_CAS_KEY))
 
     async def _replace(self, old: tuple[bytes, ...], new: tuple[bytes, ...], actor: str) -> Any:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
-from raftmft.core.levels import THIRTEENTH, not_yet
+from raftmft.core.levels import CONFINED_LINKS, not_yet
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.options import GC_AUDIT_KEY
 from raftmft.core.outcome import Code
@@ -41,8 +41,8 @@ class GcApi:
         return await self._ask(STATUS, None)
 
     async def _act(self, action: str, call: Call) -> Any:
-        if (level := self._machine.settings.level) < THIRTEENTH:
-            raise Rejected(Code.CONFLICT, not_yet(THIRTEENTH, level))
+        if (level := self._machine.settings.level) < CONFINED_LINKS:
+            raise Rejected(Code.CONFLICT, not_yet(CONFINED_LINKS, level))
         return await self._ask(action, call.body.get("member"))
 
     async def _ask(self, action: str, name: str | None) -> dict[str, Any]:

@@ -11,7 +11,7 @@ from typing import Any
 
 import trio
 
-from raftmft.core.levels import EIGHTH
+from raftmft.core.levels import SMALL_FILES
 from raftmft.core.members.registry import MemberRow
 from raftmft.errors import RaftmftError
 from raftmft.node.api.operations import V1, Call, Operation
@@ -46,7 +46,7 @@ class UsageApi:
 
         node = self._node
         rows = [{"name": node.settings.name, **self._counters()}]
-        if node.epoch.level >= EIGHTH:
+        if node.epoch.level >= SMALL_FILES:
             async with trio.open_nursery() as nursery:
                 for member in node.view.members():
                     if member.id != node.seed.me:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from raftmft.core.audit.archive import Receiver
 from raftmft.core.identity.access.fields import DIRECTORY, SECTIONS, USER, Fields
 from raftmft.core.identity.admins.accounts import Provider
-from raftmft.core.levels import ELEVENTH, TENTH, TWELFTH
+from raftmft.core.levels import EXPECTED_FILES, PULL_JOBS, WEB_ACCESS
 from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.features.accounts import model as access
 from raftmft.features.connections.model import Connection
@@ -36,18 +36,18 @@ def export(stored: Stored, keyring: Keyring, *, hashes: bool = False) -> Fields:
         "options": stored.options | stored.inherited_options,
         **{section: {name: _tenant(stored, kind, name, hashes) for name in stored.catalog.names(kind)}
            for kind, section in SECTIONS.items()},
-        **({"connections": _connections(stored)} if stored.level >= TWELFTH else {}),
+        **({"connections": _connections(stored)} if stored.level >= PULL_JOBS else {}),
         "rules": {name: _changed(rule.spec, rule_defaults) | {"actions": _action_lines(name, rule.spec)}
                   for name, rule in stored.rules.items()},
-        **({"expectations": expectations} if stored.level >= TENTH else {}),
-        **({"jobs": _jobs(stored)} if stored.level >= TWELFTH else {}),
+        **({"expectations": expectations} if stored.level >= EXPECTED_FILES else {}),
+        **({"jobs": _jobs(stored)} if stored.level >= PULL_JOBS else {}),
         "retention": {path: _changed(policy.terms, OFF) for path, policy in stored.policies.items()},
         "user_cas": {name: _changed({"key": row.line, "revoked": list(row.revoked)}, access.UserCa.defaults())
                      for name, row in stored.user_cas.items()},
         "bans": {network: _changed({"reason": ban.reason, "force": bool(access.lockout_risk(network))},
                                    access.Ban.defaults()) for network, ban in stored.bans.items() if not ban.until_ms},
         "oidc": {} if stored.provider is None else _provider(stored.provider, keyring),
-        **({"user_oidc": _user_provider(stored.user_provider, keyring)} if stored.level >= ELEVENTH else {}),
+        **({"user_oidc": _user_provider(stored.user_provider, keyring)} if stored.level >= WEB_ACCESS else {}),
         "syslog": {} if stored.receiver is None else _receiver(stored.receiver),
     }
 

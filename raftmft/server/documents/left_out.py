@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from raftmft.core.branding.logo import HASH_KEY
 from raftmft.core.identity.access.fields import DIRECTORY
-from raftmft.core.levels import ELEVENTH, FIFTH, FIRST, NINTH, THIRD, TWELFTH
+from raftmft.core.levels import ADMIN_PANEL, AUTOMATION, BASELINE, FULL_BACKUPS, PULL_JOBS, WEB_ACCESS
 from raftmft.core.options import ENCRYPTION_KEY, ON, OPTIONS
 from raftmft.features.accounts.model import USER_CLIENT_SECRET
 from raftmft.features.rules.model import Action
@@ -33,18 +33,18 @@ class Omission(NamedTuple):
     what: str
     query: str
     remedy: str
-    level: int = FIRST
+    level: int = BASELINE
 
 
 LEFT_OUT = (
-    Omission("admins", "administrators", "SELECT name FROM admins", "add them with raftmft admin add", THIRD),
+    Omission("admins", "administrators", "SELECT name FROM admins", "add them with raftmft admin add", ADMIN_PANEL),
     Omission("admin_tokens", "admin tokens", "SELECT name FROM admin_tokens",
              "create new ones with raftmft admin-token create"),
     Omission("api_keys", "API keys of users", "SELECT DISTINCT users.name FROM api_keys JOIN users USING (uid)",
-             "create new ones with raftmft user api-key create", ELEVENTH),
+             "create new ones with raftmft user api-key create", WEB_ACCESS),
     Omission("keepers", "keepers", "SELECT name FROM keepers",
-             "name them with raftmft retention keepers before you apply a write-once policy", FIFTH),
-    Omission("holds", "legal holds", "SELECT name FROM holds", "place them with raftmft hold add", FIFTH),
+             "name them with raftmft retention keepers before you apply a write-once policy", AUTOMATION),
+    Omission("holds", "legal holds", "SELECT name FROM holds", "place them with raftmft hold add", AUTOMATION),
     Omission("bans", "temporary bans", "SELECT network FROM bans WHERE until_ms > (SELECT time_ms FROM clock)",
              "see raftmft ban list"),
     Omission("revoked_proofs", "revocations of removed certificate authorities",
@@ -52,17 +52,17 @@ LEFT_OUT = (
              "revoke them again if you add such an authority"),
     Omission("share_links", "share and request links of users",
              "SELECT DISTINCT name FROM share_links JOIN users USING (uid)", "their owners must create new ones",
-             ELEVENTH),
+             WEB_ACCESS),
     Omission("user_subjects", "identities that are bound to users",
              "SELECT name FROM user_subjects JOIN users USING (uid)",
-             "another cluster binds each user at the first single sign-on", ELEVENTH),
+             "another cluster binds each user at the first single sign-on", WEB_ACCESS),
     Omission("backup_targets", "backup targets", "SELECT name FROM backup_targets",
-             "add them with raftmft backup target add, which needs their passphrases", NINTH),
+             "add them with raftmft backup target add, which needs their passphrases", FULL_BACKUPS),
     Omission("pull_files", "the records of the files that pull jobs have taken",
              "SELECT name FROM pull_jobs WHERE records", "another cluster takes all files that are still on the "
-             "partners' servers, so do not enable a job in both", TWELFTH),
+             "partners' servers, so do not enable a job in both", PULL_JOBS),
     Omission("pull_runs", "the runs of pull jobs", "SELECT name FROM pull_jobs WHERE id IN (SELECT job FROM pull_runs)",
-             "see raftmft job runs", TWELFTH),
+             "see raftmft job runs", PULL_JOBS),
 )
 ALWAYS_LEFT_OUT = {
     "host_keys": "SSH host keys: clients see new keys unless you use raftmft hostkey import or restore a backup",
@@ -115,5 +115,5 @@ def _secrets(stored: Stored, keyring: Keyring) -> Iterator[str]:
         yield f"the client certificate and key for syslog: for another cluster, provide {SECRETS}/syslog"
 
 
-def _names(stored: Stored, query: str, level: int = FIRST) -> list[str]:
+def _names(stored: Stored, query: str, level: int = BASELINE) -> list[str]:
     return [name for name, in stored.view.rows(query, level=level)]

@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from raftmft.core.audit.formats import iso
-from raftmft.core.command import FOURTH, TENTH
+from raftmft.core.command import EXPECTED_FILES, SHARING
 from raftmft.core.expectations.store import expectation_of
 from raftmft.core.identity.access.fields import DIRECTORY, GROUP, USER
 from raftmft.core.identity.access.rights import rights_of
@@ -79,7 +79,8 @@ def _of_rules(view: StateView, kind: str, name: str, is_manager: bool) -> list[s
 
 
 def _of_expectations(view: StateView, kind: str, name: str, is_manager: bool) -> list[str]:
-    rows = view.rows("SELECT * FROM expectations WHERE instr(spec, ?) ORDER BY name", plain_part(name), level=TENTH)
+    rows = view.rows("SELECT * FROM expectations WHERE instr(spec, ?) ORDER BY name", plain_part(name),
+                     level=EXPECTED_FILES)
     sentences = naming(map(expectation_of, rows), kind, name)
     if sentences and is_manager:
         return [f"This {kind} is named by {counted(len(sentences), 'expectation')}; ask an operator to check them."]
@@ -93,7 +94,7 @@ def _users_of(view: StateView, kind: str, name: str) -> list[str]:
 def add_lost_access(view: StateView, impact: Impact, users: Iterable[str], is_removed: Callable[[Grant], bool]) -> None:
     """Adds the folders that these users lose when some grants stop applying to them."""
     held: dict[tuple[str, str], list[Grant]] = defaultdict(list)
-    for row in view.rows("SELECT kind, name, folder, at, path, rights FROM grants", level=FOURTH):
+    for row in view.rows("SELECT kind, name, folder, at, path, rights FROM grants", level=SHARING):
         held[row[0], row[1]].append(Grant(*row))
     locked_out: dict[str, set[str]] = defaultdict(set)
     changed: dict[str, set[str]] = defaultdict(set)

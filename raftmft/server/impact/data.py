@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import FIFTH, SEVENTH
+from raftmft.core.command import AUTOMATION, SAFE_TRASH
 from raftmft.core.connections.registry import in_use
 from raftmft.core.fs.resumable_store import unfinished_sql
 from raftmft.core.identity.access.catalog import missing
@@ -30,8 +30,8 @@ def user_removal(view: StateView, name: str) -> Impact:
     view.catalog.require(USER, name)
     ((uid, files, size),) = view.rows("SELECT uid, files, file_bytes FROM users WHERE name = ?", name)
     # Below level 7, the user's pending uploads to shared folders are deleted too.
-    elsewhere = view.total(f"{_PENDING} WHERE gid = ?1 AND uid <> ?1", uid, size="size", level=FIFTH)
-    is_kept = view.level >= SEVENTH
+    elsewhere = view.total(f"{_PENDING} WHERE gid = ?1 AND uid <> ?1", uid, size="size", level=AUTOMATION)
+    is_kept = view.level >= SAFE_TRASH
     impact = _tree_removal(view, uid, Amount(files, size), Amount(0) if is_kept else elsewhere)
     impact.lose("partials", view.total(f"{_partials(view)} WHERE ?1 IN (p.uid, directory.uid)", uid, size="p.size"))
     add_ended_sessions(view, impact, "uid = ?", uid)
@@ -54,7 +54,7 @@ def folder_removal(view: StateView, name: str, force: bool, restorable: int) -> 
                                       "directory.uid = ?", tree), "Interrupts")
     add_lost_access(view, impact, view.catalog.names(USER), lambda grant: grant.folder == name)
     _add_surviving_events(view, impact, tree)
-    for source, in view.rows("SELECT path FROM policies WHERE archive = ? LIMIT 1", f"/:{name}", level=FIFTH):
+    for source, in view.rows("SELECT path FROM policies WHERE archive = ? LIMIT 1", f"/:{name}", level=AUTOMATION):
         impact.refusal = f"the folder is the archive of {source}; first change that with raftmft retention set"
     if not force and (files or restorable):
         impact.refusal = f"the folder {name} is not empty; add --force to delete its files"
@@ -64,10 +64,10 @@ def folder_removal(view: StateView, name: str, force: bool, restorable: int) -> 
 def event_drop(view: StateView, number: int | None, rule: str | None, waiting: bool) -> Impact:
     """Previews dropping one event, or a rule's failed events and, with `waiting`, its waiting ones."""
     if number is not None:
-        events = view.total("events WHERE id = ? AND state <> ?", number, DONE, size="size", level=FIFTH)
+        events = view.total("events WHERE id = ? AND state <> ?", number, DONE, size="size", level=AUTOMATION)
     else:
         events = view.total("events WHERE rule = ? AND state IN (?, ?)", rule, FAILED, WAITING if waiting else FAILED,
-                            size="size", level=FIFTH)
+                            size="size", level=AUTOMATION)
     impact = Impact()
     impact.lose("events", events)
     if events.number:
@@ -124,11 +124,11 @@ def require_rule(machine: Machine, name: str) -> None:
 
 def _tree_removal(view: StateView, tree: int, stored: Amount, pending_elsewhere: Amount) -> Impact:
     """Previews deleting a home or folder. `stored` is what its quota counts, which includes pending files."""
-    held = view.total(f"{_PENDING} WHERE uid = ?", tree, size="size", level=FIFTH)
+    held = view.total(f"{_PENDING} WHERE uid = ?", tree, size="size", level=AUTOMATION)
     impact = Impact()
     impact.lose("files", Amount(stored.number - held.number, stored.size - held.size))
-    impact.lose("versions", view.total("kept WHERE tree = ? AND file > 0", tree, size="size", level=FIFTH))
-    impact.lose("trash", view.total("kept WHERE tree = ? AND file = 0", tree, size="size", level=FIFTH))
+    impact.lose("versions", view.total("kept WHERE tree = ? AND file > 0", tree, size="size", level=AUTOMATION))
+    impact.lose("trash", view.total("kept WHERE tree = ? AND file = 0", tree, size="size", level=AUTOMATION))
     impact.lose("held_files", Amount(held.number + pending_elsewhere.number, held.size + pending_elsewhere.size))
     policy = view.policies.get(tree)
     if policy is not None and policy.holds:
@@ -139,6 +139,6 @@ def _tree_removal(view: StateView, tree: int, stored: Amount, pending_elsewhere:
 
 
 def _add_surviving_events(view: StateView, impact: Impact, tree: int) -> None:
-    events = view.total("events WHERE tree = ? AND state <> ?", tree, DONE, size="size", level=FIFTH)
+    events = view.total("events WHERE tree = ? AND state <> ?", tree, DONE, size="size", level=AUTOMATION)
     if events.number:
         impact.lines.append(f"Keeps {events.text('events')}; each has its own copy of the content.")

@@ -7,7 +7,7 @@ from typing import Any
 import trio
 from starlette.responses import JSONResponse
 
-from raftmft.core.command import THIRD
+from raftmft.core.command import ADMIN_PANEL
 from raftmft.features.accounts.model import is_private_way
 from raftmft.node.api import server
 from raftmft.node.api.fields import Field
@@ -43,7 +43,7 @@ class AdminPort:
         all_on_one_host = is_private_way(f"http://{node.settings.advertise}")
         self._history = LoadHistory(
             node.seed.me, node.links, lambda: (*node.workers.moved, node.dispatch.operations, node.workers.sessions),
-            url if tickets.is_secure or all_on_one_host else "", lambda: state.machine.settings.level >= THIRD)
+            url if tickets.is_secure or all_on_one_host else "", lambda: state.machine.settings.level >= ADMIN_PANEL)
         # Counted separately, so that an unresponsive provider cannot lock out administrators who have a password.
         attempts, at_provider = Attempts(node.logins.record_refusal), Attempts(node.logins.record_refusal)
         oidc = Oidc(state, epoch, node.vault, node.keys.present, tickets, at_provider, node.settings.admin_url)

@@ -9,7 +9,7 @@ import json
 from collections.abc import Iterator
 from typing import Any
 
-from raftmft.core.command import FOURTH, SEVENTH, THIRTEENTH
+from raftmft.core.command import CONFINED_LINKS, SAFE_TRASH, SHARING
 from raftmft.core.identity.access.fields import DEFAULTS, GRANT, GROUP, SUBDIRECTORY, USER, Fields
 from raftmft.core.identity.credentials.key_restrictions import with_limits
 from raftmft.core.outcome import Code
@@ -30,7 +30,7 @@ class Catalog:
 
     def rows(self, query: str, *values: Any) -> list[Any]:
         """Runs a statement that needs the tables of feature level 4. Below that level, returns no rows."""
-        return self._state.db.execute(query, values).fetchall() if self._settings.level >= FOURTH else []
+        return self._state.db.execute(query, values).fetchall() if self._settings.level >= SHARING else []
 
     @property
     def level(self) -> int:
@@ -40,7 +40,7 @@ class Catalog:
     @property
     def subdirectory_column(self) -> str:
         """The SQL expression for the subdirectory of a row in `grants`."""
-        return SUBDIRECTORY if self.level >= SEVENTH else "''"
+        return SUBDIRECTORY if self.level >= SAFE_TRASH else "''"
 
     def names(self, kind: str) -> list[str]:
         """Returns the sorted names of all objects of a kind."""
@@ -132,7 +132,8 @@ class Catalog:
         return self._total("files"), self._total("file_bytes")
 
     def _total(self, column: str) -> int:
-        tables = ["clock"] if self.level >= THIRTEENTH else ["users", "folders"] if self.level >= FOURTH else ["users"]
+        tables = ["clock"] if self.level >= CONFINED_LINKS else ["users",
+                                                                 "folders"] if self.level >= SHARING else ["users"]
         return sum(self._state.db.execute(f"SELECT sum({column}) FROM {table}").fetchone()[0] or 0 for table in tables)
 
 

@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from raftmft.core.command import ELEVENTH, FOURTH, THIRTEENTH, TWELFTH, Path
+from raftmft.core.command import CONFINED_LINKS, PULL_JOBS, SHARING, WEB_ACCESS, Path
 from raftmft.core.identity.access.divisions import USER_PLACEHOLDER
 from raftmft.core.identity.access.hours import parse_hours
 from raftmft.core.identity.access.rights import rights_of
@@ -64,7 +64,7 @@ class Term(NamedTuple):
     default: Any
     help: str
     check: Callable[[Any], object] | None = None
-    level: int = FOURTH
+    level: int = SHARING
 
 
 def path_of(text: str) -> Path:
@@ -148,13 +148,14 @@ TERMS = {
     "names": Term(_PEOPLE, "", "the allowed file names, like *.csv,!tmp*"),
     "networks": Term(_PEOPLE, "", "the allowed client networks, like 192.0.2.0/24,!192.0.2.7", parse_sources),
     "hours": Term(_PEOPLE, "", "the allowed login hours, like Mon-Fri 08:00-18:00 Europe/Berlin", parse_hours),
-    "protocols": Term(_PEOPLE, "", "the allowed protocols, like sftp,https or all", _check_protocols, ELEVENTH),
-    "links": Term(_PEOPLE, "", "the kinds of links that may be created, like share,request", _check_links, ELEVENTH),
+    "protocols": Term(_PEOPLE, "", "the allowed protocols, like sftp,https or all", _check_protocols, WEB_ACCESS),
+    "links": Term(_PEOPLE, "", "the kinds of links that may be created, like share,request", _check_links, WEB_ACCESS),
     CERTIFICATES: Term((USER,), "", "the SHA-256 fingerprints of the client certificates of which FTPS requires one",
-                       _check_fingerprints, TWELFTH),
-    CERTIFICATE_REQUIRED: Term(_PEOPLE, False, "whether FTPS requires a client certificate", level=TWELFTH),
-    UNCLEAN_CLOSE: Term(_PEOPLE, False, "whether an FTPS upload may end without a TLS close_notify", level=THIRTEENTH),
-    RAW_NAMES: Term(_PEOPLE, False, "whether FTPS lists names that are not UTF-8 unchanged", level=THIRTEENTH),
+                       _check_fingerprints, PULL_JOBS),
+    CERTIFICATE_REQUIRED: Term(_PEOPLE, False, "whether FTPS requires a client certificate", level=PULL_JOBS),
+    UNCLEAN_CLOSE: Term(_PEOPLE, False, "whether an FTPS upload may end without a TLS close_notify",
+                        level=CONFINED_LINKS),
+    RAW_NAMES: Term(_PEOPLE, False, "whether FTPS lists names that are not UTF-8 unchanged", level=CONFINED_LINKS),
     "grants": Term(_PEOPLE, [], "the mounted folders, with their paths and rights", _check_grants),
 }
 DEFAULTS: dict[str, Fields] = {kind: {name: term.default for name, term in TERMS.items() if kind in term.kinds}
@@ -180,7 +181,7 @@ def check(kind: str, fields: Fields, level: int | None = None) -> None:
 
 
 def _is_known(kind: str, name: str, level: int | None) -> bool:
-    return name in DEFAULTS[kind] and (level is None or TERMS[name].level <= max(level, FOURTH))
+    return name in DEFAULTS[kind] and (level is None or TERMS[name].level <= max(level, SHARING))
 
 
 def needs_level_7(fields: Fields) -> bool:

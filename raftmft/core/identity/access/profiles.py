@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, NamedTuple
 
-from raftmft.core.command import SEVENTH
+from raftmft.core.command import SAFE_TRASH
 from raftmft.core.identity.access.catalog import Catalog
 from raftmft.core.identity.access.divisions import GRANTS_QUERY, Division, subdirectory_of
 from raftmft.core.identity.access.fields import GROUP, USER, Fields, moment_ms, path_of
@@ -105,7 +105,7 @@ class Profiles:
     def has_subdirectories(self) -> bool:
         """Returns whether any grant mounts a subdirectory."""
         if self._has_subdirectories is None:
-            self._has_subdirectories = self.catalog.level >= SEVENTH and bool(
+            self._has_subdirectories = self.catalog.level >= SAFE_TRASH and bool(
                 self.catalog.rows("SELECT 1 FROM grants WHERE subdirectory != '' LIMIT 1"))
         return self._has_subdirectories
 

@@ -14,7 +14,7 @@ import json
 from typing import Any, NamedTuple
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import SEVENTH, THIRD, Handlers
+from raftmft.core.command import ADMIN_PANEL, SAFE_TRASH, Handlers
 from raftmft.core.identity.admins import commands as c
 from raftmft.core.identity.admins.tokens import check_role
 from raftmft.core.names import NAME_RULE, user_name_problem
@@ -90,11 +90,12 @@ class Admins:
 
     def provider(self) -> Provider | None:
         """Returns the identity provider, or None if none is configured."""
-        row = self._state.db.execute("SELECT * FROM provider").fetchone() if self._settings.level >= THIRD else None
+        has_table = self._settings.level >= ADMIN_PANEL
+        row = self._state.db.execute("SELECT * FROM provider").fetchone() if has_table else None
         return None if row is None else Provider._make((*row[:-1], dict(json.loads(row[-1]))))
 
     def _rows(self, clause: str, *values: str) -> Rows:
-        if self._settings.level < THIRD:
+        if self._settings.level < ADMIN_PANEL:
             return []
         return [AdminRow(*row) for row in self._state.db.execute(
             f"SELECT {', '.join(AdminRow._fields)} FROM admins {clause}", values)]
@@ -168,7 +169,7 @@ class Admins:
                 self._state.index, command.issuer, command.client_id, command.sealed_secret, command.scope,
                 command.claim, json.dumps(command.grants)))
         what = " ".join(["set", command.issuer, *map("=".join, command.grants)]) if command.issuer else "remove"
-        if command.issuer and self._settings.level >= SEVENTH:
+        if command.issuer and self._settings.level >= SAFE_TRASH:
             what += f"; client_id={command.client_id}; scope={command.scope}; claim={command.claim}"
         self._audit.admin(clipped(f"admin oidc {what}", 4096), actor=command.actor)
         return {}

@@ -6,10 +6,10 @@ that only a browser has.
 
 from __future__ import annotations
 
-from raftmft.core.command import FIRST, THIRD, Command, command
+from raftmft.core.command import ADMIN_PANEL, BASELINE, Command, command
 
 
-@command(63, FIRST)
+@command(63, BASELINE)
 class AdminTokenAdd(Command):
     """Creates an admin API token with a role. `token_hash` is the hex SHA-256 of its secret."""
 
@@ -19,7 +19,7 @@ class AdminTokenAdd(Command):
     actor: str = ""
 
 
-@command(64, FIRST)
+@command(64, BASELINE)
 class AdminTokenRemove(Command):
     """Revokes the admin API token with this name."""
 
@@ -27,7 +27,7 @@ class AdminTokenRemove(Command):
     actor: str = ""
 
 
-@command(100, THIRD)
+@command(100, ADMIN_PANEL)
 class AdminAdd(Command):
     """Creates an account. Nobody can sign in to it until an invitation has been accepted."""
 
@@ -36,7 +36,7 @@ class AdminAdd(Command):
     actor: str = ""
 
 
-@command(101, THIRD)
+@command(101, ADMIN_PANEL)
 class AdminSet(Command):
     """Changes the fields that are not None."""
 
@@ -46,7 +46,7 @@ class AdminSet(Command):
     actor: str = ""
 
 
-@command(102, THIRD)
+@command(102, ADMIN_PANEL)
 class AdminRemove(Command):
     """Removes an account."""
 
@@ -54,7 +54,7 @@ class AdminRemove(Command):
     actor: str = ""
 
 
-@command(103, THIRD)
+@command(103, ADMIN_PANEL)
 class AdminInvite(Command):
     """Creates a single-use invitation to set the account's password and seed for one-time codes.
 
@@ -69,7 +69,7 @@ class AdminInvite(Command):
     actor: str = ""
 
 
-@command(104, THIRD)
+@command(104, ADMIN_PANEL)
 class AdminTry(Command):
     """Uses up one attempt at a one-time code. The node checks the code only after this has been applied.
 
@@ -80,7 +80,7 @@ class AdminTry(Command):
     credential: int
 
 
-@command(105, THIRD)
+@command(105, ADMIN_PANEL)
 class AdminSignIn(Command):
     """Signs in with the one-time code of `step`. Accepting an invitation also sets `password_hash` and `sealed`."""
 
@@ -93,7 +93,7 @@ class AdminSignIn(Command):
     sealed: bytes = b""
 
 
-@command(106, THIRD)
+@command(106, ADMIN_PANEL)
 class AdminVouched(Command):
     """Signs in `subject` with a role, as confirmed by the provider that was configured at Raft index `provider`."""
 
@@ -105,21 +105,21 @@ class AdminVouched(Command):
     address: str
 
 
-@command(107, THIRD)
+@command(107, ADMIN_PANEL)
 class AdminStay(Command):
     """Extends a sign-in that is in use."""
 
     ticket: str
 
 
-@command(108, THIRD)
+@command(108, ADMIN_PANEL)
 class AdminSignOut(Command):
     """Ends a sign-in."""
 
     ticket: str
 
 
-@command(109, THIRD)
+@command(109, ADMIN_PANEL)
 class AdminDid(Command):
     """Writes an audit record for an action that does not change the state, such as a backup."""
 
@@ -127,7 +127,7 @@ class AdminDid(Command):
     actor: str
 
 
-@command(110, THIRD)
+@command(110, ADMIN_PANEL)
 class ProviderSet(Command):
     """Sets the OpenID Connect provider, or removes it if `issuer` is "". `grants` lists (claim value, role) pairs."""
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import THIRD, Handlers
+from raftmft.core.command import ADMIN_PANEL, Handlers
 from raftmft.core.identity.admins import commands as c
 from raftmft.core.identity.admins.accounts import AdminRow, Admins, actor_of
 from raftmft.core.identity.credentials.totp import TRY_EVERY_MS, busy_after_try, check_step
@@ -44,7 +44,7 @@ class SignIns:
 
     def find(self, ticket: str, now_ms: int) -> SignIn | None:
         """Returns the sign-in with this ticket, or None if it does not exist or has expired by `now_ms`."""
-        if self._settings.level < THIRD:
+        if self._settings.level < ADMIN_PANEL:
             return None
         row = self._state.db.execute("SELECT name, role, used_ms, until_ms FROM sign_ins JOIN admins USING (name) "
                                      "WHERE ticket = ? AND until_ms > ?", (ticket, now_ms)).fetchone()

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from raftmft.core.audit.log import AuditWriter
-from raftmft.core.command import FOURTH, Handlers
+from raftmft.core.command import SHARING, Handlers
 from raftmft.core.identity.admins.commands import AdminTokenAdd, AdminTokenRemove
 from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code
@@ -38,7 +38,7 @@ Rows = list[AdminTokenRow]
 
 def check_role(role: str, level: int) -> None:
     """Raises Refuse(INVALID) unless the role exists at this feature level."""
-    known = ADMIN_ROLES if level >= FOURTH else ADMIN_ROLES[1:]
+    known = ADMIN_ROLES if level >= SHARING else ADMIN_ROLES[1:]
     if role not in known:
         raise Refuse(Code.INVALID, f"a role is one of {', '.join(known)}")
 

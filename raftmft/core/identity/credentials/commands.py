@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from raftmft.core.command import ELEVENTH, FIRST, Command, command
+from raftmft.core.command import BASELINE, WEB_ACCESS, Command, command
 
 
-@command(71, FIRST)
+@command(71, BASELINE)
 class HostKeyChange(Command):
     """Changes the SSH host keys (host_keys.py). `change` is add, rotate, lead or remove, and `lines` are public keys.
 
@@ -22,7 +22,7 @@ class HostKeyChange(Command):
     actor: str = ""
 
 
-@command(61, FIRST)
+@command(61, BASELINE)
 class BanAdd(Command):
     """Bans an address or network (bans.py) until `until_ms`, or permanently if that is 0, and ends its sessions.
 
@@ -35,7 +35,7 @@ class BanAdd(Command):
     actor: str = ""
 
 
-@command(62, FIRST)
+@command(62, BASELINE)
 class BanRemove(Command):
     """Lifts a ban. Value: {"network": str}."""
 
@@ -43,7 +43,7 @@ class BanRemove(Command):
     actor: str = ""
 
 
-@command(85, FIRST)
+@command(85, BASELINE)
 class UserCaAdd(Command):
     """Trusts a user certificate authority, given as an OpenSSH public key line. Value: {"fingerprint": str}."""
 
@@ -52,7 +52,7 @@ class UserCaAdd(Command):
     actor: str = ""
 
 
-@command(86, FIRST)
+@command(86, BASELINE)
 class UserCaRemove(Command):
     """Stops trusting a user certificate authority. Value: {"fingerprint": str}."""
 
@@ -60,7 +60,7 @@ class UserCaRemove(Command):
     actor: str = ""
 
 
-@command(87, FIRST)
+@command(87, BASELINE)
 class UserCaRevoke(Command):
     """Revokes certificates of one authority or, with `lift`, removes that revocation.
 
@@ -73,7 +73,7 @@ class UserCaRevoke(Command):
     actor: str = ""
 
 
-@command(24, FIRST)
+@command(24, BASELINE)
 class UserTotp(Command):
     """Sets a user's seed for one-time codes, sealed with the vault's key. b"" turns codes off. Value: {}."""
 
@@ -82,7 +82,7 @@ class UserTotp(Command):
     actor: str = ""
 
 
-@command(25, FIRST)
+@command(25, BASELINE)
 class TotpTry(Command):
     """Uses up one attempt at a one-time code. The member checks the code only after this has been applied.
 
@@ -99,7 +99,7 @@ class TotpTry(Command):
     credential: int
 
 
-@command(26, FIRST)
+@command(26, BASELINE)
 class VaultMake(Command):
     """Creates the vault with its first key, sealed with the cluster key `base`. An existing vault is kept.
 
@@ -110,7 +110,7 @@ class VaultMake(Command):
     sealed: bytes
 
 
-@command(261, ELEVENTH)
+@command(261, WEB_ACCESS)
 class ApiKeyAdd(Command):
     """Creates an API key for the user `name`. `secret_hash` is a hex SHA-256, and an `expires_ms` of 0 means never.
 
@@ -124,7 +124,7 @@ class ApiKeyAdd(Command):
     actor: str = ""
 
 
-@command(262, ELEVENTH)
+@command(262, WEB_ACCESS)
 class ApiKeyRevoke(Command):
     """Deletes the API key with the id `key` of the user `name`, and ends its sessions. Value: {"sessions": [ids]}."""
 
@@ -133,7 +133,7 @@ class ApiKeyRevoke(Command):
     actor: str = ""
 
 
-@command(263, ELEVENTH)
+@command(263, WEB_ACCESS)
 class OwnApiKeyAdd(Command):
     """Like ApiKeyAdd, by the user of an HTTPS session that began with a password or a sign-in."""
 
@@ -143,7 +143,7 @@ class OwnApiKeyAdd(Command):
     expires_ms: int = 0
 
 
-@command(264, ELEVENTH)
+@command(264, WEB_ACCESS)
 class OwnApiKeyRevoke(Command):
     """Like ApiKeyRevoke, by the user of an HTTPS session that began with a password or a sign-in."""
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from raftmft.core.command import FIFTH, NINTH, SEVENTH, THIRTEENTH
+from raftmft.core.command import AUTOMATION, CONFINED_LINKS, FULL_BACKUPS, SAFE_TRASH
 from raftmft.core.settings import Settings
 from raftmft.core.state import State
 
@@ -79,21 +79,21 @@ class Policies:
     @property
     def is_level_7(self) -> bool:
         """Whether the cluster is at feature level 7 or above."""
-        return self._settings.level >= SEVENTH
+        return self._settings.level >= SAFE_TRASH
 
     @property
     def is_level_9(self) -> bool:
         """Whether the cluster is at feature level 9 or above."""
-        return self._settings.level >= NINTH
+        return self._settings.level >= FULL_BACKUPS
 
     @property
     def is_level_13(self) -> bool:
         """Whether the cluster is at feature level 13 or above."""
-        return self._settings.level >= THIRTEENTH
+        return self._settings.level >= CONFINED_LINKS
 
     def rows(self, query: str, *values: Any) -> list[Any]:
         """Runs a statement on the retention tables and returns its rows. Below feature level 5, it returns no rows."""
-        return self._state.db.execute(query, values).fetchall() if self._settings.level >= FIFTH else []
+        return self._state.db.execute(query, values).fetchall() if self._settings.level >= AUTOMATION else []
 
     def all(self) -> list[Policy]:
         """Returns all policies, ordered by path."""

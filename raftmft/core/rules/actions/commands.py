@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from dataclasses import field
 
-from raftmft.core.command import FIFTH, SIXTH, TENTH, Command, Path, Verdict, command
+from raftmft.core.command import AUTOMATION, EVENT_ORDER, EXPECTED_FILES, Command, Path, Verdict, command
 from raftmft.core.manifest import Manifest
 
 
-@command(133, FIFTH)
+@command(133, AUTOMATION)
 class EventFile(Command):
     """Performs an action on the event's file, and completes the step, in one log entry.
 
@@ -26,7 +26,7 @@ class EventFile(Command):
     placement: int = 0
 
 
-@command(173, SIXTH)
+@command(173, EVENT_ORDER)
 class EventAction(Command):
     """Performs an action on a file, and completes the step, in one log entry. It supersedes EventFile at level 6.
 
@@ -50,7 +50,7 @@ class EventAction(Command):
     verdict: Verdict = field(default_factory=Verdict)
 
 
-@command(246, TENTH)
+@command(246, EXPECTED_FILES)
 class EventFileAttempt(Command):
     """Like EventAction, which it supersedes at level 10, but also writes the attempt to the audit log if it ends the
     turn. `action` and `answer` are as in EventAttempt.
@@ -70,7 +70,7 @@ class EventFileAttempt(Command):
     answer: str = ""
 
 
-@command(170, SIXTH)
+@command(170, EVENT_ORDER)
 class OpenChecksum(Command):
     """Opens the sender's own fresh upload or tombstone for a checksum, which does not require the read right. Value:
     that of OpenRead, with "checksum_only": True.
@@ -80,7 +80,7 @@ class OpenChecksum(Command):
     path: Path
 
 
-@command(171, SIXTH)
+@command(171, EVENT_ORDER)
 class TombstonesExpire(Command):
     """Deletes the tombstones that have expired at `now_ms`, so that their content can be deleted. Value: {}."""
 

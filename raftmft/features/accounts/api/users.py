@@ -16,7 +16,7 @@ from raftmft.core.identity.credentials.key_restrictions import with_limits
 from raftmft.core.identity.credentials.public_keys import described
 from raftmft.core.identity.credentials.saslprep import composed, login_name
 from raftmft.core.identity.users import MAX_SESSIONS, ORDERS, KeyRow, UserRow, search_users
-from raftmft.core.levels import SEVENTH
+from raftmft.core.levels import SAFE_TRASH
 from raftmft.core.names import user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.features.accounts.api.effective import EFFECTIVE, effective
@@ -160,7 +160,7 @@ class UsersApi:
 
     async def _remove(self, call: Call) -> Any:
         name = await self._known_as(call)
-        if self._epoch.level >= SEVENTH:  # a large home is emptied in steps
+        if self._epoch.level >= SAFE_TRASH:  # a large home is emptied in steps
             removal = terms.Change("remove", terms.USER, name, {"force": True})
             removed = {"sessions": await run_plan(self._epoch, self._state, [removal], call.actor)}
         else:

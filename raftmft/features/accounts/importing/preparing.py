@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from raftmft.core.identity.access.fields import FOLDER, GROUP, USER
 from raftmft.core.identity.credentials.password_policy import problem_of
-from raftmft.core.levels import SEVENTH
+from raftmft.core.levels import SAFE_TRASH
 from raftmft.errors import ConfigError
 from raftmft.features.accounts.importing.findings import Account, Fields, Findings
 from raftmft.features.accounts.importing.similar_names import match_groups, report_similar
@@ -70,8 +70,8 @@ def _check_level(cluster: Cluster, accounts: list[Account]) -> None:
     """Raises ConfigError if the cluster cannot mount a subdirectory yet, and one of the accounts needs that."""
     needing = [account for account in accounts
                if any(grant.get("subdirectory", "/") not in ("", "/") for grant in account.fields.get("grants", ()))]
-    if needing and cluster.level() < SEVENTH:
-        raise ConfigError(f"{needing[0].where}: a mount with a subpath needs feature level {SEVENTH}; upgrade all "
+    if needing and cluster.level() < SAFE_TRASH:
+        raise ConfigError(f"{needing[0].where}: a mount with a subpath needs feature level {SAFE_TRASH}; upgrade all "
                           "members of the cluster, then import again")
 
 

@@ -14,7 +14,7 @@ from contextlib import suppress
 import trio
 
 from raftmft.core import levels
-from raftmft.core.command import ELEVENTH, Command
+from raftmft.core.command import WEB_ACCESS, Command
 from raftmft.core.identity.commands import Login
 from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.identity.credentials.password_policy import MUST_CHANGE
@@ -53,8 +53,8 @@ class SignIns:
 
     def check_open(self, user: str, address: str) -> None:
         """Raises Rejected below the feature level, or for a banned address, whose older connections may be open."""
-        if self._epoch.level < ELEVENTH:
-            raise Rejected(UNAVAILABLE, levels.not_yet(ELEVENTH, self._epoch.level))
+        if self._epoch.level < WEB_ACCESS:
+            raise Rejected(UNAVAILABLE, levels.not_yet(WEB_ACCESS, self._epoch.level))
         if self._state.machine.bans.match(parse_host(address), now_ms()):
             self._logins.record_refusal(user, address, "address banned", HTTPS)
             raise Rejected(Code.PERMISSION, "this address is banned")

@@ -11,7 +11,7 @@ from operator import itemgetter
 
 from raftmft.core.backup.stamps import Stamps
 from raftmft.core.backup.tables import STAMPED
-from raftmft.core.command import THIRTEENTH
+from raftmft.core.command import CONFINED_LINKS
 from raftmft.core.fs.content_registry import ordered_contents
 from raftmft.core.manifest import CHUNK_SIZE, ID_SIZE, Manifest, split_ids
 from raftmft.repository.drafts import SnapshotDraft
@@ -40,7 +40,7 @@ class ContentList:
 
     def add_all(self, reader: sqlite3.Connection, info: SnapshotInfo) -> None:
         """Adds all references. The reader's view must not change meanwhile."""
-        stamps = Stamps(reader) if info.level >= THIRTEENTH else None
+        stamps = Stamps(reader) if info.level >= CONFINED_LINKS else None
         after: int | None = _BEFORE_ALL
         while after is not None:
             after = self._add_section(reader, stamps, f"section {info.cluster_id} after {after:+020}".encode(), after)

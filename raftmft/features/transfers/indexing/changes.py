@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from raftmft.core.audit.kinds import Failure
-from raftmft.core.command import TENTH
+from raftmft.core.command import EXPECTED_FILES
 from raftmft.features.transfers.indexing.downloads import Downloads
 from raftmft.features.transfers.indexing.places import Move, Place, mark_of
 from raftmft.features.transfers.indexing.uploads import Uploads
@@ -134,7 +134,7 @@ class Changes:
             return source, target
         if (known := self._writer.take_note(record, "locations")) is not None:
             return known[0], known[1]
-        if self._writer.state.level >= TENTH:
+        if self._writer.state.level >= EXPECTED_FILES:
             return home + source, home + target
         mounts = self._writer.mounts
         return mounts.label(record.user, source) or home + source, mounts.label(record.user, target) or home + target

@@ -6,7 +6,7 @@ import re
 from typing import NamedTuple
 
 from raftmft.core.audit.kinds import Failure, PullOrigin
-from raftmft.core.command import TENTH, THIRTEENTH
+from raftmft.core.command import CONFINED_LINKS, EXPECTED_FILES
 from raftmft.core.fs.block_rollback import ROLLED_BACK
 from raftmft.core.fs.fresh_uploads import FRESH_MS
 from raftmft.core.protocols import FTPS
@@ -48,7 +48,7 @@ class Uploads:
     def opened(self, record: Record) -> None:
         """Handles an `open` for writing."""
         writes = self._writer.session(record).writes
-        if (earlier := writes.get(record.path)) is not None and self._writer.state.level < TENTH:
+        if (earlier := writes.get(record.path)) is not None and self._writer.state.level < EXPECTED_FILES:
             self._never_stored(record, record.path, Opened(*earlier), Failure("error", NOT_RECORDED))
         writes[record.path] = [record.location, record.size or 0, record.no, record.idx, record.time,
                                record.hash.hex()]
@@ -130,7 +130,7 @@ class Uploads:
             failure = Failure("connection lost", f"the session ended during the upload ({record.outcome})")
         else:
             failure = Failure("error", NOT_RECORDED)
-        if self._writer.state.level < TENTH:
+        if self._writer.state.level < EXPECTED_FILES:
             for path, opened in session.writes.items():
                 self._never_stored(record, path, Opened(*opened), failure)
         session.writes.clear()
@@ -276,7 +276,7 @@ class Uploads:
             session == record.session and self._writer.is_temporary(record.path))
         if session == record.session and 0 < opened.size == size and not delivery and self._db.execute(
                 "SELECT 1 FROM sessions WHERE id = ? AND protocol = ?", (session, FTPS)).fetchone():
-            return self._writer.state.level >= THIRTEENTH
+            return self._writer.state.level >= CONFINED_LINKS
         return is_unfinished and not delivery and record.time - time <= FRESH_MS
 
     def _absorb_placeholder(self, record: Record, no: int, location: str) -> None:

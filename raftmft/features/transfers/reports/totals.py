@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 import trio
 
-from raftmft.core.command import TENTH
+from raftmft.core.command import EXPECTED_FILES
 from raftmft.core.expectations.records import Miss
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import GROUP, USER
@@ -53,7 +53,7 @@ async def report_of(machine: Machine, transfers: Transfers, period: Period, *, u
     totals = await transfers.read(lambda db: _totals(db, period, user))
     if (removed := machine.audit.removed).affects(since_ms=period.since_ms):
         raise Rejected(Code.NOT_FOUND, f"{removed.notice}, so this report would be incomplete; choose a later period")
-    has_misses = machine.settings.level >= TENTH
+    has_misses = machine.settings.level >= EXPECTED_FILES
     misses = await trio.to_thread.run_sync(_misses, machine.path, period, user) if has_misses else {}
     users = _partners(machine, (totals.keys() | misses.keys()) - {""}, user, group)
     partners = await trio.to_thread.run_sync(

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from raftmft.core import levels
-from raftmft.core.command import ELEVENTH
+from raftmft.core.command import WEB_ACCESS
 from raftmft.core.identity.commands import ProtocolLogin, VisitorLogin
 from raftmft.core.identity.credentials.bans import parse_host
 from raftmft.core.identity.credentials.password_policy import MUST_CHANGE
@@ -113,8 +113,8 @@ class HttpsLogins:
 
     def _check_open(self, request: LogInByCredential) -> None:
         """Refuses a login before any work. A connection that is older than an automatic ban can still send requests."""
-        if self._epoch.level < ELEVENTH:
-            raise Rejected(UNAVAILABLE, levels.not_yet(ELEVENTH, self._epoch.level))
+        if self._epoch.level < WEB_ACCESS:
+            raise Rejected(UNAVAILABLE, levels.not_yet(WEB_ACCESS, self._epoch.level))
         if self._state.machine.bans.match(parse_host(request.address), now_ms()):
             self._refused(request.user, request, "address banned")
             raise Rejected(Code.PERMISSION, "this address is banned")
