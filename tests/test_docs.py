@@ -111,7 +111,7 @@ def test_every_page_of_the_manual_is_reachable_from_the_readme() -> None:
     for page in reached:  # grows during the loop
         reached += {pages[target] for target, _ in links(page) if target in pages}.difference(reached)
     unreachable = [page for page in PAGES if page.startswith(("docs/", "raftmft/")) and page not in reached]
-    assert not unreachable, f"link to these from docs/index.md or docs/internals/index.md: {unreachable}"
+    assert not unreachable, f"add these to mkdocs.yml and run ./scripts/docs, or link to them: {unreachable}"
 
 
 def test_every_page_is_run_and_no_exception_is_stale() -> None:

@@ -1,4 +1,4 @@
-"""The generated pages in docs/reference are up to date and complete."""
+"""The generated pages and lists of pages in docs/ are up to date and complete."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from raftmft.cli.common import exit_codes
-from scripts.manual import markup, reference
+from scripts.manual import contents, markup, reference
 from tests.cli.test_commands import LEAVES
 
 
@@ -19,7 +19,7 @@ def pages() -> dict[str, str]:
 
 def test_the_committed_pages_match_the_code(pages: dict[str, str]) -> None:
     stale = reference.stale(pages)
-    assert not stale, f"out of date in docs/reference: {', '.join(stale)}; run ./scripts/docs and commit the result"
+    assert not stale, f"out of date in docs/: {', '.join(stale)}; run ./scripts/docs and commit the result"
 
 
 def test_edited_and_missing_pages_are_stale(tmp_path: Path) -> None:
@@ -38,7 +38,8 @@ def test_the_pages_do_not_depend_on_the_terminal_or_environment(
 
 
 def test_every_command_is_listed_with_every_option(pages: dict[str, str]) -> None:
-    sections = dict(section.split("\n", 1) for section in re.split(r"^#+ ", pages["commands.md"], flags=re.M)[1:])
+    page = pages["reference/commands.md"]
+    sections = dict(section.split("\n", 1) for section in re.split(r"^#+ ", page, flags=re.M)[1:])
     for words, command in LEAVES.items():
         text = sections[" ".join(("raftmft", *words))]
         text += sections["Connection options"] if "(#connection-options)" in text else ""
@@ -47,6 +48,13 @@ def test_every_command_is_listed_with_every_option(pages: dict[str, str]) -> Non
         accepted = {name for parameter in command.params for name in (*parameter.opts, *parameter.secondary_opts)
                     if name.startswith("-")}
         assert set(re.findall(r"`(--?[a-z][a-z0-9-]*)", first_cells)) == accepted, words
+
+
+def test_the_lists_of_pages_are_complete(pages: dict[str, str]) -> None:
+    listed = {(contents.DOCS / name).parent.joinpath(link).resolve() for name in ("index.md", "internals/index.md")
+              for link in re.findall(r"\]\((.+?)\)", pages[name].partition(contents.MARKER)[2])}
+    existing = {*contents.DOCS.rglob("*.md"), *(contents.CHECKOUT / "raftmft").rglob("DESIGN.md")}
+    assert existing - listed == {contents.DOCS / "index.md"}, "add the page to the navigation in mkdocs.yml"
 
 
 def test_every_exit_code_has_a_meaning() -> None:

@@ -1,8 +1,9 @@
-"""Writes the reference pages, and prints the names of those that changed."""
+"""Writes the generated pages, and prints the names of those that changed."""
 
-from scripts.manual.reference import DIRECTORY, pages, stale
+from scripts.manual.contents import DOCS
+from scripts.manual.reference import pages, stale
 
 generated = pages()
 for name in stale(generated):
-    (DIRECTORY / name).write_text(generated[name], encoding="utf-8")
-    print(f"updated docs/reference/{name}")
+    (DOCS / name).write_text(generated[name], encoding="utf-8")
+    print(f"updated docs/{name}")

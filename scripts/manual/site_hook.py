@@ -17,18 +17,9 @@ from mkdocs.config.defaults import MkDocsConfig
 from mkdocs.structure.files import File, Files
 from mkdocs.structure.pages import Page
 
-CHECKOUT = Path(__file__).resolve().parents[2]
-DOCS = CHECKOUT / "docs"
-DESIGNS = {path: path.parent.relative_to(CHECKOUT / "raftmft").as_posix()
-           for path in sorted((CHECKOUT / "raftmft").rglob("DESIGN.md"))}
-"""Design document -> its package, which is "." for the overview."""
-INCLUDED = {
-    CHECKOUT / "CHANGELOG.md": "reference/changelog.md",
-    CHECKOUT / "SECURITY.md": "operations/security-policy.md",
-    CHECKOUT / "bench/README.md": "internals/benchmarks.md",
-    Path(__file__).resolve().with_name("manual.css"): "manual.css",
-    **{path: posixpath.normpath(f"internals/design/{package}/index.md") for path, package in DESIGNS.items()},
-}
+from scripts.manual.contents import CHECKOUT, DESIGNS, DOCS, OUTSIDE
+
+INCLUDED = {**OUTSIDE, Path(__file__).resolve().with_name("manual.css"): "manual.css"}
 """File outside docs/ -> its path in the site."""
 
 _FENCE = r"^(?P<indent> *)```(?P<language>\w*).*\n(?P<code>(?:.*\n)*?)(?P=indent)```$"
