@@ -1,6 +1,6 @@
 # The manual as a site. Build it with ./scripts/docs. It loads nothing from other hosts.
 site_name: raftmft
-site_description: An active-active SFTP cluster in one program
+site_description: An active-active managed file transfer cluster in one program
 site_dir: build/site
 use_directory_urls: false  # so that the pages can also be opened from disk
 strict: true

@@ -121,7 +121,7 @@ class LazyGroup(CommandGroup):
 )
 @click.version_option(__version__, prog_name="raftmft")
 def cli() -> None:
-    """An active-active SFTP cluster in one program. Each host runs one node.
+    """A managed file transfer cluster for SFTP, FTPS and HTTPS. Each host runs one node.
 
     Most commands talk to a running node. Name it with --data-dir on the node's own host, or with --admin and
     --admin-token-file from any host. A change takes effect on all nodes before the command returns.
