@@ -23,7 +23,7 @@ def api_page() -> str:
     for operation in operations:
         by_resource.setdefault(operation.path.removeprefix(V1).split("/")[1], []).append(operation)
     blocks = [
-        paragraph("[Use the admin API](../operations/api.md) shows how to create a token and connect, and "
+        paragraph("[Use the admin API](../operations/cli.md#the-admin-api) shows how to create a token and connect, and "
                   "[Stable interfaces](../surface.md#admin-api) describes the conventions. The OpenAPI document at "
                   f"`{V1}/openapi.json` also has the schema of each response."),
         paragraph("Each operation names the lowest role that may call it: `viewer`, `operator` or `admin`. These "

@@ -27,7 +27,7 @@ def options_page() -> str:
     return page(
         "Cluster options", "`raftmft/core/options.py`",
         paragraph("Options apply to the whole cluster. Change one with `raftmft config set KEY VALUE`, as described "
-                  "in [Change options and settings](../operations/options.md). An empty value restores the default. "
+                  "in [Change options and settings](../operations/configuration.md#options-of-the-cluster). An empty value restores the default. "
                   "An option that names a [feature level](../operations/upgrade.md) can be set only after the "
                   "cluster has reached that level."),
         *(block for option in OPTIONS.values() for block in _option(option)))
@@ -50,7 +50,7 @@ def settings_page() -> str:
         paragraph("Settings apply to one host. They are in the file `raftmft.toml` in the data directory, which "
                   "`raftmft init`, `raftmft join` and `raftmft restore` create. The node reads the file when it "
                   "starts, and the default applies to any key that is absent. See "
-                  "[Change options and settings](../operations/options.md)."),
+                  "[Change options and settings](../operations/configuration.md#options-of-the-cluster)."),
         table(("Key", "Default", "Values", "Description"),
               [_setting_row(field, hints[field.name]) for field in dataclasses.fields(Settings)]))
 

@@ -33,8 +33,8 @@ from tests.e2e.harness import kill_node, wait_for
 from tests.partners.partners import Partner
 
 HOSTS = {"a": "127.0.0.1", "b": "127.0.0.2", "c": "127.0.0.3", "d": "127.0.0.4"}
-ROUTINE_OPERATIONS = (*(f"docs/operations/{name}.md" for name in ("status", "logs", "storage", "members", "keys", "ca",
-                                                                  "options", "api", "cli")),
+ROUTINE_OPERATIONS = (*(f"docs/operations/{name}.md" for name in ("status", "monitoring", "storage", "members", "keys",
+                                                                  "cli")),
                       "docs/recovery/backups.md")
 """Pages that run in this order on one shared cluster, which is faster than starting a cluster for each."""
 HERE = (
