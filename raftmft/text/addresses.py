@@ -116,3 +116,13 @@ def is_web_address(text: str, *, has_path: bool = True) -> bool:
 
 def _shown(text: str) -> str:
     return ascii(text[:64])
+
+
+def is_private_way(url: str) -> bool:
+    """Whether traffic to this URL is encrypted, or stays on this host."""
+    parts = urlsplit(url)
+    try:
+        return parts.scheme == "https" or (parts.scheme == "http" and (
+            parts.hostname == "localhost" or ipaddress.ip_address(parts.hostname or "").is_loopback))
+    except ValueError:
+        return False

@@ -26,7 +26,7 @@ import trio
 
 from raftmft.cli.server.dev import free_ports
 from raftmft.core.names import text_of
-from raftmft.features.rules.actions.base import Failed
+from raftmft.node.egress.errors import Failed
 from tests.actions.world import CA, CA_PEM, NAMES, do, job
 from tests.e2e.harness import wait_for
 

@@ -13,8 +13,9 @@ import trio
 
 from raftmft.core.names import text_of
 from raftmft.errors import ConfigError
-from raftmft.features.rules.actions.base import Failed, Job
+from raftmft.features.rules.actions.base import Job
 from raftmft.node.egress import running
+from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import parse, render
 from tests.actions.world import NAMES, checked, do, job
 from tests.e2e.harness import process_is_alive

@@ -6,8 +6,8 @@ from contextlib import nullcontext
 import pytest
 import trio
 
-from raftmft.features.rules.actions.base import Failed
 from raftmft.features.rules.actions.inspectors import INSPECTORS, Objection
+from raftmft.node.egress.errors import Failed
 from tests.actions.world import NAMES, job, serve
 
 BACK = b"ICAP/1.0 200 OK\r\nEncapsulated: res-hdr=0, res-body=19\r\n\r\nHTTP/1.1 200 OK\r\n\r\n"

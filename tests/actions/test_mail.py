@@ -14,7 +14,7 @@ from aiosmtpd.smtp import SMTP, AuthResult
 from raftmft.core.names import text_of
 from raftmft.errors import RaftmftError
 from raftmft.features.rules.actions import mail
-from raftmft.features.rules.actions.base import Failed
+from raftmft.node.egress.errors import Failed
 from tests.actions.world import CA_PEM, NAMES, checked, do, job, serve, server_tls
 
 pytestmark = pytest.mark.filterwarnings("ignore:Session.login_data")

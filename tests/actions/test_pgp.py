@@ -14,8 +14,8 @@ from cryptography.hazmat.primitives.ciphers.aead import AESOCB3
 
 from raftmft.features.rules.actions import gpg as gpg_module
 from raftmft.features.rules.actions import pgp_packets
-from raftmft.features.rules.actions.base import Failed
 from raftmft.node.egress import running
+from raftmft.node.egress.errors import Failed
 from tests.actions.tester import ActionTestWorld
 from tests.actions.world import NAMES, checked, do, job
 

@@ -11,8 +11,8 @@ import pytest
 import trio
 
 from raftmft.features.rules.actions import webhook
-from raftmft.features.rules.actions.base import Failed
 from raftmft.node.egress import allowed_addresses, proxies
+from raftmft.node.egress.errors import Failed
 from tests.actions.test_webhook import receiver
 from tests.actions.world import CA_PEM, checked, do, job, serve, server_tls
 

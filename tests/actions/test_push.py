@@ -14,8 +14,9 @@ import trio
 from asyncssh import SFTPFailure, SFTPOpUnsupported, SFTPPermissionDenied
 
 from raftmft.errors import RaftmftError
-from raftmft.features.rules.actions.base import Failed, Job
+from raftmft.features.rules.actions.base import Job
 from raftmft.features.rules.actions.kinds import KINDS
+from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import Settings
 from tests.actions.partner import Files, Partner
 from tests.actions.world import NAMES, checked, do, job

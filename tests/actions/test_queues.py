@@ -13,7 +13,7 @@ import pytest
 import trio
 from pamqp import commands, frame
 
-from raftmft.features.rules.actions.base import Failed
+from raftmft.node.egress.errors import Failed
 from tests.actions.world import do, job, serve
 
 MECHANISMS = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512")

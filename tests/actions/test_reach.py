@@ -8,8 +8,8 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from raftmft.features.rules.actions.base import Failed
 from raftmft.node.egress import allowed_addresses
+from raftmft.node.egress.errors import Failed
 from raftmft.text.addresses import hosts_of
 from tests.actions.world import do, job, machine, serve
 

@@ -20,8 +20,8 @@ import trio
 
 from raftmft.core.names import text_of
 from raftmft.features.rules.actions import bodies, webhook
-from raftmft.features.rules.actions.base import Failed
 from raftmft.node.egress import http
+from raftmft.node.egress.errors import Failed
 from tests.actions.world import CA_PEM, NAMES, checked, do, job, serve, server_tls
 
 

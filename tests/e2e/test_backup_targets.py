@@ -16,8 +16,8 @@ from tests.repository.proxy import FULL, SLOW_DOWN, STALL
 from tests.repository.servers import private_file
 
 MIB = 1 << 20
-pytestmark = pytest.mark.timings({**FAST_SWEEP, "node.backup.batches.BATCH_BYTES": MIB,
-                                  "node.backup.run.ROUND_PAUSE_S": 0.05, "node.backup.run.LONGEST_REST_S": 0.1})
+pytestmark = pytest.mark.timings({**FAST_SWEEP, "features.backup.batches.BATCH_BYTES": MIB,
+                                  "features.backup.run.ROUND_PAUSE_S": 0.05, "features.backup.run.LONGEST_REST_S": 0.1})
 
 
 class Backups:
@@ -70,7 +70,7 @@ def pack_puts(proxy) -> int:
     return sum(request.method == "PUT" and "/packs/" in request.path for request in proxy.requests)
 
 
-@pytest.mark.timings({"node.backup.batches.BATCHES_AT_ONCE": 1})
+@pytest.mark.timings({"features.backup.batches.BATCHES_AT_ONCE": 1})
 def test_a_run_keeps_deleted_content_from_the_sweep_and_survives_any_node(cluster, s3_proxy, tmp_path):
     backups = Backups(cluster, tmp_path)
     backups.add(s3_proxy.target(locked=True), "--append-only")
@@ -178,7 +178,7 @@ def test_damage_is_found_and_repaired_and_lost_content_is_never_good(lone, tmp_p
     assert backups.target()["last_good"]["snapshot"] == good["last_good"]["snapshot"]
 
 
-@pytest.mark.timings({"node.backup.schedule.PRUNE_EVERY_MS": 0})
+@pytest.mark.timings({"features.backup.schedule.PRUNE_EVERY_MS": 0})
 def test_a_repository_has_one_passphrase_and_one_cluster(clusters, backup_sshd, tmp_path):
     ours = Backups(clusters(1, name="ours"), tmp_path)
     theirs = Backups(clusters(1, name="theirs", replicas=1), tmp_path)  # another template, with another cluster id

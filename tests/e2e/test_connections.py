@@ -18,7 +18,7 @@ from tests.e2e.harness import Cluster, wait_for
 from tests.partners.partners import Partner, on_vsftpd
 from tests.partners.vsftpd import Vsftpd
 
-pytestmark = pytest.mark.timings({"node.rules.delivery.LOOK_EVERY_S": 0.2})
+pytestmark = pytest.mark.timings({"features.rules.delivery.LOOK_EVERY_S": 0.2})
 
 
 @pytest.fixture(scope="module")

@@ -22,7 +22,7 @@ def slapd(cluster: Cluster, tmp_path: Path) -> Iterator[Slapd]:
         yield server
 
 
-@pytest.mark.timings({"node.attention.directories.CHECK_EVERY_S": 0.5})
+@pytest.mark.timings({"features.accounts.directory_monitor.CHECK_EVERY_S": 0.5})
 def test_a_first_login_at_three_nodes_at_once_then_the_server_gone_and_back(cluster: Cluster, slapd: Slapd) -> None:
     key = subprocess.check_output(["ssh-keygen", "-yf", cluster.about["users"][0]["key"]], text=True)
     slapd.person("Dora", sshPublicKey=key)
@@ -51,7 +51,7 @@ def test_a_first_login_at_three_nodes_at_once_then_the_server_gone_and_back(clus
     cluster.run("directory", "remove", "corp")
 
 
-@pytest.mark.timings({"node.directory.revocations.CHECK_EVERY_S": 0.2})
+@pytest.mark.timings({"node.auth.directory.revocations.CHECK_EVERY_S": 0.2})
 def test_expiry_ends_a_session_and_a_lockout_does_not(lone: Cluster, tmp_path: Path) -> None:
     key = subprocess.check_output(["ssh-keygen", "-yf", lone.about["users"][0]["key"]], text=True)
     (node,) = lone.names

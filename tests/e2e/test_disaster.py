@@ -31,7 +31,7 @@ from tests.e2e.test_rotation import keys
 from tests.repository.proxy import SLOW_DOWN, STALL, FaultyProxy
 from tests.repository.servers import private_file
 
-pytestmark = pytest.mark.timings(FAST_REPAIR, {"node.rules.scheduler.DEAD_AFTER_S": 0.5})
+pytestmark = pytest.mark.timings(FAST_REPAIR, {"features.rules.scheduler.DEAD_AFTER_S": 0.5})
 PASSWORD = "a password for this test only"
 LARGE_BYTES = (65 << 20) + 1
 """Needs an index chunk, and fills several packs."""

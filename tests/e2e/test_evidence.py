@@ -11,7 +11,7 @@ from tests.e2e.hosts import Host, Hosts, port_options, refused
 from tests.e2e.injection import FAST_REPAIR
 
 
-@pytest.mark.timings(FAST_REPAIR, {"node.audit.packer.AGAIN_S": 0.5, "node.audit.packer.MAX_REST_S": 0.1})
+@pytest.mark.timings(FAST_REPAIR, {"features.audit.packer.AGAIN_S": 0.5, "features.audit.packer.MAX_REST_S": 0.1})
 def test_packs_follow_members_and_backups(hosts: Hosts, tmp_path: Path) -> None:
     def run(host: Host, *words: str):
         return hosts.run(*words, "--data-dir", str(host.data_dir))

@@ -35,7 +35,7 @@ from tests.e2e.https import demo_login
 from tests.e2e.test_https_port import metric
 from tests.ports import own_address
 
-pytestmark = pytest.mark.timings({"node.listener.ports.CHECK_FILES_S": 0.2, "node.doctor.passive_probe.LIMIT_S": 60})
+pytestmark = pytest.mark.timings({"node.listener.ports.CHECK_FILES_S": 0.2, "server.doctor.passive_probe.LIMIT_S": 60})
 _UNPACKED = Path(sys.prefix) / "haproxy"
 HAPROXY = shutil.which("haproxy", path=f"{_UNPACKED}/usr/sbin:/usr/sbin")
 PASSWORD = "pässword"

@@ -23,7 +23,7 @@ from tests.e2e.test_upload_inspection import Scanner
 from tests.ftp.test_transfers import wait_for_bytes
 
 pytestmark = [
-    pytest.mark.timings({"node.rules.scheduler.LOOK_EVERY_S": 0.2, "node.rules.inspection.LOOK_EVERY_S": 0.2}),
+    pytest.mark.timings({"features.rules.scheduler.LOOK_EVERY_S": 0.2, "features.rules.inspection.LOOK_EVERY_S": 0.2}),
     pytest.mark.skipif(not all(map(shutil.which, ("curl", "lftp", "rclone"))), reason="needs curl, lftp and rclone")]
 BIG = os.urandom(2_500_000)
 TREE = {"big": BIG, "empty": b"", "sub/größe 1.csv": b"a,b\r\n1,2\n", "sub/.hidden": b"\0"}

@@ -16,7 +16,7 @@ OPTION = "audit.delete_after_s"
 
 @pytest.mark.timings({
     "core.retention.audit_expiry.DELAY_MS": 0, "core.retention.audit_expiry.MIN_MARK_INTERVAL_MS": 200,
-    "node.audit.packer.MAX_REST_S": 0.01, "node.transfers.service.FIRST_PASS_RECORDS": 1})
+    "features.audit.packer.MAX_REST_S": 0.01, "features.transfers.service.FIRST_PASS_RECORDS": 1})
 def test_history_is_removed_and_the_rest_verifies_everywhere(hosts: Hosts, tmp_path: Path) -> None:
     def run(host: Host, *words: str):
         return hosts.run(*words, "--data-dir", str(host.data_dir))

@@ -20,7 +20,8 @@ from tests.e2e.https import Session, connect, curl, demo_login
 from tests.e2e.https_fuzz import fuzz
 from tests.e2e.test_upload_inspection import Scanner
 
-pytestmark = pytest.mark.timings({"node.rules.scheduler.LOOK_EVERY_S": 0.2, "node.rules.inspection.LOOK_EVERY_S": 0.2})
+pytestmark = pytest.mark.timings({"features.rules.scheduler.LOOK_EVERY_S": 0.2,
+                                  "features.rules.inspection.LOOK_EVERY_S": 0.2})
 BIG = os.urandom(2_500_000)
 
 

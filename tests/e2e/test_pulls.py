@@ -20,7 +20,8 @@ from tests.partners.partners import on_sshd
 from tests.repository.servers import Sshd
 from tests.tiers import scaled
 
-pytestmark = pytest.mark.timings({"node.pulls.scheduler.LOOK_EVERY_S": 0.2, "node.pulls.scheduler.DEAD_AFTER_S": 1.0})
+pytestmark = pytest.mark.timings({"features.pulls.scheduler.LOOK_EVERY_S": 0.2,
+                                  "features.pulls.scheduler.DEAD_AFTER_S": 1.0})
 MIB = 1 << 20
 
 
@@ -209,7 +210,7 @@ def test_the_real_bytes_are_stored_counted_and_limited_whatever_size_is_listed(l
         assert "has not ended" not in str(run["failures"]) and jobs.checkpoints() == []
 
 
-@pytest.mark.timings({"node.pulls.fetcher.MAX_STALL_S": 1.0})
+@pytest.mark.timings({"features.pulls.fetcher.MAX_STALL_S": 1.0})
 def test_a_silent_server_ends_the_run(lone, sftp_partner):
     jobs = Jobs(lone)
     with socket.create_server(("127.0.0.1", 0)) as silent:

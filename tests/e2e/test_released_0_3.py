@@ -103,7 +103,7 @@ def assert_backups_continue(site, snapshot):
     assert backups.extracted().items() >= {"report": CONTENT, **site.pulled}.items()
 
 
-@pytest.mark.timings({"node.pulls.scheduler.LOOK_EVERY_S": 0.2})
+@pytest.mark.timings({"features.pulls.scheduler.LOOK_EVERY_S": 0.2})
 def test_a_cluster_of_0_3_0_keeps_its_links_keys_jobs_and_backups(old, sftp_partner, tmp_path):  # noqa: F811
     old.start_release(RELEASED_0_3, nodes=3)
     old.settle()

@@ -37,7 +37,7 @@ def test_a_removal_beside_a_dead_member_ends_and_can_be_ended_later(clusters: Cl
         told = removing.stderr.read().decode()
     assert removing.returncode == 130 and "n4 is still a member" in told, told
     begun = time.monotonic()
-    refused = run_with({"cli.member_waits.PATIENCE_S": 1.0}, *remove)
+    refused = run_with({"cli.cluster.member_waits.PATIENCE_S": 1.0}, *remove)
     tiers.assert_within(time.monotonic() - begun, 60, "a removal that cannot finish")
     assert refused.returncode == 1
     line = refused.stderr.decode().splitlines()[-1]

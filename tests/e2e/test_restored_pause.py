@@ -19,8 +19,8 @@ from tests.e2e.test_recover import add_user, get, put
 from tests.readiness import readable
 
 SWEPT = "nobody needs any more were deleted"
-FAST_TASKS = {"node.chunks.sweep.SETTLE_S": 0.05, "node.rules.scheduler.LOOK_EVERY_S": 0.1,
-              "node.rules.delivery.LOOK_EVERY_S": 0.1, "node.retention.LOOK_EVERY_S": 0.1}
+FAST_TASKS = {"node.chunks.sweep.SETTLE_S": 0.05, "features.rules.scheduler.LOOK_EVERY_S": 0.1,
+              "features.rules.delivery.LOOK_EVERY_S": 0.1, "features.retention.expiry.LOOK_EVERY_S": 0.1}
 
 
 def was_called(listener: socket.socket) -> bool:

@@ -8,7 +8,7 @@ import pytest
 from tests.e2e.harness import wait_for
 
 
-@pytest.mark.timings({"node.retention.LOOK_EVERY_S": 0.2, "node.retention.LEAST_PAUSE_S": 0.2})
+@pytest.mark.timings({"features.retention.expiry.LOOK_EVERY_S": 0.2, "features.retention.expiry.LEAST_PAUSE_S": 0.2})
 def test_files_are_restored_archived_while_nobody_is_there_and_protected(cluster, tmp_path):
     one, two, three = cluster.names
     old, new, got = (tmp_path / name for name in ("old", "new", "got"))

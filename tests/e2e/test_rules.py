@@ -9,7 +9,8 @@ import pytest
 
 from tests.e2e.harness import wait_for
 
-pytestmark = pytest.mark.timings({"node.rules.scheduler.LOOK_EVERY_S": 0.2, "node.rules.delivery.LOOK_EVERY_S": 0.2})
+pytestmark = pytest.mark.timings({"features.rules.scheduler.LOOK_EVERY_S": 0.2,
+                                  "features.rules.delivery.LOOK_EVERY_S": 0.2})
 
 
 class Receiver(BaseHTTPRequestHandler):

@@ -25,8 +25,8 @@ from tests.e2e.test_backup import host_key
 from tests.e2e.test_recover import PASSWORD, add_user, get, put, sftp_port
 from tests.repository.proxy import SLOW_DOWN, STALL, FaultyProxy, Request
 
-FAST_COPY = {"node.restore.copier.FIRST_RETRY_S": 0.1, "node.restore.copier.LAST_RETRY_S": 0.3,
-             "node.restore.copier.LOOK_EVERY_S": 0.1}
+FAST_COPY = {"features.backup.restore.copier.FIRST_RETRY_S": 0.1, "features.backup.restore.copier.LAST_RETRY_S": 0.3,
+             "features.backup.restore.copier.LOOK_EVERY_S": 0.1}
 pytestmark = pytest.mark.timings({**FAST_REPAIR, **FAST_COPY})
 FILES = {"small": b"a small file", "medium": random.Random(1).randbytes(3_000_000),
          "indexed": random.Random(2).randbytes(2_000_000)}

@@ -16,7 +16,7 @@ from tests.e2e.harness import wait_for
 
 PASSWORD = "the right one"
 REFUSALS = (asyncssh.Error, OSError)
-PATIENT_LOGIN = {"node.tenants.session_limits.WAIT_LIMIT_S": 25.0}
+PATIENT_LOGIN = {"node.auth.session_limits.WAIT_LIMIT_S": 25.0}
 """A busy machine needs longer to declare a node dead. The timing soak checks that the production value is enough."""
 
 
@@ -172,7 +172,7 @@ def test_so_does_one_whose_session_was_relayed_by_a_node_that_fell_silent(p, is_
         os.kill(p.cluster.pid(relay), signal.SIGCONT)
 
 
-@pytest.mark.timings({"node.tenants.session_policy.LOOK_EVERY_S": 0.2})
+@pytest.mark.timings({"node.auth.session_policy.LOOK_EVERY_S": 0.2})
 def test_sessions_end_and_none_begins_where_or_when_it_may_not(p):
     later = f"{datetime.now(UTC) + timedelta(days=3):%a} 0-24 Europe/Berlin"
     for kind, field, shut, lifted in (("group", "networks", "127.0.0.9", "127.*"), ("group", "hours", later, "0-24"),

@@ -16,7 +16,7 @@ from tests.e2e.harness import wait_for
 from tests.e2e.test_real_clients import connect
 from tests.sftp.raw_client import RESUME, Status, s
 
-pytestmark = pytest.mark.timings({"node.rules.delivery.LOOK_EVERY_S": 0.1, "core.rules.uploads.PROVISIONAL_MS": 100,
+pytestmark = pytest.mark.timings({"features.rules.delivery.LOOK_EVERY_S": 0.1, "core.rules.uploads.PROVISIONAL_MS": 100,
                                   "core.rules.actions.tombstones.GRACE_MS": 600_000})
 
 

@@ -11,12 +11,13 @@ from raftmft.core.audit.kinds import ActionResult, ActionStep
 from raftmft.core.levels import EXPECTED_FILES, FULL_BACKUPS
 from raftmft.core.manifest import Manifest
 from raftmft.features.audit.reading import AuditReader
-from raftmft.features.rules.actions.base import PLACEHOLDERS, Failed, Kind
+from raftmft.features.rules.actions.base import PLACEHOLDERS, Kind
 from raftmft.features.rules.api import RulesApi
 from raftmft.features.rules.attempt import Services
 from raftmft.features.rules.delivery import Delivery
 from raftmft.features.rules.model import ACTIONS, KINDS, Action
 from raftmft.node.egress.answers import sanitized
+from raftmft.node.egress.errors import Failed
 from raftmft.node.egress.http import Answer
 from raftmft.node.keys.vault import Vault
 

@@ -8,9 +8,10 @@ from typing import Any
 import pytest
 from api_world import Answer, Client, World, bearer
 
+from raftmft.core.audit.formats import iso
 from raftmft.errors import NoQuorum, NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.features.accounts.api.users import UsersApi
-from raftmft.features.audit.api import AuditApi, iso
+from raftmft.features.audit.api import AuditApi
 from raftmft.features.audit.reading import AuditReader
 from raftmft.node.api.fields import Field
 from raftmft.node.api.guard import LOCAL

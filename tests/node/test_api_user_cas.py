@@ -6,10 +6,10 @@ from pathlib import Path
 
 from api_world import NOW_MS, Client, World
 
+from raftmft.core.audit.formats import iso
 from raftmft.core.identity.credentials.public_keys import parse_key
 from raftmft.features.accounts.api.user_cas import UserCasApi
 from raftmft.features.accounts.api.users import UsersApi
-from raftmft.features.audit.api import iso
 from raftmft.node.api.guard import LOCAL
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA me@here"

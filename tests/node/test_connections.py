@@ -22,8 +22,8 @@ from raftmft.features.connections import endpoints
 from raftmft.features.connections import pins as connection_pins
 from raftmft.features.connections import urls as connection_urls
 from raftmft.features.rules.actions import push
-from raftmft.features.rules.actions.base import Failed
 from raftmft.node.api.operations import V1, Caller
+from raftmft.node.egress.errors import Failed
 from raftmft.outbound.remote.endpoint import Endpoint
 from tests.actions.world import CA_PEM, checked, job
 from tests.core.machine_world import key_line

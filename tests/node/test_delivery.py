@@ -16,13 +16,14 @@ from raftmft.core.rules.commands import EventStep
 from raftmft.errors import NoQuorum
 from raftmft.features.audit.reading import AuditReader
 from raftmft.features.rules import delivery
-from raftmft.features.rules.actions.base import PLACEHOLDERS, Failed, Kind
+from raftmft.features.rules.actions.base import PLACEHOLDERS, Kind
 from raftmft.features.rules.actions.files import target_of
 from raftmft.features.rules.api import RulesApi
 from raftmft.features.rules.attempt import Services
 from raftmft.features.rules.inputs import input_steps
 from raftmft.features.rules.model import ACTIONS, KINDS
 from raftmft.features.rules.scheduler import RuleScheduler
+from raftmft.node.egress.errors import Failed
 from raftmft.node.keys.vault import Vault
 
 RULES, DAY_MS = "/api/v1/rules", 86_400_000

@@ -14,7 +14,7 @@ from raftmft.core.levels import AUTOMATION, EVENT_ORDER
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
 from raftmft.features.audit.reading import AuditReader
 from raftmft.features.rules import delivery, results
-from raftmft.features.rules.actions.base import Failed, Kind
+from raftmft.features.rules.actions.base import Kind
 from raftmft.features.rules.actions.files import TARGET_OPTIONS
 from raftmft.features.rules.api import RulesApi
 from raftmft.features.rules.attempt import Services
@@ -22,6 +22,7 @@ from raftmft.features.rules.events_api import EventsApi
 from raftmft.features.rules.model import ACTIONS, KINDS
 from raftmft.features.rules.reuse import ReuseChecks
 from raftmft.node.chunks.presence import Presence
+from raftmft.node.egress.errors import Failed
 from raftmft.node.keys.vault import Vault
 from tests.node import test_sweep
 from tests.node.chunk_cluster import Cluster

@@ -14,7 +14,7 @@ from tests.panel.people import Person
 
 PICTURES = Path(__file__).parents[2] / "docs" / "pictures"
 MAKES_PICTURES = bool(os.environ.get("RAFTMFT_PICTURES"))
-FAST_STATUS = {} if MAKES_PICTURES else {"node.panel.live.EVERY_S": 0.5, "node.panel.history.EVERY_S": 1}
+FAST_STATUS = {} if MAKES_PICTURES else {"server.panel.live.EVERY_S": 0.5, "server.panel.history.EVERY_S": 1}
 """Timings for tests that wait for the live status or the charts. Pictures use the real timings."""
 ONE_NODE = pytest.mark.parametrize("cluster", [1], indirect=True, ids=["one node"])
 """For tests that involve no other member."""

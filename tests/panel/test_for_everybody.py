@@ -34,7 +34,7 @@ def too_wide(page):
         .map((cell) => cell.textContent)]""")
 
 
-@pytest.mark.timings({"node.panel.history.EVERY_S": 1})
+@pytest.mark.timings({"server.panel.history.EVERY_S": 1})
 @pytest.mark.parametrize("cluster", [3 if MAKES_PICTURES else 1], indirect=True, ids=["one node"])
 def test_axe_finds_nothing_and_nothing_sticks_out_of_a_phone(stranger, cluster, ann):
     page = stranger

@@ -200,3 +200,8 @@ def passphrase(file: str, *, least: int | None = None, new: bool = False) -> str
 def _tell_of_blanks(what: str, secret: str) -> None:
     if secret != secret.strip():
         click.echo(f"the {what} begins or ends with a space, which counts as part of it", err=True)
+
+
+def as_text(path: str) -> str:
+    """Returns an argument in the form in which the audit log writes paths."""
+    return path.encode("utf-8", "surrogateescape").decode("utf-8", "backslashreplace")

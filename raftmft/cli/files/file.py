@@ -12,7 +12,7 @@ from raftmft.cli.cluster import check
 from raftmft.cli.common.client import Client, Conflict, NotFound, node_options
 from raftmft.cli.common.exit_codes import FAILED
 from raftmft.cli.common.impact import Preview, previewed
-from raftmft.cli.common.inputs import Moment
+from raftmft.cli.common.inputs import Moment, as_text
 from raftmft.cli.common.output import print_json, print_table, say, size_text
 from raftmft.cli.common.suggestions import CommandGroup
 from raftmft.cli.retention.file_restore import restore_as_of
@@ -280,11 +280,6 @@ def _all(client: Client, what: str, key: str, **query: str) -> list[dict[str, An
     while page := client.get(f"/api/v1/{what}", **query, after=rows[-1][key] if rows else None)[what]:
         rows += page
     return rows
-
-
-def as_text(path: str) -> str:
-    """Returns an argument in the form in which the audit log writes paths."""
-    return path.encode("utf-8", "surrogateescape").decode("utf-8", "backslashreplace")
 
 
 def _tell(value: dict[str, Any]) -> None:

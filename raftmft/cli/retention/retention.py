@@ -9,10 +9,9 @@ import click
 
 from raftmft.cli.common.client import Client, node_options
 from raftmft.cli.common.impact import Preview, previewed
-from raftmft.cli.common.inputs import Duration, Size
+from raftmft.cli.common.inputs import Duration, Size, as_text
 from raftmft.cli.common.output import print_json, print_table, say, size_text
 from raftmft.cli.common.suggestions import CommandGroup
-from raftmft.cli.files.file import as_text
 from raftmft.core.retention.enforcement.policies import FOREVER_S, MAX_VERSIONS, period_text
 
 ROUTE = "/api/v1/retention"

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import ipaddress
 from typing import Annotated, ClassVar
-from urllib.parse import urlsplit
 
 from pydantic import AfterValidator, Field
 
@@ -16,7 +14,7 @@ from raftmft.core.state import Refuse
 from raftmft.node.config.common import values
 from raftmft.node.config.common.model import Resource
 from raftmft.node.keys.publickeys import read_public_key
-from raftmft.text.addresses import is_web_address, network_text
+from raftmft.text.addresses import is_private_way, is_web_address, network_text
 
 CLIENT_SECRET, USER_CLIENT_SECRET = "oidc client secret", "user oidc client secret"
 """The names under which the secrets of the administrators' and the users' provider are sealed."""
@@ -60,16 +58,6 @@ def banned_network(text: str) -> str:
 def lockout_risk(network: str) -> str | None:
     """Returns why a ban of this canonical network needs `force`, or None if it does not."""
     return danger_of(parse_network(network))
-
-
-def is_private_way(url: str) -> bool:
-    """Whether traffic to this URL is encrypted, or stays on this host."""
-    parts = urlsplit(url)
-    try:
-        return parts.scheme == "https" or (parts.scheme == "http" and (
-            parts.hostname == "localhost" or ipaddress.ip_address(parts.hostname or "").is_loopback))
-    except ValueError:
-        return False
 
 
 def _issuer(text: str) -> str:

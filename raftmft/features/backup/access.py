@@ -21,8 +21,8 @@ from raftmft.errors import ConfigError, RaftmftError
 from raftmft.features.backup.agent import Agent, Callbacks, started
 from raftmft.features.backup.caches import cache_of, caches_in
 from raftmft.features.backup.tasks.messages import RESOLVE
-from raftmft.features.rules.actions.base import Failed
 from raftmft.node.egress import allowed_addresses
+from raftmft.node.egress.errors import Failed
 from raftmft.node.host.datadir import DataDir
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import Vault

@@ -17,6 +17,7 @@ import trio
 
 from raftmft.cluster.keyexport import LEAST_PASSPHRASE_CHARS, MAX_PASSPHRASE_BYTES
 from raftmft.core import levels
+from raftmft.core.audit.formats import iso
 from raftmft.core.backup.commands import BackupBegin, BackupCancel, BackupTargetRemove, BackupTargetSet
 from raftmft.core.backup.jobs import PRUNE, RUN, RUNNING, VERIFY, Job
 from raftmft.core.backup.registry import MAX_TARGETS
@@ -24,7 +25,6 @@ from raftmft.core.backup.targets import GENERATIONS, NAME, NAME_RULE, Target, Ta
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.outcome import Code
 from raftmft.errors import ConfigError, RaftmftError
-from raftmft.features.audit.api import iso
 from raftmft.features.backup.agent import Agent
 from raftmft.features.backup.service import CLAIM, BackupService
 from raftmft.features.rules.model import runs

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import asdict
 from typing import Any
 
+from raftmft.core.audit.formats import iso
 from raftmft.core.identity.access.fields import FOLDER, USER
-from raftmft.features.audit.api import iso
 from raftmft.features.backup.sources.recreation import Recreation, Report, Request
 from raftmft.features.backup.sources.snapshot import Selection
 from raftmft.node.api.fields import Field

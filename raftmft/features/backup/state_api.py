@@ -19,12 +19,12 @@ from typing import Any
 
 import trio
 
+from raftmft.core.audit.formats import iso
 from raftmft.core.audit.packs import Pack
 from raftmft.core.identity.admins.commands import AdminDid
 from raftmft.core.levels import ADMIN_PANEL
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
-from raftmft.features.audit.api import iso
 from raftmft.features.audit.reading import AuditReader
 from raftmft.features.backup.key_export import backup_file_warning
 from raftmft.logs.lines import fields

@@ -6,6 +6,7 @@ import json
 from contextlib import suppress
 from typing import Any
 
+from raftmft.core.audit.formats import iso
 from raftmft.core.connections.commands import ConnectionSet, ConnectionUsed
 from raftmft.core.connections.store import Connection, missing
 from raftmft.core.identity.credentials.saslprep import composed
@@ -14,17 +15,16 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import NAME_RULE, user_name_problem
 from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
-from raftmft.features.audit.api import iso
 from raftmft.features.connections import descriptions, endpoints, specs
 from raftmft.features.connections import model as resources
 from raftmft.features.connections.problems import problems_of
 from raftmft.features.connections.tester import REPORT, Busy, ConnectionTester
 from raftmft.features.pulls.impact import of_connection_change
-from raftmft.features.rules.actions.base import Failed
 from raftmft.node.api.fields import Field, fields_of
 from raftmft.node.api.large_json import listing
 from raftmft.node.api.operations import OPERATOR, TOO_OFTEN, V1, Call, Operation
 from raftmft.node.api.pasted import refuse_file_reference
+from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import Vault
 from raftmft.node.runtime.epoch import Epoch

@@ -8,9 +8,9 @@ from dataclasses import replace
 from raftmft.core.connections.store import Connection, missing
 from raftmft.core.machine.state_machine import Machine
 from raftmft.features.connections import specs, urls
-from raftmft.features.rules.actions.base import Failed, Options
 from raftmft.node.config.common.model import Fields
 from raftmft.node.egress import allowed_addresses
+from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import Settings
 from raftmft.outbound.remote.endpoint import S3, Endpoint
 from raftmft.text.addresses import address_text
@@ -63,7 +63,7 @@ def server_text(endpoint: Endpoint) -> str:
     return f"{endpoint.kind.upper()} {place}"
 
 
-def for_action(options: Options, machine: Machine) -> Options:
+def for_action(options: Mapping[str, str], machine: Machine) -> Mapping[str, str]:
     """Returns the options of an action, with a description of its connection's server as `server`, if it has one."""
     if not options.get("connection") or (connection := machine.connections.get(options["connection"])) is None:
         return options

@@ -7,10 +7,10 @@ from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from dataclasses import asdict, dataclass, field
 
-from raftmft.features.rules.actions.base import Failed
 from raftmft.interpreter import python_command
 from raftmft.node.egress import running
 from raftmft.node.egress.answers import without_secrets
+from raftmft.node.egress.errors import Failed
 from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.text.display import clipped
 

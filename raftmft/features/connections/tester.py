@@ -11,7 +11,7 @@ from raftmft.core.identity.admins.commands import AdminDid
 from raftmft.core.machine.state_machine import Machine
 from raftmft.features.connections import endpoints
 from raftmft.features.connections.probe import Findings, probe
-from raftmft.features.rules.actions.base import Failed
+from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import Settings
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.outbound.remote.base import Step

@@ -15,8 +15,8 @@ from typing import Any
 import trio
 
 from raftmft.core.pulls.files import RemoteFile
-from raftmft.features.rules.actions.base import Failed
 from raftmft.interpreter import python_command
+from raftmft.node.egress.errors import Failed
 from raftmft.node.egress.running import client_environment
 from raftmft.outbound.remote.base import Changed, Entry, FileError, NotFound, RemoteError, Step
 from raftmft.outbound.remote.endpoint import Endpoint

@@ -5,11 +5,11 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
+from raftmft.core.audit.formats import iso
 from raftmft.core.outcome import Rejection
 from raftmft.core.retention import commands as c
 from raftmft.core.retention.enforcement.policies import OFF
 from raftmft.core.retention.trash import ORDERS
-from raftmft.features.audit.api import iso
 from raftmft.features.retention.model import RetentionPolicy
 from raftmft.features.rules.reuse import ReuseChecks
 from raftmft.node.api.fields import Field, fields_of, limit_field, sort_fields

@@ -23,14 +23,16 @@ from raftmft.errors import RaftmftError
 from raftmft.features.connections import endpoints
 from raftmft.features.rules import specs, steps
 from raftmft.features.rules.actions import push
-from raftmft.features.rules.actions.base import TEST_EVENT, Failed, Job, Kind, Options, UnknownHostKey
+from raftmft.features.rules.actions.base import TEST_EVENT, Job, Kind, Options, UnknownHostKey
 from raftmft.features.rules.actions.inspectors import INSPECTORS, Objection
 from raftmft.features.rules.facts import placeholder_values
-from raftmft.features.rules.specs import Sealer, Spec
+from raftmft.features.rules.specs import Spec
 from raftmft.features.transfers.service import Transfers
 from raftmft.logs.lines import fields
+from raftmft.node.egress.errors import Failed
 from raftmft.node.host.clock import now_ms
 from raftmft.node.host.settings import Settings
+from raftmft.node.keys.vault import Sealer
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.text.amounts import duration_of
 from raftmft.text.display import clipped

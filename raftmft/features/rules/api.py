@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import asdict
 from typing import Any
 
+from raftmft.core.audit.formats import iso
 from raftmft.core.audit.query import AuditQuery
 from raftmft.core.connections import store as connections
 from raftmft.core.identity.access.catalog import missing
@@ -17,13 +18,12 @@ from raftmft.core.outcome import Code
 from raftmft.core.rules.commands import RuleSet
 from raftmft.core.rules.registry import COUNTS, Facts, Rule
 from raftmft.core.rules.triggers import INSPECT, WITH_FILE
-from raftmft.features.audit.api import iso
 from raftmft.features.audit.reading import AuditReader
 from raftmft.features.connections.endpoints import for_action
 from raftmft.features.rules import drafts, schema, specs, steps
 from raftmft.features.rules import model as resources
 from raftmft.features.rules.action_tests import ActionTester, Busy
-from raftmft.features.rules.actions.base import Failed, Invalid
+from raftmft.features.rules.actions.base import Invalid
 from raftmft.features.rules.actions.files import target_of
 from raftmft.features.rules.facts import placeholder_values
 from raftmft.features.rules.inputs import CONVERSIONS, input_text
@@ -32,6 +32,7 @@ from raftmft.features.transfers.service import Transfers
 from raftmft.node.api.fields import SECRETS, Field, fields_of
 from raftmft.node.api.large_json import listing
 from raftmft.node.api.operations import OPERATOR, TOO_OFTEN, V1, Call, Operation
+from raftmft.node.egress.errors import Failed
 from raftmft.node.host.clock import now_ms
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import Vault

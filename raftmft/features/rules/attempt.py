@@ -22,13 +22,14 @@ from raftmft.core.rules.events import Event
 from raftmft.core.state import Refuse
 from raftmft.features.connections import endpoints
 from raftmft.features.rules import results, specs
-from raftmft.features.rules.actions.base import Failed, Job
+from raftmft.features.rules.actions.base import Job
 from raftmft.features.rules.actions.files import exists_of, target_of
 from raftmft.features.rules.facts import placeholder_values
 from raftmft.features.rules.inspection import InspectionRunner
 from raftmft.features.transfers.service import Transfers
 from raftmft.node.chunks.contents import Contents
 from raftmft.node.egress.answers import sanitized
+from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import Vault
 from raftmft.node.runtime.epoch import Epoch

@@ -19,10 +19,10 @@ from raftmft.core.outcome import Code
 from raftmft.core.rules.commands import EventAttempt, EventStep
 from raftmft.core.rules.events import MAX_REQUESTED_DELAY_MS, WAITING, Event
 from raftmft.errors import RaftmftError
-from raftmft.features.rules.actions.base import Failed
 from raftmft.features.rules.attempt import Attempt, Services
 from raftmft.logs.lines import fields
 from raftmft.node.egress.answers import sanitized
+from raftmft.node.egress.errors import Failed
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.backoff import delay_ms
 from raftmft.node.runtime.errors import Rejected

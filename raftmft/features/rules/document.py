@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 from functools import partial
 
+import trio
+
 from raftmft.core.identity.access.fields import Fields
 from raftmft.core.rules.commands import RuleSet
 from raftmft.core.rules.triggers import INSPECT
@@ -41,7 +43,9 @@ def _plan_rule(plan: Plan, name: str, given: Fields) -> specs.Spec:
     present = plan.stored.rules.get(name)
     before = present.spec if present else {}
     wanted = [_resolved(plan, Action.parse(line)) for line in fields["actions"]]
-    spec: specs.Spec = plan.keyring.rule(before, fields, wanted, plan.stored.level)
+    # Only a new rule may lack secrets, so that a working one never stops.
+    spec = trio.from_thread.run(lambda: specs.assembled(before, fields, wanted, plan.keyring.vault, plan.stored.level,
+                                                        may_lack_secrets=not before))
     for step, (one, action) in enumerate(zip(wanted, spec["actions"], strict=True), 1):
         if specs.lacks_secrets(action):
             is_inspection = INSPECT in spec["on"]

@@ -10,7 +10,8 @@ from typing import Any
 from raftmft.features.rules import specs, steps
 from raftmft.features.rules.actions.base import Invalid
 from raftmft.features.rules.model import Rule, runs
-from raftmft.features.rules.specs import Sealer, Spec, Wanted
+from raftmft.features.rules.specs import Spec, Wanted
+from raftmft.node.keys.vault import Sealer
 
 _LISTS = {"on": "--on", "users": "--user", "groups": "--group", "folders": "--folder"}
 _FLAGS = {"enabled": ("--disabled", "--enabled"), "hold": ("--wait", "--hold")}

@@ -6,13 +6,13 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
+from raftmft.core.audit.formats import iso
 from raftmft.core.audit.packs import PackUnreadable
 from raftmft.core.identity.access.catalog import missing
 from raftmft.core.levels import EXPECTED_FILES
 from raftmft.core.outcome import Code
 from raftmft.core.rules.commands import EventRetry
 from raftmft.core.rules.events import DONE, FAILED, HELD_MS, INCOMPLETE, MAX_RETRIED, STATES, WAITING, Event, page_of
-from raftmft.features.audit.api import iso
 from raftmft.features.audit.reading import AuditReader
 from raftmft.features.rules.facts import placeholder_values
 from raftmft.features.rules.history import ATTEMPT, attempts_of

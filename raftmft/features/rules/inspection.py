@@ -26,11 +26,12 @@ from raftmft.core.rules.commands import RuleSet
 from raftmft.core.rules.registry import Rule
 from raftmft.core.rules.triggers import INSPECT
 from raftmft.errors import RaftmftError
-from raftmft.features.rules.actions.base import Failed, Job
+from raftmft.features.rules.actions.base import Job
 from raftmft.features.rules.actions.inspectors import INSPECTORS, Objection
 from raftmft.features.rules.facts import placeholder_values
 from raftmft.features.rules.specs import opened
 from raftmft.node.chunks.contents import Contents
+from raftmft.node.egress.errors import Failed
 from raftmft.node.host.clock import now_ms
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import Vault

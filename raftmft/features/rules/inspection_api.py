@@ -5,9 +5,9 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
+from raftmft.core.audit.formats import iso
 from raftmft.core.inspection.commands import HeldDecide
 from raftmft.core.inspection.pending import PendingFile
-from raftmft.features.audit.api import iso
 from raftmft.features.rules.reuse import ReuseChecks
 from raftmft.node.api.fields import Field, limit_field
 from raftmft.node.api.operations import ADMIN, V1, Call, Operation

@@ -22,7 +22,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import bytes_of
 from raftmft.core.rules.actions.targets import FAIL, NUMBER, OVERWRITE
 from raftmft.core.state import Refuse
-from raftmft.features.rules.actions.base import Failed
+from raftmft.node.egress.errors import Failed
 
 MAX_UNMEASURED_BYTES = 16 << 20
 MAX_UNMEASURED_EXPANSION = 20

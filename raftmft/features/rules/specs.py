@@ -12,7 +12,7 @@ import json
 import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple
 
 from raftmft.cluster.certificates import SealBroken
 from raftmft.core.levels import (
@@ -32,6 +32,7 @@ from raftmft.features.rules.actions.base import Invalid, Kind
 from raftmft.features.rules.model import MAX_ACTIONS, MAX_RULE_BYTES, Action, Rule, check_rule
 from raftmft.node.config.common import references
 from raftmft.node.config.common.references import Reference, Values
+from raftmft.node.keys.vault import Sealer
 
 Spec = dict[str, Any]
 DEFAULTS: Spec = Rule.defaults()
@@ -46,16 +47,6 @@ _LEVEL_OF_TRIGGER = {BACKUP_FAILED: FULL_BACKUPS, UPLOAD_FAILED: EXPECTED_FILES,
 _PROTOCOL_PLACEHOLDER = re.compile(r"\{\{\s*protocol\s*\}\}")
 _LEVEL_6_OPTIONS = {"file", "exists", "temporary", "ssh_rsa", "mdc", "proxy"}
 """A member that knows only feature level 5 could not run an action that has one of these."""
-
-
-class Sealer(Protocol):
-    """The part of the vault (node/keys/vault.py) that rules need."""
-
-    async def seal(self, name: str, secret: bytes) -> bytes:
-        """Encrypts a secret."""
-
-    def open(self, name: str, sealed: bytes) -> bytes:
-        """Decrypts a secret."""
 
 
 class Wanted(NamedTuple):

@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import Any
 
 from raftmft.cluster.walks import Walk
+from raftmft.core.audit.formats import iso
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.links.commands import ShareLinkRevoke
 from raftmft.core.links.records import ShareLink
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.names import path_text
 from raftmft.core.outcome import Code
-from raftmft.features.audit.api import iso
 from raftmft.features.share_links.warnings import warnings_of
 from raftmft.node.api.fields import Field, limit_field
 from raftmft.node.api.large_json import listing

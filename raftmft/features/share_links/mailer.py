@@ -22,10 +22,11 @@ from raftmft.core.outcome import Code
 from raftmft.errors import RaftmftError
 from raftmft.features.rules import specs
 from raftmft.features.rules.actions import mail
-from raftmft.features.rules.actions.base import Failed, Job
+from raftmft.features.rules.actions.base import Job
 from raftmft.features.rules.model import Action
 from raftmft.features.share_links.proofs import code_hash, new_code
 from raftmft.logs.lines import fields
+from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import Settings
 from raftmft.node.keys.vault import Vault
 from raftmft.node.runtime.epoch import Epoch

@@ -14,10 +14,10 @@ from joserfc.errors import JoseError
 
 from raftmft.core.identity.admins.accounts import Provider
 from raftmft.core.outcome import Code
-from raftmft.features.accounts.model import is_private_way
 from raftmft.node.auth.claims import NAME_CLAIMS, is_overage, values_in
 from raftmft.node.runtime.errors import Rejected
 from raftmft.outbound import https
+from raftmft.text.addresses import is_private_way
 from raftmft.text.display import clipped
 from raftmft.wire.frames import NONSENSE
 

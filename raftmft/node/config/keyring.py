@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import trio
 
 from raftmft.cluster.certificates import SealBroken
-from raftmft.features.rules import specs
-from raftmft.node.keys.vault import Vault
+from raftmft.node.keys.vault import Sealer, Vault
 
 _DRY_RUN = b"not sealed in a dry run"
 
@@ -27,7 +24,7 @@ class DryRunVault:
 class Keyring:
     """Calls the vault in the node's event loop, which owns the state that the vault reads."""
 
-    def __init__(self, vault: specs.Sealer) -> None:
+    def __init__(self, vault: Sealer) -> None:
         self.vault = vault
 
     def seal(self, name: str, secret: bytes) -> bytes:
@@ -40,8 +37,3 @@ class Keyring:
             return trio.from_thread.run_sync(self.vault.open, name, sealed) if sealed else None
         except SealBroken:
             return None
-
-    def rule(self, before: specs.Spec, fields: specs.Spec, wanted: list[specs.Wanted], level: int) -> Any:
-        """Returns the rule in its stored form. Only a new rule may lack secrets, so that a working one never stops."""
-        return trio.from_thread.run(lambda: specs.assembled(before, fields, wanted, self.vault, level,
-                                                            may_lack_secrets=not before))

@@ -19,7 +19,7 @@ import trio
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.options import HOSTS_KEY
 from raftmft.errors import ConfigError
-from raftmft.features.rules.actions.base import Failed
+from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import Settings
 from raftmft.outbound import tls
 from raftmft.text.addresses import address_of, address_text, host_of

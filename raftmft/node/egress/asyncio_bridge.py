@@ -17,8 +17,10 @@ from typing import Any
 
 import trio
 
-from raftmft.features.rules.actions.base import Failed, Job
+from raftmft.core.machine.state_machine import Machine
 from raftmft.node.egress import allowed_addresses
+from raftmft.node.egress.errors import Failed
+from raftmft.node.host.settings import Settings
 from raftmft.text.addresses import address_text
 
 MAX_THREADS = 64
@@ -49,9 +51,10 @@ class _Loop(asyncio.SelectorEventLoop):
     attempt failed, which libraries do not always report.
     """
 
-    def __init__(self, job: Job) -> None:
+    def __init__(self, machine: Machine, settings: Settings) -> None:
         super().__init__()
-        self.job, self.received, self.refusal, self.last_error = job, 0, "", ""
+        self.machine, self.settings = machine, settings
+        self.received, self.refusal, self.last_error = 0, "", ""
         self.sockets: list[_Socket] = []
         self.transports: list[asyncio.Transport] = []
         self.set_exception_handler(lambda *_: None)
@@ -60,7 +63,7 @@ class _Loop(asyncio.SelectorEventLoop):
         if how.get("ssl"):
             how["server_hostname"] = host
         try:
-            addresses = trio.from_thread.run(allowed_addresses.resolve, self.job.machine, self.job.settings, host, port)
+            addresses = trio.from_thread.run(allowed_addresses.resolve, self.machine, self.settings, host, port)
         except Failed as failure:
             self.last_error = str(failure)
             if isinstance(failure, allowed_addresses.Refused):
@@ -112,17 +115,17 @@ class _Loop(asyncio.SelectorEventLoop):
         task.result()
 
 
-async def run(job: Job, library: str, where: str, operation: Operation) -> None:
+async def run(machine: Machine, settings: Settings, library: str, where: str, operation: Operation) -> None:
     """Runs the operation. Raises Failed for every error. If this is cancelled, the thread ends shortly afterwards."""
     def work() -> None:
         logging.getLogger(library).setLevel(logging.CRITICAL + 1)  # The event reports the failure, without secrets.
-        loop = _Loop(job)
+        loop = _Loop(machine, settings)
         try:
             loop.run_until_complete(loop.supervise(operation, is_over))
         except Failed:
             raise
         except ImportError:
-            raise Failed(f"{library} is not installed on {job.settings.name}; install raftmft there with the extra "
+            raise Failed(f"{library} is not installed on {settings.name}; install raftmft there with the extra "
                          "[queues]") from None
         except (Exception, asyncio.CancelledError) as error:  # A server's response can make a library raise anything.
             raise Failed(loop.refusal or loop.last_error or f"{where}: {allowed_addresses.reason(error)}") from None

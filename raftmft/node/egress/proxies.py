@@ -20,8 +20,8 @@ import trio
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.options import HOSTS_KEY
 from raftmft.errors import ConfigError
-from raftmft.features.rules.actions.base import Failed
 from raftmft.node.egress import allowed_addresses
+from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import Settings
 from raftmft.text.addresses import address_of, address_text
 

@@ -22,8 +22,8 @@ from typing import Any
 import trio
 from trio.lowlevel import FdStream
 
-from raftmft.features.rules.actions.base import Failed
 from raftmft.interpreter import python_command
+from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import COMMAND_USER, FILE_NAME, Settings
 from raftmft.text.display import clipped
 

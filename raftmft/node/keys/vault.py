@@ -23,6 +23,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable
+from typing import Protocol
 
 from raftmft.cluster.certificates import CLUSTER_KEY_SIZE, SealBroken, seal, unseal
 from raftmft.core.commands import VaultMake
@@ -96,3 +97,13 @@ class Vault:
     def _unsealed(self) -> bytes:
         sealed = self._state.machine.settings.sealed_vault
         return unseal(self._cluster_key(), VAULT, sealed) if sealed else b""
+
+
+class Sealer(Protocol):
+    """The part of the vault that sealing and opening secrets need."""
+
+    async def seal(self, name: str, secret: bytes) -> bytes:
+        """Encrypts a secret."""
+
+    def open(self, name: str, sealed: bytes) -> bytes:
+        """Decrypts a secret."""

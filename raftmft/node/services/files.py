@@ -25,7 +25,6 @@ from raftmft.core.manifest import Manifest
 from raftmft.core.outcome import Code, Rejection
 from raftmft.core.rules.actions.commands import OpenChecksum
 from raftmft.errors import RaftmftError
-from raftmft.features.rules.inspection import InspectionRunner
 from raftmft.node.chunks.chunks import Chunks
 from raftmft.node.host.clock import now_ms
 from raftmft.node.runtime.batches import Batcher
@@ -33,6 +32,7 @@ from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.errors import Rejected
 from raftmft.node.runtime.state import ReplicatedState
 from raftmft.node.services.digests import Digests
+from raftmft.node.services.inspector import Inspector
 from raftmft.node.services.reads import End, Reads
 from raftmft.node.services.takeovers import REVOKING, Takeovers
 from raftmft.node.workers.responder import Responder
@@ -56,7 +56,7 @@ class Files:
     """Serves the fs.* and read.end requests of all workers."""
 
     def __init__(self, state: ReplicatedState, epoch: Epoch, chunks: Chunks, read_service: Reads,
-                 inspection_runner: InspectionRunner | None = None) -> None:
+                 inspection_runner: Inspector | None = None) -> None:
         """Without an `inspection_runner`, uploads that a rule wants inspected are refused."""
         self._inspection_runner = inspection_runner
         self._state, self._epoch, self._chunks, self._reads = state, epoch, chunks, read_service

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from raftmft.core import commands as c
+from raftmft.core.audit.formats import iso
 from raftmft.core.identity.admins.tokens import ADMIN_ROLES
-from raftmft.features.audit.api import iso
 from raftmft.node.api.fields import Field
 from raftmft.node.api.operations import ADMIN, V1, Call, Operation
 from raftmft.node.api.tokens import make_secret, render

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
+from raftmft.core.audit.formats import iso
 from raftmft.core.identity.admins import commands as c
 from raftmft.core.identity.admins.accounts import MAX_INVITATION_MS, AdminRow
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.features.accounts.model import CLIENT_SECRET, Provider, role_pairs
-from raftmft.features.audit.api import iso
 from raftmft.node.api.fields import Field, fields_of, read_resource
 from raftmft.node.api.operations import ADMIN, ROLES, V1, Call, Operation
 from raftmft.node.api.pasted import refuse_file_reference

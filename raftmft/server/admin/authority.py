@@ -7,9 +7,9 @@ from typing import Any
 import trio
 
 from raftmft.cluster.certificates import expires_at, fingerprint_of_pem
+from raftmft.core.audit.formats import iso
 from raftmft.core.commands import AuthorityFinish
 from raftmft.core.outcome import Code
-from raftmft.features.audit.api import iso
 from raftmft.node.api.fields import Field
 from raftmft.node.api.operations import ADMIN, V1, Call, Operation
 from raftmft.node.host.clock import now_ms

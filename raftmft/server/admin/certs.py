@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 from raftmft.core import commands as c
+from raftmft.core.audit.formats import iso
 from raftmft.core.members.certificates import LISTED
 from raftmft.core.outcome import Code
-from raftmft.features.audit.api import iso
 from raftmft.node.api.fields import Field
 from raftmft.node.api.operations import ADMIN, OPERATOR, V1, Call, Operation
 from raftmft.node.members.handover import Handover

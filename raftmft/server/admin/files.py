@@ -8,6 +8,7 @@ from typing import Any
 
 import trio
 
+from raftmft.core.audit.formats import iso
 from raftmft.core.fs.browser import ORDERS, FileRow
 from raftmft.core.fs.commands import AdminDiscardUpload
 from raftmft.core.fs.unfinished import UnfinishedLists
@@ -17,7 +18,6 @@ from raftmft.core.names import text_of
 from raftmft.core.outcome import Code, Rejection
 from raftmft.core.state import Refuse
 from raftmft.errors import RaftmftError
-from raftmft.features.audit.api import iso
 from raftmft.node.api.fields import Field, limit_field, sort_fields
 from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
 from raftmft.node.chunks.health import Placing, ReadIndex, WhoHolds, examine

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
+from raftmft.core.audit.formats import iso
 from raftmft.core.identity.access.fields import OPTION, Change
 from raftmft.core.levels import PULL_JOBS, not_yet
 from raftmft.core.options import FTP_CAS_KEY, MAX_CERTIFICATES_CHARS, OPTIONS
 from raftmft.core.outcome import Code
-from raftmft.features.audit.api import iso
 from raftmft.node.api.fields import Field
 from raftmft.node.api.operations import V1, Call, Operation
 from raftmft.node.config.proposing import arrange

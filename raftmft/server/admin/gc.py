@@ -5,11 +5,11 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
+from raftmft.core.audit.formats import iso
 from raftmft.core.levels import CONFINED_LINKS, not_yet
 from raftmft.core.machine.state_machine import Machine
 from raftmft.core.options import GC_AUDIT_KEY
 from raftmft.core.outcome import Code
-from raftmft.features.audit.api import iso
 from raftmft.node.api.fields import Field
 from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
 from raftmft.node.chunks.gc_control import AUDIT, CANCEL, REBUILD, STATUS, GcControl

@@ -7,9 +7,9 @@ from typing import Any
 
 import trio
 
+from raftmft.core.audit.formats import iso
 from raftmft.core.identity.credentials.host_keys import ADD, CURRENT, LEAD, MAX_OVERLAP_MS, REMOVE, ROTATE, HostKey
 from raftmft.errors import ConfigError
-from raftmft.features.audit.api import iso
 from raftmft.node.api.fields import Field
 from raftmft.node.api.operations import ADMIN, V1, Call, Operation
 from raftmft.node.keys.hostkeys import NAMES, HostKeys, new_key

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftmft.features.audit.api import iso
+from raftmft.core.audit.formats import iso
 from raftmft.node.api.operations import V1, Call, Operation
 from raftmft.server.admin.context import NodeContext
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from raftmft.core.audit.formats import iso
 from raftmft.core.members.admission import JOIN_MODES, MAX_TTL_MS
-from raftmft.features.audit.api import iso
 from raftmft.node.api.fields import Field
 from raftmft.node.api.operations import ADMIN, V1, Call, Operation
 from raftmft.node.members.inviting import Inviting

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from raftmft.core.audit.formats import iso
 from raftmft.core.members.registry import MemberRow
 from raftmft.core.outcome import Code
-from raftmft.features.audit.api import iso
 from raftmft.node.api.fields import Field
 from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
 from raftmft.node.chunks.scrubs import Scrubs

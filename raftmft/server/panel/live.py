@@ -13,9 +13,9 @@ import trio
 from starlette.responses import StreamingResponse
 from starlette.types import Receive, Scope, Send
 
+from raftmft.core.audit.formats import iso
 from raftmft.core.backup.jobs import Job
 from raftmft.core.members.certificates import LISTED
-from raftmft.features.audit.api import iso
 from raftmft.features.pulls.descriptions import live_statuses
 from raftmft.node.api.operations import MANAGER, TOO_OFTEN, Call, Operation, error
 from raftmft.node.host.clock import now_ms

@@ -8,7 +8,6 @@ import trio
 from starlette.responses import JSONResponse
 
 from raftmft.core.command import ADMIN_PANEL
-from raftmft.features.accounts.model import is_private_way
 from raftmft.node.api import server
 from raftmft.node.api.fields import Field
 from raftmft.node.api.guard import Guard
@@ -29,6 +28,7 @@ from raftmft.server.panel.onboarding import Onboarding
 from raftmft.server.panel.passwords import Passwords
 from raftmft.server.panel.tickets import Tickets
 from raftmft.server.panel.uploads import Uploads
+from raftmft.text.addresses import is_private_way
 from raftmft.text.amounts import duration_of, size_of
 
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
+from raftmft.core.audit.formats import iso
 from raftmft.core.commands import BanAdd, BanRemove
 from raftmft.core.identity.credentials.bans import BanRow, danger_of, parse_network
 from raftmft.features.accounts.model import Ban
-from raftmft.features.audit.api import iso
 from raftmft.node.api.fields import Field, fields_of, limit_field
 from raftmft.node.api.large_json import listing
 from raftmft.node.api.operations import OPERATOR, V1, Call, Operation

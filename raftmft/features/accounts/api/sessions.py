@@ -6,9 +6,9 @@ from operator import itemgetter
 from typing import Any
 
 from raftmft.cluster.walks import Walk
+from raftmft.core.audit.formats import iso
 from raftmft.core.commands import SessionKill
 from raftmft.core.outcome import Code
-from raftmft.features.audit.api import iso
 from raftmft.node.api.fields import Field, limit_field, sort_fields
 from raftmft.node.api.large_json import listing
 from raftmft.node.api.operations import OPERATOR, V1, Call, Operation

@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from typing import Any
 
+from raftmft.core.audit.formats import iso
 from raftmft.core.identity.access.fields import CERTIFICATE_REQUIRED, CERTIFICATES, FOLDER, USER, Fields
 from raftmft.core.identity.credentials.host_keys import CURRENT, NEXT, HostKey
 from raftmft.core.identity.credentials.saslprep import composed
@@ -17,7 +18,6 @@ from raftmft.core.outcome import Code
 from raftmft.core.protocols import FTPS, HTTPS, SFTP
 from raftmft.features.accounts.api.effective import effective
 from raftmft.features.audit.access import account_of
-from raftmft.features.audit.api import iso
 from raftmft.node.api.fields import Field
 from raftmft.node.api.operations import V1, Call, Operation
 from raftmft.node.host.clock import now_ms

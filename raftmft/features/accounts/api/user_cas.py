@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 from raftmft.core import commands as c
+from raftmft.core.audit.formats import iso
 from raftmft.core.names import text_of
 from raftmft.features.accounts.api.users import key_line
 from raftmft.features.accounts.model import UserCa
-from raftmft.features.audit.api import iso
 from raftmft.node.api.fields import Field, fields_of
 from raftmft.node.api.operations import OPERATOR, V1, Call, Operation
 from raftmft.node.runtime.epoch import Epoch

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
+from raftmft.core.audit.formats import iso
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.options import PUBLIC_URL_KEY
 from raftmft.core.web_accounts.commands import UserProviderSet, UserUnbind
 from raftmft.features.accounts.model import USER_CLIENT_SECRET, UserProvider
-from raftmft.features.audit.api import iso
 from raftmft.node.api.fields import Field, fields_of, limit_field, read_resource
 from raftmft.node.api.operations import ADMIN, OPERATOR, V1, Call, Operation
 from raftmft.node.api.pasted import refuse_file_reference

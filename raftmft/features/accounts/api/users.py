@@ -10,6 +10,7 @@ import trio
 
 from raftmft.cluster.walks import Walk
 from raftmft.core import commands as c
+from raftmft.core.audit.formats import iso
 from raftmft.core.identity.access import fields as terms
 from raftmft.core.identity.access.catalog import COLUMNS
 from raftmft.core.identity.credentials.key_restrictions import with_limits
@@ -22,7 +23,6 @@ from raftmft.core.outcome import Code
 from raftmft.features.accounts.api.effective import EFFECTIVE, effective
 from raftmft.features.accounts.api.terms import body_of, shape_of, tidied
 from raftmft.features.audit.access import account_state
-from raftmft.features.audit.api import iso
 from raftmft.node.api.fields import Field, limit_field, sort_fields
 from raftmft.node.api.large_json import listing
 from raftmft.node.api.operations import OPERATOR, V1, Call, Operation

@@ -13,8 +13,8 @@ from raftmft.core.retention.restore.plan import REPAIR, Places, Step
 from raftmft.errors import RaftmftError
 from raftmft.features.retention.file_restore.source import Source, Supply
 from raftmft.features.retention.file_restore.support import for_each
-from raftmft.features.rules.inspection import InspectionRunner
 from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.services.inspector import Inspector
 
 MAX_BATCH_FILES, MAX_BATCH_BYTES = 256, 64 << 20
 """What a source supplies at a time. A larger file is a batch of its own."""
@@ -44,7 +44,7 @@ def batches(page: Sequence[Work]) -> Iterator[list[Work]]:
 class Executor:
     """Carries out the steps of one plan."""
 
-    def __init__(self, machine: Machine, epoch: Epoch, inspection: InspectionRunner, source: Source,
+    def __init__(self, machine: Machine, epoch: Epoch, inspection: Inspector, source: Source,
                  places: Places) -> None:
         self._machine, self._epoch, self._inspection = machine, epoch, inspection
         self._source, self._places = source, places

@@ -27,9 +27,9 @@ from raftmft.errors import RaftmftError
 from raftmft.features.retention.file_restore.execution import MAX_BATCH_FILES, Executor, batches
 from raftmft.features.retention.file_restore.source import OpenSource, Source
 from raftmft.features.retention.file_restore.support import for_each, scratch_database
-from raftmft.features.rules.inspection import InspectionRunner
 from raftmft.node.chunks.presence import ContentLost, ContentUnreachable, Presence
 from raftmft.node.runtime.epoch import Epoch
+from raftmft.node.services.inspector import Inspector
 
 log = logging.getLogger(__name__)
 
@@ -47,7 +47,7 @@ class Services(NamedTuple):
     machine: Machine
     epoch: Epoch
     presence: Presence
-    inspection: InspectionRunner
+    inspection: Inspector
     directory: Path
 
 

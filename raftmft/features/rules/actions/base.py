@@ -11,6 +11,7 @@ from raftmft.core.machine.state_machine import Machine
 from raftmft.features.rules.actions.forms import Form
 from raftmft.features.transfers.service import Transfers
 from raftmft.node.config.common.spelling import flag_of
+from raftmft.node.egress.errors import Failed
 from raftmft.node.host.settings import Settings
 from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.text.display import clipped
@@ -23,18 +24,6 @@ PLACEHOLDERS = ("event", "key", "rule", "time", "date", "index", "user", "addres
 TEST_EVENT = "test"
 """The fact `event` of a job that tests an action."""
 _PLACEHOLDER = re.compile(r"\{\{\s*(\w+)\s*\}\}")
-
-
-class Failed(Exception):
-    """An action has failed. The message is one line without secrets.
-
-    The action is retried unless the failure is `final`. The next attempt waits for at least `retry_after_s` seconds,
-    but this request is capped at one day. The audit log gets `answer` instead of the message, if there is one.
-    """
-
-    def __init__(self, text: str, *, final: bool = False, retry_after_s: float = 0, answer: str = "") -> None:
-        super().__init__(text)
-        self.final, self.retry_after_s, self.answer = final, retry_after_s, answer
 
 
 class UnknownHostKey(Failed):

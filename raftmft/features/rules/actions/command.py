@@ -6,9 +6,10 @@ import os
 import shlex
 from contextlib import aclosing
 
-from raftmft.features.rules.actions.base import PLACEHOLDERS, Facts, Failed, Job, Kind, Options, check_template, fill
+from raftmft.features.rules.actions.base import PLACEHOLDERS, Facts, Job, Kind, Options, check_template, fill
 from raftmft.features.rules.actions.forms import Form, Input
 from raftmft.node.egress import running
+from raftmft.node.egress.errors import Failed
 from raftmft.text.display import one_line
 
 _OPTION_PREFIXES = ("-", "+", "@")

@@ -10,8 +10,9 @@ from raftmft.core.identity.access.catalog import missing
 from raftmft.core.identity.access.fields import FOLDER, USER
 from raftmft.core.names import bytes_of
 from raftmft.core.rules.actions.targets import EXISTS, FAIL, NUMBER, OVERWRITE, WAIT
-from raftmft.features.rules.actions.base import Facts, Failed, Job, Kind, Options, before_placeholders, fill, is_yes
+from raftmft.features.rules.actions.base import Facts, Job, Kind, Options, before_placeholders, fill, is_yes
 from raftmft.features.rules.actions.forms import CHOICE, FLAG, PATH, Form, Input
+from raftmft.node.egress.errors import Failed
 
 TARGET_OPTIONS = {"overwrite": "no", "exists": ""}
 """The options, besides `to`, of every action that writes a file in the cluster."""

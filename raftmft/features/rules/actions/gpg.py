@@ -14,7 +14,6 @@ from tempfile import TemporaryDirectory
 
 import trio
 
-from raftmft.features.rules.actions.base import Failed
 from raftmft.features.rules.actions.gpg_status import (
     Key,
     Report,
@@ -24,6 +23,7 @@ from raftmft.features.rules.actions.gpg_status import (
     parse_keys,
 )
 from raftmft.node.egress import running
+from raftmft.node.egress.errors import Failed
 from raftmft.text.encodings import unquoted
 
 MEMORY = "/dev/shm"

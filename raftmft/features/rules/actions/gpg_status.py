@@ -14,8 +14,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
-from raftmft.features.rules.actions.base import Failed
 from raftmft.features.rules.actions.pgp_packets import DAMAGED
+from raftmft.node.egress.errors import Failed
 from raftmft.text.display import clipped
 
 MAX_NAMED_KEYS = 5

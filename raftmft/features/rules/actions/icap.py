@@ -14,9 +14,10 @@ import trio
 from blake3 import blake3
 
 from raftmft.features.rules.actions import scan_results
-from raftmft.features.rules.actions.base import Failed, Job, Options
+from raftmft.features.rules.actions.base import Job, Options
 from raftmft.features.rules.actions.scan_results import Body, Head, ScanResult
 from raftmft.node.egress import allowed_addresses, http
+from raftmft.node.egress.errors import Failed
 
 PORTS = {"http": 1344, "https": 11344}
 MAX_HEAD_BYTES = 64 << 10

@@ -12,10 +12,11 @@ from dataclasses import replace
 from urllib.parse import urlsplit
 
 from raftmft.features.rules.actions import command, icap, scan_results, webhook
-from raftmft.features.rules.actions.base import Facts, Failed, Job, Kind, Options
+from raftmft.features.rules.actions.base import Facts, Job, Kind, Options
 from raftmft.features.rules.actions.forms import CA, Form, Input
 from raftmft.features.rules.actions.scan_results import Outcome
 from raftmft.node.egress import allowed_addresses, http
+from raftmft.node.egress.errors import Failed
 
 REFUSING_STATUS = (406, 422)
 _HEADER_FACTS = ("user", "file", "name", "digest")

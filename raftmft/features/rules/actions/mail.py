@@ -15,10 +15,11 @@ from typing import Any
 import trio
 
 from raftmft.errors import RaftmftError
-from raftmft.features.rules.actions.base import PLACEHOLDERS, Facts, Failed, Job, Kind, Options, check_template, fill
+from raftmft.features.rules.actions.base import PLACEHOLDERS, Facts, Job, Kind, Options, check_template, fill
 from raftmft.features.rules.actions.forms import CA, CHOICE, LINES, Form, Input
 from raftmft.features.rules.actions.recipients import Recipients, is_permanent, reply_text
 from raftmft.node.egress import allowed_addresses, asyncio_bridge
+from raftmft.node.egress.errors import Failed
 from raftmft.text.display import clipped, one_line
 
 MAX_RECIPIENTS = 50
@@ -147,7 +148,7 @@ async def deliver(options: Options, job: Job, subject: str, content: Message) ->
     if recipients.pending():
         send = partial(_send, options, _with_headers(options, job, subject, content), host, port, recipients)
         try:
-            await asyncio_bridge.run(job, "aiosmtplib", host, send)
+            await asyncio_bridge.run(job.machine, job.settings, "aiosmtplib", host, send)
         except Failed as failure:
             session_error, is_final = str(failure), failure.final
     if not recipients.pending() and not recipients.refused:

@@ -21,7 +21,7 @@ import trio
 
 from raftmft.core.names import bytes_of
 from raftmft.features.rules.actions import gpg_status, pgp_packets
-from raftmft.features.rules.actions.base import Facts, Failed, Job, Kind, Options, is_yes
+from raftmft.features.rules.actions.base import Facts, Job, Kind, Options, is_yes
 from raftmft.features.rules.actions.files import (
     TARGET_INPUTS,
     TARGET_OPTIONS,
@@ -34,6 +34,7 @@ from raftmft.features.rules.actions.forms import FILE, FLAG, Form, Input
 from raftmft.features.rules.actions.gpg import Gpg, temporary_gpg
 from raftmft.features.rules.actions.gpg_status import HIDDEN_RECIPIENT, Key, Report, listed
 from raftmft.features.rules.actions.pgp_packets import EncryptedMessage, MalformedMessage, Reader
+from raftmft.node.egress.errors import Failed
 from raftmft.node.egress.running import Sink
 from raftmft.text.amounts import size_of
 

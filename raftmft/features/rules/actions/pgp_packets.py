@@ -16,7 +16,7 @@ from functools import partial
 
 import trio
 
-from raftmft.features.rules.actions.base import Failed
+from raftmft.node.egress.errors import Failed
 from raftmft.node.egress.running import Sink
 
 BLOCK_BITS = 18

@@ -19,20 +19,11 @@ import trio
 from raftmft.core.names import bytes_of, text_of
 from raftmft.errors import RaftmftError
 from raftmft.features.connections.probe import probe, safe_text
-from raftmft.features.rules.actions.base import (
-    Facts,
-    Failed,
-    Job,
-    Kind,
-    Options,
-    UnknownHostKey,
-    check_template,
-    fill,
-    is_yes,
-)
+from raftmft.features.rules.actions.base import Facts, Job, Kind, Options, UnknownHostKey, check_template, fill, is_yes
 from raftmft.features.rules.actions.forms import CONNECTION, FILE, FLAG, Form, Input
 from raftmft.interpreter import python_command
 from raftmft.node.egress import allowed_addresses, running
+from raftmft.node.egress.errors import Failed
 from raftmft.outbound.remote.endpoint import S3, Endpoint
 from raftmft.outbound.sftp.pins import pins_in
 from raftmft.text.amounts import duration_of

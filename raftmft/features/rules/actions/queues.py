@@ -13,19 +13,10 @@ from typing import Any
 from urllib.parse import quote
 
 from raftmft.features.rules.actions import bodies
-from raftmft.features.rules.actions.base import (
-    TEST_EVENT,
-    Facts,
-    Failed,
-    Job,
-    Kind,
-    Options,
-    check_template,
-    fill,
-    is_yes,
-)
+from raftmft.features.rules.actions.base import TEST_EVENT, Facts, Job, Kind, Options, check_template, fill, is_yes
 from raftmft.features.rules.actions.forms import CA, CHOICE, FLAG, Form, Input
 from raftmft.node.egress import allowed_addresses, asyncio_bridge
+from raftmft.node.egress.errors import Failed
 from raftmft.text.addresses import address_text
 from raftmft.text.display import clipped
 
@@ -125,7 +116,7 @@ async def _amqp(options: Options, job: Job) -> str:
         finally:
             await _leave(connection.close())
 
-    await asyncio_bridge.run(job, "aiormq", server, publish)
+    await asyncio_bridge.run(job.machine, job.settings, "aiormq", server, publish)
     return "the broker confirmed the message"
 
 
@@ -184,7 +175,7 @@ async def _kafka(options: Options, job: Job) -> str:
         finally:
             await _leave(producer.stop())
 
-    await asyncio_bridge.run(job, "aiokafka", options["server"], publish)
+    await asyncio_bridge.run(job.machine, job.settings, "aiokafka", options["server"], publish)
     return answer
 
 

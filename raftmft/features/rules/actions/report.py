@@ -14,11 +14,12 @@ from email.mime.text import MIMEText
 from raftmft.core.identity.credentials.saslprep import composed
 from raftmft.core.rules.triggers import SCHEDULE
 from raftmft.features.rules.actions import mail
-from raftmft.features.rules.actions.base import Facts, Failed, Job, Kind, Options, fill
+from raftmft.features.rules.actions.base import Facts, Job, Kind, Options, fill
 from raftmft.features.rules.actions.forms import CHOICE, LINES, Form, Input
 from raftmft.features.transfers.reports import formats
 from raftmft.features.transfers.reports.periods import DAY, PERIODS, WEEK, period_of, zone_of
 from raftmft.features.transfers.reports.totals import report_of
+from raftmft.node.egress.errors import Failed
 from raftmft.node.runtime.errors import Rejected
 from raftmft.text.display import clipped, one_line
 

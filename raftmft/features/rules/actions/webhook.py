@@ -12,9 +12,10 @@ from functools import partial
 from urllib.parse import quote, urlsplit
 
 from raftmft.features.rules.actions import bodies
-from raftmft.features.rules.actions.base import Facts, Failed, Job, Kind, Options, check_template, fill
+from raftmft.features.rules.actions.base import Facts, Job, Kind, Options, check_template, fill
 from raftmft.features.rules.actions.forms import CA, LINES, Form, Input
 from raftmft.node.egress import allowed_addresses, http, proxies
+from raftmft.node.egress.errors import Failed
 
 SECRET_BYTES = 32
 """The specification asks for 24 to 64."""

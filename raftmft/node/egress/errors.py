@@ -1,0 +1,15 @@
+"""The error of work that involves another server or a program."""
+
+from __future__ import annotations
+
+
+class Failed(Exception):
+    """An action, a request or a program has failed. The message is one line without secrets.
+
+    An action is retried unless the failure is `final`. The next attempt waits for at least `retry_after_s` seconds,
+    but this request is capped at one day. The audit log gets `answer` instead of the message, if there is one.
+    """
+
+    def __init__(self, text: str, *, final: bool = False, retry_after_s: float = 0, answer: str = "") -> None:
+        super().__init__(text)
+        self.final, self.retry_after_s, self.answer = final, retry_after_s, answer
