@@ -65,7 +65,6 @@ ELSEWHERE = {
     "docs/automation/receipts.md": "its transfers are examples; tests/panel/test_reports_page.py uses a real one",
     "docs/recovery/restore-files.md":
         "its snapshots are examples; tests/e2e/test_restore_from_backup.py makes real ones",
-    "docs/recovery/backup-targets.md": "its servers are examples; tests/repository uses real ones",
     "docs/accounts/directories.md": "its servers are examples; tests/e2e/test_directories.py uses a real one",
     "docs/getting-started/install.md": "tests/e2e/test_three_hosts.py runs it",
     "docs/getting-started/containers.md":
@@ -203,8 +202,11 @@ def lacks(program: str) -> str | None:
 
 
 def run_all(terminal: Terminal, page: str) -> None:
-    """Runs the page's blocks in order. Marks the test as skipped if a block needs a program that is missing."""
-    blocks_here = shell_blocks(page)
+    """Runs the page's blocks in order. Marks the test as skipped if a block needs a program that is missing.
+
+    A block with the label `example` names a server or mount that does not exist here, and is not run.
+    """
+    blocks_here = [block for block in shell_blocks(page) if block.label != "example"]
     try:
         for block in blocks_here:
             if not lacks(block.label):
@@ -350,15 +352,14 @@ def test_recovery(members: Members) -> None:
     hosts = members("abc")
     with_a_file_of_acme(hosts)
     steps = labelled_blocks("docs/recovery/recover-cluster.md")
-    assert list(steps) == ["any host", "a member with the mount", "any member", "a member that serves",
-                           "the damaged host", "the empty host", "each survivor", "the best survivor",
-                           "the first new host", "any new host", "the restored cluster",
-                           "a new host"], "each is run below"
-    (hosts.folder / "mount").mkdir()
-    a = hosts.terminal("a", **{"/mnt/backups/files": str(hosts.folder / "mount")})
+    assert list(steps) == ["any host", "a member that serves", "the damaged host", "the empty host", "each survivor",
+                           "the best survivor", "the first new host", "any new host", "a new host",
+                           "the restored cluster"], "each is run below"
+    backups = {block.label: block for block in shell_blocks("docs/recovery/backups.md")}
+    a = hosts.terminal("a", **{"/mnt/backups/files": str(hosts.home / "mnt/backup")})
     a.run(steps["any host"])
-    a.run(steps["any member"])
-    a.run(steps["a member with the mount"])
+    a.run(backups["file"])
+    a.run(backups["target"])
     for name, loss, way in (("c", "raft", "the damaged host"), ("b", ".", "the empty host")):
         hosts.kill(name)
         shutil.rmtree(hosts.data_dir(name) / loss)

@@ -179,7 +179,7 @@ def test_object_lock(s3_proxy: FaultyProxy, opened: Open) -> None:
 
 def test_the_documented_policy_suffices_with_a_session_token(minio: Minio, opened: Open) -> None:
     location = minio.target().location
-    page = (Path(__file__).parents[2] / "docs/recovery/backup-targets.md").read_text()
+    page = (Path(__file__).parents[2] / "docs/recovery/backups.md").read_text()
     policy = re.findall(r"```json\n(.*?)```", page, re.DOTALL)[0]
     policy = policy.replace("example-backups", location.bucket().name).replace("/files/", "/backups/")
 

@@ -75,7 +75,7 @@ def _add_content(impact: Impact, machine: Machine, counts: Counts) -> None:
     if names := [name for name, count in known.items() if count.former_chunks]:
         impact.warnings.append(f"The content from before the restore on {some_of(names)} may belong to files that are "
                                "newer than the backup, including files under a legal hold or write-once. To keep it, "
-                               "copy the data directory first (docs/recovery/restored-cluster.md).")
+                               "copy the data directory first (docs/recovery/recover-cluster.md).")
     if names := [name for name in counts if name not in known]:
         impact.warnings.append(f"There is no answer from {some_of(names)}. Any content there that no file refers to "
                                "will be deleted too, even if it is newer than the backup.")
@@ -146,4 +146,4 @@ def _add_syslog(impact: Impact, machine: Machine, pause: Pause) -> None:
         impact.warnings.append(
             f"Sends the audit records after index {receiver.sent} to the syslog receiver {receiver.address}. After "
             f"index {pause.backup_index}, they differ from those of the old cluster. If the receiver has such records, "
-            "start a new file there first, and verify the two logs separately (docs/recovery/restored-cluster.md).")
+            "start a new file there first, and verify the two logs separately (docs/recovery/recover-cluster.md).")
