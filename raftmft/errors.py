@@ -1,7 +1,8 @@
 """The exceptions for operational failures.
 
 There are three kinds of error. A Rejection is a value that `apply` returns for a wrong request. A RaftmftError is an
-operational failure, and its class says whether a retry is safe. An AssertionError is a bug and stops the node.
+operational failure, and its class says whether a retry is safe. Any other exception is a bug. It stops the node,
+unless it occurs in a job or in a task that can be restarted (node/runtime/tasks.py).
 """
 
 

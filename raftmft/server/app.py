@@ -1,6 +1,6 @@
 """Runs the components of a node (components.py), and stops them.
 
-If a component fails, the node exits, because a node that cannot sync, apply or listen must not appear to be healthy.
+The failure of an essential task stops the node. Any other task is restarted (node/runtime/tasks.py).
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from raftmft.node.config.plans import PlanFinisher
 from raftmft.node.host.systemd import report_start, report_stop
 from raftmft.node.keys.export_recorder import record_key_exports
 from raftmft.node.runtime.state import close_state
+from raftmft.node.runtime.tasks import Task
 from raftmft.server.components import Components
 from raftmft.server.panel.port import AdminPort
 from raftmft.text.addresses import address_text
@@ -35,6 +36,7 @@ log = logging.getLogger(__name__)
 LOAD_EVERY_S, MOVED_OVER_S = 0.25, 2.0
 """Workers report their transferred bytes once per second."""
 HAND_OVER_LIMIT_S = 2.0
+essential = partial(Task, essential=True)
 
 
 class Node(Components):
@@ -53,26 +55,114 @@ class Node(Components):
 
     async def _run_components(self) -> None:
         await trio.lowlevel.checkpoint()  # creating the other components has taken a whole step
-        admin_port = AdminPort(self, self.listeners)
         async with trio.open_nursery() as nursery:
-            for part in (self.local_chunks.run, self.links.run, self.pool.run, self.replicator.run, self.driver.run,
-                         self.snapshotter.run, self.retired_keys.run,
-                         self._gossip, self.duties.run, self.keys.run, self._renew_if_expired, self._report_load,
-                         admin_port.run, self.divergence.run, self.spare.run, self.faults.run, self.bandwidth.run):
-                nursery.start_soon(part)
-            nursery.start_soon(self.listener.serve, self.listeners.peer)
+            self.tasks.start(nursery, self._member_tasks())
             nursery.start_soon(self._serve_clients)
-            # Until this node serves clients, the listener relays them or reports that there is no quorum.
-            nursery.start_soon(self.ports.run)
             nursery.start_soon(self._watch_removal)
-            nursery.start_soon(self.pressure.run)
-            nursery.start_soon(self.broken_links.run)
-            nursery.start_soon(keep_index, self.storage.index)
-            nursery.start_soon(report_start, self.serving)
             nursery.start_soon(self._abandon_disk_wait)
+            nursery.start_soon(report_start, self.serving)
             await self.stop.wait()
             await self._drain()
             nursery.cancel_scope.cancel()
+
+    async def _serve_clients(self) -> None:
+        await self.worker_settings.settled()  # workers are given host keys as they greet
+        async with trio.open_nursery() as nursery:
+            self.tasks.start(nursery, [essential("workers", self.workers.run),
+                                       essential("worker-settings", self.worker_settings.run)])
+            await self.epoch.begin()
+            # Again, because the settings may have changed while this member was down.
+            await self.worker_settings.settled()
+            self.tasks.start(nursery, [essential("reference-counts", self.reference_counts.run)])
+            await trio.lowlevel.checkpoint()  # the counts must be running before the tasks that use them
+            self.tasks.start(nursery, [*self._serving_tasks(), *self._feature_tasks()])
+            self.serving.set()
+
+    def _member_tasks(self) -> list[Task]:
+        """Returns the tasks that run from the start, even without a quorum."""
+        return [
+            essential("chunk-store", self.local_chunks.run),
+            essential("chunk-index", partial(keep_index, self.storage.index)),
+            essential("peer-links", self.links.run),
+            essential("peer-listener", partial(self.listener.serve, self.listeners.peer)),
+            essential("bulk-connections", self.pool.run),
+            essential("replication", self.replicator.run),
+            essential("raft", self.driver.run),
+            essential("checkpoints", self.snapshotter.run),
+            essential("gossip", self._gossip),
+            essential("membership", self.duties.run),
+            essential("cluster-keys", self.keys.run),
+            essential("retired-keys", self.retired_keys.run),
+            essential("state-comparison", self.divergence.run),
+            essential("admin-api", AdminPort(self, self.listeners).run),
+            # Until this node serves clients, the listener relays them or reports that there is no quorum.
+            essential("client-listeners", self.ports.run),
+            essential("bandwidth-limits", self.bandwidth.run),
+            essential("load-report", self._report_load),
+            essential("load-sampling", self.pressure.run),
+            essential("drill-faults", self.faults.run),
+            Task("expired-certificate", self._renew_if_expired),
+            Task("spare-identity", self.spare.run),
+            Task("broken-links", self.broken_links.run),
+            Task("feature-callbacks", self.state.raise_feature_errors),
+        ]
+
+    def _serving_tasks(self) -> list[Task]:
+        """Returns the tasks that need a boot epoch.
+
+        Those that copy or delete content, or that hold records which are not committed yet, are essential: after a bug,
+        only a restart of the node makes their memory consistent again.
+        """
+        machine = self.state.machine
+        return [
+            essential("quorum-watch", self.watch.run),
+            essential("login-records", self.logins.run),
+            essential("file-records", self.files.run),
+            essential("failure-records", self.failures.run),
+            essential("open-journals", self.open_journals.run),
+            essential("local-opens", self.local_opens.run),
+            essential("place-cache", self.place_cache.run),
+            essential("session-evictions", self.evictions.run),
+            essential("repair", self.repairer.run),
+            essential("stand-in-copies", self.stand_ins.run),
+            essential("small-file-copies", self.confirmation.run),
+            essential("deduplication", self.deduplicator.run),
+            essential("gc", self.sweeper.run),
+            essential("gc-audit", self.count_audit.run),
+            essential("compaction", self.reclaimer.run),
+            essential("scrub", self.scrubber.run),
+            Task("member-address", self.address.run),
+            Task("certificate-renewal", self.renewal.run),
+            Task("ca-rotation", self.rollover.run),
+            Task("host-keys", self.host_keys.run),
+            Task("key-exports", partial(record_key_exports, self.me, self.data_dir, machine.settings, self.epoch)),
+            Task("session-policy", partial(enforce_session_policy, machine, self.workers)),
+            Task("revoked-sessions", partial(end_revoked_sessions, self.logins.directories, self.workers)),
+            Task("orphaned-sessions", self.logouts.run),
+            Task("abandoned-changes", PlanFinisher(self.state, self.epoch, self.is_leader).run),
+            Task("outage-reports", self.outages.run),
+            Task("configuration-checks", self.configuration_monitor.run),
+            Task("symlink-checks", self.symlink_monitor.run),
+        ]
+
+    def _feature_tasks(self) -> list[Task]:
+        """Returns the tasks of the features. None of them is essential."""
+        return [
+            Task("web-sign-ins", self.sign_ins.run),
+            Task("directory-checks", self.directory_monitor.run),
+            Task("share-links", self.link_visitors.run),
+            Task("rule-events", self.delivery.run),
+            Task("rule-schedules", self.rule_scheduler.run),
+            Task("inspections", self.inspection_runner.run),
+            *self.audit_service.tasks(),
+            Task("transfer-index", self.transfers.run),
+            *RetentionDuty(self.state, self.epoch).tasks(),
+            Task("file-restores", self.file_restores.run),
+            *self.backups.tasks(),
+            *self.restoring.tasks(),
+            *self.pulls.tasks(),
+            Task("expected-files", ExpectationScheduler(self.state, self.epoch, self.is_leader).run),
+        ]
 
     async def _abandon_disk_wait(self) -> None:
         """Ends the wait for a full disk when the node stops, for whatever reason."""
@@ -88,45 +178,6 @@ class Node(Components):
             where = f"{self.settings.listen}:{self.settings.gossip_port}"
             raise ConfigError(f"gossip_port {where} (UDP) cannot be opened: {error.strerror}; choose another port in "
                               f"{self.data_dir.path}/raftmft.toml, or stop the program that uses it") from None
-
-    async def _serve_clients(self) -> None:
-        await self.worker_settings.settled()  # workers are given host keys as they greet
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self.workers.run)
-            nursery.start_soon(self.worker_settings.run)
-            await self.epoch.begin()
-            # Again, because the settings may have changed while this member was down.
-            await self.worker_settings.settled()
-            await nursery.start(self.reference_counts.run)
-            for part in (self.address.run, self.renewal.run, self.logins.run, self.files.run, self.repairer.run,
-                         self.stand_ins.run, self.deduplicator.run,
-                         self.sweeper.run, self.reclaimer.run, self.scrubber.run, self.watch.run, self.evictions.run,
-                         self.inspection_runner.run, self.host_keys.run, self.confirmation.run, self.local_opens.run,
-                         partial(enforce_session_policy, self.state.machine, self.workers),
-                         self.delivery.run, self.audit_service.run, self.rule_scheduler.run):
-                nursery.start_soon(part)
-            nursery.start_soon(self.count_audit.run)
-            nursery.start_soon(self.place_cache.run)
-            nursery.start_soon(self.file_restores.run)
-            nursery.start_soon(self.backups.run)
-            nursery.start_soon(self.pulls.run)
-            nursery.start_soon(self.rollover.run)
-            nursery.start_soon(self.transfers.run)
-            nursery.start_soon(self.failures.run)
-            nursery.start_soon(self.logouts.run)
-            nursery.start_soon(self.open_journals.run)
-            nursery.start_soon(self.sign_ins.run)
-            nursery.start_soon(self.link_visitors.run)
-            nursery.start_soon(self.outages.run)
-            nursery.start_soon(self.directory_monitor.run)
-            nursery.start_soon(self.configuration_monitor.run)
-            nursery.start_soon(self.symlink_monitor.run)
-            nursery.start_soon(self.restoring.run)
-            nursery.start_soon(end_revoked_sessions, self.logins.directories, self.workers)
-            nursery.start_soon(record_key_exports, self.me, self.data_dir, self.state.machine.settings, self.epoch)
-            for duty in (RetentionDuty, PlanFinisher, ExpectationScheduler):
-                nursery.start_soon(duty(self.state, self.epoch, lambda: self.driver.status().role == "leader").run)
-            self.serving.set()
 
     async def _drain(self) -> None:
         """Directs new clients to other members, closes the client ports, and then lets the open sessions finish."""

@@ -130,6 +130,7 @@ from raftmft.node.members.view import ClusterView
 from raftmft.node.members.worker_peers import WorkerPeers
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.state import ReplicatedState
+from raftmft.node.runtime.tasks import TaskRunner
 from raftmft.node.services.bandwidth import Bandwidth
 from raftmft.node.services.dispatch import Dispatch
 from raftmft.node.services.failures import Failures
@@ -233,6 +234,7 @@ class Components:
         self.links.on_message(GOSSIP, self.gossip.came_by_link)
         self.links.on_message(INTRODUCTION, self.roster.introduced)
         self.outages = Outages(self.me, self.links, lambda: self.state.machine.settings.level >= EXPECTED_FILES)
+        self.tasks = TaskRunner(self.is_leader, self.outages.task_changed)
         self.spare = SpareUpdater(self.data_dir, self.roster.others)
         self.divergence = Divergence(self.me, self.state, self.driver, self.links)
         self.locator = ChunkLocator(self.me, self.links, self.local_chunks.find_many)
@@ -288,7 +290,7 @@ class Components:
                                         self.snapshotter.save)
         self.keys = ClusterKeys(
             self.ring, self.retired_keys, self.seed, self.state, self.links,
-            (self.gossip.rekey, self.prefaces.rekey), leads=lambda: self.driver.status().role == "leader",
+            (self.gossip.rekey, self.prefaces.rekey), leads=self.is_leader,
             voters=self.view.voters, execute=lambda command: self.epoch.execute(command))
         join_server = JoinServer(self.seed.cluster_id, files,
                                  {JOIN: self._admit, RENEW: self._renew, RETURN: self._take_back}, self.keys.present)
@@ -390,7 +392,7 @@ class Components:
         self.worker_settings = WorkerSettings(self.state, self.keys.host_keys, self.vault.content_keys, self.workers)
         self.ports = ClientPorts(self)
         self.rollover = Rollover(self.me, self.state, self.epoch, self.authority, self.renewal, self.keys.present,
-                                 lambda: self.driver.status().role == "leader", self.ports.check_names, now_ms)
+                                 self.is_leader, self.ports.check_names, now_ms)
         self.client_listener = self.ports.sftp
         self.limit_waiter = SessionLimitWaiter(self.me, self.state.machine, self.links, self.epoch, self.workers,
                                                self.client_listener.origins.of, self._is_dead)
@@ -415,7 +417,7 @@ class Components:
         self.admin_tls = AdminTls(self.settings, self.data_dir, self.listeners.admin.getsockname()[0],
                                   self.authority.for_ports)
         self.audit_service = AuditService(self.state, self.epoch, self.fetcher.read, self.contents, self.vault,
-                                          lambda: self.driver.status().role == "leader")
+                                          self.is_leader)
         self.transfers = Transfers(self.data_dir.transfer_index, self.state, self.epoch.barrier,
                                    AuditReader(self.state.machine.path, self.fetcher.read), lambda: self.space.disk,
                                    lambda: self._mode() == WITNESS, self.had_crashed)
@@ -474,6 +476,10 @@ class Components:
             self.epoch.over.set()
 
     # --- callbacks for the components -------------------------------------------------------------
+    def is_leader(self) -> bool:
+        """Returns whether this member is the Raft leader."""
+        return self.driver.status().role == "leader"
+
     def placement(self) -> int:
         """Returns the current placement epoch."""
         return self.state.machine.settings.placement

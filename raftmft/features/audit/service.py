@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-import trio
-
 from raftmft.features.audit.expirer import Expirer
 from raftmft.features.audit.packer import Packer
 from raftmft.features.audit.reading import AuditReader, Fetch
@@ -14,10 +12,11 @@ from raftmft.node.chunks.contents import Contents
 from raftmft.node.keys.vault import Vault
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.state import ReplicatedState
+from raftmft.node.runtime.tasks import Task
 
 
 class AuditService:
-    """Runs the packer, the expirer and the syslog sender, and provides `reader` to the admin API.
+    """Creates the packer, the expirer and the syslog sender, and provides `reader` to the admin API.
 
     The background tasks have their own reader and threads, so that long queries cannot delay them.
     """
@@ -29,9 +28,7 @@ class AuditService:
         self._expirer = Expirer(state, epoch, own, self._packer, leads)
         self._sender = Sender(state, epoch, own, vault, leads)
 
-    async def run(self) -> None:
-        """Runs the background tasks until cancelled."""
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._packer.run)
-            nursery.start_soon(self._sender.run)
-            nursery.start_soon(self._expirer.run)
+    def tasks(self) -> list[Task]:
+        """Returns the background tasks."""
+        return [Task("audit-packing", self._packer.run), Task("audit-expiry", self._expirer.run),
+                Task("audit-syslog", self._sender.run)]

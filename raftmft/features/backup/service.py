@@ -24,6 +24,7 @@ from raftmft.features.backup.run import BackupRun, RunServices
 from raftmft.features.backup.schedule import BackupScheduler
 from raftmft.logs.lines import fields
 from raftmft.node.runtime.state import ReplicatedState
+from raftmft.node.runtime.tasks import Task
 
 log = logging.getLogger(__name__)
 
@@ -38,7 +39,7 @@ _COMMANDS = (commands.BackupBegin, commands.BackupAssign, commands.BackupEnd, co
 
 
 class BackupService:
-    """This member's part in backups. `run` must be running."""
+    """This member's part in backups."""
 
     def __init__(self, services: RunServices, state: ReplicatedState, links: PeerLinks, access: TargetAccess) -> None:
         self._node, self._links, self._machine, self.access = services, links, services.machine, access
@@ -49,12 +50,15 @@ class BackupService:
         state.subscribe(self._applied, _COMMANDS)
         links.handle(OPERATION, self._answer)
 
-    async def run(self) -> None:
-        """Starts and cancels attempts as the state assigns them, until cancelled."""
+    def tasks(self) -> list[Task]:
+        """Returns the background tasks."""
+        return [Task("backup-jobs", self._run), Task("backup-schedules", self.scheduler.run),
+                Task("backup-uploads", self._node.uploader.run)]
+
+    async def _run(self) -> None:
+        self._attempts.clear()
         targets: set[str] | None = None
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self.scheduler.run)
-            nursery.start_soon(self._node.uploader.run)
             while True:
                 changed = self.changed
                 self._follow_assignments(nursery)

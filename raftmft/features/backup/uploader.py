@@ -40,7 +40,10 @@ class Uploader:
     async def run(self) -> None:
         """Keeps the processes for other members' runs, until cancelled."""
         async with trio.open_nursery() as self._nursery:
-            await trio.sleep_forever()
+            try:
+                await trio.sleep_forever()
+            finally:
+                self._nursery = None
 
     async def send(self, agent: Agent, ids: list[bytes], bytes_per_s: int) -> tuple[int, list[bytes]]:
         """Sends one pack. Returns its size, and the chunks that no member could supply. Raises RaftmftError."""

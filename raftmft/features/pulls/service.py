@@ -34,6 +34,7 @@ from raftmft.node.keys.vault import Vault
 from raftmft.node.members.view import ClusterView
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.state import ReplicatedState
+from raftmft.node.runtime.tasks import Task
 from raftmft.node.services.bandwidth import Bandwidth
 from raftmft.node.services.dispatch import register_session
 from raftmft.node.workers.workers import Workers
@@ -79,7 +80,7 @@ class NodeParts(Protocol):
 
 
 class PullService:
-    """This member's part in pull jobs. `run` must be running."""
+    """This member's part in pull jobs."""
 
     def __init__(self, node: NodeParts) -> None:
         self._node, self._machine = node, node.state.machine
@@ -92,10 +93,13 @@ class PullService:
         node.state.subscribe(lambda *_: self._changed.set(), _COMMANDS)
         node.links.handle(OPERATION, self._answer)
 
-    async def run(self) -> None:
-        """Starts and cancels attempts as the state assigns them, until cancelled."""
+    def tasks(self) -> list[Task]:
+        """Returns the background tasks."""
+        return [Task("pull-runs", self._run), Task("pull-schedules", self._scheduler.run)]
+
+    async def _run(self) -> None:
+        self._attempts.clear()
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._scheduler.run)
             nursery.start_soon(self._wake_at_stop)
             while True:
                 self._changed = trio.Event()

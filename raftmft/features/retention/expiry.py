@@ -10,8 +10,7 @@ which a sender may still change a new write-once file would last for the whole p
 from __future__ import annotations
 
 import heapq
-import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import closing
 from typing import Any
 
@@ -34,11 +33,9 @@ from raftmft.core.retention.commands import (
 from raftmft.core.retention.enforcement.policies import TICK_MS, Policies
 from raftmft.core.retention.expiry import FILES_AT_ONCE, TREES_AT_ONCE
 from raftmft.core.rules.actions.commands import EventAction, EventFileAttempt
-from raftmft.errors import RaftmftError
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.state import ReplicatedState
-
-log = logging.getLogger(__name__)
+from raftmft.node.runtime.tasks import Task
 
 LOOK_EVERY_S = 5.0
 """How often to check whether this member has become the leader, or to retry after an error."""
@@ -77,35 +74,37 @@ class TreeSchedule:
 
 
 class RetentionDuty:
-    """Runs on every member, but acts only on the leader."""
+    """Performs the retention work that is due, in rounds."""
 
-    def __init__(self, state: ReplicatedState, epoch: Epoch, leads: Callable[[], bool]) -> None:
-        self._retention, self._epoch, self._leads = state.machine.retention, epoch, leads
+    def __init__(self, state: ReplicatedState, epoch: Epoch) -> None:
+        self._retention, self._epoch = state.machine.retention, epoch
         self._path, self._evicted_s = state.machine.path, -EVICT_EVERY_S
         self._settings, self._changed = state.machine.settings, trio.Event()
         state.subscribe(lambda *_: self._wake(), _CHANGES)
         state.subscribe(self._plan_advanced, (PlanStep,))
-        self._is_idle = False
+        self._is_idle, self._pause_s = False, 0.0
         self._schedule = TreeSchedule(self._retention.policies)
         self._full: set[int] = set()
         # A rule can create the cluster's first trash.
         state.subscribe(lambda *_: self._wake() if self._is_idle else None, (EventAction, EventFileAttempt))
         state.on_installed(self._wake)
 
-    async def run(self) -> None:
-        """Performs the retention work that is due, until cancelled."""
+    def tasks(self) -> list[Task]:
+        """Returns the background tasks."""
+        return [Task("retention", self._work, self._until_due, leader_only=True)]
+
+    async def _until_due(self) -> None:
+        with trio.move_on_after(self._pause_s):
+            await self._changed.wait()
         while True:
-            self._changed, pause_s = trio.Event(), LOOK_EVERY_S
+            self._changed, self._pause_s = trio.Event(), LOOK_EVERY_S
             self._is_idle = not self._retention.is_in_use()
-            if self._is_idle:
-                pause_s = float("inf")
-            elif self._leads():
-                try:
-                    pause_s = await self._round()
-                except RaftmftError as error:
-                    log.info("retention is postponed: %s", error)
-            with trio.move_on_after(pause_s):
-                await self._changed.wait()
+            if not self._is_idle:
+                return
+            await self._changed.wait()
+
+    async def _work(self) -> None:
+        self._pause_s = await self._round()
 
     async def _round(self) -> float:
         began = trio.current_time()

@@ -100,6 +100,7 @@ class InspectionRunner:
     # --- pending files ---------------------------------------------------------------------------
     async def run(self) -> None:
         """Inspects pending files until cancelled. It does not poll while there are none."""
+        self._running.clear()
         async with trio.open_nursery() as nursery:
             while True:
                 self._wake = trio.Event()

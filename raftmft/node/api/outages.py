@@ -7,8 +7,8 @@ member's outages are forgotten when its link goes down, because they may have en
 A member that uses a service successfully while another reports an outage of it says so. The other member then checks
 the service again, or drops the outage if it has no way to check.
 
-Wrong reference counts (node/chunks/count_audit.py) and unlisted reverse proxies (node/services/https/clients.py) are
-shared likewise.
+Wrong reference counts (node/chunks/count_audit.py), unlisted reverse proxies (node/services/https/clients.py) and
+failing tasks (node/runtime/tasks.py) are shared likewise.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ from raftmft.wire.frames import NONSENSE, unpack
 
 MESSAGE = "outages"
 DIRECTORY, INSPECTOR, COUNTS = "directory", "inspector", "counts"
-PROXY = "proxy"
+PROXY, TASK = "proxy", "task"
 MAX_OUTAGES = 100
 """The number of outages in one message. Further ones show only in the status of the member that has them."""
 PAUSE_S = 0.5
 """The minimum time between two messages to a member."""
 Service = tuple[str, str]
-"""DIRECTORY and the directory's name, INSPECTOR and the rule's name, PROXY and its address, or COUNTS and ""."""
+"""DIRECTORY, INSPECTOR or TASK and the name of the directory, rule or task; PROXY and its address; or COUNTS and ""."""
 
 
 class Outage(NamedTuple):
@@ -105,6 +105,13 @@ class Outages:
             self.failed((COUNTS, ""), Outage(clipped(problem)))
         else:
             self.forget((COUNTS, ""))
+
+    def task_changed(self, name: str, error: str) -> None:
+        """Records the error of a failing task, or that the task works again."""
+        if error:
+            self.failed((TASK, name), Outage(error))
+        else:
+            self.forget((TASK, name))
 
     def link_up(self, member: str) -> None:
         """Replaces what a member and this one knew of each other's outages."""

@@ -9,7 +9,10 @@ from __future__ import annotations
 import logging
 import os
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from pathlib import Path
+
+import trio
 
 from raftmft.cluster.certificates import write_file
 from raftmft.core.command import Command
@@ -32,15 +35,20 @@ from raftmft.wire.commands import decode_outcome, encode_outcome
 
 log = logging.getLogger(__name__)
 Subscriber = Callable[[Sequence[Entry], Sequence[Outcome]], None]
+FEATURES = "raftmft.features."
 
 
 class ReplicatedState:
-    """A Machine with subscribers, which are called after each batch is committed and must neither block nor raise."""
+    """A Machine with subscribers, which are called after each batch is committed and must neither block nor raise.
+
+    An exception in a callback stops the node, unless the callback belongs to a feature. Those only wake their tasks.
+    """
 
     def __init__(self, machine: Machine) -> None:
         self.machine = machine
         self._subscribers: list[tuple[Subscriber, frozenset[type[Command]] | None]] = []
         self._on_installed: list[Callable[[], None]] = []
+        self._feature_errors, self._unreported = trio.open_memory_channel[Exception](1)
 
     @property
     def applied(self) -> int:
@@ -52,12 +60,25 @@ class ReplicatedState:
         outcomes = self.machine.apply_batch(entries)
         present = {type(entry.envelope.command) for entry in entries}
         for subscriber, kinds in self._subscribers:
-            if kinds is None or present <= kinds:
-                subscriber(entries, outcomes)
-            elif present & kinds:
-                wanted = [at for at, entry in enumerate(entries) if type(entry.envelope.command) in kinds]
-                subscriber([entries[at] for at in wanted], [outcomes[at] for at in wanted])
+            try:
+                if kinds is None or present <= kinds:
+                    subscriber(entries, outcomes)
+                elif present & kinds:
+                    wanted = [at for at, entry in enumerate(entries) if type(entry.envelope.command) in kinds]
+                    subscriber([entries[at] for at in wanted], [outcomes[at] for at in wanted])
+            except Exception as error:
+                self._callback_failed(subscriber, error)
         return outcomes
+
+    def _callback_failed(self, callback: Callable[..., None], error: Exception) -> None:
+        if not getattr(callback, "__module__", "").startswith(FEATURES):
+            raise error
+        with suppress(trio.WouldBlock):  # a callback may fail for every batch
+            self._feature_errors.send_nowait(error)
+
+    async def raise_feature_errors(self) -> None:
+        """Raises the next exception of a feature's callback. As a task, it gets them logged and reported."""
+        raise await self._unreported.receive()
 
     @property
     def needs_snapshot_files(self) -> bool:
@@ -76,7 +97,10 @@ class ReplicatedState:
         """See Machine.load. Afterwards, calls the callbacks that were registered with `on_installed`."""
         self.machine.load(path)
         for installed in self._on_installed:
-            installed()
+            try:
+                installed()
+            except Exception as error:
+                self._callback_failed(installed, error)
 
     def on_installed(self, installed: Callable[[], None]) -> None:
         """Registers a callback for when a snapshot replaces the state. Subscribers never see the skipped entries."""

@@ -108,6 +108,7 @@ class Copier:
 
     async def run(self) -> None:
         """Copies whenever a restore is in progress, until cancelled. Raises StoreBroken, which must stop the node."""
+        self._begun_with = 0, 0  # after a restart of the task, the copy begins again
         while True:
             await self._source.wait_until_active()
             if self._begun_with == self._conditions() or self._source.is_deferred:

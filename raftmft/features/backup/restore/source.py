@@ -102,8 +102,9 @@ class BackupSource:
                     nursery.cancel_scope.cancel()
             except RaftmftError as error:
                 failure = str(error)
-            self._session, self._failure = None, failure
-            self._notify()
+            finally:
+                self._session, self._failure = None, failure
+                self._notify()
             for writer in list(self._writers):
                 await self._adopt_all(writer)
             if failure:

@@ -1,10 +1,8 @@
-"""Creates and runs the parts of a node that restore content from a backup."""
+"""Creates the parts of a node that restore content from a backup."""
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-
-import trio
 
 from raftmft.cluster.fetcher import Fetcher
 from raftmft.cluster.links import PeerLinks
@@ -21,11 +19,12 @@ from raftmft.node.keys.vault import Vault
 from raftmft.node.members.view import ClusterView
 from raftmft.node.runtime.epoch import Epoch
 from raftmft.node.runtime.state import ReplicatedState
+from raftmft.node.runtime.tasks import Task
 from raftmft.store.disk import SegmentStore
 
 
 class Restoring:
-    """The parts that use `source`. They are idle unless a restore is in progress. `run` must be running."""
+    """The parts that use `source`. They are idle unless a restore is in progress."""
 
     def __init__(self, me: str, state: ReplicatedState, epoch: Epoch, links: PeerLinks, view: ClusterView,
                  source: BackupSource, storage: SegmentStore, space: DiskSpace, fetcher: Fetcher, marker: Marker,
@@ -37,16 +36,14 @@ class Restoring:
         service = RestoreService(me, state, epoch, links, view, source, self._copier, space.takes,
                                  lambda ids: files_of(ids, state, fetcher.read))
         self.describe = service.describe
-        self._parts: tuple[Callable[[], Awaitable[None]], ...] = (
-            lambda: source.run(access, vault), self._copier.run, service.run,
-            ReadAhead(fetcher, is_here, lambda: source.is_active).run)
+        self._tasks = [Task("restore-source", lambda: source.run(access, vault)),
+                       Task("restore-copy", self._copier.run), Task("restore-progress", service.run),
+                       Task("restore-read-ahead", ReadAhead(fetcher, is_here, lambda: source.is_active).run)]
 
     def lacks_share(self) -> bool:
         """Returns whether this member is still copying its share of the content."""
         return self._source.is_active and not self._copier.share.is_done
 
-    async def run(self) -> None:
-        """Runs all parts until cancelled."""
-        async with trio.open_nursery() as nursery:
-            for part in self._parts:
-                nursery.start_soon(part)
+    def tasks(self) -> list[Task]:
+        """Returns the background tasks."""
+        return self._tasks
