@@ -10,7 +10,7 @@ import pytest
 from cryptography import x509
 from hypothesis import given
 from hypothesis import strategies as st
-from peer_nodes import make_files
+from tests.cluster.peer_nodes import make_files
 
 from raftmft.cluster import certificates
 from raftmft.cluster.certificates import SealBroken, seal, unseal

@@ -9,7 +9,7 @@ import pytest
 import trio
 import trio.testing
 from blake3 import blake3
-from peer_nodes import cluster_of, until
+from tests.cluster.peer_nodes import cluster_of, until
 
 from raftmft.cluster import bulk, forwarding, replicator
 from raftmft.cluster.hello import PeerUnreachable

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 import trio
-from peer_nodes import CLUSTER, until
+from tests.cluster.peer_nodes import CLUSTER, until
 
 from raftmft.cluster import certificates, hello, succession
 from raftmft.cluster.certificates import CertificateFiles, Issued

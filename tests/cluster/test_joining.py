@@ -10,7 +10,7 @@ from dataclasses import replace
 
 import pytest
 import trio
-from peer_nodes import CLUSTER, cluster_of, make_files
+from tests.cluster.peer_nodes import CLUSTER, cluster_of, make_files
 
 from raftmft.cluster import certificates
 from raftmft.cluster import joining as ways

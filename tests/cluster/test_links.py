@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 import trio
 import trio.testing
-from peer_nodes import cluster_of, make_self, until
+from tests.cluster.peer_nodes import cluster_of, make_self, until
 
 from raftmft.cluster import dialling, hello, links
 from raftmft.cluster.hello import PeerRefused, PeerRemovedUs, PeerUnreachable

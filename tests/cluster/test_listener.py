@@ -11,7 +11,7 @@ import ssl
 
 import pytest
 import trio
-from peer_nodes import CLUSTER, Cluster, MemoryStorage, Node, cluster_of, make_self, until
+from tests.cluster.peer_nodes import CLUSTER, Cluster, MemoryStorage, Node, cluster_of, make_self, until
 
 from raftmft.cluster import certificates, hello, listener
 from raftmft.cluster.accepting import VANISHED, accept

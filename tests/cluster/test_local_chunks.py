@@ -8,7 +8,7 @@ import pytest
 import trio
 import trio.testing
 from blake3 import blake3
-from peer_nodes import MemoryStorage, until
+from tests.cluster.peer_nodes import MemoryStorage, until
 
 from raftmft.cluster.local_chunks import INLINE_BYTES, ChunkDamaged, LocalChunks
 from raftmft.errors import RaftmftError

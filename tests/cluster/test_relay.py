@@ -6,7 +6,7 @@ import socket
 
 import pytest
 import trio
-from peer_nodes import until
+from tests.cluster.peer_nodes import until
 
 from raftmft.cluster import relay as relay_module
 from raftmft.cluster.relay import PrefaceGuard, RelayServer, reach

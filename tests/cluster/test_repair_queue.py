@@ -7,8 +7,8 @@ import os
 import pytest
 import trio
 from blake3 import blake3
-from peer_nodes import cluster_of, until
-from test_repairer import World
+from tests.cluster.peer_nodes import cluster_of, until
+from tests.cluster.test_repairer import World
 
 from raftmft.cluster import fetcher, repair_intake, repair_pipeline, repair_queue, repairer
 from raftmft.cluster.repair_marker import Marker

@@ -7,7 +7,7 @@ import os
 import pytest
 import trio
 from blake3 import blake3
-from peer_nodes import MemoryStorage, until
+from tests.cluster.peer_nodes import MemoryStorage, until
 
 from raftmft.cluster import repairer as repairer_module
 from raftmft.cluster.fetcher import Fetcher

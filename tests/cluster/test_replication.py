@@ -11,7 +11,7 @@ import pytest
 import trio
 import trio.testing
 from blake3 import blake3
-from peer_nodes import SegmentStorage, cluster_of, until
+from tests.cluster.peer_nodes import SegmentStorage, cluster_of, until
 
 from raftmft.cluster import bulk, bulk_server, hello, links, local_chunks, replicator
 from raftmft.cluster.bulk import ByteBudget, PutRefused

@@ -10,7 +10,7 @@ import ssl
 import pytest
 import trio
 import trio.testing
-from peer_nodes import make_files, make_self, until
+from tests.cluster.peer_nodes import make_files, make_self, until
 
 from raftmft.cluster import certificates, socket_threads
 from raftmft.cluster.tls import TlsStream

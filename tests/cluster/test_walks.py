@@ -7,8 +7,8 @@ import os
 import pytest
 import trio
 import trio.testing
-from peer_nodes import until
-from test_repairer import World
+from tests.cluster.peer_nodes import until
+from tests.cluster.test_repairer import World
 
 from raftmft.cluster.repair_pipeline import MAX_BATCHES
 from raftmft.cluster.repairer import Marker

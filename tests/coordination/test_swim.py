@@ -7,7 +7,7 @@ import random
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from swim_world import TICK_S, World
+from tests.coordination.swim_world import TICK_S, World
 
 from raftmft.coordination.swim import (
     MAX_INCARNATION,

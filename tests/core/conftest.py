@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from machine_world import World, open_machine
-from rules_world import Ruled
-from tenant_world import Tenants
+from tests.core.machine_world import World, open_machine
+from tests.core.rules_world import Ruled
+from tests.core.tenant_world import Tenants
 
 
 @pytest.fixture

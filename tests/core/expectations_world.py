@@ -2,8 +2,8 @@
 
 from datetime import UTC, datetime
 
-from machine_world import content, path
-from rules_world import Ruled
+from tests.core.machine_world import content, path
+from tests.core.rules_world import Ruled
 
 from raftmft.core import commands as c
 from raftmft.features.expectations.api import ExpectationsApi

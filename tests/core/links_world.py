@@ -2,8 +2,8 @@
 
 from functools import partial
 
-from machine_world import path
-from rules_world import Ruled
+from tests.core.machine_world import path
+from tests.core.rules_world import Ruled
 
 from raftmft.core import commands as c
 from raftmft.core.links.records import DAY_MS

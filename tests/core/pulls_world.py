@@ -3,8 +3,8 @@
 import json
 from dataclasses import replace
 
-from machine_world import content
-from transfers_world import Indexed, digest
+from tests.core.machine_world import content
+from tests.core.transfers_world import Indexed, digest
 
 from raftmft.core import commands as c
 from raftmft.core.manifest import EMPTY

@@ -1,7 +1,7 @@
 """Tenants with two keepers, and time that passes as the leader has it pass."""
 
-from machine_world import path
-from tenant_world import Tenants
+from tests.core.machine_world import path
+from tests.core.tenant_world import Tenants
 
 from raftmft.core import commands as c
 from raftmft.core.retention import commands as r

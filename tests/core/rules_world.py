@@ -2,8 +2,8 @@
 
 import json
 
-from machine_world import content, path
-from retention_world import Keeps
+from tests.core.machine_world import content, path
+from tests.core.retention_world import Keeps
 
 from raftmft.core import commands as c
 from raftmft.core.command import Verdict

@@ -1,6 +1,6 @@
 """A world at the newest feature level, with short words for arranging it."""
 
-from machine_world import World
+from tests.core.machine_world import World
 
 from raftmft.core.identity.access.fields import Change, encode
 from raftmft.core.identity.commands import Arrange

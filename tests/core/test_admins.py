@@ -1,7 +1,7 @@
 """Administrators' sign-ins: what must hold for the whole cluster, and over time."""
 
 import pytest
-from machine_world import HOUR_MS, World
+from tests.core.machine_world import HOUR_MS, World
 
 from raftmft.core.identity.admins import commands as c
 from raftmft.core.identity.admins.sign_ins import MAX_SIGN_INS

@@ -1,7 +1,7 @@
 """When a sender has finished: temporary names, fresh uploads, placeholders and tombstones."""
 
 import pytest
-from machine_world import content, path
+from tests.core.machine_world import content, path
 
 from raftmft.core import commands as c
 from raftmft.core.command import Verdict

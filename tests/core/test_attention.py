@@ -3,7 +3,7 @@
 from types import SimpleNamespace
 
 import pytest
-from machine_world import content
+from tests.core.machine_world import content
 
 from raftmft.core import commands as c
 from raftmft.core.command import Verdict

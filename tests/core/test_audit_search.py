@@ -2,7 +2,7 @@
 
 from itertools import product
 
-from machine_world import World
+from tests.core.machine_world import World
 
 from raftmft.core import commands as c
 from raftmft.core.audit import log as audit

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from machine_world import World
+from tests.core.machine_world import World
 
 from raftmft.core import commands as c
 from raftmft.core.backup import registry

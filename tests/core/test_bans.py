@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from machine_world import HOUR_MS, World
+from tests.core.machine_world import HOUR_MS, World
 
 from raftmft.core import commands as c
 from raftmft.core.identity.credentials import bans

@@ -1,8 +1,8 @@
 """When an announced FTP upload fails in a later block, its name is as it was before."""
 
 import pytest
-from machine_world import content, path
-from test_ftp_blocks import RESTART, login
+from tests.core.machine_world import content, path
+from tests.core.test_ftp_blocks import RESTART, login
 
 from raftmft.core import commands as c
 from raftmft.core.command import Verdict

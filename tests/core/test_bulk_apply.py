@@ -5,7 +5,7 @@ from dataclasses import replace
 from random import Random
 
 import pytest
-from machine_world import content, path
+from tests.core.machine_world import content, path
 
 from raftmft.core import commands as c
 from raftmft.core.audit.log import AuditWriter

@@ -3,7 +3,7 @@
 from itertools import count
 
 import pytest
-from machine_world import World, content
+from tests.core.machine_world import World, content
 
 from raftmft.core.fs import content_registry
 from raftmft.core.levels import LEVELS, SAFE_TRASH

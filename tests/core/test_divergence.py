@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from machine_world import World, open_machine
+from tests.core.machine_world import World, open_machine
 
 from raftmft.core import commands as c
 from raftmft.core.machine import divergence, state_machine

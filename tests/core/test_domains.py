@@ -5,7 +5,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from machine_world import World, open_machine
+from tests.core.machine_world import World, open_machine
 
 from raftmft.core import commands as c
 from raftmft.core import levels

@@ -3,7 +3,7 @@
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from machine_world import path
+from tests.core.machine_world import path
 
 from raftmft.core import commands as c
 from raftmft.core.fs.commands import ReadReport

@@ -1,7 +1,7 @@
 """What rules deliver, and in which order."""
 
 import pytest
-from machine_world import content, path
+from tests.core.machine_world import content, path
 
 from raftmft.core import commands as c
 from raftmft.core.command import Verdict

@@ -1,8 +1,8 @@
 """Expected files: what counts as an arrival, when a deadline is missed, and what resolves a miss."""
 
 import pytest
-from expectations_world import Expecting, moment
-from machine_world import content, path
+from tests.core.expectations_world import Expecting, moment
+from tests.core.machine_world import content, path
 
 from raftmft.core import commands as c
 from raftmft.core.command import Verdict

@@ -1,7 +1,7 @@
 """The records of failures and of clients, and last logins (feature level 10)."""
 
 import pytest
-from machine_world import content
+from tests.core.machine_world import content
 
 from raftmft.core import commands as c
 from raftmft.core.audit.formats import cef_line, syslog_frame

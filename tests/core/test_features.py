@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
-from machine_world import BOOTSTRAP, HOUR_MS, MEMBERS, World, open_machine
-from test_state_properties import STEPS, Author
+from tests.core.machine_world import BOOTSTRAP, HOUR_MS, MEMBERS, World, open_machine
+from tests.core.test_state_properties import STEPS, Author
 
 from raftmft.core import commands as c
 from raftmft.core import levels

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from machine_world import World, content
+from tests.core.machine_world import World, content
 
 from raftmft.core import commands as c
 from raftmft.core.fs.browser import FileRow

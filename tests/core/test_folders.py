@@ -1,8 +1,8 @@
 """Shared folders: the ways round a rule that must be shut, and the ways of clients that must be open."""
 
 import pytest
-from machine_world import content, path
-from tenant_world import change
+from tests.core.machine_world import content, path
+from tests.core.tenant_world import change
 
 from raftmft.core import commands as c
 from raftmft.core.fs.fresh_uploads import FRESH_MS

@@ -1,8 +1,8 @@
 """An FTP upload in several blocks is one file with one event."""
 
 import pytest
-from expectations_world import Expecting, moment
-from machine_world import content, path
+from tests.core.expectations_world import Expecting, moment
+from tests.core.machine_world import content, path
 
 from raftmft.core import commands as c
 from raftmft.core.command import CONFINED_LINKS, Verdict

@@ -2,9 +2,9 @@
 
 import pytest
 import trustme
-from machine_world import World
-from tenant_world import change
-from transfers_world import Indexed
+from tests.core.machine_world import World
+from tests.core.tenant_world import change
+from tests.core.transfers_world import Indexed
 
 from raftmft.core import commands as c
 from raftmft.core.command import WEB_ACCESS

@@ -7,7 +7,7 @@ import struct
 from dataclasses import replace
 
 import pytest
-from machine_world import BOOTSTRAP, MEMBERS, World, key_line
+from tests.core.machine_world import BOOTSTRAP, MEMBERS, World, key_line
 
 from raftmft.core import commands as c
 from raftmft.core.identity.credentials.host_keys import ADD, LEAD, MAX_PREVIOUS, REMOVE, ROTATE, after

@@ -1,8 +1,8 @@
 """API keys, and how the sessions of the HTTPS port count toward limits, end, and keep their requests apart."""
 
 import pytest
-from machine_world import World, path
-from tenant_world import Tenants, change
+from tests.core.machine_world import World, path
+from tests.core.tenant_world import Tenants, change
 
 from raftmft.core import commands as c
 from raftmft.core.command import EXPECTED_FILES

@@ -1,8 +1,8 @@
 """A small upload as one entry: it has the effects of an ordinary upload, and is not used where it could not."""
 
 import pytest
-from machine_world import World, content, path
-from rules_world import Ruled
+from tests.core.machine_world import World, content, path
+from tests.core.rules_world import Ruled
 
 from raftmft.core import commands as c
 from raftmft.core.fs.inline_uploads import MAX_INLINE_BYTES

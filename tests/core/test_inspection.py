@@ -3,7 +3,7 @@
 import json
 
 import pytest
-from machine_world import content, path
+from tests.core.machine_world import content, path
 
 from raftmft.core import commands as c
 from raftmft.core.command import Verdict

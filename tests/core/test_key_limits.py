@@ -6,7 +6,7 @@ import base64
 from typing import Any
 
 import pytest
-from machine_world import HOUR_MS, World, key_line
+from tests.core.machine_world import HOUR_MS, World, key_line
 
 from raftmft.core import commands as c
 from raftmft.core.identity.credentials.bans import parse_host

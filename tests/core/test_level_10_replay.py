@@ -7,10 +7,10 @@ from contextlib import suppress
 
 import msgpack
 import pytest
-from retention_world import Keeps
-from tenant_world import change
-from test_level_5_replay import OldPlay
-from test_rules_together import MOVES, set_rule
+from tests.core.retention_world import Keeps
+from tests.core.tenant_world import change
+from tests.core.test_level_5_replay import OldPlay
+from tests.core.test_rules_together import MOVES, set_rule
 
 from raftmft.core import commands as c
 from raftmft.core.levels import EXPECTED_FILES

@@ -1,9 +1,9 @@
 """Until feature level 12 is in force, this program applies every entry exactly as the program of level 11 does."""
 
 import pytest
-from tenant_world import change
-from test_level_10_replay import assert_same_as_released
-from test_rules_together import set_rule
+from tests.core.tenant_world import change
+from tests.core.test_level_10_replay import assert_same_as_released
+from tests.core.test_rules_together import set_rule
 
 from raftmft.core import commands as c
 from raftmft.core.levels import WEB_ACCESS

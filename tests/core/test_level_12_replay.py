@@ -3,12 +3,12 @@
 from itertools import product
 
 import pytest
-from machine_world import content, path
-from pulls_world import Pulling, remote
-from tenant_world import change
-from test_level_10_replay import AtLevel, assert_same_as_released, assert_same_replay
-from test_rules_together import set_rule
-from test_subdirectories import GRANT
+from tests.core.machine_world import content, path
+from tests.core.pulls_world import Pulling, remote
+from tests.core.tenant_world import change
+from tests.core.test_level_10_replay import AtLevel, assert_same_as_released, assert_same_replay
+from tests.core.test_rules_together import set_rule
+from tests.core.test_subdirectories import GRANT
 
 from raftmft.core import commands as c
 from raftmft.core.command import Verdict

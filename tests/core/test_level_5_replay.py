@@ -7,9 +7,9 @@ from contextlib import suppress
 
 import msgpack
 import pytest
-from machine_world import path
-from retention_world import Keeps
-from test_rules_together import MOVES, Play, set_rule
+from tests.core.machine_world import path
+from tests.core.retention_world import Keeps
+from tests.core.test_rules_together import MOVES, Play, set_rule
 
 from raftmft.core import commands as c
 from raftmft.core.levels import AUTOMATION

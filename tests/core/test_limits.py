@@ -3,8 +3,8 @@
 from datetime import datetime
 
 import pytest
-from machine_world import content, path
-from tenant_world import change
+from tests.core.machine_world import content, path
+from tests.core.tenant_world import change
 
 from raftmft.core import commands as c
 from raftmft.core.identity import brute_force

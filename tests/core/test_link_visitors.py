@@ -3,8 +3,8 @@
 from types import SimpleNamespace
 
 import pytest
-from links_world import BIG, ELSEWHERE, HERE, Linking
-from machine_world import content, path
+from tests.core.links_world import BIG, ELSEWHERE, HERE, Linking
+from tests.core.machine_world import content, path
 
 from raftmft.core import commands as c
 from raftmft.core.fs.resumable import REPLACEABLE_AFTER_MS

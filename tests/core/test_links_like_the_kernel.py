@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
-from machine_world import World
+from tests.core.machine_world import World
 
 from raftmft.core import commands as c
 from raftmft.core.outcome import Code

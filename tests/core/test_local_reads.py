@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from machine_world import content, path
-from rules_world import Ruled
+from tests.core.machine_world import content, path
+from tests.core.rules_world import Ruled
 
 from raftmft.core import commands as c
 from raftmft.core.command import Verdict

@@ -6,7 +6,7 @@ from ipaddress import ip_network
 from pathlib import Path
 
 import pytest
-from machine_world import BOOTSTRAP, MEMBERS, World, content, open_machine
+from tests.core.machine_world import BOOTSTRAP, MEMBERS, World, content, open_machine
 
 from raftmft.core import commands as c
 from raftmft.core.levels import BASELINE, ENCRYPTION

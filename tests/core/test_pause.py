@@ -5,9 +5,9 @@ from types import SimpleNamespace
 
 import pytest
 import trio
-from machine_world import World
-from retention_world import ONE, TWO
-from rules_world import Ruled
+from tests.core.machine_world import World
+from tests.core.retention_world import ONE, TWO
+from tests.core.rules_world import Ruled
 
 from raftmft.core import commands as c
 from raftmft.core import pause as pause_module

@@ -5,10 +5,10 @@ import sqlite3
 from dataclasses import replace
 
 import pytest
-from machine_world import content, path
-from retention_world import HOUR
-from rules_world import Ruled
-from tenant_world import change
+from tests.core.machine_world import content, path
+from tests.core.retention_world import HOUR
+from tests.core.rules_world import Ruled
+from tests.core.tenant_world import change
 
 from raftmft.core import commands as c
 from raftmft.core.command import FULL_BACKUPS

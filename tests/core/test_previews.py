@@ -4,8 +4,8 @@ import json
 from types import SimpleNamespace
 
 import pytest
-from machine_world import content, key_line
-from retention_world import HOUR, Keeps
+from tests.core.machine_world import content, key_line
+from tests.core.retention_world import HOUR, Keeps
 
 from raftmft.core import commands as c
 from raftmft.core.command import Verdict

@@ -4,9 +4,9 @@ import json
 from hashlib import sha256
 
 import pytest
-from machine_world import World, path
-from tenant_world import change
-from transfers_world import Indexed
+from tests.core.machine_world import World, path
+from tests.core.tenant_world import change
+from tests.core.transfers_world import Indexed
 
 from raftmft.core import commands as c
 from raftmft.core.audit.commands import AuditPack

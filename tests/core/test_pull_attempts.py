@@ -6,8 +6,8 @@ from functools import partial
 import pytest
 import trio
 from blake3 import blake3
-from machine_world import content
-from pulls_world import SETTINGS, Pulling
+from tests.core.machine_world import content
+from tests.core.pulls_world import SETTINGS, Pulling
 from trio.testing import MockClock
 
 from raftmft.core import commands as c

@@ -4,9 +4,9 @@ import json
 from dataclasses import replace
 
 import pytest
-from machine_world import HOUR_MS, path
-from pulls_world import SETTINGS, Pulling, remote
-from tenant_world import change
+from tests.core.machine_world import HOUR_MS, path
+from tests.core.pulls_world import SETTINGS, Pulling, remote
+from tests.core.tenant_world import change
 
 from raftmft.core import commands as c
 from raftmft.core.command import Verdict

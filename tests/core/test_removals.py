@@ -1,10 +1,10 @@
 """What the removal of a user, group, folder or rule, and expiry, do to each kind of data."""
 
 import pytest
-from machine_world import content, path
-from retention_world import HOUR, Keeps
-from rules_world import Ruled
-from tenant_world import change
+from tests.core.machine_world import content, path
+from tests.core.retention_world import HOUR, Keeps
+from tests.core.rules_world import Ruled
+from tests.core.tenant_world import change
 
 from raftmft.core import commands as c
 from raftmft.core.command import Verdict

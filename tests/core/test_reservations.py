@@ -1,9 +1,9 @@
 """Uploads in progress share a quota, and their owners can list and discard whatever is unfinished."""
 
 import pytest
-from machine_world import content, path
-from test_inspection import hold, rule
-from test_resumable import Resuming
+from tests.core.machine_world import content, path
+from tests.core.test_inspection import hold, rule
+from tests.core.test_resumable import Resuming
 
 from raftmft.core import commands as c
 from raftmft.core.fs.reservations import MAX_SLACK_BYTES

@@ -1,10 +1,10 @@
 """What a rule deletes or replaces after a download stays restorable for the rule's period."""
 
 import pytest
-from machine_world import World, path
-from retention_world import HOUR
-from rules_world import Ruled
-from tenant_world import change
+from tests.core.machine_world import World, path
+from tests.core.retention_world import HOUR
+from tests.core.rules_world import Ruled
+from tests.core.tenant_world import change
 
 from raftmft.core import commands as c
 from raftmft.core.fs.commands import ReadReport

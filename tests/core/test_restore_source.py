@@ -1,7 +1,7 @@
 """The state of a restore's copy: who may end it, and what remains of its source."""
 
 import pytest
-from machine_world import World
+from tests.core.machine_world import World
 
 from raftmft.core import commands as c
 from raftmft.core.levels import FULL_BACKUPS

@@ -1,6 +1,6 @@
 """A recreated user or folder keeps its origin, and its files get no more trust than they had."""
 
-from machine_world import content
+from tests.core.machine_world import content
 
 from raftmft.core import commands as c
 from raftmft.core.fs.namespace import FILE

@@ -1,8 +1,8 @@
 """Resumable uploads in the state machine: takeovers, completion, quotas, and what other operations do to them."""
 
 import pytest
-from machine_world import HOUR_MS, content, path
-from transfers_world import Indexed
+from tests.core.machine_world import HOUR_MS, content, path
+from tests.core.transfers_world import Indexed
 
 from raftmft.core import commands as c
 from raftmft.core.command import Verdict

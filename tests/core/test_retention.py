@@ -4,9 +4,9 @@ import json
 from contextlib import closing
 
 import pytest
-from machine_world import content, path
-from retention_world import HOUR, ONE, TWO, Keeps
-from tenant_world import change
+from tests.core.machine_world import content, path
+from tests.core.retention_world import HOUR, ONE, TWO, Keeps
+from tests.core.tenant_world import change
 
 from raftmft.core import commands as c
 from raftmft.core.fs.content_registry import all_contents

@@ -1,6 +1,6 @@
 """The work of retention in one log entry does not depend on the number of policies."""
 
-from retention_world import HOUR, Keeps
+from tests.core.retention_world import HOUR, Keeps
 
 from raftmft.core import commands as c
 from raftmft.core.machine.state_machine import SWEEP_EVERY_MS

@@ -6,8 +6,8 @@ from contextlib import closing
 from dataclasses import dataclass, field
 
 import pytest
-from machine_world import path
-from retention_world import HOUR, Keeps
+from tests.core.machine_world import path
+from tests.core.retention_world import HOUR, Keeps
 
 from raftmft.core import commands as c
 from raftmft.core.retention import commands as r

@@ -5,8 +5,8 @@ import random
 from collections import Counter
 
 import pytest
-from machine_world import content, path
-from tenant_world import Tenants, change
+from tests.core.machine_world import content, path
+from tests.core.tenant_world import Tenants, change
 
 from raftmft.core import commands as c
 from raftmft.core.fs.fresh_uploads import FRESH_MS

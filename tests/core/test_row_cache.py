@@ -11,8 +11,8 @@ from typing import Any
 from unittest import mock
 
 import pytest
-from machine_world import MEMBERS, World, content, open_machine, path
-from test_state_properties import WEIGHTED, Author
+from tests.core.machine_world import MEMBERS, World, content, open_machine, path
+from tests.core.test_state_properties import WEIGHTED, Author
 
 from raftmft.core import commands as c
 from raftmft.core import row_cache

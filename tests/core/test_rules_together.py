@@ -5,8 +5,8 @@ import random
 from contextlib import closing, suppress
 
 import pytest
-from machine_world import content, open_machine, path
-from retention_world import HOUR, Keeps
+from tests.core.machine_world import content, open_machine, path
+from tests.core.retention_world import HOUR, Keeps
 
 from raftmft.core import commands as c
 from raftmft.core.command import Verdict

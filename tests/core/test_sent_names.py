@@ -2,9 +2,9 @@
 
 import pytest
 import trio
-from expectations_world import Expecting
-from links_world import Linking
-from machine_world import content, path
+from tests.core.expectations_world import Expecting
+from tests.core.links_world import Linking
+from tests.core.machine_world import content, path
 
 from raftmft.core import commands as c
 from raftmft.core.command import Attrs, Verdict

@@ -1,9 +1,9 @@
 """Share links in the state machine: what visitors can reach, when a link stops, and what is counted."""
 
 import pytest
-from links_world import BIG, ELSEWHERE, HERE, Linking
-from machine_world import HOUR_MS, content, path
-from tenant_world import change
+from tests.core.links_world import BIG, ELSEWHERE, HERE, Linking
+from tests.core.machine_world import HOUR_MS, content, path
+from tests.core.tenant_world import change
 
 from raftmft.core import commands as c
 from raftmft.core.command import Attrs, Verdict

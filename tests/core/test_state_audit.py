@@ -6,7 +6,7 @@ import hashlib
 import json
 
 import pytest
-from machine_world import World, key_line, path
+from tests.core.machine_world import World, key_line, path
 
 from raftmft.core import commands as c
 from raftmft.core.audit.log import FIELDS, KINDS, AuditLog

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from machine_world import World, path
+from tests.core.machine_world import World, path
 
 from raftmft.core import commands as c
 from raftmft.core.outcome import Code, Rejection

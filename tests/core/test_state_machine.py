@@ -7,7 +7,7 @@ import sqlite3
 from pathlib import Path
 
 import pytest
-from machine_world import BOOTSTRAP, World, open_machine, path
+from tests.core.machine_world import BOOTSTRAP, World, open_machine, path
 
 from raftmft.core import commands as c
 from raftmft.core.machine.database import FORMAT_VERSION

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
-from machine_world import World
+from tests.core.machine_world import World
 
 from raftmft.core import commands as c
 from raftmft.core.manifest import Manifest

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from machine_world import World, path
+from tests.core.machine_world import World, path
 
 from raftmft.core import commands as c
 from raftmft.core.manifest import EMPTY

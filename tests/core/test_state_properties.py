@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
-from machine_world import BOOTSTRAP, HOUR_MS, MEMBERS, World, content, key_line, open_machine
+from tests.core.machine_world import BOOTSTRAP, HOUR_MS, MEMBERS, World, content, key_line, open_machine
 
 from raftmft.core import commands as c
 from raftmft.core.identity.credentials.key_restrictions import with_limits

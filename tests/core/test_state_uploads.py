@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from machine_world import HOUR_MS, SIZE, World, content, path
+from tests.core.machine_world import HOUR_MS, SIZE, World, content, path
 
 from raftmft.core import commands as c
 from raftmft.core.manifest import Manifest

@@ -6,7 +6,7 @@ import base64
 import struct
 
 import pytest
-from machine_world import World, key_line, path
+from tests.core.machine_world import World, key_line, path
 
 from raftmft.core import commands as c
 from raftmft.core.identity.credentials.public_keys import parse_key

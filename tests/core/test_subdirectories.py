@@ -1,8 +1,8 @@
 """A grant with a subdirectory shows each user a part of one folder, and nothing leads out of it."""
 
 import pytest
-from machine_world import path
-from tenant_world import change
+from tests.core.machine_world import path
+from tests.core.tenant_world import change
 
 from raftmft.core import commands as c
 from raftmft.core.outcome import Code

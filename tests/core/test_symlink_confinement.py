@@ -1,8 +1,8 @@
 """A symbolic link leads nobody beyond what its creator could reach, and blocked links are reported."""
 
 import pytest
-from machine_world import World, path
-from tenant_world import change
+from tests.core.machine_world import World, path
+from tests.core.tenant_world import change
 
 from raftmft.core import commands as c
 from raftmft.core.command import CONFINED_LINKS, PULL_JOBS

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from machine_world import MEMBERS, World
+from tests.core.machine_world import MEMBERS, World
 
 from raftmft.core import commands as c
 from raftmft.core.identity.credentials.totp import MAX_TRIES, STEP_MS, TRY_EVERY_MS

@@ -2,10 +2,10 @@
 """
 
 import pytest
-from machine_world import World, content, path
-from retention_world import HOUR
-from test_ftp_blocks import login
-from transfers_world import Indexed, digest
+from tests.core.machine_world import World, content, path
+from tests.core.retention_world import HOUR
+from tests.core.test_ftp_blocks import login
+from tests.core.transfers_world import Indexed, digest
 
 from raftmft.core import commands as c
 from raftmft.core.audit.formats import iso

@@ -1,9 +1,9 @@
 """No move, flood or slip of a unit takes a file beyond the reach of `file restore`."""
 
 import pytest
-from machine_world import path
-from retention_world import HOUR
-from tenant_world import change
+from tests.core.machine_world import path
+from tests.core.retention_world import HOUR
+from tests.core.tenant_world import change
 
 from raftmft.core import commands as c
 from raftmft.core.outcome import Code

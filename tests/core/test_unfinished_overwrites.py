@@ -1,8 +1,8 @@
 """The state remembers who has begun to replace a file, until that user has finished."""
 
 import pytest
-from machine_world import World, path
-from tenant_world import Tenants, change
+from tests.core.machine_world import World, path
+from tests.core.tenant_world import Tenants, change
 
 from raftmft.core import commands as c
 from raftmft.core.fs.overwrites import GUARD_MS

@@ -9,7 +9,7 @@ import asyncssh
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from machine_world import World, key_line
+from tests.core.machine_world import World, key_line
 
 from raftmft.core import commands as c
 from raftmft.core.identity.credentials.public_keys import fingerprint_of

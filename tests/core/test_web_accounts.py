@@ -1,8 +1,8 @@
 """Users' sign-ins to the web client, their bindings to an identity provider, and what they may change themselves."""
 
 import pytest
-from machine_world import key_line
-from tenant_world import Tenants, change
+from tests.core.machine_world import key_line
+from tests.core.tenant_world import Tenants, change
 
 from raftmft.core import commands as c
 from raftmft.core.identity.credentials.totp import STEP_MS

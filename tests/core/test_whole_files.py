@@ -1,7 +1,7 @@
 """What the state machine decides for the file API: preconditions, descriptions, archives, and a user's own trash."""
 
 import pytest
-from machine_world import content, path
+from tests.core.machine_world import content, path
 
 from raftmft.core import commands as c
 from raftmft.core.command import Verdict

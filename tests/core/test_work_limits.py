@@ -4,10 +4,10 @@ import random
 from fnmatch import fnmatchcase
 
 import pytest
-from machine_world import path
-from retention_world import Keeps
-from rules_world import Ruled
-from tenant_world import change
+from tests.core.machine_world import path
+from tests.core.retention_world import Keeps
+from tests.core.rules_world import Ruled
+from tests.core.tenant_world import change
 
 from raftmft.core import commands as c
 from raftmft.core.fs import directory_limits

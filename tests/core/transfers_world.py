@@ -4,8 +4,8 @@ import sqlite3
 from contextlib import closing
 from pathlib import Path
 
-from machine_world import content, path
-from rules_world import Ruled
+from tests.core.machine_world import content, path
+from tests.core.rules_world import Ruled
 
 from raftmft.core import commands as c
 from raftmft.core.audit.commands import FailedOperation, RecordFailures

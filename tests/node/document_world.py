@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from api_world import MEMBERS, Client, World
+from tests.node.api_world import MEMBERS, Client, World
 
 from raftmft.cli.common import references
 from raftmft.cli.common.yaml_file import read_document, yaml_text

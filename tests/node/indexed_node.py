@@ -2,7 +2,7 @@
 
 
 import trio
-from api_world import MEMBERS, NOW_MS, Client, World
+from tests.node.api_world import MEMBERS, NOW_MS, Client, World
 from blake3 import blake3
 
 from raftmft.cli.common import client

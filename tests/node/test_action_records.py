@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 import trio
-from api_world import MEMBERS, Client, World
+from tests.node.api_world import MEMBERS, Client, World
 
 from raftmft.core import commands as c
 from raftmft.core.audit.kinds import ActionResult, ActionStep

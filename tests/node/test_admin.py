@@ -17,7 +17,7 @@ import click
 import pytest
 import trio
 import trustme
-from api_world import bearer
+from tests.node.api_world import bearer
 
 from raftmft.cli.common.client import Client
 from raftmft.cluster import authority_file

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from api_world import Answer, Client, World, bearer
+from tests.node.api_world import Answer, Client, World, bearer
 
 from raftmft.core.audit.formats import iso
 from raftmft.errors import NoQuorum, NotApplied, OutcomeUnknown, RaftmftError

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import trio
 import trio.testing
-from api_world import MEMBERS, Client, World
+from tests.node.api_world import MEMBERS, Client, World
 
 from raftmft.core import commands as c
 from raftmft.core.manifest import CHUNK_SIZE, IDS_PER_INDEX, Manifest

@@ -4,7 +4,7 @@
 import click
 import pytest
 import yaml
-from api_world import MEMBERS, Client, World
+from tests.node.api_world import MEMBERS, Client, World
 
 from raftmft.cli.common.yaml_file import read_document
 from raftmft.core import commands as c

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from api_world import NOW_MS, Client, World
+from tests.node.api_world import NOW_MS, Client, World
 
 from raftmft.core.audit.formats import iso
 from raftmft.core.identity.credentials.public_keys import parse_key

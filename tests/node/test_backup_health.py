@@ -7,8 +7,8 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from api_world import MEMBERS, NOW_MS
-from document_world import Cluster
+from tests.node.api_world import MEMBERS, NOW_MS
+from tests.node.document_world import Cluster
 
 from raftmft.cli.cluster.status_backups import backup_lines
 from raftmft.core import commands as c

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 import trio
-from api_world import MEMBERS, Client, World, bearer
+from tests.node.api_world import MEMBERS, Client, World, bearer
 from blake3 import blake3
 
 from raftmft.cli.backup.file import fetch

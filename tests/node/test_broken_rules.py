@@ -3,7 +3,7 @@
 from types import SimpleNamespace
 
 import pytest
-from api_world import MEMBERS, Client, World
+from tests.node.api_world import MEMBERS, Client, World
 
 from raftmft.core import commands as c
 from raftmft.core.identity.access.fields import MAX_TEXT, Change, encode

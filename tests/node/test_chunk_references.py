@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from api_world import World
+from tests.node.api_world import World
 
 from raftmft.core import commands as c
 from raftmft.core.manifest import CHUNK_SIZE, Manifest

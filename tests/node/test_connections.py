@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from document_world import Cluster
+from tests.node.document_world import Cluster
 
 from raftmft.core import commands as c
 from raftmft.core.levels import WEB_ACCESS

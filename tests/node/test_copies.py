@@ -1,7 +1,7 @@
 """Only an admin can reduce the number of copies, and too few copies are never "ok"."""
 
 import pytest
-from api_world import MEMBERS, Client, World, bearer
+from tests.node.api_world import MEMBERS, Client, World, bearer
 
 from raftmft.core import commands as c
 from raftmft.core.levels import SAFE_TRASH

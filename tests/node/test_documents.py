@@ -10,11 +10,11 @@ from pathlib import Path
 import jsonschema
 import pytest
 import yaml
-from api_world import MEMBERS
+from tests.node.api_world import MEMBERS
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding
-from document_world import Cluster
+from tests.node.document_world import Cluster
 
 from raftmft.cli.rules import rule as rule_command
 from raftmft.cluster.certificates import SealBroken

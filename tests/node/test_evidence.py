@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 import trio
-from api_world import MEMBERS, Client, World
+from tests.node.api_world import MEMBERS, Client, World
 from click.testing import CliRunner
 from cryptography.x509 import IPAddress
 

@@ -5,7 +5,7 @@ from itertools import islice
 from zoneinfo import ZoneInfo
 
 import pytest
-from document_world import Cluster
+from tests.node.document_world import Cluster
 
 from raftmft.core.levels import FULL_BACKUPS
 from raftmft.features.expectations.model import changed

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 import trio
-from api_world import NOW_MS, Client
+from tests.node.api_world import NOW_MS, Client
 from blake3 import blake3
 from click.testing import CliRunner
-from indexed_node import LIST, Node
+from tests.node.indexed_node import LIST, Node
 
 from raftmft.cli.audit import export as audit_export
 from raftmft.cli.audit.audit import audit

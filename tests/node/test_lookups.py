@@ -6,11 +6,11 @@ from dataclasses import asdict
 from itertools import product
 from types import SimpleNamespace
 
-import many_partners
+from tests.node import many_partners
 import pytest
 import trio
-from api_world import MEMBERS, NOW_MS
-from document_world import Cluster
+from tests.node.api_world import MEMBERS, NOW_MS
+from tests.node.document_world import Cluster
 
 from raftmft.core import commands as c
 from raftmft.core import lookups

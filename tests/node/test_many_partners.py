@@ -6,11 +6,11 @@ from contextlib import contextmanager
 from functools import partial
 from types import SimpleNamespace
 
-import many_partners
+from tests.node import many_partners
 import trio
 import trio.testing
-from api_world import NOW_MS, Client
-from document_world import Cluster
+from tests.node.api_world import NOW_MS, Client
+from tests.node.document_world import Cluster
 
 from raftmft.cluster import walks
 from raftmft.core import commands as c

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from api_world import Client
+from tests.node.api_world import Client
 from prometheus_client.parser import text_string_to_metric_families
 
 from raftmft.node.api.operations import build

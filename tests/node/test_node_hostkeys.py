@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import trio
 import trio.testing
-from api_world import Client, World
+from tests.node.api_world import Client, World
 
 from raftmft.cluster.certificates import seal, unseal
 from raftmft.cluster.keyring import KeyMissing

@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Annotated, Any
 
 import pytest
-from api_world import Client
-from document_world import Cluster
+from tests.node.api_world import Client
+from tests.node.document_world import Cluster
 from pydantic import Field, create_model
 
 from raftmft.core import commands as c

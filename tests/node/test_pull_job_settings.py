@@ -5,8 +5,8 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from api_world import NOW_MS
-from document_world import Cluster
+from tests.node.api_world import NOW_MS
+from tests.node.document_world import Cluster
 
 from raftmft.core import commands as c
 from raftmft.core.levels import WEB_ACCESS

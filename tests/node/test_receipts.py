@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from blake3 import blake3
 from click.testing import CliRunner
-from transfer_documents import Partners
+from tests.node.transfer_documents import Partners
 
 from raftmft.cli.main import cli
 from raftmft.core import commands as c

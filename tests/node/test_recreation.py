@@ -13,8 +13,8 @@ from typing import Any
 
 import pytest
 import trio
-from api_world import Client
-from document_world import Cluster
+from tests.node.api_world import Client
+from tests.node.document_world import Cluster
 
 from raftmft.core import commands as c
 from raftmft.core.audit.formats import iso

@@ -7,8 +7,8 @@ from types import SimpleNamespace
 
 import pytest
 import trio
-from api_world import Client
-from transfer_documents import Partners, ms
+from tests.node.api_world import Client
+from tests.node.transfer_documents import Partners, ms
 
 from raftmft.core import commands as c
 from raftmft.core.expectations.records import Terms

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 import trio
-from api_world import MEMBERS, NOW_MS, Client, World
+from tests.node.api_world import MEMBERS, NOW_MS, Client, World
 
 from raftmft.core import commands as c
 from raftmft.core.identity.access.fields import Change, encode

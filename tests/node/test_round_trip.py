@@ -13,7 +13,7 @@ import jsonschema
 import pytest
 import trio
 import yaml
-from document_world import Cluster
+from tests.node.document_world import Cluster
 from hypothesis import given, settings
 from hypothesis import strategies as st
 

@@ -3,7 +3,7 @@
 import shlex
 
 import pytest
-from api_world import MEMBERS, Client, World
+from tests.node.api_world import MEMBERS, Client, World
 
 from raftmft.cli.rules.rule import rule as rule_commands
 from raftmft.core import commands as c

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from document_world import Cluster
+from tests.node.document_world import Cluster
 
 from raftmft.core import commands as c
 from tests.core.machine_world import key_line

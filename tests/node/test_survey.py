@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from api_world import MEMBERS, Client, World
+from tests.node.api_world import MEMBERS, Client, World
 
 from raftmft.cluster.links import RequestFailed
 from raftmft.core import commands as c

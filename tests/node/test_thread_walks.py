@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 import trio
-from api_world import World
+from tests.node.api_world import World
 
 from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.errors import RaftmftError

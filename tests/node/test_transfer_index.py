@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 import trio
-from api_world import NOW_MS, Client, bearer
+from tests.node.api_world import NOW_MS, Client, bearer
 from click.testing import CliRunner
-from indexed_node import LIST, PACK_RECORDS, Node
+from tests.node.indexed_node import LIST, PACK_RECORDS, Node
 
 import raftmft
 from raftmft.cli.audit.audit import audit

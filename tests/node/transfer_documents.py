@@ -2,7 +2,7 @@
 
 from datetime import datetime
 
-from api_world import MEMBERS, Client, World
+from tests.node.api_world import MEMBERS, Client, World
 from blake3 import blake3
 
 from raftmft.core import commands as c
