@@ -1,4 +1,4 @@
-"""Selects the tests of a tier (tiers.py). In CI (RAFTMFT_CI=1) a skipped test is a failure."""
+"""Selects the tests of a tier (tests/support/tiers.py). In CI (RAFTMFT_CI=1) a skipped test is a failure."""
 
 from __future__ import annotations
 
@@ -13,9 +13,11 @@ import hypothesis
 import pytest
 from hypothesis.internal.conjecture import providers
 
-from tests import ports, slow_results, tiers
+from tests.support import tiers
+from tests.support.suite import ports, slow_results
 
-pytest_plugins = ["tests.durations", "tests.e2e.fixtures", "tests.repository.fixtures", "tests.partners.fixtures"]
+pytest_plugins = ["tests.support.suite.durations", "tests.support.cluster.fixtures",
+                  "tests.support.repository.fixtures", "tests.support.partners.fixtures"]
 
 IN_CI = bool(os.environ.get("RAFTMFT_CI"))
 MARKERS = (
@@ -23,13 +25,13 @@ MARKERS = (
     "promise(*numbers): shows these promises of docs/contract.md with real processes; in the quick tier",
     "soak: a further round, seed or combination of something that the suite tests; only in soaks",
     "timed: calls tiers.assert_within; the timing soak runs it",
-    "timings(*tables): the timings of the nodes that it forks (tests/e2e/injection.py)",
+    "timings(*tables): the timings of the nodes that it forks (tests/support/cluster/injection.py)",
     "e2e: starts real node processes and real clients",
 )
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--quick", action="store_true", help="only the quick tier (tests/tiers.py)")
+    parser.addoption("--quick", action="store_true", help="only the quick tier (tests/support/tiers.py)")
     parser.addoption("--remaining", action="store_true", help="only the tests that are not in the quick tier")
 
 
@@ -54,8 +56,9 @@ def pytest_configure(config: pytest.Config) -> None:
         slow_results.reuse(Path(results.name))
 
 
-def _has_real_processes(path: Path) -> bool:
-    return path.parent.name in tiers.REAL_PROCESS_FOLDERS
+def _has_real_processes(path: Path, config: pytest.Config) -> bool:
+    name = f"{os.path.relpath(path, config.rootpath)}/".removeprefix("tests/")
+    return any(name.startswith(f"{folder}/") for folder in tiers.REAL_PROCESS_FOLDERS)
 
 
 def _mentions_promise(path: Path) -> bool:
@@ -71,13 +74,14 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 
     To save time, --remaining does not import the files that have only quick tests.
     """
+    has_real_processes = _has_real_processes(collection_path, config)
     if config.getoption("--remaining") and collection_path.match("test_*.py"):
-        return None if _has_real_processes(collection_path) or _mentions_slow(collection_path) else True
-    if not config.getoption("--quick"):
+        return None if has_real_processes or _mentions_slow(collection_path) else True
+    if not config.getoption("--quick") or not has_real_processes:
         return None
-    if collection_path.is_dir() and collection_path.name in tiers.REAL_PROCESS_FOLDERS:
-        files = list(collection_path.glob("test_*.py"))
-    elif collection_path.match("test_*.py") and _has_real_processes(collection_path):
+    if collection_path.is_dir():
+        files = list(collection_path.rglob("test_*.py"))
+    elif collection_path.match("test_*.py"):
         files = [collection_path]
     else:
         return None
@@ -90,10 +94,11 @@ def _is_selected(item: pytest.Item, config: pytest.Config) -> bool:
         return "timed" in marks or not tiers.IS_TIMED
     if "soak" in marks:
         return False
-    is_quick = "slow" not in marks and ("promise" in marks or not _has_real_processes(item.path))
-    if is_quick and _has_real_processes(item.path):
+    has_real_processes = _has_real_processes(item.path, config)
+    is_quick = "slow" not in marks and ("promise" in marks or not has_real_processes)
+    if is_quick and has_real_processes:
         assert _mentions_promise(item.path), f"the quick tier cannot find {item.nodeid}: mark it in its own file"
-    if not is_quick and not _has_real_processes(item.path):
+    if not is_quick and not has_real_processes:
         assert _mentions_slow(item.path), f"--remaining cannot find {item.nodeid}: mark it in its own file"
     return not config.getoption("--remaining" if is_quick else "--quick")
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from raftmft.interpreter import python_command
-from tests.e2e.harness import Cluster
+from tests.support.cluster.harness import Cluster
 
 CHECKOUT = Path(__file__).parents[1]
 STARTS_PYTHON = re.compile(r"(?<!Path\()sys\.executable|from sys import|multiprocessing|ProcessPoolExecutor"
@@ -49,7 +49,7 @@ def test_a_cluster_and_its_workers_ignore_the_current_directory(
     marker = set_traps(tmp_path, "raftmft/__init__.py", "msgpack.py")
     monkeypatch.chdir(tmp_path)
     # As users start it: `python -m raftmft` itself would find the false package.
-    monkeypatch.setattr("tests.e2e.harness.RAFTMFT", [str(Path(sys.executable).with_name("raftmft"))])
+    monkeypatch.setattr("tests.support.cluster.harness.RAFTMFT", [str(Path(sys.executable).with_name("raftmft"))])
     cluster = Cluster(tmp_path / "cluster", 1)
     try:
         cluster.start()

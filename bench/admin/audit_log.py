@@ -34,8 +34,8 @@ from raftmft.core.options import KEEP_RECORDS_KEY, OPTIONS
 from raftmft.features.audit.access import who_did
 from raftmft.raft.snapshots import SnapshotFolder
 from raftmft.store.disk import SegmentStore
-from tests.core.machine_world import HOUR_MS, World
-from tests.database_images import copy_state
+from tests.support.core.machine_world import HOUR_MS, World
+from tests.support.database_images import copy_state
 
 USERS, FOLDERS, SESSIONS_AT_ONCE, ROUNDS, ENOUGH_MS = 1000, 100, 100, 5, 500
 

@@ -20,10 +20,10 @@ from asyncssh.constants import MSG_REQUEST_SUCCESS
 from asyncssh.packet import String, UInt32
 
 from bench.common.servers import Sshd
-from tests.e2e.harness import Cluster
-from tests.e2e.test_login_timing import Guesser
-from tests.sftp.test_advisories import offer
-from tests.sftp.test_refused import CHANNELS, REQUESTS
+from tests.e2e.accounts.test_login_timing import Guesser
+from tests.protocols.ssh.test_advisories import offer
+from tests.protocols.ssh.test_refused_requests import CHANNELS, REQUESTS
+from tests.support.cluster.harness import Cluster
 
 HALF_OPEN = 300
 HONEST = 10

@@ -23,8 +23,8 @@ from playwright.sync_api import Browser
 
 from bench.raft import snapshots
 from raftmft.bench.cpu import cpu_s
-from tests.e2e.harness import Cluster, wait_for
-from tests.panel.people import Person, chromium
+from tests.support.browser.people import Person, chromium
+from tests.support.cluster.harness import Cluster, wait_for
 
 PLACES = ("cluster", "users", "users?text=-7", "sessions", "sessions?text=-7", "files?path=/demo/folder-000000",
           "audit", "audit?user=partner-7")

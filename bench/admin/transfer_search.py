@@ -35,7 +35,7 @@ from raftmft.features.audit.api import AuditApi
 from raftmft.features.audit.reading import AuditReader
 from raftmft.features.transfers.api import TransfersApi
 from raftmft.features.transfers.service import MAX_QUERY_BACKLOG, Transfers
-from tests.node.api_world import MEMBERS, NOW_MS, Client, World
+from tests.support.node.api_world import MEMBERS, NOW_MS, Client, World
 
 USERS, FOLDERS, UNPACKED, ROUNDS, ENOUGH_S = 1000, 100, 20_000, 5, 1.0
 RARE_USER, RARE_NAME = "auditor", "Annual Report.pdf"

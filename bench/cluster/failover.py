@@ -23,7 +23,7 @@ from typing import Any
 
 import asyncssh
 
-from tests.e2e.harness import Cluster
+from tests.support.cluster.harness import Cluster
 
 MAX_TRIES = 6
 READY_TRIES = 3

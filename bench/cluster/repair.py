@@ -23,9 +23,9 @@ import threading
 import time
 from pathlib import Path
 
-from tests.e2e.harness import wait_for
-from tests.e2e.hosts import Host, Hosts
-from tests.e2e.test_recover import sftp_port
+from tests.e2e.failures.test_recover_majority import sftp_port
+from tests.support.cluster.harness import wait_for
+from tests.support.cluster.hosts import Host, Hosts
 
 MIB = 1 << 20
 FILE_MIB, CLIENT_MIB = 16, 16

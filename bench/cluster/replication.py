@@ -26,7 +26,7 @@ from bench.cluster import minimal_pipeline
 from bench.common.priority import set_nice
 from bench.common.scripted_node import Handle
 from raftmft.bench.cpu import cpu_s
-from tests.e2e.harness import Cluster, wait_for
+from tests.support.cluster.harness import Cluster, wait_for
 
 WAYS = ("chain", "fan-out")
 

@@ -21,8 +21,8 @@ from raftmft.cli.common.client import Client
 from raftmft.cli.load.target import Target, found_or_started
 from raftmft.drill.traffic import Traffic
 from raftmft.drill.verdict import judge
-from tests.e2e.harness import Cluster, process_is_alive, wait_for
-from tests.e2e.released import RELEASED, start_released
+from tests.support.cluster.harness import Cluster, process_is_alive, wait_for
+from tests.support.cluster.released import RELEASED, start_released
 
 BETWEEN_S = 2.0
 

@@ -44,8 +44,8 @@ from bench.cluster.scaling_load import Load, Workload
 from bench.common import cgroups, processes, servers
 from bench.common.sftp import MIB
 from raftmft import __version__
-from tests.e2e.harness import Cluster, wait_for
-from tests.e2e.released import RELEASED_0_3
+from tests.support.cluster.harness import Cluster, wait_for
+from tests.support.cluster.released import RELEASED_0_3
 
 WORKLOADS = [
     Workload("small uploads", is_upload=True, size=4096, batch=4, sessions_per_node=8),

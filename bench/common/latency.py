@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 
-from tests.e2e.harness import Cluster
+from tests.support.cluster.harness import Cluster
 
 NODE_HOST, PROXY_HOST = "127.0.0.1", "127.0.0.2"
 READ_BYTES = 1 << 20

@@ -14,8 +14,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from unittest.mock import patch
 
-from tests.e2e import released
-from tests.e2e.harness import Cluster, wait_for
+from tests.support.cluster import released
+from tests.support.cluster.harness import Cluster, wait_for
 
 CHECKOUT = Path(__file__).parents[2]
 GLUSTER_HOST = "127.0.0.77"

@@ -34,7 +34,7 @@ from raftmft.node.host.datadir import DataDir
 from raftmft.raft.configuration import Configuration
 from raftmft.raft.journal import Journal
 from raftmft.raft.snapshots import SnapshotFolder
-from tests.e2e.harness import Cluster
+from tests.support.cluster.harness import Cluster
 
 PER_FOLDER = 1000
 SETTLE_S = 1.0

@@ -44,8 +44,8 @@ from bench.storage.backup_clients import client_throughput, second_site
 from bench.storage.backup_data import Tree
 from bench.storage.backup_meter import Cost, Meter, resident_mib
 from bench.storage.backup_tools import NODES, Restic, RestoredSite, Targets, destroy, raftmft, restic_version, targets
-from tests.e2e.harness import Cluster
-from tests.repository.servers import Target
+from tests.support.cluster.harness import Cluster
+from tests.support.repository.servers import Target
 
 PARTS = ("large", "small", "clients", "site")
 CHANGED_SHARE = 0.01

@@ -22,7 +22,7 @@ from bench.storage.backup_meter import peak_memory
 from bench.storage.backup_tools import RestoredSite, Targets, destroy
 from raftmft.cli.backup.jobs import JOBS, TARGETS
 from raftmft.cli.common.client import Client
-from tests.e2e.harness import wait_for
+from tests.support.cluster.harness import wait_for
 
 SESSIONS = 3
 WARM_UP_S, POLL_MS = 0.5, 250

@@ -19,9 +19,17 @@ from raftmft.cli.common.client import Client
 from raftmft.cli.common.exit_codes import DEGRADED, SUCCESS
 from raftmft.errors import RaftmftError
 from raftmft.node.host.settings import FILE_NAME
-from tests.e2e.harness import RAFTMFT, Cluster, wait_for
-from tests.e2e.hosts import Host, Hosts, port_options
-from tests.repository.servers import ACCESS_KEY, MINIO, SECRET_KEY, Minio, Target, directory_target, private_file
+from tests.support.cluster.harness import RAFTMFT, Cluster, wait_for
+from tests.support.cluster.hosts import Host, Hosts, port_options
+from tests.support.repository.servers import (
+    ACCESS_KEY,
+    MINIO,
+    SECRET_KEY,
+    Minio,
+    Target,
+    directory_target,
+    private_file,
+)
 
 NODES, PATIENCE_S = 3, 3600
 

@@ -32,8 +32,8 @@ from bench.common.servers import server_of
 from bench.common.sftp import run_together, sessions, write_new
 from bench.storage.growth_repair import measure_repair
 from bench.storage.growth_site import LIMIT_S, Cost, Site, populated_site
-from tests import forked
-from tests.e2e.populate import path_of
+from tests.support.cluster.populate import path_of
+from tests.support.suite import forked
 
 FILE_BYTES, BATCH, SESSIONS = 16, 1000, 10
 REPAIR_AFTER_S = 5

@@ -13,7 +13,7 @@ from bench.common.latency import NODE_HOST, distant_members
 from bench.common.servers import server_of
 from bench.common.sftp import MIB, Sftp, sessions, write_new
 from bench.storage.growth_site import Site, populated_site
-from tests.e2e.harness import wait_for
+from tests.support.cluster.harness import wait_for
 
 ROUND_TRIP_S, FILE_BYTES = 0.02, 4096
 BASELINE_S, LONGEST_REPAIR_S = 15.0, 120.0

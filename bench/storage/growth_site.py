@@ -18,9 +18,9 @@ from bench.common.processes import cpu_ms, family
 from bench.common.servers import CHECKOUT, dev_cluster
 from raftmft.cli.common.client import Client
 from raftmft.errors import RaftmftError
-from tests.e2e.harness import Cluster, wait_for
-from tests.e2e.hosts import Host, Hosts
-from tests.e2e.populate import populate
+from tests.support.cluster.harness import Cluster, wait_for
+from tests.support.cluster.hosts import Host, Hosts
+from tests.support.cluster.populate import populate
 
 LIMIT_S = 7200.0
 QUIET_S, QUIET_SHARE = 8, 0.06

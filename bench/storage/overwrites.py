@@ -17,7 +17,7 @@ import threading
 import time
 from pathlib import Path
 
-from tests.e2e.harness import Cluster, wait_for
+from tests.support.cluster.harness import Cluster, wait_for
 
 MIB, LOOK_EVERY_S, QUIET = 1 << 20, 5.0, 1.25
 

@@ -17,8 +17,8 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
 from typing import Any
 
-from tests.directory.slapd import HOST, Slapd, slowed
-from tests.e2e.harness import Cluster
+from tests.support.accounts.slapd import HOST, Slapd, slowed
+from tests.support.cluster.harness import Cluster
 
 DELAY_S, HEAD_START_S = 0.5, 1.0
 

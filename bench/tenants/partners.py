@@ -16,7 +16,7 @@ from dataclasses import asdict
 from pathlib import Path
 
 from bench.storage.growth_site import LIMIT_S, Site, populated_site
-from tests.node.many_partners import SECRETS, document, name_of
+from tests.support.node.many_partners import SECRETS, document, name_of
 
 LISTS = ("users", "groups", "folders", "rules", "connections", "jobs", "expectations", "retention", "bans")
 UPLOADS = 200

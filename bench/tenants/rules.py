@@ -24,7 +24,7 @@ from typing import Any
 import asyncssh
 
 from raftmft.cli.common.client import Client
-from tests.e2e.harness import Cluster, wait_for
+from tests.support.cluster.harness import Cluster, wait_for
 
 SESSIONS = 32
 

@@ -20,7 +20,7 @@ from raftmft.core.levels import LEVELS
 from raftmft.interpreter import python_command
 from raftmft.node.auth.logins import DUMMY_HASH
 from raftmft.node.keys.sshkeys import make_ssh_key
-from tests.e2e.harness import wait_for
+from tests.support.cluster.harness import wait_for
 
 
 def passwd(folder: Path, keys: dict[str, str]) -> str:

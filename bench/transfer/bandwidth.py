@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any
 
 from raftmft.cli.common.client import Client, Conflict
-from tests.e2e.harness import Cluster, wait_for
+from tests.support.cluster.harness import Cluster, wait_for
 
 CLIENTS, USERS = 6, ("anna", "bert")
 WARM_S, SAMPLE_S, WINDOW_SAMPLES, PARTITION_S = 2.0, 0.1, 20, 10

@@ -45,7 +45,7 @@ from bench.raft.members import Handle, stop, three_members
 from bench.transfer import workloads
 from bench.transfer.workloads import Figure, Figures, Workload, large_files, small_files
 from raftmft.bench.cpu import cpu_s
-from tests.e2e.released import RELEASED_0_3
+from tests.support.cluster.released import RELEASED_0_3
 
 GCM = "aes128-gcm@openssh.com"
 NODES = {"1 node": 1, "3 nodes": 3}

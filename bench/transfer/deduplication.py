@@ -22,7 +22,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from tests.e2e.harness import Cluster, wait_for
+from tests.support.cluster.harness import Cluster, wait_for
 
 MIB = 1 << 20
 TICKS = os.sysconf("SC_CLK_TCK")

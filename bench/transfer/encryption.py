@@ -17,7 +17,7 @@ from collections import defaultdict
 from pathlib import Path
 
 from raftmft.bench.cpu import cpu_s
-from tests.e2e.harness import Cluster
+from tests.support.cluster.harness import Cluster
 
 MIB = 1 << 20
 

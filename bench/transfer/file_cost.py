@@ -39,7 +39,7 @@ from unittest.mock import patch
 
 from bench.common import processes, servers
 from bench.common.sftp import Sftp, relayed, run_together, sessions, write_new
-from tests.e2e.harness import Cluster, wait_for
+from tests.support.cluster.harness import Cluster, wait_for
 
 CALL_COUNTER = Path(servers.__file__).with_name("call_counter")
 SIZE, WARM_UP_FILES, IDLE_S = 4096, 16, 2.0

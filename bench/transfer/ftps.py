@@ -24,8 +24,8 @@ from pathlib import Path
 from bench.common.servers import Server, dev_cluster, server_of
 from bench.transfer.https import ROW, Files, add_size_options, alternate, by_sftp
 from bench.transfer.workloads import Figures, timed
-from tests.e2e.https import demo_login
-from tests.partners.vsftpd import VSFTPD, Vsftpd
+from tests.support.clients.https import demo_login
+from tests.support.partners.vsftpd import VSFTPD, Vsftpd
 
 LFTP_SETTINGS = ("cmd:fail-exit yes", "net:max-retries 1", "xfer:clobber yes", "ftp:ssl-force yes", "ftp:proxy ''",
                  "ftp:ssl-protect-data yes", "ssl:priority NORMAL:-VERS-ALL:+VERS-TLS1.3:-CIPHER-ALL:+AES-256-GCM")

@@ -35,8 +35,8 @@ from bench.common.servers import CHECKOUT, Server, dev_cluster, server_of
 from bench.common.sftp import MIB, sessions, write_new
 from bench.transfer import memory
 from bench.transfer.workloads import SMALL, Figures, timed
-from tests.e2e.harness import Cluster, wait_for
-from tests.e2e.https import demo_login
+from tests.support.clients.https import demo_login
+from tests.support.cluster.harness import Cluster, wait_for
 
 PATCH_BYTES = 64 * MIB
 ROW = "{operation:11} {subject:6} {per_s:9.1f} per s {cpu_ms:8.3f} CPU ms each"

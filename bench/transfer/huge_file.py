@@ -24,9 +24,9 @@ import asyncssh
 from raftmft.bench.cpu import cpu_s
 from raftmft.files.attrs import FileAttrs
 from raftmft.protocols.ssh.sftp import packets as p
-from tests.e2e import memory
-from tests.e2e.harness import Cluster
-from tests.sftp.raw_client import PUT, RawSftp
+from tests.support.cluster import memory
+from tests.support.cluster.harness import Cluster
+from tests.support.worker.raw_client import PUT, RawSftp
 
 MIB, GIB = 1 << 20, 1 << 30
 PING_S = 0.005

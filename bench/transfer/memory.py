@@ -20,8 +20,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.e2e.harness import Cluster
-from tests.process_tree import workers_of
+from tests.support.cluster.harness import Cluster
+from tests.support.process_tree import workers_of
 
 GROUPS = Path("/sys/fs/cgroup/memory")
 TRANSFER_S = 900

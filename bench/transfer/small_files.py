@@ -35,8 +35,8 @@ import uvloop
 from bench.common.servers import Sshd
 from raftmft.bench.cpu import cpu_s
 from raftmft.protocols.ssh.sftp import packets as p
-from tests.e2e.harness import Cluster
-from tests.sftp.raw_client import PUT, RawSftp, s
+from tests.support.cluster.harness import Cluster
+from tests.support.worker.raw_client import PUT, RawSftp, s
 
 SIZE = 4096
 TICK = os.sysconf("SC_CLK_TCK")

@@ -17,10 +17,10 @@ from statistics import median
 
 from playwright.sync_api import Page
 
-from tests.e2e.harness import Cluster
-from tests.e2e.https import Session, demo_login
-from tests.panel.client_steps import client_tab, sign_in
-from tests.panel.people import chromium
+from tests.support.browser.client_steps import client_tab, sign_in
+from tests.support.browser.people import chromium
+from tests.support.clients.https import Session, demo_login
+from tests.support.cluster.harness import Cluster
 
 UPLOADERS = 8
 MEASURE = """async ([step, count]) => {

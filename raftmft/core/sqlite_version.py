@@ -8,7 +8,7 @@ from contextlib import closing
 from raftmft.errors import ConfigError
 
 MIN_VERSION = (3, 34)
-"""The version of RHEL 9. All SQL must work with it (tests/test_oldest_sqlite.py)."""
+"""The version of RHEL 9. All SQL must work with it (tests/project/test_oldest_sqlite.py)."""
 UPGRADE_ADVICE = "upgrade the operating system, use a Python with a newer SQLite, or run the container image"
 
 

@@ -13,7 +13,7 @@ import click
 import pytest
 
 from raftmft.cli.main import COMMANDS, HEADINGS, cli
-from tests import forked
+from tests.support.suite import forked
 
 FOREGROUND = {"dev", "node"}  # they print logs, until they are stopped
 TEXT_ONLY = {"completion", "help"}  # they print a shell script or a help page

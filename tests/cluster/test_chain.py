@@ -9,12 +9,12 @@ import pytest
 import trio
 import trio.testing
 from blake3 import blake3
-from tests.cluster.peer_nodes import cluster_of, until
 
 from raftmft.cluster import bulk, forwarding, replicator
 from raftmft.cluster.hello import PeerUnreachable
 from raftmft.wire import peer
-from tests.sim.steady import GUARD_S, NEVER_S, steady_clock, within  # noqa: F401
+from tests.support.peers.peer_nodes import cluster_of, until
+from tests.support.steady_clock import GUARD_S, NEVER_S, steady_clock, within  # noqa: F401
 
 pytestmark = pytest.mark.slow
 

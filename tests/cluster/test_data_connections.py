@@ -13,7 +13,7 @@ from raftmft.store.format import MAX_CHUNK
 from raftmft.transport import peers
 from raftmft.transport.connection import ConnectionFailed, Incoming, NotConnected, RequestRefused
 from raftmft.transport.stream import MAX_SMALL_BYTES
-from tests.cluster.data_peers import Member, run, until
+from tests.support.peers.data_peers import Member, run, until
 
 CHUNK = os.urandom(MAX_CHUNK)
 

@@ -15,7 +15,7 @@ import trio.testing
 from raftmft.cluster import gossip as gossip_module
 from raftmft.cluster.gossip import Gossip
 from raftmft.coordination.swim import Load, Timing
-from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
+from tests.support.steady_clock import GUARD_S, steady_clock  # noqa: F401
 
 KEY = b"a key that all members have"
 FAST = Timing(probe_interval_s=0.06, ack_timeout_s=0.03, suspicion_s=0.25)

@@ -10,7 +10,6 @@ from pathlib import Path
 
 import pytest
 import trio
-from tests.cluster.peer_nodes import CLUSTER, until
 
 from raftmft.cluster import certificates, hello, succession
 from raftmft.cluster.certificates import CertificateFiles, Issued
@@ -19,7 +18,8 @@ from raftmft.cluster.listener import PeerListener, open_port
 from raftmft.cluster.tls import TlsStream
 from raftmft.wire import peer
 from raftmft.wire.frames import FrameReader
-from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
+from tests.support.peers.peer_nodes import CLUSTER, until
+from tests.support.steady_clock import GUARD_S, steady_clock  # noqa: F401
 
 NOW = datetime.now(timezone.utc)
 AUTHORITY = certificates.make_authority("test")

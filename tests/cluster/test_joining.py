@@ -10,7 +10,6 @@ from dataclasses import replace
 
 import pytest
 import trio
-from tests.cluster.peer_nodes import CLUSTER, cluster_of, make_files
 
 from raftmft.cluster import certificates
 from raftmft.cluster import joining as ways
@@ -26,7 +25,8 @@ from raftmft.errors import (
 from raftmft.wire import joining
 from raftmft.wire.joining import Admitted, JoinRequest
 from raftmft.wire.token import JoinToken, hash_of
-from tests.sim.steady import GUARD_S, NEVER_S, steady_clock, within  # noqa: F401
+from tests.support.peers.peer_nodes import CLUSTER, cluster_of, make_files
+from tests.support.steady_clock import GUARD_S, NEVER_S, steady_clock, within  # noqa: F401
 
 KEY, SECRET = b"k" * 32, b"s" * 32
 YEAR_MS = 365 * 86_400_000

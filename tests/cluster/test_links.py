@@ -8,7 +8,6 @@ from dataclasses import replace
 import pytest
 import trio
 import trio.testing
-from tests.cluster.peer_nodes import cluster_of, make_self, until
 
 from raftmft.cluster import dialling, hello, links
 from raftmft.cluster.hello import PeerRefused, PeerRemovedUs, PeerUnreachable
@@ -17,7 +16,8 @@ from raftmft.cluster.succession import WAS_REMOVED
 from raftmft.errors import RaftmftError
 from raftmft.wire import peer
 from raftmft.wire.frames import FrameError
-from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
+from tests.support.peers.peer_nodes import cluster_of, make_self, until
+from tests.support.steady_clock import GUARD_S, steady_clock  # noqa: F401
 
 
 def record(node, kind: str = "raft") -> list:

@@ -11,7 +11,6 @@ import ssl
 
 import pytest
 import trio
-from tests.cluster.peer_nodes import CLUSTER, Cluster, MemoryStorage, Node, cluster_of, make_self, until
 
 from raftmft.cluster import certificates, hello, listener
 from raftmft.cluster.accepting import VANISHED, accept
@@ -19,7 +18,8 @@ from raftmft.cluster.hello import PeerRefused, PeerUnreachable
 from raftmft.cluster.limited_log import LimitedLog
 from raftmft.wire import frames, peer
 from raftmft.wire.preface import MAGIC
-from tests.sim.steady import GUARD_S, NEVER_S, steady_clock, within  # noqa: F401
+from tests.support.peers.peer_nodes import CLUSTER, Cluster, MemoryStorage, Node, cluster_of, make_self, until
+from tests.support.steady_clock import GUARD_S, NEVER_S, steady_clock, within  # noqa: F401
 
 
 async def closed_by_server(address, data: bytes) -> bytes:

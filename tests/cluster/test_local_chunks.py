@@ -8,11 +8,11 @@ import pytest
 import trio
 import trio.testing
 from blake3 import blake3
-from tests.cluster.peer_nodes import MemoryStorage, until
 
 from raftmft.cluster.local_chunks import INLINE_BYTES, ChunkDamaged, LocalChunks
 from raftmft.errors import RaftmftError
-from tests.sim.steady import steady_clock  # noqa: F401
+from tests.support.peers.peer_nodes import MemoryStorage, until
+from tests.support.steady_clock import steady_clock  # noqa: F401
 
 
 def chunk(seed: int, size: int = 1000) -> tuple[bytes, bytes]:

@@ -14,8 +14,8 @@ import uvloop
 
 from raftmft.protocols import pump as pump_module
 from raftmft.protocols.pump import Policy, Pump, Pumps
-from tests.readiness import readable
-from tests.sim.steady import GUARD_S
+from tests.support.readiness import readable
+from tests.support.steady_clock import GUARD_S
 
 PATIENT = Policy(math.inf, math.inf, math.inf)
 

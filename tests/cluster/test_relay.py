@@ -6,14 +6,14 @@ import socket
 
 import pytest
 import trio
-from tests.cluster.peer_nodes import until
 
 from raftmft.cluster import relay as relay_module
 from raftmft.cluster.relay import PrefaceGuard, RelayServer, reach
 from raftmft.core.protocols import SFTP
 from raftmft.wire.frames import FrameError
 from raftmft.wire.preface import HEAD_SIZE, LIMIT_MOST_MS, MAGIC
-from tests.sim.steady import GUARD_S, steady_clock  # noqa: F401
+from tests.support.peers.peer_nodes import until
+from tests.support.steady_clock import GUARD_S, steady_clock  # noqa: F401
 
 KEY = b"k" * 32
 

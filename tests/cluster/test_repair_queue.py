@@ -7,16 +7,16 @@ import os
 import pytest
 import trio
 from blake3 import blake3
-from tests.cluster.peer_nodes import cluster_of, until
-from tests.cluster.test_repairer import World
 
 from raftmft.cluster import fetcher, repair_intake, repair_pipeline, repair_queue, repairer
 from raftmft.cluster.repair_marker import Marker
 from raftmft.cluster.repair_pipeline import RateBudget
 from raftmft.core.manifest import CHUNK_SIZE
 from raftmft.wire import peer
-from tests.sim.steady import steady_clock  # noqa: F401
-from tests.task_steps import StepMeter
+from tests.cluster.test_repairer import World
+from tests.support.peers.peer_nodes import cluster_of, until
+from tests.support.steady_clock import steady_clock  # noqa: F401
+from tests.support.task_steps import StepMeter
 
 
 @pytest.fixture

@@ -7,7 +7,6 @@ import os
 import pytest
 import trio
 from blake3 import blake3
-from tests.cluster.peer_nodes import MemoryStorage, until
 
 from raftmft.cluster import repairer as repairer_module
 from raftmft.cluster.fetcher import Fetcher
@@ -15,7 +14,8 @@ from raftmft.cluster.local_chunks import LocalChunks
 from raftmft.cluster.repair_queue import RepairQueue
 from raftmft.cluster.repairer import Marker, Repairer
 from raftmft.core.manifest import CHUNK_SIZE, Manifest
-from tests.sim.steady import steady_clock  # noqa: F401
+from tests.support.peers.peer_nodes import MemoryStorage, until
+from tests.support.steady_clock import steady_clock  # noqa: F401
 
 
 class World:

@@ -11,7 +11,6 @@ import pytest
 import trio
 import trio.testing
 from blake3 import blake3
-from tests.cluster.peer_nodes import SegmentStorage, cluster_of, until
 
 from raftmft.cluster import bulk, bulk_server, hello, links, local_chunks, replicator
 from raftmft.cluster.bulk import ByteBudget, PutRefused
@@ -20,8 +19,9 @@ from raftmft.cluster.hello import PeerUnreachable
 from raftmft.cluster.local_chunks import ChunkDamaged
 from raftmft.cluster.replicator import UNREACHABLE_DEADLINE_S, NotEnoughHolders, ShortageTimer
 from raftmft.wire import peer
-from tests.sim.steady import GUARD_S, NEVER_S, steady_clock, within  # noqa: F401
-from tests.tiers import scaled
+from tests.support.peers.peer_nodes import SegmentStorage, cluster_of, until
+from tests.support.steady_clock import GUARD_S, NEVER_S, steady_clock, within  # noqa: F401
+from tests.support.tiers import scaled
 
 MIB = 1 << 20
 

@@ -10,11 +10,11 @@ import ssl
 import pytest
 import trio
 import trio.testing
-from tests.cluster.peer_nodes import make_files, make_self, until
 
 from raftmft.cluster import certificates, socket_threads
 from raftmft.cluster.tls import TlsStream
-from tests.sim.steady import GUARD_S, NEVER_S, steady_clock  # noqa: F401
+from tests.support.peers.peer_nodes import make_files, make_self, until
+from tests.support.steady_clock import GUARD_S, NEVER_S, steady_clock  # noqa: F401
 
 
 @pytest.fixture(scope="module")

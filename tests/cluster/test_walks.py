@@ -7,8 +7,6 @@ import os
 import pytest
 import trio
 import trio.testing
-from tests.cluster.peer_nodes import until
-from tests.cluster.test_repairer import World
 
 from raftmft.cluster.repair_pipeline import MAX_BATCHES
 from raftmft.cluster.repairer import Marker
@@ -16,8 +14,10 @@ from raftmft.cluster.walks import SLICE, Walk, WalkObsolete
 from raftmft.core.manifest import CHUNK_SIZE, EMPTY, ID_SIZE, Manifest
 from raftmft.core.members import placement
 from raftmft.node.chunks import standins
-from tests.sim.steady import steady_clock  # noqa: F401
-from tests.task_steps import StepMeter
+from tests.cluster.test_repairer import World
+from tests.support.peers.peer_nodes import until
+from tests.support.steady_clock import steady_clock  # noqa: F401
+from tests.support.task_steps import StepMeter
 
 MANY = 12 * SLICE
 BOUND = SLICE + SLICE // 2

@@ -24,8 +24,8 @@ from raftmft.wire.worker.copies import ChunksSent, CopiesDelayed, CopiesStored, 
 from raftmft.worker import copy_receiver
 from raftmft.worker.copy_receiver import CopyReceiver
 from raftmft.worker.copy_sender import CopySender
-from tests.cluster.data_peers import Member, run, until
-from tests.sim.steady import GUARD_S
+from tests.support.peers.data_peers import Member, run, until
+from tests.support.steady_clock import GUARD_S
 
 DATA = os.urandom(100_000)
 ID = blake3(DATA).digest()

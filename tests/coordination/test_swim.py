@@ -7,7 +7,6 @@ import random
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from tests.coordination.swim_world import TICK_S, World
 
 from raftmft.coordination.swim import (
     MAX_INCARNATION,
@@ -20,7 +19,8 @@ from raftmft.coordination.swim import (
     Rumour,
     State,
 )
-from tests.tiers import scaled
+from tests.support.peers.swim_world import TICK_S, World
+from tests.support.tiers import scaled
 
 
 @pytest.mark.parametrize("count", [2, 3, 5, 12])

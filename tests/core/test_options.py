@@ -6,12 +6,12 @@ from ipaddress import ip_network
 from pathlib import Path
 
 import pytest
-from tests.core.machine_world import BOOTSTRAP, MEMBERS, World, content, open_machine
 
 from raftmft.core import commands as c
 from raftmft.core.levels import BASELINE, ENCRYPTION
 from raftmft.core.options import KEEPALIVE_KEY, OPTIONS, Startups
 from raftmft.core.outcome import Code
+from tests.support.core.machine_world import BOOTSTRAP, MEMBERS, World, content, open_machine
 
 
 def get(world: World, key: str) -> object:

@@ -5,9 +5,6 @@ from types import SimpleNamespace
 
 import pytest
 import trio
-from tests.core.machine_world import World
-from tests.core.retention_world import ONE, TWO
-from tests.core.rules_world import Ruled
 
 from raftmft.core import commands as c
 from raftmft.core import pause as pause_module
@@ -23,6 +20,9 @@ from raftmft.raft import offline
 from raftmft.raft.journal import Journal
 from raftmft.server.impact import resume
 from raftmft.server.offline.restored_journal import begin_journal
+from tests.support.core.machine_world import World
+from tests.support.core.retention_world import ONE, TWO
+from tests.support.core.rules_world import Ruled
 
 DAY_MS = 86_400_000
 CLEAN = {"n1": Unreferenced()}

@@ -4,9 +4,6 @@ import json
 from hashlib import sha256
 
 import pytest
-from tests.core.machine_world import World, path
-from tests.core.tenant_world import change
-from tests.core.transfers_world import Indexed
 
 from raftmft.core import commands as c
 from raftmft.core.audit.commands import AuditPack
@@ -23,6 +20,9 @@ from raftmft.errors import RaftmftError
 from raftmft.features.accounts.api.effective import effective
 from raftmft.node.config.proposing import for_level
 from raftmft.node.runtime.errors import Rejected
+from tests.support.core.machine_world import World, path
+from tests.support.core.tenant_world import change
+from tests.support.core.transfers_world import Indexed
 
 
 class Mixed(Indexed):

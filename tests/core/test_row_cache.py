@@ -11,8 +11,6 @@ from typing import Any
 from unittest import mock
 
 import pytest
-from tests.core.machine_world import MEMBERS, World, content, open_machine, path
-from tests.core.test_state_properties import WEIGHTED, Author
 
 from raftmft.core import commands as c
 from raftmft.core import row_cache
@@ -25,8 +23,10 @@ from raftmft.core.outcome import Code
 from raftmft.core.row_cache import RowCache
 from raftmft.core.rules.registry import READ_HERE
 from raftmft.core.state import Refuse, State
-from tests.database_images import copy_state
-from tests.tiers import scaled
+from tests.core.machine.test_determinism import WEIGHTED, Author
+from tests.support.core.machine_world import MEMBERS, World, content, open_machine, path
+from tests.support.database_images import copy_state
+from tests.support.tiers import scaled
 
 CHOICES = [operation for operation in WEIGHTED if operation != "retry"]
 

@@ -1,10 +1,10 @@
 """Runs the commands in the manual exactly as they are written.
 
-docs/getting-started/install.md is tested on separate hosts by tests/e2e/test_three_hosts.py.
+docs/getting-started/install.md is tested on separate hosts by tests/e2e/deployment/test_installation.py.
 
 Each test starts its own cluster, with the members that its pages need. For speed, services and short commands
-are forked (tests/forked.py), except in soak runs. The README's commands and any `raftmft node` on a page run in new
-interpreters.
+are forked (tests/support/suite/forked.py), except in soak runs. The README's commands and any `raftmft node` on a page
+run in new interpreters.
 """
 
 from __future__ import annotations
@@ -25,12 +25,15 @@ from raftmft.cli.server.dev import free_ports
 from raftmft.core.levels import LEVELS
 from raftmft.node.host.settings import Settings
 from raftmft.server.offline.bootstrap import FirstMember, make_cluster
-from tests import forked, tiers
-from tests.docs.fences import CHECKOUT, Block, Terminal, labelled_blocks, shell_blocks
-from tests.docs.forking import command_server
-from tests.e2e import settling
-from tests.e2e.harness import kill_node, wait_for
-from tests.partners.partners import Partner
+from tests.support import tiers
+from tests.support.cluster import settling
+from tests.support.cluster.harness import kill_node, wait_for
+from tests.support.manual.fences import CHECKOUT, Block, Terminal, labelled_blocks, shell_blocks
+from tests.support.manual.forking import command_server
+from tests.support.partners.directories import Partner
+from tests.support.suite import forked
+
+pytestmark = pytest.mark.slow
 
 HOSTS = {"a": "127.0.0.1", "b": "127.0.0.2", "c": "127.0.0.3", "d": "127.0.0.4"}
 ROUTINE_OPERATIONS = (*(f"docs/operations/{name}.md" for name in ("status", "monitoring", "storage", "members", "keys",
@@ -61,15 +64,17 @@ HERE = (
     *ROUTINE_OPERATIONS,
 )
 ELSEWHERE = {
-    "docs/automation/connections.md": "its servers are examples; tests/e2e/test_connections.py uses real ones",
+    "docs/automation/connections.md":
+        "its servers are examples; tests/e2e/automation/test_connections.py uses real ones",
     "docs/automation/receipts.md": "its transfers are examples; tests/panel/test_reports_page.py uses a real one",
     "docs/recovery/restore-files.md":
-        "its snapshots are examples; tests/e2e/test_restore_from_backup.py makes real ones",
-    "docs/accounts/directories.md": "its servers are examples; tests/e2e/test_directories.py uses a real one",
-    "docs/getting-started/install.md": "tests/e2e/test_three_hosts.py runs it",
+        "its snapshots are examples; tests/e2e/backup/test_file_restore.py makes real ones",
+    "docs/accounts/directories.md": "its servers are examples; tests/e2e/accounts/test_ldap.py uses a real one",
+    "docs/getting-started/install.md": "tests/e2e/deployment/test_installation.py runs it",
     "docs/getting-started/containers.md":
-        "there is no container engine; see tests/test_deploy.py and tests/e2e/test_stateful_set.py",
-    "docs/develop.md": "it names scripts, of which .ci/run runs some; tests/test_docs.py checks that they exist",
+        "there is no container engine; see tests/project/test_deploy.py and tests/e2e/deployment/test_stateful_set.py",
+    "docs/develop.md":
+        "it names scripts, of which .ci/run runs some; tests/docs/test_pages_and_links.py checks that they exist",
 }
 """Pages whose commands are not run here, and why."""
 ABSENT = {
@@ -77,8 +82,9 @@ ABSENT = {
     "./scripts/demo": ".ci/run runs it",
     "./scripts/test": "it would run this test again",
     "./scripts/setup": "the tests run in the environment that it created",
-    "./scripts/install /opt/raftmft": "tests/e2e/test_three_hosts.py runs it",
-    "/opt/raftmft/bin/raftmft systemd install": "it changes the host; tests/e2e/test_three_hosts.py runs it",
+    "./scripts/install /opt/raftmft": "tests/e2e/deployment/test_installation.py runs it",
+    "/opt/raftmft/bin/raftmft systemd install":
+        "it changes the host; tests/e2e/deployment/test_installation.py runs it",
     "install -d -m 700 -o raftmft -g raftmft $RAFTMFT_DATA_DIR": "there is no such user",
 }
 """Lines that are not run here, and why."""
@@ -114,7 +120,7 @@ class Hosts:
         programs.mkdir()
         (programs / "raftmft").write_text(WRAPPER)
         (programs / "raftmft").chmod(0o755)
-        (programs / "systemctl").symlink_to(CHECKOUT / "tests/docs/stand_in_systemctl.py")
+        (programs / "systemctl").symlink_to(CHECKOUT / "tests/support/manual/stand_in_systemctl.py")
         self.home = folder / "home"
         self.home.mkdir()
 
@@ -125,7 +131,7 @@ class Hosts:
         """Returns the environment of a shell on that host, set up as in docs/getting-started/install.md."""
         return {"RAFTMFT_DATA_DIR": str(self.data_dir(name)), "PATH": f"{self.folder}/bin:{os.environ['PATH']}",
                 "INTERPRETER": sys.executable, "LISTEN": HOSTS[name],
-                "FORK_SOCKET": self._fork_socket, "FORK_CLIENT": str(CHECKOUT / "tests/docs/fork_client.py"),
+                "FORK_SOCKET": self._fork_socket, "FORK_CLIENT": str(CHECKOUT / "tests/support/manual/fork_client.py"),
                 "SFTP_PORT": str(self.sftp),
                 "PORTS": f"--sftp-port {self.sftp} --peer-port {self.peer} --gossip-port {self.peer} "
                          f"--admin-port {self.admin[name]}",

@@ -1,4 +1,6 @@
-"""Marks the end-to-end tests. Their clusters are in fixtures.py, since the panel's tests use them too."""
+"""Marks the end-to-end tests. Their clusters are in tests/support/cluster/fixtures.py, since the panel's tests use them
+too.
+"""
 
 from __future__ import annotations
 

@@ -9,8 +9,8 @@ import sys
 
 import pytest
 
-from tests.e2e import injection, settling
-from tests.process_tree import workers_of
+from tests.support.cluster import injection, settling
+from tests.support.process_tree import workers_of
 
 
 def test_a_copy_has_nothing_of_the_one_before(templates, tmp_path) -> None:

@@ -12,7 +12,7 @@ from raftmft.files.errors import FileError, Reason
 from raftmft.files.handles import WriteHandle, WriteMode
 from raftmft.files.session import FileSession
 from raftmft.wire.leases import DOWN, UP
-from tests.table.world import Node, TwoNodes
+from tests.support.session_model.world import Node, TwoNodes
 
 
 def run(folder: Path, test: Callable[[FileSession, Node], Awaitable[None]]) -> None:

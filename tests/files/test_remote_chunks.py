@@ -23,7 +23,7 @@ from raftmft.store.disk import SegmentStore
 from raftmft.store.shared_places import SIZE_BYTES, SharedPlaces
 from raftmft.transport.connection import RequestRefused
 from raftmft.wire.worker.chunks import BadChunk, FetchChunk, LocateChunks
-from tests.cluster.data_peers import Member, run, until
+from tests.support.peers.data_peers import Member, run, until
 
 KEYS = ContentKeys()
 KEYS.go_by([bytes(32)], encrypts=True)

@@ -14,8 +14,8 @@ from raftmft.files.attrs import FileAttrs
 from raftmft.files.errors import FILE_ERRORS, CannotResume
 from raftmft.files.stream_upload import APPEND
 from raftmft.protocols.ssh.sftp.packets import FXF_READ, FXF_WRITE
-from tests.files import sender_world as s
-from tests.sftp.raw_client import Status
+from tests.support.files import sender_world as s
+from tests.support.worker.raw_client import Status
 
 SEEDS = range(*map(int, os.environ.get("RAFTMFT_SENDER_SEEDS", "0:50").split(":")))
 STARTERS = [(s.put, "sftp", ""), (s.ftp_store, "ftps", ""), (s.https_put, "https", ""), (s.put, "sftp", "OpenSSH")]

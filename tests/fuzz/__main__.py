@@ -69,8 +69,8 @@ def main() -> int:
 
 def attack(inputs: int) -> int:
     """Starts a node, and tells its memory and descriptors before and after so many inputs."""
-    from tests.e2e.harness import Cluster
     from tests.fuzz import node
+    from tests.support.cluster.harness import Cluster
 
     with TemporaryDirectory(prefix="raftmft-fuzz", dir=os.environ.get("TMPDIR")) as folder:
         cluster = Cluster(Path(folder) / "c", 1)

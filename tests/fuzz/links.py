@@ -40,8 +40,8 @@ from raftmft.wire.worker import bandwidth, chunks, control, failures, handover, 
 from raftmft.wire.worker.message import Message
 from raftmft.wire.worker.routing import handles
 from raftmft.worker.link import Link as WorkerLink
-from tests.core.machine_world import World
 from tests.fuzz.target import Target, chosen, cut, for_choice, refused
+from tests.support.core.machine_world import World
 
 SESSION, UPLOAD = 4, 5
 SETTINGS = control.Settings("modern", [b"key"], [], 0.0, [b"k" * 32], True)

@@ -21,12 +21,12 @@ import asyncssh
 
 from raftmft.protocols.ssh.sftp import packets as p
 from raftmft.wire import joining, preface
-from tests.e2e.harness import Cluster, wait_for
-from tests.e2e.memory import processes, resident_mib
 from tests.fuzz import doors, peers, streams
 from tests.fuzz.mutate import changed, replanted
 from tests.fuzz.sftp import stream_of
-from tests.sftp.raw_client import RW_CREAT, RawSftp, Status, s
+from tests.support.cluster.harness import Cluster, wait_for
+from tests.support.cluster.memory import processes, resident_mib
+from tests.support.worker.raw_client import RW_CREAT, RawSftp, Status, s
 
 MAX_GROWTH, MAX_MORE_MIB, MAX_MORE_FDS = 1.3, 50, 20
 AT_ONCE, CHANNELS_AT_ONCE = 40, 4

@@ -30,7 +30,7 @@ from raftmft.protocols.ssh.sftp.operations import Buffers, Operations
 from raftmft.wire.worker.logins import EndSession
 from tests.fuzz.streams import ANSWER_LIMIT_S, SEPARATOR, Channel, Played, asked, check, examples, play, stream_of
 from tests.fuzz.target import Target, chosen, cut, for_choice
-from tests.table.world import TwoNodes
+from tests.support.session_model.world import TwoNodes
 
 MAX_CUTS = 20
 MAX_FILE_BYTES = 8 << 20

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from raftmft.protocols.ssh.sftp import engine as e
 from raftmft.protocols.ssh.sftp import packets as p
 from raftmft.protocols.ssh.sftp.engine import Engine
-from tests.sftp.raw_client import PUT, RW_CREAT, s
+from tests.support.worker.raw_client import PUT, RW_CREAT, s
 
 INIT = b"\x01\x00\x00\x00\x03"
 SEPARATOR = b"\xff\xfe\xfd"

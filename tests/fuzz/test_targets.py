@@ -20,7 +20,7 @@ from tests.fuzz.sftp import HOUSE
 from tests.fuzz.soak import usage
 from tests.fuzz.target import MAX_CPU_S, Target, for_choice
 from tests.fuzz.targets import TARGETS
-from tests.node.serving import served
+from tests.support.node.serving import served
 
 COUNTS = {"session": 150, "scp": 150, "link": 800, "sftp": 800, "pgp": 800, "https": 800}
 """These do more for each input than the others, which get 4000."""

@@ -1,9 +1,11 @@
-"""A browser and an administrator for the tests of the panel. The clusters are those of tests/e2e/fixtures.py."""
+"""A browser and an administrator for the tests of the panel. The clusters are those of
+tests/support/cluster/fixtures.py.
+"""
 
 import pytest
 from playwright.sync_api import expect
 
-from tests.panel.people import CHROMIUM, Person, chromium
+from tests.support.browser.people import CHROMIUM, Person, chromium
 
 PATIENCE_MS = 90_000
 expect.set_options(timeout=PATIENCE_MS)

@@ -5,7 +5,7 @@ import json
 import pytest
 from playwright.sync_api import expect
 
-from tests.panel.steps import FAST_STATUS, ONE_NODE, begin, do, row, visit
+from tests.support.browser.steps import FAST_STATUS, ONE_NODE, begin, do, row, visit
 
 PASSPHRASE = "a long passphrase of ours"
 

@@ -2,11 +2,11 @@
 
 from playwright.sync_api import expect
 
-from tests.authenticator import code
-from tests.core.machine_world import key_line
-from tests.e2e.https import Session
-from tests.panel.client_steps import button, check_accessibility, client_tab, confirm
-from tests.panel.provider import CLIENT, SECRET, Provider
+from tests.support.browser.client_steps import button, check_accessibility, client_tab, confirm
+from tests.support.browser.provider import CLIENT, SECRET, Provider
+from tests.support.clients.https import Session
+from tests.support.core.machine_world import key_line
+from tests.support.one_time_codes import code
 
 NEEDS_CONFIRMATION = {"status": 403, "json": {"error": "confirm your password", "code": "confirmation_required"}}
 
@@ -42,7 +42,7 @@ def test_a_user_signs_in_and_manages_all_credentials(browser, lone):
         enter(page, Current_password="second", New_password="third", Repeat_the_new_password="third")
         confirm(page, "Change password")
 
-        # The server asks for the password after ten minutes, which tests/core/test_web_accounts.py covers.
+        # The server asks for the password after ten minutes, which tests/core/web_accounts/test_web_accounts.py covers.
         button(page, "Add SSH key").click()
         enter(page, Public_key=key_line(comment="<b>laptop</b>"))
         page.route("**/ssh-keys", lambda route: route.fulfill(**NEEDS_CONFIRMATION), times=1)

@@ -10,9 +10,8 @@ from urllib.parse import parse_qs, quote, urlsplit
 import pytest
 from playwright.sync_api import expect
 
-from tests.e2e.harness import wait_for
-from tests.e2e.https import Session, demo_login
-from tests.panel.client_steps import (
+from tests.panel.test_accessibility import faults
+from tests.support.browser.client_steps import (
     act,
     button,
     check_accessibility,
@@ -24,8 +23,9 @@ from tests.panel.client_steps import (
     sign_in,
     upload_rows,
 )
-from tests.panel.steps import picture
-from tests.panel.test_for_everybody import faults
+from tests.support.browser.steps import picture
+from tests.support.clients.https import Session, demo_login
+from tests.support.cluster.harness import wait_for
 
 LOGO = b"""<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 32 32" onload="localStorage.ran = 1">
 <circle cx="16" cy="16" r="16" fill="#0b7a75"/><path d="M16 6l7 19-7-4-7 4z" fill="#fff"/></svg>"""

@@ -7,12 +7,12 @@ import random
 from blake3 import blake3
 from playwright.sync_api import expect
 
-from tests import tiers
-from tests.e2e.harness import wait_for
-from tests.e2e.https import Session, demo_login
-from tests.panel.balancer import Balancer
-from tests.panel.client_steps import button, choose, client_tab, names, sign_in, upload_rows
-from tests.panel.steps import ONE_NODE
+from tests.support import tiers
+from tests.support.browser.balancer import Balancer
+from tests.support.browser.client_steps import button, choose, client_tab, names, sign_in, upload_rows
+from tests.support.browser.steps import ONE_NODE
+from tests.support.clients.https import Session, demo_login
+from tests.support.cluster.harness import wait_for
 
 MB = 1_000_000
 # The next read of this many bytes returns only after `finishRead()`, as from a slow disk.

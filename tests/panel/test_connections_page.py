@@ -2,8 +2,8 @@
 
 from playwright.sync_api import expect
 
-from tests.panel.steps import ONE_NODE, begin, do, enter, picture, row, visit
-from tests.panel.test_for_everybody import faults
+from tests.panel.test_accessibility import faults
+from tests.support.browser.steps import ONE_NODE, begin, do, enter, picture, row, visit
 
 
 @ONE_NODE

@@ -13,13 +13,13 @@ from playwright.sync_api import expect
 
 from raftmft.core.audit.log import KINDS
 from raftmft.features.rules.model import Rule
-from tests.authenticator import code
 from tests.cli.test_commands import LEAVES
-from tests.core.machine_world import key_line
-from tests.e2e.harness import wait_for
-from tests.panel.people import PASSWORD, Person, invite
-from tests.panel.pictures import picture_busy_cluster, picture_user
-from tests.panel.steps import FAST_STATUS, MAKES_PICTURES, ONE_NODE, begin, client, do, row, tab_to, visit
+from tests.support.browser.people import PASSWORD, Person, invite
+from tests.support.browser.pictures import picture_busy_cluster, picture_user
+from tests.support.browser.steps import FAST_STATUS, MAKES_PICTURES, ONE_NODE, begin, client, do, row, tab_to, visit
+from tests.support.cluster.harness import wait_for
+from tests.support.core.machine_world import key_line
+from tests.support.one_time_codes import code
 
 pytestmark = pytest.mark.timings(FAST_STATUS)
 

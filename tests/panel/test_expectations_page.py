@@ -2,8 +2,8 @@
 
 from playwright.sync_api import expect
 
-from tests.e2e.harness import wait_for
-from tests.panel.steps import ONE_NODE, do, picture, row, visit
+from tests.support.browser.steps import ONE_NODE, do, picture, row, visit
+from tests.support.cluster.harness import wait_for
 
 
 @ONE_NODE

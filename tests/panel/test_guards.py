@@ -9,12 +9,12 @@ import paramiko
 import pytest
 from playwright.sync_api import expect
 
-from tests.authenticator import code
-from tests.core.machine_world import key_line
-from tests.e2e.harness import wait_for
-from tests.panel.people import PASSWORD, Person, invite
-from tests.panel.provider import Provider
-from tests.panel.steps import FAST_STATUS, visit
+from tests.support.browser.people import PASSWORD, Person, invite
+from tests.support.browser.provider import Provider
+from tests.support.browser.steps import FAST_STATUS, visit
+from tests.support.cluster.harness import wait_for
+from tests.support.core.machine_world import key_line
+from tests.support.one_time_codes import code
 
 pytestmark = pytest.mark.timings(FAST_STATUS)
 MARKUP = "<img src=x onerror=alert(1)>"

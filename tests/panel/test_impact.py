@@ -2,7 +2,7 @@
 
 from playwright.sync_api import expect
 
-from tests.panel.steps import ONE_NODE, begin, visit
+from tests.support.browser.steps import ONE_NODE, begin, visit
 
 
 @ONE_NODE

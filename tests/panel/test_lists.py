@@ -9,8 +9,8 @@ from playwright.sync_api import expect
 
 from raftmft.cli.audit.audit import query
 from raftmft.core.audit.log import KINDS
-from tests.panel.steps import ONE_NODE, begin, row, visit
-from tests.panel.test_for_everybody import faults
+from tests.panel.test_accessibility import faults
+from tests.support.browser.steps import ONE_NODE, begin, row, visit
 
 INDIA = timezone(timedelta(hours=5, minutes=30))
 

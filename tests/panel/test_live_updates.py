@@ -2,7 +2,7 @@
 
 from playwright.sync_api import expect
 
-from tests.panel.steps import ONE_NODE, visit
+from tests.support.browser.steps import ONE_NODE, visit
 
 SHOW_JOB = """
   let job = null;

@@ -3,9 +3,9 @@
 import pytest
 from playwright.sync_api import expect
 
-from tests.e2e.harness import wait_for
-from tests.panel.people import Person
-from tests.panel.provider import CLIENT, SECRET, Provider, new_key
+from tests.support.browser.people import Person
+from tests.support.browser.provider import CLIENT, SECRET, Provider, new_key
+from tests.support.cluster.harness import wait_for
 
 EVE = {"sub": "1", "preferred_username": "eve", "realm": {"roles": ["staff", "cn=ops,dc=example"]}}
 

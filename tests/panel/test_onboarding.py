@@ -7,8 +7,8 @@ from pathlib import Path
 
 from playwright.sync_api import expect
 
-from tests.panel.steps import ONE_NODE, begin, do, enter, picture, row, visit
-from tests.panel.test_for_everybody import faults
+from tests.panel.test_accessibility import faults
+from tests.support.browser.steps import ONE_NODE, begin, do, enter, picture, row, visit
 
 
 def connect_as_told(sheet: str, directory: Path, key: Path, batch: str) -> subprocess.CompletedProcess:

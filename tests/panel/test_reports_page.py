@@ -2,7 +2,7 @@
 
 from playwright.sync_api import expect
 
-from tests.panel.steps import ONE_NODE, row, visit
+from tests.support.browser.steps import ONE_NODE, row, visit
 
 
 def downloaded(page, button, folder):

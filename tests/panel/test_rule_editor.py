@@ -9,10 +9,10 @@ from playwright.sync_api import expect
 from standardwebhooks import Webhook
 
 from raftmft.features.rules.actions.webhook import new_secret
-from tests.actions.samples import LINES
-from tests.e2e.harness import wait_for
-from tests.panel.steps import ONE_NODE, picture, row, visit
-from tests.panel.test_for_everybody import faults
+from tests.panel.test_accessibility import faults
+from tests.support.browser.steps import ONE_NODE, picture, row, visit
+from tests.support.cluster.harness import wait_for
+from tests.support.rules.action_samples import LINES
 
 
 class Receiver(BaseHTTPRequestHandler):

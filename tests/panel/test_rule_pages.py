@@ -4,9 +4,9 @@ import re
 
 from playwright.sync_api import expect
 
-from tests.e2e.harness import wait_for
-from tests.panel.steps import ONE_NODE, do, row, visit
-from tests.panel.test_for_everybody import faults
+from tests.panel.test_accessibility import faults
+from tests.support.browser.steps import ONE_NODE, do, row, visit
+from tests.support.cluster.harness import wait_for
 
 
 @ONE_NODE

@@ -11,10 +11,10 @@ import pytest
 from playwright.sync_api import expect
 
 from raftmft.core.options import ALWAYS_KEY
-from tests.e2e.harness import wait_for
-from tests.panel.people import Person
-from tests.panel.steps import FAST_STATUS, ONE_NODE, begin, do, enter, row, visit
-from tests.panel.test_for_everybody import faults
+from tests.panel.test_accessibility import faults
+from tests.support.browser.people import Person
+from tests.support.browser.steps import FAST_STATUS, ONE_NODE, begin, do, enter, row, visit
+from tests.support.cluster.harness import wait_for
 
 
 def apply(ann, **document):

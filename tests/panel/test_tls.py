@@ -6,7 +6,7 @@ import pytest
 import trustme
 from playwright.sync_api import expect
 
-from tests.panel.provider import CLIENT, SECRET, Provider
+from tests.support.browser.provider import CLIENT, SECRET, Provider
 
 
 @pytest.fixture

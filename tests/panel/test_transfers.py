@@ -8,10 +8,10 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 from playwright.sync_api import expect
 
-from tests.e2e.harness import wait_for
-from tests.panel.pictures import picture_timeline, picture_transfers
-from tests.panel.steps import FAST_STATUS, MAKES_PICTURES, ONE_NODE, do, row, visit
-from tests.panel.test_for_everybody import faults
+from tests.panel.test_accessibility import faults
+from tests.support.browser.pictures import picture_timeline, picture_transfers
+from tests.support.browser.steps import FAST_STATUS, MAKES_PICTURES, ONE_NODE, do, row, visit
+from tests.support.cluster.harness import wait_for
 
 PHONE, DESKTOP = {"width": 320, "height": 700}, {"width": 1280, "height": 800}
 

@@ -14,7 +14,7 @@ from raftmft.node.auth import oidc_provider as client
 from raftmft.node.auth.claims import name_in, no_role, role_in
 from raftmft.node.runtime.errors import Rejected
 from raftmft.outbound import https
-from tests.panel.provider import CLIENT, SECRET, Provider, new_key
+from tests.support.browser.provider import CLIENT, SECRET, Provider, new_key
 
 INFO = {"sub": "1", "preferred_username": "eve", "groups": ["admins"]}
 

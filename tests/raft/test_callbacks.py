@@ -14,8 +14,8 @@ from raftmft.core.outcome import Outcome
 from raftmft.errors import NoQuorum, NotApplied, OutcomeUnknown
 from raftmft.raft.driver import RaftDriver
 from raftmft.raft.messages import AppendEntries, decode
-from tests.raft.cluster import LiveCluster, quick_disk, until  # noqa: F401
-from tests.sim.virtual_time import virtual_time  # noqa: F401
+from tests.support.raft.cluster import LiveCluster, quick_disk, until  # noqa: F401
+from tests.support.virtual_time import virtual_time  # noqa: F401
 
 COMMAND = Envelope(NoOp(b"x"))
 

@@ -11,7 +11,7 @@ from raftmft.raft import patches
 from raftmft.raft.clocks import HEARD_WITHIN_S, Clocks
 from raftmft.raft.messages import AppendEntries, AppendReply
 from tests.raft.test_engine import Bench
-from tests.raft.virtual import Virtual
+from tests.support.raft.virtual import Virtual
 
 HOUR_S = 3600
 

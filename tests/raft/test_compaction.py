@@ -27,9 +27,9 @@ from raftmft.raft import checkpointer, compaction, journal, snapshots, snapshott
 from raftmft.raft.checkpoint import Checkpoint, StateFailed
 from raftmft.raft.deflate import Deflater
 from raftmft.raft.snapshots import SnapshotFolder
-from tests.live_files import read_existing
-from tests.raft.cluster import Host, LiveCluster, StoredMachine, quick_disk, until  # noqa: F401
-from tests.sim.steady import steady_clock  # noqa: F401
+from tests.support.live_files import read_existing
+from tests.support.raft.cluster import Host, LiveCluster, StoredMachine, quick_disk, until  # noqa: F401
+from tests.support.steady_clock import steady_clock  # noqa: F401
 
 
 @pytest.fixture(autouse=True)
@@ -206,8 +206,8 @@ async def propose(host: Host, command: Envelope) -> None:
 
 
 def test_stock_pysyncobj_loses_its_log_and_its_state_to_snapshots() -> None:
-    """What the tests here show to be gone: see stock_defects.py."""
-    program = Path(__file__).with_name("stock_defects.py")
+    """What the tests here show to be gone: see tests/support/raft/stock_defects.py."""
+    program = Path(__file__).parents[1] / "support/raft/stock_defects.py"
     result = subprocess.run([sys.executable, str(program)], capture_output=True, timeout=60, check=True)
     stock = json.loads(result.stdout)
     assert stock["a dump beside a longer journal empties it"]

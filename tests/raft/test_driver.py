@@ -21,9 +21,9 @@ from raftmft.raft.messages import (
     ReadIndexReply,
     decode,
 )
-from tests.raft.cluster import Host, LiveCluster, quick_disk, until  # noqa: F401
 from tests.sim.disk import SimDisk
-from tests.sim.virtual_time import virtual_time  # noqa: F401
+from tests.support.raft.cluster import Host, LiveCluster, quick_disk, until  # noqa: F401
+from tests.support.virtual_time import virtual_time  # noqa: F401
 
 
 def command(text: bytes, seq: int = 0) -> Envelope:

@@ -1,4 +1,6 @@
-"""Every defect of the stock library that matters now: shown to be there in stock_defects.py, shown to be gone here."""
+"""Every defect of the stock library that matters now: shown to be there in tests/support/raft/stock_defects.py, shown
+to be gone here.
+"""
 
 from __future__ import annotations
 
@@ -55,7 +57,7 @@ NO_OPS: list[LogEntry] = [(b"\x01", index, 1) for index in range(2, 12)]
 @pytest.fixture(scope="module")
 def stock() -> dict[str, bool]:
     """What stock pysyncobj does, run in a process where nothing is patched."""
-    program = Path(__file__).with_name("stock_defects.py")
+    program = Path(__file__).parents[1] / "support/raft/stock_defects.py"
     result = subprocess.run([sys.executable, str(program)], capture_output=True, timeout=60, check=True)
     return json.loads(result.stdout)
 

@@ -21,7 +21,7 @@ from raftmft.raft.configuration import Configuration
 from raftmft.raft.disk import OsDisk
 from raftmft.raft.journal import Journal, JournalFailed
 from tests.sim.disk import SimDisk, tear
-from tests.tiers import scaled
+from tests.support.tiers import scaled
 
 HEADER = 32
 FIRST = ".00000001"

@@ -13,8 +13,8 @@ from raftmft.core.commands import CommandId, Envelope, NoOp
 from raftmft.errors import NoQuorum
 from raftmft.raft.leases import LeaseHost
 from raftmft.raft.messages import AppendEntries, ReadIndexReply, ReadIndexRequest, decode
-from tests.raft.cluster import Host, LiveCluster, quick_disk, until
-from tests.sim.virtual_time import virtual_time
+from tests.support.raft.cluster import Host, LiveCluster, quick_disk, until
+from tests.support.virtual_time import virtual_time
 
 __all__ = ["quick_disk", "virtual_time"]
 

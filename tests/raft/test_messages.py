@@ -37,7 +37,7 @@ from raftmft.raft.replica import Replica
 from raftmft.wire.frames import FrameError
 from tests.sim.disk import SimDisk
 from tests.sim.machine import MemoryMachine
-from tests.tiers import scaled
+from tests.support.tiers import scaled
 
 GOOD: list[Message] = [
     AppendEntries(3, 4, 1, 0, [(b"\x01", 2, 1), (b"\x00abc", 3, 1), (b"\x01", 4, 3)]),

@@ -13,9 +13,9 @@ from raftmft.raft.messages import AppendEntries, CommitIndexRequest, ForwardRepl
 from raftmft.raft.pacing import MAX_HOLD_S, MAX_INTERVAL_S, MIN_ENTRIES, MOST_COSTS, WINDOW_S, Governor
 from raftmft.raft.readindex import digest_of
 from tests.raft import test_replication
-from tests.raft.cluster import LiveCluster, quick_disk  # noqa: F401
 from tests.raft.test_engine import Bench
 from tests.raft.test_replication import ROUTINE, Sent, forward, step, with_entries
+from tests.support.raft.cluster import LiveCluster, quick_disk  # noqa: F401
 
 leader, routine_no_ops = test_replication.leader, test_replication.routine_no_ops
 INTERVAL_S = 0.05

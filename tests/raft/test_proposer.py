@@ -13,7 +13,7 @@ from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.errors import NoQuorum, NotApplied, OutcomeUnknown, RaftmftError
 from raftmft.raft import proposer
 from raftmft.raft.proposer import EpochOver, Proposer
-from tests.raft.callback_driver import CallbackDriver
+from tests.support.raft.callback_driver import CallbackDriver
 
 
 class FakeDriver(CallbackDriver):

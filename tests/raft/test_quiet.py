@@ -12,8 +12,8 @@ import pytest
 
 from raftmft.errors import NotApplied, OutcomeUnknown
 from raftmft.raft import patches
-from tests.raft.virtual import Member, Virtual
-from tests.tiers import scaled
+from tests.support.raft.virtual import Member, Virtual
+from tests.support.tiers import scaled
 
 pytestmark = pytest.mark.slow
 

@@ -15,11 +15,11 @@ import trio
 
 from raftmft.errors import OutcomeUnknown
 from raftmft.raft.disk import OsDisk, OsFile
-from tests.raft import cluster as live
-from tests.raft.cluster import Host, LiveCluster, quick_disk, until  # noqa: F401
 from tests.raft.test_driver import command
-from tests.sim.steady import steady_clock  # noqa: F401
-from tests.tiers import assert_within
+from tests.support.raft import cluster as live
+from tests.support.raft.cluster import Host, LiveCluster, quick_disk, until  # noqa: F401
+from tests.support.steady_clock import steady_clock  # noqa: F401
+from tests.support.tiers import assert_within
 
 pytestmark = pytest.mark.slow
 

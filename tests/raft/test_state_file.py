@@ -23,7 +23,7 @@ from raftmft.raft import state_file
 from raftmft.raft.checkpoint import BLOCK_BYTES, StateFailed
 from raftmft.raft.snapshots import SnapshotFolder
 from raftmft.raft.state_file import StateFile
-from tests.raft.cluster import data_dir_in, quick_disk  # noqa: F401
+from tests.support.raft.cluster import data_dir_in, quick_disk  # noqa: F401
 
 PAGE = 4096
 COPY, STATE = "raft/checkpoint/state.db", "state/state.db"

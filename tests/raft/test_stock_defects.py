@@ -1,7 +1,7 @@
 """Every known defect of stock pysyncobj 0.3.17: that it is there still, and which tests show that it is not here.
 
-The left column is what tests/raft/stock_defects.py shows on the stock library, the right one the tests of what stands
-in its place (module and name; a test below checks that they exist, so that this table cannot rot).
+The left column is what tests/support/raft/stock_defects.py shows on the stock library, the right one the tests of what
+stands in its place (module and name; a test below checks that they exist, so that this table cannot rot).
 
 Not in the table are those that were read and not run: that the stock admin verbs are open to anybody, that compaction
 rewrites the journal in place, that the dump's member list beats the constructor's, that adding a method at an old
@@ -67,11 +67,11 @@ COVERED = {
         "raft.test_quiet:test_an_isolated_leader_steps_down_within_a_second_and_requests_end_in_time"],
     # commands
     "an exception in apply wedges": ["raft.test_engine:test_an_exception_in_apply_stops_instead_of_wedging",
-                                     "core.test_state_machine:test_a_failing_handler_is_rolled_back_and_rejected_alike_"
+                                     "core.machine.test_state_machine:test_a_failing_handler_is_rolled_back_and_rejected_alike_"
                                      "everywhere"],
     "a command that is sent again is applied again": [
         "raft.test_engine:test_forwarded_commands_are_placed_once_and_answered_once",
-        "core.test_state_machine:test_a_retried_command_is_applied_once_and_gives_the_same_outcome_byte_for_byte"],
+        "core.machine.test_state_machine:test_a_retried_command_is_applied_once_and_gives_the_same_outcome_byte_for_byte"],
     "a command near a multiple of the batch size stalls": ["raft.test_engine:test_commands_of_any_size_get_through"],
     "a callback never fires": [
         "raft.test_quiet:test_an_isolated_leader_steps_down_within_a_second_and_requests_end_in_time",

@@ -27,7 +27,7 @@ from raftmft.repository.storage.directory import DirectoryStorage
 from raftmft.repository.trees import DIRECTORY, FILE, LINK
 from raftmft.store.contentkeys import ContentKeys
 from raftmft.store.vaultkeys import VAULT, content_keys, with_new_key
-from tests.repository.memory import CLUSTER_KEY, PASSPHRASE, back_up, flipped, new_storage, repository_in
+from tests.support.repository.memory import CLUSTER_KEY, PASSPHRASE, back_up, flipped, new_storage, repository_in
 
 MTIME = 1_600_000_000
 LARGE = random.Random(1).randbytes(2 * CHUNK_SIZE + 5)

@@ -21,7 +21,7 @@ from raftmft.repository.snapshots import list_snapshots, snapshot_ids
 from raftmft.repository.storage.base import StorageError
 from raftmft.repository.usage import Usage
 from raftmft.repository.verify import verify
-from tests.repository.memory import (
+from tests.support.repository.memory import (
     HOUR_MS,
     START_MS,
     MemoryStorage,

@@ -37,7 +37,7 @@ from raftmft.repository.snapshots import (
 )
 from raftmft.repository.storage.directory import DirectoryStorage
 from raftmft.repository.verify import verify
-from tests.repository.memory import (
+from tests.support.repository.memory import (
     CLUSTER_KEY,
     HOUR_MS,
     PASSPHRASE,

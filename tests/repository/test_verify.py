@@ -13,7 +13,7 @@ from raftmft.repository.prune import prune
 from raftmft.repository.repository import Repository
 from raftmft.repository.storage.base import StorageError
 from raftmft.repository.verify import verify
-from tests.repository.memory import back_up, blobs, flipped, names, new_storage, repository_in, restored
+from tests.support.repository.memory import back_up, blobs, flipped, names, new_storage, repository_in, restored
 
 DAMAGE: dict[str, Callable[[bytes], bytes | None]] = {
     "missing": lambda data: None,

@@ -14,7 +14,7 @@ from raftmft.core.commands import CommandId, NoOp
 from raftmft.core.machine.state_machine import Entry, Machine
 from raftmft.core.outcome import Code, Outcome, Rejection
 from raftmft.wire.commands import decode_outcome, encode_outcome
-from tests.database_images import image_of, load_image
+from tests.support.database_images import image_of, load_image
 
 KEYS = 6
 MODE = KEYS

@@ -53,8 +53,9 @@ def apply(name: str, tree: Path) -> None:
     skip = shutil.ignore_patterns("*.pyc.*", *(f"{Path(file).stem}.*.pyc" for file in patched_files(name)))
     shutil.copytree(ROOT / "raftmft", tree / "raftmft", ignore=skip)
     shutil.copytree(ROOT / "tests" / "sim", tree / "tests" / "sim", ignore=skip)
-    (tree / "tests" / "__init__.py").touch()
-    shutil.copy(ROOT / "tests" / "database_images.py", tree / "tests")
+    (tree / "tests" / "support").mkdir()
+    for name in ("__init__.py", "support/__init__.py", "support/database_images.py"):
+        shutil.copy(ROOT / "tests" / name, tree / "tests" / name)
     patch(name, tree)
 
 

@@ -20,7 +20,7 @@ from tests.sim.cluster import Cluster
 from tests.sim.many import run_many
 from tests.sim.seeds import COMMANDS, FAULTS, SECONDS, uncovered
 from tests.sim.seeds import run_seed as run_whole_seed
-from tests.tiers import scaled
+from tests.support.tiers import scaled
 
 SEEDS = [int(os.environ["RAFTMFT_SEED"])] if "RAFTMFT_SEED" in os.environ else list(range(scaled(4, 12)))
 ROOT = Path(__file__).parents[2]

@@ -9,7 +9,7 @@ from raftmft.raft.readindex import ReadMessage
 from raftmft.raft.timing import Timing
 from tests.sim import scale
 from tests.sim.clients import Clients
-from tests.tiers import scaled
+from tests.support.tiers import scaled
 
 
 @pytest.mark.slow

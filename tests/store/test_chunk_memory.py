@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 
 from raftmft.store.chunk_memory import MAX_UNUSED, ChunkMemory
-from tests.cluster.peer_nodes import until
+from tests.support.peers.peer_nodes import until
 
 
 def test_what_somebody_can_see_is_never_given_to_another() -> None:

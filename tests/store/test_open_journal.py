@@ -13,7 +13,7 @@ import pytest
 from raftmft.errors import CorruptFile
 from raftmft.store import open_journal
 from raftmft.store.open_journal import ALIGNMENT, PAGE_BYTES, RING_BYTES, JournalWriter, read
-from tests.readiness import readable
+from tests.support.readiness import readable
 
 
 @pytest.fixture

@@ -12,9 +12,9 @@ from raftmft.store import files, format
 from raftmft.store.errors import ChunkCorrupt, StoreBroken
 from raftmft.store.reader import MAX_ONE_READ, SegmentReader
 from raftmft.store.writer import SegmentWriter
-from tests.process_tree import open_files
 from tests.store.conftest import make
 from tests.store.test_contract import chunk
+from tests.support.process_tree import open_files
 
 
 def open_segments() -> int:

@@ -23,7 +23,7 @@ from raftmft.store.errors import IndexDamaged, StoreFull
 from raftmft.store.format import Location
 from raftmft.store.index import ChunkIndex
 from raftmft.store.segment_table import SegmentTable
-from tests.node.test_reclaimer import until
+from tests.node.chunks.test_reclaimer import until
 from tests.store.test_contract import chunk
 from tests.store.test_index import written
 from tests.store.test_reclaim import check_held, filled, opened, reclaimed

@@ -23,7 +23,7 @@ from raftmft.wire.commands import (
     encode_outcome,
 )
 from raftmft.wire.frames import FrameError
-from tests.tiers import scaled
+from tests.support.tiers import scaled
 
 INTS = st.integers(-(1 << 63), (1 << 63) - 1)
 for scalar, strategy in ((int, INTS), (str, st.text(max_size=20)), (bytes, st.binary(max_size=20))):

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from raftmft.wire import proxy_header as ph
 from raftmft.wire.frames import FrameError
 from raftmft.wire.proxy_header import V1_MOST_BYTES, V2_MOST_BYTES, V2_SIGNATURE, HeaderReader, ProxyHeader
-from tests.tiers import scaled
+from tests.support.tiers import scaled
 
 PORTS = st.integers(0, 65535)
 V4 = st.ip_addresses(v=4)

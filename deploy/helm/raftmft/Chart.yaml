@@ -2,6 +2,6 @@ apiVersion: v2
 name: raftmft
 description: An active-active managed file transfer cluster
 type: application
-# Both versions must equal raftmft.__version__, which tests/test_deploy.py checks.
+# Both versions must equal raftmft.__version__, which tests/project/test_deploy.py checks.
 version: 0.4.0
 appVersion: "0.4.0"

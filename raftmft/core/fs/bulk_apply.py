@@ -5,7 +5,7 @@ case, they only add rows. A series makes all checks before it changes anything, 
 its rows together. It leaves every other case to the command's handler, including all refusals.
 
 Both ways must give the same state and outcomes, because members divide the log into different batches and earlier
-releases have only the handlers. tests/core/test_bulk_apply.py compares them.
+releases have only the handlers. tests/core/machine/test_bulk_apply.py compares them.
 """
 
 from __future__ import annotations

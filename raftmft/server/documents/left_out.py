@@ -1,7 +1,8 @@
 """Lists the parts of a cluster that its export does not contain.
 
 Every table of the state is in EXPORTED, in LEFT_OUT, or in the list of tables without configuration that
-tests/node/test_documents.py keeps. That test fails for a new table, so that no configuration is forgotten.
+tests/server/documents/test_export_and_apply.py keeps. That test fails for a new table, so that no configuration is
+forgotten.
 """
 
 from __future__ import annotations

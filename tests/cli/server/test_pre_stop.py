@@ -1,0 +1,127 @@
+"""When the preStop hook waits. The node's answers come from the real `describe` and `why_needed`, in simulated time.
+
+tests/e2e/deployment/test_stateful_set.py runs the hook beside real nodes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import asdict, replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner
+
+from raftmft.cli.server import pre_stop, stateful_set
+from raftmft.coordination.swim import Load
+from raftmft.core.members.registry import MemberRow
+from raftmft.errors import NodeUnreachable, NoQuorum
+from raftmft.node.host.settings import FILE_NAME, Settings, render
+from raftmft.node.members.redundancy import why_needed
+from raftmft.node.members.status import Facts, describe
+from tests.support.core.machine_world import World
+from tests.support.kubernetes_api import Wanted, stateful_set_api
+
+TIMEOUT_S, STEP_S = 60, 20
+LOADS = {"stopping": {"mode": "draining"}, "starting": {"has_quorum": False}, "fetching": {"missing_chunks": 5}}
+
+
+class Pod:
+    """The pod files-0: its node, its clock and its API server. `others` has one word for each other member."""
+
+    def __init__(self, folder: Path) -> None:
+        self._folder, self.wanted = folder, Wanted(3)
+        self.others, self.copies, self.is_running = "up up", 3, True
+        self.now_s = 0.0
+        self.meanwhile: Callable[[], None] = lambda: None
+        self._row: MemberRow = World(folder / "state").machine.members.list()[0]
+        (folder / FILE_NAME).write_text(render(Settings("files-0", "127.0.0.1")))
+
+    def monotonic(self) -> float:
+        return self.now_s
+
+    def sleep(self, _: float) -> None:
+        self.now_s += STEP_S
+        self.meanwhile()
+
+    def get(self, path: str) -> Any:
+        if not self.is_running:
+            raise NodeUnreachable("no node answers")
+        words = {f"files-{number}": word for number, word in enumerate(["up", *self.others.split()])}
+        has_quorum = 2 * sum(word != "dead" for word in words.values()) > len(words)
+        facts = Facts(
+            "files", [replace(self._row, id=name, name=name, mode="witness" if word == "witness" else "active")
+                      for name, word in words.items()],
+            {name: "dead" if word == "dead" else "alive" for name, word in words.items()},
+            {name: asdict(Load(disk_free=1 << 40, has_quorum=True)) | LOADS.get(word, {})
+             for name, word in words.items()},
+            {}, "files-0" if has_quorum else None, 1, 1, has_quorum, self.copies, 100,
+            [name for name, word in words.items() if word != "non-voter"])
+        if path == "/api/v1/status":
+            return describe(facts)
+        if not has_quorum:
+            raise NoQuorum("no quorum")
+        name = path.split("/")[-2]
+        return {"needed": why_needed(facts, name), "waiting_for": ["its answer"] * (words[name] == "silent")}
+
+    def run_hook(self) -> str:
+        """Returns the hook's error, or "" if it succeeded."""
+        with stateful_set_api(self._folder, self.wanted) as variables:
+            result = CliRunner().invoke(pre_stop.pre_stop, [
+                f"--data-dir={self._folder}", f"--account={self._folder}", f"--timeout={TIMEOUT_S}"], env=variables)
+        return str(result.exception or "")
+
+
+@pytest.fixture
+def pod(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Pod:
+    pod = Pod(tmp_path)
+    monkeypatch.setattr(pre_stop, "Client", lambda *_: pod)
+    for module in (pre_stop, stateful_set):
+        monkeypatch.setattr(module, "time", pod)
+    return pod
+
+
+@pytest.mark.parametrize(("others", "copies", "reason"), [
+    ("dead up", 3, "no quorum; waiting for files-1"), ("up stopping", 3, "no quorum; waiting for files-2"),
+    ("starting up", 3, "no quorum; waiting for files-1"), ("dead up up", 3, "no quorum"),
+    ("silent up", 3, "no quorum; waiting for files-1"), ("stopping up non-voter non-voter", 3, "no quorum"),
+    ("dead up up up", 2, "no copy on the other members"), ("fetching witness", 3, "still being copied on files-1"),
+    ("dead fetching up up", 3, "still being copied on files-2")])
+def test_a_needed_member_waits_until_the_timeout(pod: Pod, others: str, copies: int, reason: str) -> None:
+    pod.others, pod.copies, pod.wanted.replicas = others, copies, len(others.split()) + 1
+    error = pod.run_hook()
+    assert "stopping although it is still needed" in error and reason in error and pod.now_s == TIMEOUT_S
+
+
+@pytest.mark.parametrize(("others", "copies", "replicas"), [
+    ("up up", 3, 3), ("fetching up", 3, 3), ("dead up up up", 3, 5),  # it can be spared
+    ("", 3, 1), ("up", 3, 2), ("dead", 3, 2), ("up up", 1, 3), ("up dead", 3, 2),  # it can never be spared
+    ("dead up", 3, 0), ("dead up", 3, 1)])  # the cluster is being shut down
+def test_no_time_is_lost_where_waiting_cannot_help(pod: Pod, others: str, copies: int, replicas: int) -> None:
+    pod.others, pod.copies, pod.wanted.replicas = others, copies, replicas
+    assert (pod.run_hook(), pod.now_s) == ("", 0)
+
+
+@pytest.mark.parametrize(("target", "change"), [
+    ("pod", {"others": "up up"}), ("pod", {"is_running": False}), ("api", {"replicas": 0}), ("api", {"status": 404}),
+    ("api", {"status": 403}), ("api", {"status": 401}), ("api", {"is_being_deleted": True})])
+def test_the_wait_ends_when_its_reason_does(pod: Pod, target: str, change: dict[str, Any]) -> None:
+    pod.others = "dead up"
+    pod.meanwhile = lambda: vars(pod if target == "pod" else pod.wanted).update(change)
+    assert (pod.run_hook(), pod.now_s) == ("", STEP_S)
+
+
+def test_a_failing_api_server_does_not_release_a_needed_member(pod: Pod) -> None:
+    pod.others, pod.wanted.status = "dead up", 503
+    assert "still needed" in pod.run_hook()
+
+
+def test_a_deleted_service_account_ends_the_hook_at_once(pod: Pod) -> None:
+    pod.others, pod.wanted.status = "dead up", 401
+    assert "HTTP 401" in pod.run_hook() and pod.now_s == 0
+
+
+def test_without_a_quorum_it_waits_only_for_an_election(pod: Pod) -> None:
+    pod.others = "dead dead"
+    assert pod.run_hook() == "" and pre_stop.NO_QUORUM_LIMIT_S < pod.now_s < TIMEOUT_S

@@ -1,0 +1,141 @@
+"""No client's command brings uninspected content to an inspected name, and a held file is kept as a published one."""
+
+import json
+
+import pytest
+
+from raftmft.core import commands as c
+from raftmft.core.command import Verdict
+from raftmft.core.fs.content_registry import all_contents
+from raftmft.core.inspection.commands import HeldDecide, HeldVerdict, ScreenedPublish, ScreenedRename
+from raftmft.core.outcome import Code
+from raftmft.core.rules.commands import RuleSet
+from raftmft.core.rules.registry import READ_HERE
+from tests.support.core.machine_world import content, path
+
+BAD, DOUBT, NONE = Verdict((), "scan", "a virus"), Verdict((), "scan", "10.0.0.1 is down", True), Verdict()
+
+
+def rule(w, name="scan", on="inspect", **spec):
+    """Gives the verdict by which it accepts."""
+    before = w.machine.rules.all.get(name)
+    w.ok(RuleSet(name, json.dumps({**READ_HERE, "on": [on], "actions": [{}], **spec}), before.version if before else 0))
+    return Verdict((w.index,))
+
+
+def close(w, name, verdict=NONE, *, truncate=True, goes_on=False):
+    upload = w.begin(w.ann, name, truncate=truncate)["upload"]
+    w.checkpoint(w.ann, upload, 5)
+    return ScreenedPublish(w.ann, upload, content(20), w.placement, "d", c.Attrs(), 0, goes_on, verdict)
+
+
+def hold(w, name):
+    w.ok(close(w, name))
+    return w.index
+
+
+def rename(w, source, target):
+    return c.Rename(w.ann, path(source), path(target), True)
+
+
+@pytest.fixture(autouse=True)
+def shared(w):
+    w.grant("group all", "all")
+
+
+@pytest.mark.parametrize("goes_on", [False, True])
+def test_only_a_verdict_of_the_rule_as_it_is_now_publishes(w, goes_on):
+    old, good = rule(w), rule(w)
+    upload = w.begin(w.ann, "a")["upload"]
+    assert w.refused(c.Publish(w.ann, upload, content(0), w.placement, goes_on=goes_on)) == Code.UNINSPECTED
+    assert w.refused(close(w, "a", old, goes_on=goes_on)) == Code.UNINSPECTED
+    w.ok(close(w, "a", good, goes_on=goes_on))
+    assert w.stat("a")["size"] == 20 and w.kinds()[-2:] == ["inspect", "publish"]
+
+
+@pytest.mark.parametrize(("verdict", "heard", "kept"), [(BAD, "a virus", 1), (DOUBT, "try again later", 0)])
+def test_a_refusal_is_recorded_and_leaves_nothing_but_in_quarantine(w, verdict, heard, kept):
+    rule(w, quarantine="g")
+    assert w.ok(close(w, "a", verdict))["refused"].endswith(heard)
+    assert verdict.reason in w.last()["outcome"]
+    assert (w.stat("a"), w.stored("user ann"), w.stored("folder g")) == (Code.NOT_FOUND, (0, 0), (kept, kept * 20))
+
+
+def test_no_new_name_leads_round_it(w):
+    w.ok(c.Mkdir(w.ann, path("d")))
+    first = w.put(w.ann, "f/a.tmp")["version"]
+    for name in ("d/b.csv", "f/a.tmp", "f/old.csv"):
+        w.put(w.ann, name)
+    good = rule(w, folders=["f"], names="*.csv", min_bytes=1)
+    w.ok(c.Symlink(w.ann, path("f/link"), b"a.tmp"))
+    for command in (rename(w, "d", "f/d"), rename(w, "f/link", "f/a.csv"), c.Symlink(w.ann, path("f/a.csv"), b"a.tmp"),
+                    c.Link(w.ann, path("f/a.tmp"), path("f/a.csv"))):
+        assert w.refused(command) == Code.CONFLICT
+    w.ok(c.Link(w.ann, path("f/old.csv"), path("f/other")))
+    ends = w.ann, path("f/a.tmp"), path("f/a.csv"), False
+    for command in (rename(w, "d/b.csv", "f/b.csv"), c.Rename(*ends), ScreenedRename(*ends, first, good),
+                    close(w, "f/other")):
+        assert w.refused(command) == Code.UNINSPECTED
+    version = w.stat("f/a.tmp")["version"]
+    assert "refused" in w.ok(ScreenedRename(*ends, version, BAD))
+    w.ok(ScreenedRename(*ends, version, good))
+    w.ok(rename(w, "f/a.csv", "f/c.csv"))
+
+
+def test_a_held_file_is_kept_unseen_takes_times_and_a_name_and_is_an_event_when_released(w):
+    good, held = rule(w, hold=True), w.machine.inspection.pending
+    rule(w, "tell", "upload")
+    number = hold(w, "a.part")
+    w.ok(c.SetStat(w.ann, path("a.part"), c.Attrs(atime=7, mtime=7)))
+    w.ok(rename(w, "a.part", "f/a"))
+    w.ok(HeldVerdict(number, DOUBT))
+    assert held.own("ann", path("f/a")).entry["mtime"] == 7 and held.own("bob", path("f/a")) is None
+    assert (w.names("f"), w.stored("folder f"), w.stored("user ann")) == ([], (1, 20), (0, 0))
+    assert [one for page in all_contents(w.machine._db) for _, one in page] == [content(20)]
+    assert w.machine.browser.contents.manifests_since(0, 9) == [(number, content(20))]
+    assert w.refused(c.OpenRead(w.bob, path("f/a"))) == Code.NOT_FOUND
+    assert w.refused(HeldVerdict(number, NONE)) == Code.UNINSPECTED
+    assert not w.machine.events.page()
+    w.ok(c.Logout(w.ann))
+    w.ok(HeldVerdict(number, good))
+    assert w.refused(HeldVerdict(number, good)) == Code.NOT_FOUND
+    assert (w.stat("f/a", "bob")["mtime"], w.stored("folder f")) == (7, (1, 20))
+    assert [(event.facts["file"], event.size) for event in w.machine.events.page()] == [("/:f/a", 20)]
+
+
+def test_a_held_file_keeps_its_name_and_directory_until_its_uploader_removes_it(w):
+    w.put(w.ann, "b")
+    good = rule(w, hold=True)
+    for name in "de":
+        w.ok(c.Mkdir(w.ann, path(name)))
+    late = close(w, "d/a", good)
+    hold(w, "d/a")
+    for command in (late, c.BeginUpload(w.ann, path("d/a")), c.Mkdir(w.ann, path("d/a")), rename(w, "b", "d/a"),
+                    c.Rmdir(w.ann, path("d")), rename(w, "e", "d"), rename(w, "d", "f/d")):
+        assert w.refused(command) == Code.CONFLICT
+    w.ok(c.Remove(w.ann, path("d/a")))
+    assert w.stored("user ann") == (1, 10)
+
+
+def test_an_fsync_an_append_and_one_too_many_are_not_held(w, monkeypatch):
+    w.put(w.ann, "a")
+    rule(w, hold=True)
+    assert w.refused(close(w, "a", truncate=False)) == w.refused(close(w, "b", goes_on=True)) == Code.UNINSPECTED
+    monkeypatch.setattr("raftmft.core.inspection.verdicts.MAX_PENDING", 1)
+    hold(w, "a")
+    assert w.stat("a")["size"] == 10 and w.refused(close(w, "c")) == Code.UNINSPECTED
+
+
+def test_what_cannot_go_where_its_verdict_says_stays_held(w):
+    good, held = rule(w, hold=True, quarantine="gone"), w.machine.inspection.pending
+    first, second, third = (hold(w, name) for name in "abc")
+    w.ok(c.UserSet("ann", quota_bytes=50))
+    for verdict, why in ((BAD, "quarantine"), (good, "quota")):
+        w.ok(HeldVerdict(first, verdict))
+        assert why in held.get(first).error
+    w.ok(HeldDecide(second, False, "root"))
+    w.ok(HeldDecide(first, True, "root"))
+    assert w.names() == [b"a", b"f"] and w.apply(close(w, "d")).rejection.code == Code.QUOTA
+    w.ok(c.UserRemove("ann"))
+    w.ok(HeldVerdict(third, NONE))
+    assert held.is_empty()

@@ -1,0 +1,59 @@
+"""Each domain declares its commands, tables and handlers, and the machine assembles them without a gap."""
+
+import importlib
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from raftmft.core import commands as c
+from raftmft.core import levels
+from raftmft.core.command import BASELINE, Command, by_wire_number, command
+from raftmft.core.wiring import combine
+from tests.support.core.machine_world import World, open_machine
+
+CORE = Path(c.__file__).parent
+
+
+def modules_named(name: str) -> list[dict[str, object]]:
+    """Returns the globals of each module of this name in a domain."""
+    paths = [path.relative_to(CORE).with_suffix("") for path in CORE.glob(f"*/**/{name}.py")]
+    return [vars(importlib.import_module(".".join(("raftmft.core", *path.parts)))) for path in paths]
+
+
+def test_the_index_has_the_commands_of_all_domains() -> None:
+    assert by_wire_number(value for module in modules_named("commands") for value in module.values()) == c.COMMANDS
+
+
+def test_two_commands_cannot_share_a_wire_number() -> None:
+    @command(c.Mkdir.wire_number, BASELINE)
+    class Twin(Command):
+        name: str
+
+    with pytest.raises(TypeError, match="Mkdir and Twin both have the wire number 40"):
+        by_wire_number([c.Mkdir, Twin])
+
+
+def test_every_command_has_a_handler_and_a_known_feature_level() -> None:
+    with closing(open_machine(":memory:")) as machine:
+        assert set(machine._handlers) == set(c.COMMANDS.values())
+    assert {cls.feature_level for cls in c.COMMANDS.values()} <= {level.number for level in levels.LEVELS}
+
+
+def test_two_components_cannot_handle_the_same_command(world: World) -> None:
+    with pytest.raises(TypeError, match="more than one component handles BanRemove"):
+        combine(world.machine.bans, world.machine.users, world.machine.bans)
+
+
+def test_the_feature_levels_run_the_sql_of_all_domains() -> None:
+    declared = [(number, statement) for module in modules_named("tables")
+                for number, layout in module["LAYOUTS"].items() for statement in layout.statements]
+    run = [(level.number, statement) for level in (levels.INITIAL, *levels.LEVELS) for statement in level.changes]
+    assert sorted(declared) == sorted(run)
+
+
+def test_the_digest_covers_every_table_but_the_logs(world: World) -> None:
+    for level in levels.LEVELS:
+        world.rise(level.number)
+        tables = {name for name, in world.machine._db.execute("SELECT name FROM sqlite_master WHERE type = 'table'")}
+        assert set(levels.CURRENT.tables(level.number)) == tables - {"audit", "reference_log"}

@@ -1,0 +1,32 @@
+"""A recreated user or folder keeps its origin, and its files get no more trust than they had."""
+
+from raftmft.core import commands as c
+from raftmft.core.fs.namespace import FILE
+from raftmft.core.identity.restored_trees import lineage_of
+from raftmft.core.outcome import Code
+from tests.support.core.machine_world import content
+
+
+def recreate(w, kind, name, origin=7):
+    return w.ok(c.TreeRecreate(kind, name, origin, "offsite", "snapshot"))["tree"]
+
+
+def test_a_name_that_is_added_again_has_a_new_origin(r):
+    tree = recreate(r, "user", "acme")
+    assert lineage_of(r.machine.catalog, "user", "acme").origin == 7
+    assert r.refused(c.TreeRecreate("user", "acme", 7, "offsite", "snapshot")) == Code.EXISTS
+    r.do("remove user acme")
+    r.do("add user acme")
+    assert lineage_of(r.machine.catalog, "user", "acme").origin not in (7, tree)
+    assert r.refused(c.TreeRestored("user", "acme", tree, True, "offsite", "snapshot")) == Code.CONFLICT
+    folder = recreate(r, "folder", "orders")
+    assert r.machine.catalog.rows("SELECT tree FROM restored_trees") == [(folder,)]
+
+
+def test_an_inspection_for_a_group_applies_to_a_user_whose_groups_are_not_back_yet(r):
+    r.rule("scan", on=["inspect"], groups=["all"])
+    tree = recreate(r, "user", "acme")
+    put = c.RestorePut(tree, "/acme/a", "/acme/a", FILE, 0o644, 0, tree, content(5), placement=r.placement)
+    assert r.refused(put) == Code.UNINSPECTED
+    r.ok(c.TreeRestored("user", "acme", tree, False, "offsite", "snapshot"))
+    r.ok(put)

@@ -1,0 +1,233 @@
+"""No move, flood or slip of a unit takes a file beyond the reach of `file restore`."""
+
+import pytest
+
+from raftmft.core import commands as c
+from raftmft.core.outcome import Code
+from raftmft.core.retention import commands as rc
+from raftmft.core.retention.commands import TrashEvict
+from raftmft.core.retention.enforcement import gate
+from raftmft.core.retention.enforcement.policies import OFF
+from raftmft.core.retention.forecast import forecast
+from raftmft.core.retention.tables import FIRST_SYNTHETIC_VERSION
+from tests.support.core.machine_world import path
+from tests.support.core.retention_world import HOUR
+from tests.support.core.tenant_world import change
+
+DAY = 24 * HOUR
+
+
+def trash(w, where="/:f"):
+    return sorted((row["path"], row["size"])
+                  for row in w.machine.retention.trash_store.kept(where, trash=True, after=0, limit=10_000))
+
+
+def discard(w, session, name, size, times=1):
+    for _ in range(times):
+        w.put(session, name, size)
+        w.ok(c.Remove(session, path(name)))
+
+
+# --- moves -----------------------------------------------------------------------------------------------------------
+@pytest.mark.parametrize("target", ["x", "g/x"])
+def test_files_that_are_moved_out_and_deleted_there_are_restored_with_their_versions(r, target):
+    r.policy(versions=2, trash_s=DAY)
+    r.ok(c.Mkdir(r.ann, path("f/d/e")))
+    for name, size in (("f/d/a", 1), ("f/d/a", 2), ("f/d/e/b", 3)):
+        r.put(r.ann, name, size)
+    r.ok(r.rename("f/d", target))
+    for name in ("a", "e/b"):
+        r.ok(c.Remove(r.ann, path(f"{target}/{name}")))
+    assert trash(r) == [("/:f/d/a", 1), ("/:f/d/a", 2), ("/:f/d/e/b", 3)]
+    r.ok(rc.FileRestore("/:f/d/a"))
+    assert r.stat("f/d/a")["size"] == 2 and r.kept("/:f/d/a") == [1, 2]
+
+
+def test_many_files_that_leave_at_once_have_one_audit_record(monkeypatch, r):
+    monkeypatch.setattr(gate, "MAX_RECORDED", 2)
+    r.policy(trash_s=DAY)
+    for size in (1, 2, 3):
+        r.put(r.ann, f"f/d/a{size}", size)
+    r.ok(r.rename("f/d", "x"))
+    assert trash(r) == [(f"/:f/d/a{size}", size) for size in (1, 2, 3)]
+    (record,) = r.machine.audit.query(kind="retention")
+    assert (record["path"], record["size"], record["outcome"]) == ("/:f/d", 6, "kept 3 files")
+    assert r.machine.retention.policies.all()[0].kept_bytes == 6
+
+
+def test_a_move_within_the_tree_and_an_archive_leave_no_trash(r):
+    r.grant("user ann", "all", at="/again")
+    r.policy(trash_s=DAY, expire_s=HOUR, archive="/:g")
+    r.put(r.ann, "f/a")
+    r.ok(r.rename("f/a", "again/b"))
+    r.wait(HOUR)
+    assert r.names("g") == [b"b"] and trash(r) == []
+
+
+def test_a_move_by_a_rule_leaves_trash(r):
+    r.policy(trash_s=DAY)
+    r.rule(folders=["f"])
+    r.put(r.ann, "f/d/a", 7)
+    r.act(1, "move", "/ann/a")
+    assert trash(r) == [("/:f/d/a", 7)]
+
+
+def test_one_version_can_be_kept_in_several_trees_and_several_times(r):
+    for tree in ("/:f", "/:g"):
+        r.policy(tree, trash_s=DAY)
+    version = r.put(r.ann, "f/a", 7)["version"]
+    for source, target in (("f/a", "g/a"), ("g/a", "f/b")):
+        r.ok(r.rename(source, target))
+    r.ok(c.Remove(r.ann, path("f/b")))
+    assert [r.ok(rc.FileRestore(where))["version"] for where in ("/:f/a", "/:g/a", "/:f/b")] == [
+        version, FIRST_SYNTHETIC_VERSION, FIRST_SYNTHETIC_VERSION + 1]
+
+
+# --- floods ----------------------------------------------------------------------------------------------------------
+@pytest.fixture
+def full(r):
+    """bob has deleted a file of 400 bytes, in a trash of 1000."""
+    r.policy(trash_s=DAY, versions=3, max_kept_bytes=1000)
+    discard(r, r.bob, "f/ledger", 400)
+    return r
+
+
+def test_a_flood_purges_the_flooders_oldest_trash_only(full):
+    for number in range(250):
+        discard(full, full.ann, f"f/{number:03}", 10)
+    full.settle()
+    assert trash(full) == [(f"/:f/{number}", 10) for number in range(190, 250)] + [("/:f/ledger", 400)]
+    assert full.last()["outcome"].endswith("for room")
+
+
+def test_so_does_a_flood_by_overwriting_the_victims_file(full):
+    full.put(full.bob, "f/shared", 50)
+    for _ in range(20):
+        full.put(full.ann, "f/shared", 100)
+    full.settle()
+    assert ("/:f/ledger", 400) in trash(full) and sorted(full.kept("/:f/shared")) == [50, *[100] * 5]
+
+
+def test_so_does_a_flood_by_versions_which_are_never_purged(full):
+    for name in "abce" * 4:
+        full.put(full.ann, f"f/{name}", 100)
+    full.settle()
+    assert trash(full) == [("/:f/ledger", 400)] and full.kept("/:f/a") == [100] * 3
+
+
+def test_so_does_a_flood_that_a_rule_delivers(r):
+    r.policy("/:g", trash_s=DAY, max_kept_bytes=1000)
+    r.rule(folders=["f"])
+    for event, (session, name, size) in enumerate([(r.bob, "ledger", 400)] * 2 + [(r.ann, "junk", 100)] * 12, 1):
+        r.put(session, f"f/{name}", size)
+        r.act(event, "copy", f"/:g/{name}", exists="overwrite")
+    r.settle()
+    assert trash(r, "/:g") == [("/:g/junk", 100)] * 6 + [("/:g/ledger", 400)]
+
+
+def test_a_user_cannot_purge_what_it_deleted_of_others_by_flooding(full):
+    full.put(full.bob, "f/evidence", 50)
+    full.ok(c.Remove(full.ann, path("f/evidence")))
+    for number in range(20):
+        discard(full, full.ann, f"f/{number}", 100)
+    full.settle()
+    assert {("/:f/evidence", 50), ("/:f/ledger", 400)} < set(trash(full))
+
+
+def test_a_trash_that_was_filled_to_the_brim_makes_space_for_others(r):
+    r.policy(trash_s=DAY, max_kept_bytes=1000)
+    discard(r, r.ann, "f/junk", 100, times=10)
+    discard(r, r.bob, "f/ledger", 400)
+    r.settle()
+    assert trash(r) == [("/:f/junk", 100)] * 6 + [("/:f/ledger", 400)]
+
+
+def test_an_eviction_that_was_chosen_earlier_purges_nothing_once_the_limit_is_raised_or_a_hold_is_placed(full):
+    discard(full, full.ann, "f/junk", 700)
+    policy = full.machine.retention.policies.all()[0]
+    versions = tuple(version for version, in full.machine._db.execute("SELECT version FROM kept"))
+    full.ok(rc.RetentionSet("/:f", max_kept_bytes=2000))
+    full.ok(TrashEvict(policy.tree, versions))
+    full.ok(rc.HoldAdd("case", "/:f"))
+    full.ok(rc.RetentionSet("/:f", max_kept_bytes=1))
+    full.ok(TrashEvict(policy.tree, versions))
+    assert len(trash(full)) == 2
+
+
+# --- slips -----------------------------------------------------------------------------------------------------------
+@pytest.mark.parametrize("before", [{}, {"expire_s": 180 * DAY}, {"max_kept_bytes": 1, "trash_s": 60}])
+@pytest.mark.parametrize("afterwards", [{}, OFF, {"expire_s": 180 * DAY}])
+def test_what_a_new_or_shortened_policy_deletes_is_restorable_for_a_day_whatever_follows(r, before, afterwards):
+    r.policy(**before)
+    r.put(r.ann, "f/old", 7)
+    r.wait(HOUR)
+    r.put(r.ann, "f/recent", 8)
+    r.policy(expire_s=360)
+    r.wait(400)
+    assert r.names("f") == [b"d"]
+    r.policy(**afterwards)
+    r.wait(DAY - 600)
+    assert trash(r) == [("/:f/old", 7), ("/:f/recent", 8)]
+    r.ok(rc.FileRestore("/:f/old", to="/ann/old"))
+    r.wait(60)
+    assert r.stat("old")["size"] == 7 and len(trash(r)) == 2
+    r.wait(1200)
+    assert trash(r) == []
+
+
+def test_what_is_restorable_does_not_push_other_trash_over_the_limit(full):
+    full.put(full.bob, "f/large", 5000)
+    full.wait(HOUR)
+    full.policy(expire_s=360)
+    assert trash(full) == [("/:f/large", 5000), ("/:f/ledger", 400)]
+
+
+def test_files_that_expire_as_the_policy_intends_are_not_kept(r):
+    r.put(r.ann, "f/existing")
+    r.policy(expire_s=DAY + HOUR)
+    r.policy("/:g", expire_s=60)
+    r.put(r.ann, "g/new")
+    r.wait(DAY + 2 * HOUR)
+    assert (r.names("f"), r.names("g"), trash(r), trash(r, "/:g")) == ([b"d"], [], [], [])
+
+
+def test_a_new_upload_does_not_take_the_protection_from_the_expired_file_of_its_name(r):
+    r.put(r.ann, "f/a", 7)
+    r.wait(HOUR)
+    r.policy(expire_s=360, versions=1)
+    r.put(r.ann, "f/a", 8)
+    r.wait(3 * HOUR)
+    assert trash(r) == [("/:f/a", 7)]
+
+
+def test_a_folder_with_restorable_files_is_removed_only_by_force(monkeypatch, r):
+    r.put(r.ann, "f/b")
+    r.put(r.ann, "f/a")
+    r.wait(HOUR)
+    r.policy(expire_s=360)
+    r.policy(**OFF)
+    monkeypatch.setattr("raftmft.core.identity.config_changes.MAX_COUNTED", 1)
+    assert "has at least 1 restorable file" in r.apply(change("remove folder f")).rejection.text
+    r.do("remove folder f", force=True)
+    assert not r.machine.retention.is_in_use() and r.code(rc.FileRestore("/:f/a")) == Code.NOT_FOUND
+
+
+@pytest.mark.parametrize("terms", [
+    {"expire_s": HOUR}, {"expire_s": 10 * HOUR}, {"expire_s": HOUR, "archive": "/:g"}, {"trash_s": HOUR},
+    {"versions": 1, "trash_s": HOUR}, {"max_kept_bytes": 25}, OFF], ids=str)
+@pytest.mark.parametrize("is_held", [False, True])
+def test_the_forecast_is_what_then_happens(r, terms, is_held):
+    r.policy(versions=3, trash_s=DAY)
+    for name in ("a", "a", "a", "b", "d/c"):
+        r.put(r.ann, f"f/{name}", 10)
+    discard(r, r.ann, "f/gone", 10)
+    r.wait(2 * HOUR)
+    r.put(r.ann, "f/new", 20)
+    if is_held:
+        r.ok(rc.HoldAdd("case", "/:f/d"))
+    expected, (files, size) = forecast(r.machine._db, rc.RetentionSet("/:f", **terms), r.now_ms), r.stored("folder f")
+    r.policy(**terms)
+    purged = [one["size"] for one in r.machine.audit.query(kind="retention") if one["outcome"].startswith("purged")]
+    assert (expected.expiring_files, expected.expiring_bytes) == (
+        files - r.stored("folder f")[0], size - r.stored("folder f")[1])
+    assert (expected.purged_files, expected.purged_bytes) == (len(purged), sum(purged))

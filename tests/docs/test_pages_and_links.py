@@ -1,0 +1,122 @@
+"""Every command, option and path that a page names exists, every link works, and every page can be reached."""
+
+from __future__ import annotations
+
+import functools
+import os
+import re
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+
+import click
+import pytest
+
+from raftmft.cli.main import cli
+from tests.docs.test_pages import ABSENT, ELSEWHERE, HERE, LASTING
+from tests.support.manual.fences import CHECKOUT, PAGES, blocks, shell_blocks
+
+_SPAN = re.compile(r"(?<!`)`([^`]+)`(?!`)")
+_LINK = re.compile(r"(?<!!)\[[^\]]*\]\(([^)\s]+)\)")
+_IN_A_LINE = re.compile(r"(?:^\s*|[(;&|]\s*|\bsudo )(?:\S*/)?raftmft ((?:[^;&|)`#]|\|(?=\w))+)")
+
+
+def outside_blocks(page: str) -> str:
+    return re.sub(r"^( *)```(?:.*\n)*?\1```$", "", (CHECKOUT / page).read_text(), flags=re.MULTILINE)
+
+
+def named_commands(page: str) -> list[str]:
+    """Returns the text after each `raftmft` in the page's shell blocks and code spans."""
+    code = [block.text.replace("\\\n", " ") for block in blocks(page) if block.kind == "sh"]
+    code += [" ".join(span.split()) for span in _SPAN.findall(outside_blocks(page)) if span.startswith("raftmft ")]
+    return [found.strip() for text in code for line in text.splitlines() for found in _IN_A_LINE.findall(line)]
+
+
+def problem(words: list[str]) -> str | None:
+    """Returns what is wrong with a command line, or None. a|b means either of two commands."""
+    command: click.Command = cli
+    for at, word in enumerate(words):
+        if isinstance(command, click.Group) and not word.startswith("-"):
+            found = [command.get_command(click.Context(command), name) for name in word.split("|")]
+            if None in found:
+                return f"there is no command {word}"
+            if len(found) > 1:
+                return next(filter(None, (problem_of(c, words[at + 1:]) for c in found[:1] if c)), None)
+            command = found[0]  # type: ignore[assignment]
+        else:
+            return problem_of(command, words[at:])
+    return None
+
+
+def problem_of(command: click.Command, words: list[str]) -> str | None:
+    known = {name for parameter in command.params for name in (*parameter.opts, *parameter.secondary_opts)} | {"--help"}
+    given = {option for word in words for option in re.findall(r"^\[?(--?[a-z][a-z0-9-]*)", word)}
+    unknown = given - known
+    return f"{command.name} has no {', '.join(sorted(unknown))}" if unknown else None
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_commands_exist_with_these_options(page: str) -> None:
+    wrong = []
+    for text in named_commands(page):
+        lexer = shlex.shlex(text, posix=True, punctuation_chars=False)
+        lexer.whitespace_split, lexer.commenters = True, ""
+        try:
+            words = list(lexer)
+        except ValueError:
+            words = text.split()
+        if error := problem(words):
+            wrong.append(f"raftmft {text}: {error}")
+    assert not wrong, "\n".join(wrong)
+
+
+@functools.cache
+def anchors(page: Path) -> set[str]:
+    """Returns the anchors that GitHub generates for the headings."""
+    text = re.sub(r"^```(?:.*\n)*?```$", "", page.read_text(), flags=re.MULTILINE)
+    headings = re.findall(r"^#+ (.+)$", text, re.MULTILINE)
+    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
+
+
+def links(page: str) -> Iterator[tuple[Path, str]]:
+    """Yields the file and anchor of each link into the repository."""
+    for link in _LINK.findall(_SPAN.sub("", outside_blocks(page))):
+        if not re.match(r"[a-z]+:", link):
+            path, _, anchor = link.partition("#")
+            yield Path(os.path.normpath((CHECKOUT / page).parent / path if path else CHECKOUT / page)), anchor
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_links_lead_somewhere(page: str) -> None:
+    broken = [f"{target}#{anchor}" for target, anchor in links(page)
+              if not target.exists() or (anchor and anchor not in anchors(target))]
+    assert not broken, broken
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_scripts_exist(page: str) -> None:
+    text = (CHECKOUT / page).read_text()
+    named = set(re.findall(r"(?<![\w/])(?:\./)?((?:scripts|bench|tests|raftmft|deploy)/[\w/.*]*\w)", text))
+    missing = [path for path in sorted(named) if not any(CHECKOUT.glob(path))]
+    assert not missing, missing
+
+
+def test_the_readme_is_short() -> None:
+    assert (CHECKOUT / "README.md").read_text().count("\n") <= 100
+
+
+def test_every_page_of_the_manual_is_reachable_from_the_readme() -> None:
+    pages = {CHECKOUT / page: page for page in PAGES}
+    reached = ["README.md"]
+    for page in reached:  # grows during the loop
+        reached += {pages[target] for target, _ in links(page) if target in pages}.difference(reached)
+    unreachable = [page for page in PAGES if page.startswith(("docs/", "raftmft/")) and page not in reached]
+    assert not unreachable, f"add these to mkdocs.yml and run ./scripts/docs, or link to them: {unreachable}"
+
+
+def test_every_page_is_run_and_no_exception_is_stale() -> None:
+    assert {page for page in PAGES if shell_blocks(page)} == {*HERE, *ELSEWHERE}
+    assert {block.kind for page in PAGES for block in blocks(page)} <= {"sh", "toml", "json", "yaml", ""}, "use sh"
+    text = "\n".join(block.text for page in HERE for block in shell_blocks(page))
+    stale = [line for line in (*ABSENT, *LASTING) if line not in text]
+    assert not stale, stale

@@ -1,0 +1,87 @@
+"""Imported users log in as they did on their old server; an import is all or nothing, and can be repeated."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+from raftmft.node.keys.sshkeys import make_ssh_key
+from tests.features.accounts.test_imported_hashes import HASHES, PASSWORD
+from tests.support.accounts.import_samples import HASH, SECRET, without_secrets, write
+from tests.support.cluster.harness import Cluster
+
+
+def ours(cluster: Cluster, kind: str = "user") -> list[str]:
+    things = json.loads(cluster.run(kind, "list", "-o", "json").stdout)
+    return sorted(thing["name"] for thing in things if "imp-" in thing["name"])
+
+
+def imported(cluster: Cluster, file: Path, *options: str) -> Any:
+    done = cluster.run("user", "import", str(file), "-o", "json", *options)
+    return json.loads(without_secrets((done.stdout + done.stderr).decode()))
+
+
+def test_users_log_in_by_their_old_password_and_key(cluster: Cluster, tmp_path: Path) -> None:
+    private, public = make_ssh_key()
+    key = write(tmp_path / "key", private)
+    key.chmod(0o600)
+    shadows = {"imp-a": f"{HASH}:1::::::", "imp-expired": f"{HASH}:1:::::1:", "imp-locked": f"!{HASH}:1::::::"}
+    passwd = write(tmp_path / "etc/passwd", "".join(f"{name}:x:1001:100::/in:/bin/false\n" for name in shadows))
+    write(tmp_path / "etc/shadow", "".join(f"{name}:{rest}\n" for name, rest in shadows.items()))
+    write(tmp_path / "in/.ssh/authorized_keys", public)
+    assert imported(cluster, passwd, "--dry-run")["added"] == list(shadows) and not ours(cluster)
+    assert imported(cluster, passwd)["disabled"] == ["imp-locked"]
+    _, second, third = cluster.names
+    assert cluster.sftp_with_password(second, "pwd\n", PASSWORD, "imp-a").returncode == 0
+    assert [name for name in shadows
+            if cluster.sftp(third, "pwd\n", user=name, key=str(key), check=False).returncode == 0] == ["imp-a"]
+    assert imported(cluster, passwd)["changes"] == []
+
+    user = {"username": "imp-go", "status": 1, "password": HASHES["bcrypt"], "public_keys": [public],
+            "permissions": {"/": ["list"], "/in": ["*"]},
+            "virtual_folders": [{"name": "imp-pool", "mapped_path": "/srv/pool", "virtual_path": "/in"}]}
+    imported(cluster, write(tmp_path / "dump", json.dumps({"users": [user, {**user, "username": "imp-a"}]})))
+    assert ours(cluster, "folder") == ["home-imp-go", "imp-pool"], "imp-a is left alone"
+    assert cluster.sftp_with_password(third, "pwd\n", PASSWORD, "imp-go").returncode == 0
+    cluster.sftp(second, f"put {passwd} /in/a\nrm /in/a\n", user="imp-go", key=str(key))
+    assert b"denied" in cluster.sftp(second, f"put {passwd} /a\n", user="imp-go", key=str(key), check=False).stderr
+    stranger = write(tmp_path / "other", json.dumps({"users": [{**user, "username": "imp-other"}]}))
+    assert imported(cluster, stranger, "--dry-run")["disabled"] == ["imp-other"], "its folder may be a namesake"
+
+
+def test_one_weak_password_keeps_the_whole_table_out(cluster: Cluster, tmp_path: Path) -> None:
+    table = write(tmp_path / "t.csv", f"User;Password\nimp-1;{PASSWORD}\nimp-2;{SECRET}\n".encode("cp1252"))
+    cluster.run("config", "set", "password.min_length", "10")
+    refused = cluster.run("user", "import", str(table), check=False)
+    assert "t.csv, line 3: a password must have at least 10" in without_secrets(refused.stderr.decode())
+    assert refused.returncode != 0 and not ours(cluster)
+    cluster.run("config", "set", "password.min_length", "")
+    assert cluster.run("user", "import", str(table)).stdout.endswith(b"2 users added\n")
+    again = write(table, "user,password\nimp-1,another one\n")
+    assert cluster.run("user", "import", str(again)).stdout.endswith(b"0 users added; 1 already present\n")
+    assert cluster.sftp_with_password(cluster.names[1], "pwd\n", PASSWORD, "imp-1").returncode == 0
+
+
+def test_partners_get_only_their_own_subdirectory(cluster: Cluster, tmp_path: Path) -> None:
+    private, public = make_ssh_key()
+    key = write(tmp_path / "key", private)
+    key.chmod(0o600)
+    folder = {"name": "imp-tenants", "mapped_path": "/srv/tenants"}
+    mounts = [folder | {"virtual_path": "/data", "subpath": "/%username%"},
+              folder | {"virtual_path": "/new", "invented_later": "/%username%"}]
+    users = [{"username": name, "status": 1, "public_keys": [public], "permissions": {"/": ["*"]},
+              "groups": [{"name": "imp-partners", "type": 2}]} for name in ("imp-a", "imp-b")]
+    dump = {"users": users, "folders": [folder], "groups": [{"name": "imp-partners", "virtual_folders": mounts}]}
+    assert imported(cluster, write(tmp_path / "dump", json.dumps(dump)))["disabled"] == []
+
+    def succeeds(user: str, command: str) -> bool:
+        return cluster.sftp(cluster.names[0], f"{command}\n", user=user, key=str(key), check=False).returncode == 0
+
+    assert succeeds("imp-a", f"put {key} /data/prices")
+    assert b"prices" in cluster.run("file", "list", "/:imp-tenants/imp-a").stdout
+    for path in ("/data/prices", "/data/imp-a/prices", "/new/imp-a/prices"):
+        assert not succeeds("imp-b", f"get {path} {tmp_path}/copy")
+
+    table = write(tmp_path / "t.csv", "user,groups\nimp-c,IMP-Partners\n")
+    assert imported(cluster, table)["changes"] == ["add user imp-c: groups imp-partners"]

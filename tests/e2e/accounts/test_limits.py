@@ -1,0 +1,216 @@
+"""Each limit, attempted through three nodes at once; guessing; and how accounts live and end."""
+
+import asyncio
+import json
+import os
+import signal
+import subprocess
+from contextlib import AsyncExitStack
+from datetime import UTC, datetime, timedelta
+
+import asyncssh
+import pytest
+
+from raftmft.cli.common.client import Client
+from tests.support.cluster.harness import wait_for
+
+PASSWORD = "the right one"
+REFUSALS = (asyncssh.Error, OSError)
+PATIENT_LOGIN = {"node.auth.session_limits.WAIT_LIMIT_S": 25.0}
+"""A busy machine needs longer to declare a node dead. The timing soak checks that the production value is enough."""
+
+
+class Partners:
+    """Two users of one group with one folder at /s, all named after `name`."""
+
+    def __init__(self, cluster, name):
+        self.cluster, self.name, self.users = cluster, name, (name, f"{name}2")
+        self.stack, self.runner = AsyncExitStack(), asyncio.Runner()
+        cluster.run("config", "set", "login.rate_per_address", "1000")
+        self.ask("POST", "apply", document={
+            "folders": {name: {}}, "groups": {name: {"grants": [{"folder": name, "at": "/s", "rights": "all"}]}}})
+        for user in self.users:
+            self.ask("POST", "users", name=user, password=PASSWORD, groups=[name])
+
+    def ask(self, method, route, node="n1", **body):
+        client = Client(self.cluster.node(node)["data_dir"], None)
+        return client.call(method, f"/api/v1/{route}", body or None)
+
+    def set(self, kind, **limits):
+        self.ask("PATCH", f"{kind}s/{self.name}", **limits)
+
+    async def connect(self, node, user=None, password=PASSWORD, source="127.0.0.1"):
+        host, port = self.cluster.node(node)["sftp"].rsplit(":", 1)
+        return await self.stack.enter_async_context(asyncssh.connect(
+            host, int(port), username=user or self.name, password=password, known_hosts=None, client_keys=None,
+            config=None, preferred_auth="password", local_addr=(source, 0)))
+
+    def at_once(self, attempts):
+        """What those gave that were not refused."""
+        async def gather():
+            return await asyncio.wait_for(asyncio.gather(*attempts, return_exceptions=True), 90)
+
+        results = self.runner.run(gather())
+        assert not [one for one in results if isinstance(one, Exception) and not isinstance(one, REFUSALS)]
+        return [one for one in results if not isinstance(one, Exception)]
+
+    def rush(self, users=None, nodes=None, **how):
+        return self.at_once([self.connect(node, user, **how)
+                             for node in nodes or self.cluster.names for user in users or self.users])
+
+    def puts(self, connections, pattern, size):
+        """All files are open and written before any is closed."""
+        async def write(number, connection):
+            file = await (await connection.start_sftp_client()).open(pattern.format(number), "wb")
+            await asyncio.gather(file.write(os.urandom(size)), return_exceptions=True)
+            return file
+
+        files = self.at_once([write(*one) for one in enumerate(connections)])
+        return len(self.at_once([file.close() for file in files]))
+
+    def sessions(self, node="n1"):
+        return [one for one in self.ask("GET", "sessions", node)["sessions"] if one["user"] in self.users]
+
+    def leave(self):
+        self.runner.run(self.stack.aclose())
+
+
+@pytest.fixture
+def p(cluster):
+    partners = Partners(cluster, "partner")
+    cluster.settle()
+    with partners.runner:
+        yield partners
+        partners.leave()
+
+
+def test_no_limit_of_sessions_is_passed(p):
+    p.set("user", max_sessions=2)
+    assert len(p.rush([p.name] * 2)) == 2
+    p.set("group", max_sessions=3)
+    assert len(p.rush()) == 1
+    p.set("group", max_sessions=0)
+    p.cluster.run("config", "set", "limit.sessions", "5")
+    assert len(p.rush()) == 2
+
+
+def test_no_limit_of_files_is_passed(p):
+    six = p.rush()
+    p.set("folder", quota_bytes=2500)
+    assert p.puts(six, "/s/a{}", 1000) == 2
+    p.set("folder", quota_bytes=0, max_files=5)
+    assert p.puts(six, "/s/b{}", 1) == 3
+    p.set("user", max_files=1)
+    assert p.puts(six[::2], "/c{}", 1) == 1
+    p.set("folder", max_files=0)
+    p.set("group", max_upload_bytes=300_000, names="*.csv")
+    assert p.puts(six, "/s/{}.exe", 1) == p.puts(six, "/s/{}.csv", 300_001) == 0
+    assert p.puts(six, "/s/{}.csv", 300_000) == 6
+    assert len(json.loads(p.cluster.run("folder", "show", p.name, "-o", "json").stdout)["grants"]) == 1
+    assert p.ask("GET", f"folders/{p.name}", "n3")["files"] == 11
+
+
+def test_a_file_that_was_just_synced_moves_to_a_folder(p):
+    p.cluster.run("user", "key", "add", p.name, p.cluster.about["users"][0]["key"] + ".pub")
+    p.cluster.sftp("n1", f"put -f {__file__} a\nrename a /s/a\n", user=p.name)
+    assert p.ask("GET", f"folders/{p.name}")["files"] == 1
+
+
+@pytest.mark.parametrize("fault", ["leader", "partition"])
+def test_limits_hold_while_the_leader_changes_or_is_cut_off(p, fault):
+    p.set("group", max_sessions=8)
+    p.set("folder", quota_bytes=2500, max_files=2)
+    six, leader = p.rush(), p.cluster.leader()
+    other = next(name for name in p.cluster.names if name != leader)
+    if fault == "partition":
+        p.cluster.settle()  # a drill is refused while a member is suspect
+        p.ask("POST", f"members/{leader}/fault", leader, kind="partition", seconds=2)
+        wait_for("the partition", lambda: " drill: " in (p.cluster.folder / f"{leader}.log").read_text())
+    harm = [] if fault == "partition" else [
+        asyncio.to_thread(p.cluster.run, "member", "transfer-leader", other, check=False)]
+
+    async def put(number, connection):
+        async with (await connection.start_sftp_client()).open(f"/s/{number}", "wb") as file:
+            await file.write(bytes(1000))
+        return "put"
+
+    done = p.at_once([*harm, *(put(*one) for one in enumerate(six)), *map(p.connect, p.cluster.names * 2)])
+    p.leave()
+    p.cluster.settle()
+    assert done.count("put") <= p.ask("GET", f"folders/{p.name}", other)["files"] <= 2
+    live = most = 0
+    for record in sorted((one for user in p.users for one in p.cluster.audit("--user", user, node=other)),
+                         key=lambda one: one["index"]):
+        live += (record["kind"] == "login") - (record["kind"] in ("logout", "session_expired", "session_killed"))
+        most = max(most, live)
+    assert 6 <= most <= 8
+
+
+@pytest.mark.timed
+@pytest.mark.timings(PATIENT_LOGIN)
+def test_whose_session_died_with_its_node_gets_in_at_the_first_attempt(p):
+    dead, alive = sorted(set(p.cluster.names) - {p.cluster.leader()})
+    p.set("user", max_sessions=1)
+    assert p.rush([p.name], [dead]) and [one["member"] for one in p.sessions()] == [dead]
+    p.cluster.kill(dead)
+    assert p.rush([p.name], [alive])
+
+
+@pytest.mark.timed
+@pytest.mark.timings(PATIENT_LOGIN)
+@pytest.mark.parametrize("is_at_same_node", [True, False], ids=["where it was served", "at the third node"])
+def test_so_does_one_whose_session_was_relayed_by_a_node_that_fell_silent(p, is_at_same_node):
+    leader = p.cluster.leader()
+    relay, serving = sorted(set(p.cluster.names) - {leader})
+    p.cluster.pin(relay, serving)
+    assert p.rush([p.name], [relay]) and [one["member"] for one in p.sessions()] == [serving]
+    p.set("user", max_sessions=1)
+    os.kill(p.cluster.pid(relay), signal.SIGSTOP)  # as after a power cut, no connection is closed
+    try:
+        assert p.rush([p.name], [serving if is_at_same_node else leader])
+    finally:
+        os.kill(p.cluster.pid(relay), signal.SIGCONT)
+
+
+@pytest.mark.timings({"node.auth.session_policy.LOOK_EVERY_S": 0.2})
+def test_sessions_end_and_none_begins_where_or_when_it_may_not(p):
+    later = f"{datetime.now(UTC) + timedelta(days=3):%a} 0-24 Europe/Berlin"
+    for kind, field, shut, lifted in (("group", "networks", "127.0.0.9", "127.*"), ("group", "hours", later, "0-24"),
+                                      ("group", "protocols", "https", "default"),
+                                      ("user", "expires", "2020-01-01", "never"), ("user", "enabled", False, True)):
+        three = p.rush([p.name])
+        p.set(kind, **{field: shut, "note": field})
+        assert len(p.at_once([one.wait_closed() for one in three])) == 3 and not p.rush([p.name])
+        p.set(kind, **{field: lifted})
+
+
+def test_guesses_at_all_nodes_add_up_to_a_ban(p):
+    p.ask("POST", "apply", document={"options": {"guess.always": "127.0.0.1", "guess.ban_after": "3"}})
+    p.cluster.settle()
+    guesser = {"users": [p.name], "source": "127.0.20.1"}
+    for name in p.cluster.names * 2:
+        host, port = p.cluster.node(name)["sftp"].rsplit(":", 1)
+        assert p.at_once([asyncssh.get_server_host_key(host, int(port), local_addr=(guesser["source"], 0))])
+    assert len(p.rush(**guesser)) == 3, "probes are no attempts"
+    assert not p.rush(password="wrong", **guesser)
+    bans = wait_for("the ban", lambda: p.ask("GET", "bans")["bans"])
+    p.cluster.settle()
+    assert not p.rush(**guesser) and p.ask("GET", "bans", "n2")["bans"] == bans and len(p.sessions()) == 3
+    assert len(p.rush([p.name], source="127.0.20.2")) == 3, "the user is not locked out"
+    assert p.name in p.cluster.run("ban", "attempts").stdout.decode()
+
+
+@pytest.mark.parametrize(("method", "answers"), [
+    ("password", [PASSWORD, PASSWORD, "short", "short", PASSWORD, "a better one", "a better one"]),
+    ("keyboard-interactive", [PASSWORD, "one of two", "two of two", PASSWORD, PASSWORD, *["a better one"] * 2])])
+def test_openssh_is_asked_for_a_new_password(p, tmp_path, method, answers):
+    p.cluster.run("config", "set", "password.min_length", "10")
+    p.cluster.run("user", "set", p.name, "--must-change-password")
+    assert not p.rush([p.name], ["n1"]), "a client that cannot ask"
+    (typed := tmp_path / "typed").write_text("".join(f"{answer}\n" for answer in answers))
+    (askpass := tmp_path / "askpass").write_text(f"#!/bin/sh\nhead -n1 {typed}; sed -i 1d {typed}\n")
+    askpass.chmod(0o700)
+    sftp, *rest = p.cluster.sftp_command("n2", "-o", f"PreferredAuthentications={method}", user=p.name)
+    subprocess.run([sftp, "-o", "BatchMode=no", *rest], input=b"ls /s\n", check=True, timeout=60,
+                   env={**os.environ, "SSH_ASKPASS": str(askpass), "SSH_ASKPASS_REQUIRE": "force"})
+    assert not typed.read_text() and not p.rush([p.name]) and len(p.rush([p.name], password="a better one")) == 3

@@ -1,0 +1,72 @@
+"""`raftmft bench` measures a running cluster with real sessions, and leaves it as it was."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+from tests.support.cluster.harness import Cluster
+from tests.support.cluster.templates import ForkedCluster
+
+WORDS = "bench", "--sessions", "4", "--sizes", "4k:8,3m:1", "--duration", "3s", "-o", "json"
+
+
+def names(cluster: Cluster) -> bytes:
+    return cluster.sftp(cluster.names[0], "ls -a\n").stdout
+
+
+def accounts(cluster: Cluster) -> list[dict]:
+    """Without their logins, and without their sessions, which end a moment after their clients."""
+    return [user | dict.fromkeys(("sessions", "last_login", "last_address"))
+            for user in json.loads(cluster.run("user", "list", "-o", "json").stdout)]
+
+
+def test_a_running_cluster_is_measured_and_left_as_it_was(cluster: ForkedCluster, tmp_path: Path) -> None:
+    cluster.unpin()
+    demo, before = cluster.about["users"][0], names(cluster)
+    users = accounts(cluster)
+    results = []
+    for number, more in enumerate(((), ("--user", "demo", "--key", demo["key"], "--cipher", "aes256-ctr"))):
+        found = json.loads(cluster.run(*WORDS, *more).stdout)
+        results.append(tmp_path / f"{number}.json")
+        results[-1].write_text(json.dumps(found))
+        assert not found["errors"] and found["seconds"] >= 3
+        assert found["puts_s"] > 0 < found["gets_s"] and found["up_mb_s"] > 0 < found["down_mb_s"]
+        assert sum(row["sessions"] for row in found["members"]) == 4
+        assert {row["name"] for row in found["members"]} <= {*cluster.names}
+        assert {"login", "open to write", "write", "close", "open to read", "read"} <= found["latency_ms"].keys()
+        assert len(found["each_second_mb"]) == 3
+        used = {(row["member"], row["kind"]): row["utilization"] for row in found["usage"]}
+        assert all(used[name, "node"] > 0 and (name, "worker") in used for name in cluster.names)
+        assert found["busiest_process"]["cpu_ms_per_file"] > 0 and found["bottleneck"]["kind"] != "unknown"
+    assert names(cluster) == before
+    assert accounts(cluster) == users
+    rows = json.loads(cluster.run("bench", "--compare", *map(str, results), "-o", "json").stdout)
+    assert rows[0]["name"] == "MB/s up" and rows[0]["ratio"] == round(rows[0]["b"] / rows[0]["a"], 2)
+    assert b"B/A" in cluster.run("bench", "--compare", *map(str, results)).stdout
+    assert "busiest process, CPU ms/file" in [row["name"] for row in rows]
+    added = ("usage", "busiest_process", "bottleneck", "unfinished", "sessions_at_start")
+    results[0].write_text(json.dumps({key: value for key, value in found.items() if key not in added}))
+    assert b"uploads/s" in cluster.run("bench", "--compare", *map(str, results)).stdout, "a result of version 0.2.0"
+
+
+def test_unfinished_uploads_are_aborted_and_leave_nothing(lone: Cluster) -> None:
+    """A run that waited for these files would not end within the test's time."""
+    before, key = names(lone), lone.about["users"][0]["key"]
+    report = lone.run("bench", "--sessions", "2", "--sizes", "1t", "--duration", "2s", "--user", "demo", "--key", key)
+    lines = report.stdout.decode().splitlines()
+    assert float(lines[0].split()[0]) > 0 and " 0.0 uploads/s" in lines[0]
+    assert lines[1].startswith("2 unfinished transfers")
+    assert lines[-2].startswith("Busiest process: ") and lines[-1].startswith("Bottleneck: ")
+    assert names(lone) == before
+    assert lone.status()["partial_bytes"] == 0
+
+
+def test_what_cannot_be_measured_gets_one_line(lone: Cluster, tmp_path: Path) -> None:
+    (tmp_path / "a").write_text("{}")
+    for words, said in {("--user", "demo"): b"--user and --key together",
+                        ("--compare", str(tmp_path / "a"), str(tmp_path / "a")): b"is not a result of raftmft bench",
+                        ("--sizes", "4k:x"): b"is not a valid weight",
+                        ("--cipher", "rot13"): b"rot13"}.items():
+        done = lone.run("bench", *words, check=False)
+        assert done.returncode in (1, 2) and said in done.stderr and done.stderr.count(b"\n") == 1, done.stderr

@@ -1,0 +1,147 @@
+"""Partner workflows through three nodes: each file is delivered once, and each client hears the truth."""
+
+import asyncio
+import hashlib
+import json
+import os
+import struct
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import pytest
+
+from raftmft.files.attrs import FileAttrs
+from raftmft.protocols.ssh.sftp import packets as p
+from tests.e2e.clients.test_interrupted_uploads import connect
+from tests.support.cluster.harness import wait_for
+from tests.support.worker.raw_client import RESUME, Status, s
+
+pytestmark = pytest.mark.timings({"features.rules.delivery.LOOK_EVERY_S": 0.1, "core.rules.uploads.PROVISIONAL_MS": 100,
+                                  "core.rules.actions.tombstones.GRACE_MS": 600_000})
+
+
+def folder(cluster, name, rights="all"):
+    """A folder that demo sees at /NAME."""
+    cluster.run("folder", "add", name)
+    cluster.run("folder", "grant", name, "--user", "demo", "--at", f"/{name}", "--rights", rights)
+
+
+def events(cluster, rule, *states):
+    """The rule's events, oldest first, once they are in these states."""
+    def look():
+        found = json.loads(cluster.run("event", "list", "--rule", rule, "-o", "json").stdout)[::-1]
+        return [one["state"] for one in found] == list(states) and found
+    return wait_for(f"events of {rule} that are {states}", look)
+
+
+def contents(cluster, directory):
+    async def read():
+        sftp = await connect(cluster, "n3")
+        found = {name.decode(): await sftp.read_all(f"{directory}/{name.decode()}")
+                 for name in await sftp.names(directory)}
+        await sftp.close()
+        return found
+    return asyncio.run(read())
+
+
+def push_to_itself(cluster, to):
+    """The action, and the host that must be allowed for it."""
+    server = cluster.node("n2")["sftp"]
+    return (f"push server={server} user=demo key=@{cluster.about['users'][0]['key']} "
+            f"host_key=@{cluster.about['known_hosts']} to={to}"), server
+
+
+def test_a_sender_finishes_its_uploads_although_a_rule_moves_them(shared_cluster):
+    cluster = shared_cluster
+    folder(cluster, "box", "drop-box,overwrite")
+    folder(cluster, "work")
+    cluster.run("rule", "add", "take", "--on", "upload", "--folder", "box", "--do", "move to=/:work/ exists=number")
+    cluster.settle()
+
+    async def send():
+        sftp, other = await connect(cluster, "n1"), await connect(cluster, "n2")
+        for number in range(5):
+            await sftp.put("box/a.csv", b"%d" % number)
+        await sftp.put("box/b.csv.TMP", b"renamed")
+        await sftp.rename("box/b.csv.TMP", "box/b.csv")
+        await asyncio.to_thread(events, cluster, "take", *["done"] * 6)
+        await other.setstat("box/b.csv", FileAttrs(size=7, mode=0o600, atime=10**9, mtime=10**9))
+        assert [(attrs.size, attrs.mtime) for attrs in (await sftp.stat("box/b.csv"), await sftp.stat("work/b.csv"))
+                ] == [(7, 10**9)] * 2
+        reply = await other.extended("check-file-name", s("box/b.csv"), s("sha256"), struct.pack(">QQI", 0, 0, 0))
+        assert reply.endswith(hashlib.sha256(b"renamed").digest())
+        with pytest.raises(Status, match="Permission denied"):
+            await sftp.read_all("box/b.csv")
+        handle = await sftp.open_file("box/b.csv", RESUME)
+        with pytest.raises(Status, match="already delivered"):
+            await sftp.write(handle, 7, b" and more")
+        await sftp.put("box/b.fin", b"")
+        for each in (sftp, other):
+            await each.close()
+
+    asyncio.run(send())
+    events(cluster, "take", *["done"] * 7)
+    numbered = {f"a-{number}.csv": b"%d" % number for number in (1, 2, 3, 4)}
+    assert contents(cluster, "work") == {"a.csv": b"0", **numbered, "b.csv": b"renamed", "b.fin": b""}
+
+
+def test_a_file_is_deleted_only_after_a_complete_download(shared_cluster, tmp_path):
+    cluster, data = shared_cluster, os.urandom(60_000)
+    folder(cluster, "out")
+    cluster.run("rule", "add", "fetched", "--on", "download", "--folder", "out", "--do", "delete")
+    cluster.settle()
+
+    def outcomes():
+        return [record["outcome"] for record in cluster.audit("--kind", "read_end", "--path", "/out/report")]
+
+    async def fail_twice():
+        sftp = await connect(cluster, "n1")
+        await sftp.put("out/report", data)
+        handle = await sftp.open_file("out/report", p.FXF_READ)
+        for _ in range(2):
+            await sftp.read(handle, 0, 30_000)
+        await sftp.close_handle(handle)
+        assert await sftp.read(await sftp.open_file("out/report", p.FXF_READ), 0, 60_000) == data
+        sftp.connection.abort()
+
+    asyncio.run(fail_twice())
+    wait_for("both ends", lambda: outcomes() == ["incomplete", "connection lost"])
+    (local := tmp_path / "report").write_bytes(data[:40_000])
+    cluster.sftp("n2", f"reget out/report {local}\n")
+    events(cluster, "fetched", "done")
+    assert local.read_bytes() == data and outcomes()[2:] == ["ok"] and contents(cluster, "out") == {}
+
+
+def test_the_encrypted_file_is_pushed_into_a_drop_box_and_inspected_once_it_is_decrypted(shared_cluster, gpg, tmp_path):
+    class Inspector(BaseHTTPRequestHandler):
+        def do_POST(self):
+            self.send_response(422 if b"bad" in self.rfile.read(int(self.headers["content-length"])) else 204)
+            self.end_headers()
+
+    cluster = shared_cluster
+    for name, rights in (("outgoing", "all"), ("partner", "drop-box"), ("clear", "all")):
+        folder(cluster, name, rights)
+    for name, data in (("public", gpg("-a --export")), ("private", gpg("-a --export-secret-keys")), ("good", b"1;2\n"),
+                       ("bad", b"bad\n")):
+        (tmp_path / name).write_bytes(data)
+    push, server = push_to_itself(cluster, "/partner/")
+    with ThreadingHTTPServer(("127.0.0.1", 0), Inspector) as inspector:
+        threading.Thread(target=inspector.serve_forever, args=(0.05,), daemon=True).start()
+        try:
+            cluster.run("config", "set", "rules.allowed_hosts", f"{server},127.0.0.1:{inspector.server_port}")
+            cluster.run("rule", "add", "send", "--on", "upload", "--folder", "outgoing", "--do",
+                        f"encrypt key=@{tmp_path}/public", "--do", push, "--do", "delete file=result", "--do", "delete")
+            cluster.run("rule", "add", "open", "--on", "upload", "--folder", "partner", "--do",
+                        f"decrypt key=@{tmp_path}/private to=/:clear/{{{{stem}}}}", "--do", "delete")
+            cluster.run("rule", "add", "scan", "--on", "inspect", "--folder", "clear", "--do",
+                        f"http url=http://127.0.0.1:{inspector.server_port}/")
+            cluster.settle()
+            cluster.sftp("n1", f"lcd {tmp_path}\nput bad outgoing/\nput good outgoing/\n")
+            sent, refused = events(cluster, "send", "done", "done")[0], events(cluster, "open", "failed", "done")[0]
+        finally:
+            inspector.shutdown()
+    assert refused["facts"]["name"] == "bad.pgp" and "the file is refused" in refused["error"]
+    assert (contents(cluster, "outgoing"), contents(cluster, "clear")) == ({}, {"good": b"1;2\n"})
+    tried = cluster.run("rule", "test", "send", "--event", str(sent["id"])).stdout.decode()
+    assert "2. push /:outgoing/bad.pgp to /partner/bad.pgp" in tried and "4. delete /:outgoing/bad\n" in tried
+    assert cluster.run("rule", "show", "send").stdout.count(b"gets the result of step 1") == 2

@@ -1,0 +1,202 @@
+"""Backups to targets while nodes, targets and objects fail. No snapshot is called good unless it is."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shutil
+from pathlib import Path
+
+import pytest
+
+from tests.support.cluster.harness import wait_for
+from tests.support.cluster.injection import FAST_SWEEP
+from tests.support.repository.proxy import FULL, SLOW_DOWN, STALL
+from tests.support.repository.servers import private_file
+
+MIB = 1 << 20
+pytestmark = pytest.mark.timings({**FAST_SWEEP, "features.backup.batches.BATCH_BYTES": MIB,
+                                  "features.backup.run.ROUND_PAUSE_S": 0.05, "features.backup.run.LONGEST_REST_S": 0.1})
+
+
+class Backups:
+    """The target "t" of a cluster."""
+
+    def __init__(self, cluster, folder: Path) -> None:
+        self.cluster, self.folder, self.node, self.where = cluster, folder, "n1", ()
+        self.passphrase = private_file(folder / "pass", "correct horse battery\n")
+
+    def add(self, target, *options):
+        self.where = (*target.arguments, "--passphrase-file", str(self.passphrase))
+        self.cluster.run("config", "set", "rules.allowed_hosts", target.address)
+        return self.json("target", "add", "t", *self.where, *options)
+
+    def add_directory(self, *options) -> Path:
+        (directory := self.folder / "target").mkdir()
+        self.where = (str(directory), "--passphrase-file", str(self.passphrase))
+        self.json("target", "add", "t", *self.where, *options)
+        return directory
+
+    def json(self, *words):
+        return json.loads(self.cluster.run("backup", *words, "-o", "json", node=self.node).stdout)
+
+    def error(self, *words) -> str:
+        done = self.cluster.run("backup", *words, check=False, node=self.node)
+        assert done.returncode == 1 and len(done.stderr.splitlines()) == 1, done
+        return done.stderr.decode()
+
+    def target(self):
+        return self.json("target", "list")["targets"][0]
+
+    def states(self) -> list[str]:
+        return [snapshot["state"] for snapshot in self.json("list", "t")["snapshots"]]
+
+    def ended(self):
+        return wait_for("the job's end", lambda: (job := self.json("jobs", "t")["jobs"][-1])["ended"] and job, 120)
+
+    def put(self, name: str, size: int) -> bytes:
+        (self.folder / name).write_bytes(data := os.urandom(size))
+        self.cluster.sftp(self.node, f"put {self.folder / name} {name}\n")
+        return data
+
+    def extracted(self) -> dict[str, bytes]:
+        shutil.rmtree(out := self.folder / "out", ignore_errors=True)
+        self.cluster.run("backup", "extract", *self.where, "--to", str(out))
+        return {path.name: path.read_bytes() for path in out.rglob("*") if path.is_file()}
+
+
+def pack_puts(proxy) -> int:
+    return sum(request.method == "PUT" and "/packs/" in request.path for request in proxy.requests)
+
+
+@pytest.mark.timings({"features.backup.batches.BATCHES_AT_ONCE": 1})
+def test_a_run_keeps_deleted_content_from_the_sweep_and_survives_any_node(cluster, s3_proxy, tmp_path):
+    backups = Backups(cluster, tmp_path)
+    backups.add(s3_proxy.target(locked=True), "--append-only")
+    s3_proxy.page_size = 3
+    doomed = backups.put("doomed", 12 * MIB)
+
+    s3_proxy.inject(STALL, method="PUT", path="/packs/")
+    backups.json("run", "t", "--no-wait")
+    wait_for("a pack from each member", lambda: pack_puts(s3_proxy) >= 3)
+    assert backups.target()["job"]["progress"] == {"phase": "sending content", "done": 0, "total": 12 * MIB,
+                                                   "unit": "bytes"}
+    logs = {name: cluster.folder / f"{name}.log" for name in cluster.names}
+    seen = {name: log.stat().st_size for name, log in logs.items()}
+    backups.put("garbage", 3 * MIB)
+    cluster.sftp("n1", "rm doomed\nrm garbage\n")
+    for name, log in logs.items():
+        wait_for("a sweep", lambda name=name, log=log: b"garbage collection:" in log.read_bytes()[seen[name]:])
+    s3_proxy.heal()
+    job = backups.ended()
+    assert (job["state"], job["attempt"], sorted(job["result"]["members"])) == ("done", 1, cluster.names)
+    assert backups.extracted() == {"doomed": doomed}
+
+    kept, before = backups.put("kept", 16 * MIB), pack_puts(s3_proxy)
+    cluster.settle()
+    s3_proxy.inject(STALL, method="PUT", path="/packs/", after=5)
+    coordinator = backups.json("run", "t", "--no-wait")["member"]
+    wait_for("five packs and three stalled ones", lambda: pack_puts(s3_proxy) >= before + 8)
+    backups.node = next(name for name in cluster.names if name != coordinator)
+    cluster.kill(coordinator)
+    s3_proxy.heal()
+    wait_for("a leader", lambda: cluster.status(backups.node).get("leader") not in (None, coordinator))
+    job = backups.ended()
+    assert job["state"] == "done" and job["attempt"] > 1 and job["member"] != coordinator
+    assert job["result"]["sent_chunks"] <= 11
+    assert backups.extracted() == {"kept": kept}
+    assert backups.states() == ["good", "good"]
+    assert "append-only" in backups.error("prune", "t")
+    assert not [request for request in s3_proxy.requests if request.method == "DELETE"]
+    assert sum("backup run t" in record["target"] and "succeeded: snapshot" in record["target"]
+               for record in cluster.audit("--kind", "admin", node=backups.node)) == 2
+
+
+def test_a_failing_bucket_fails_the_run_and_the_next_one_resumes(lone, s3_proxy, tmp_path):
+    backups, target = Backups(lone, tmp_path), s3_proxy.target()
+    assert "loopback address" in backups.error("target", "add", "t", *target.arguments, "--passphrase-file",
+                                               str(backups.passphrase))
+    assert not s3_proxy.requests
+    backups.add(target)
+    data = backups.put("data", 6 * MIB)
+    for fault, words in ((FULL, "full"), (SLOW_DOWN, "503")):
+        s3_proxy.inject(fault, method="PUT", path="/packs/", after=2)
+        assert words in backups.error("run", "t")
+        assert backups.target()["last_good"] is None and words in backups.target()["error"]
+        s3_proxy.heal()
+    s3_proxy.inject(SLOW_DOWN, times=2)
+    assert backups.json("run", "t")["result"]["sent_chunks"] < 6
+    assert backups.states() == ["good"] and backups.target()["error"] == ""
+    assert backups.extracted() == {"data": data}
+
+
+@pytest.mark.promise(11)
+def test_damage_is_found_and_repaired_and_lost_content_is_never_good(lone, tmp_path):
+    backups = Backups(lone, tmp_path)
+    lone.store_plain()
+    directory = backups.add_directory("--keep-last", "1")
+    data = backups.put("secret-name", 3 * MIB)
+    first = backups.json("run", "t")["result"]["snapshot"]
+    stored = b"".join(path.read_bytes() for path in directory.rglob("*") if path.is_file())
+    assert b"secret-name" not in stored and data[:32] not in stored
+
+    flipped, truncated, missing = (path for path in directory.glob("packs/*/*") if path.stat().st_size > MIB)
+    damaged = bytearray(flipped.read_bytes())
+    damaged[MIB // 2] ^= 1
+    flipped.chmod(0o600)
+    flipped.write_bytes(damaged)
+    assert re.search(f"{flipped.name}.* is damaged.*{first}", backups.error("verify", "t", "--read-data", "100%"))
+    assert backups.states() == ["damaged"] and backups.target()["last_good"] is None
+    os.truncate(truncated, MIB // 2)
+    missing.unlink()
+    assert backups.json("run", "t")["result"]["sent_chunks"] == 3
+    assert backups.extracted() == {"secret-name": data}
+    # Whether an index still describes the truncated pack depends on the state's size. Without one, a prune keeps it.
+    for index in directory.glob("index/*"):
+        index.unlink()
+    assert backups.json("prune", "t", "--dry-run")["result"]["removed_snapshots"] == [first]
+    assert len(backups.states()) == 2
+    assert backups.json("prune", "t")["result"]["removed_snapshots"] == [first]
+    assert re.search(f"{truncated.name}.* is truncated.*no snapshot is affected", backups.error("verify", "t"))
+    backups.json("verify", "t", "--read-data", "100%")
+    good = backups.target()
+    assert backups.states() == ["good"] and good["error"] == ""
+
+    directory.rename(unmounted := tmp_path / "unmounted")
+    directory.mkdir()
+    assert "mounted" in backups.error("run", "t") and not os.listdir(directory)
+    backups.json("target", "set", "t", "--location", str(unmounted))
+
+    lost = backups.put("lost", MIB)
+    for segment, content in lone.segments("n1", Path.read_bytes):
+        if (offset := content.find(lost[:64])) >= 0:
+            with open(segment, "r+b") as file:
+                os.pwrite(file.fileno(), bytes(64), offset)
+    assert "is incomplete, because no member could supply 1 chunk" in backups.error("run", "t")
+    assert backups.states() == ["good", "incomplete"]
+    assert backups.target()["last_good"]["snapshot"] == good["last_good"]["snapshot"]
+
+
+@pytest.mark.timings({"features.backup.schedule.PRUNE_EVERY_MS": 0})
+def test_a_repository_has_one_passphrase_and_one_cluster(clusters, backup_sshd, tmp_path):
+    ours = Backups(clusters(1, name="ours"), tmp_path)
+    theirs = Backups(clusters(1, name="theirs", replicas=1), tmp_path)  # another template, with another cluster id
+    target = backup_sshd.target()
+    assert ours.add(target, "--schedule", "* * * * * *", "--keep-last", "1")["is_new"]
+    wait_for("a scheduled prune of a scheduled backup", lambda: any(
+        job["kind"] == "prune" and job["state"] == "done" and job["result"]["removed"]
+        for job in ours.json("jobs", "t")["jobs"]), 120)
+    ours.json("target", "set", "t", "--schedule", "off")
+    ours.ended()
+    assert "already uses this repository" in ours.error("target", "add", "again", *ours.where)
+
+    theirs.cluster.run("config", "set", "rules.allowed_hosts", target.address)
+    wrong = private_file(tmp_path / "wrong", "incorrect horse battery\n")
+    assert "passphrase" in theirs.error("target", "add", "t", *target.arguments, "--passphrase-file", str(wrong))
+    assert "belongs to another cluster" in theirs.error("target", "add", "t", *ours.where)
+    assert not theirs.add(target, "--take-over")["is_new"]
+    snapshots = theirs.states()
+    for job in ("run", "prune"):
+        assert "belongs to another cluster" in ours.error(job, "t")
+    assert theirs.states() == snapshots

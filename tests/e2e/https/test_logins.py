@@ -1,0 +1,87 @@
+"""Basic authentication, API keys and pooled sessions on a real cluster."""
+
+import json
+from contextlib import suppress
+
+import pytest
+
+from tests.support.clients.https import Session, connect, curl
+from tests.support.cluster.harness import wait_for
+
+KEYS, PASSWORD = "/api/api-keys", "pässwort-eins"
+
+
+@pytest.fixture(scope="module")
+def site(module_clusters):
+    cluster = module_clusters(3)
+    cluster.wait_upgraded()
+    cluster.run("config", "set", "guess.ban_after", "0")
+    return cluster
+
+
+def told(cluster, *words):
+    return json.loads(cluster.run(*words, "-o", "json").stdout)
+
+
+def add_user(cluster, name, *options):
+    cluster.run("user", "add", name, "--password-stdin", "--protocols", "all", *options, input=PASSWORD.encode())
+
+
+def test_a_revoked_credential_is_refused_by_the_next_request_on_every_node(site):
+    add_user(site, "jörg")
+    site.run("config", "set", "reads.mode", "leased")
+    by_password = [Session(site, node, ("jörg", PASSWORD)) for node in site.names]  # requests sends Latin-1
+    assert json.loads(curl(site, KEYS, auth=("jörg", PASSWORD)).stdout) == {"api_keys": []}
+    made = by_password[0].post(KEYS, json={"name": "<job>", "expires": "2099-01-01T00:00:00Z"})
+    assert made.status_code == 201, made.text
+    key = made.json()
+    by_key = [Session(site, node, ("jörg", key["key"])) for node in site.names]
+    bearer = {"authorization": f"Bearer {key['key']}"}
+    assert Session(site, auth=None).get("/api/me", headers=bearer).json()["user"] == "jörg"
+    for _ in range(5):
+        assert {client.get("/api/me").status_code for client in (*by_password, *by_key)} == {200}
+    assert len(site.audit("--kind", "login", "--user", "jörg")) < 15, "there were more than 30 requests"
+    assert by_key[0].get(KEYS).status_code == by_key[0].post(KEYS, json={"name": "more"}).status_code == 403
+    for body, status in (({"name": "<job>"}, 409), ({"name": ""}, 400), ({"name": "a", "expires": "soon"}, 400)):
+        assert by_password[0].post(KEYS, json=body).status_code == status
+    listed, = told(site, "user", "api-key", "list", "jörg")
+    assert listed.pop("by") == "user jörg" and listed["last_used"]
+    assert by_password[1].get(KEYS).json() == {"api_keys": [listed]}
+
+    assert by_password[2].delete(f"{KEYS}/{key['id']}").status_code == 204
+    assert [client.get("/api/me").status_code for client in by_key] == [401] * 3
+    site.run("user", "set", "jörg", "--password-stdin", input=b"another-password")
+    refusals = [client.get("/api/me") for client in by_password]
+    assert [refusal.status_code for refusal in refusals] == [401] * 3
+    assert refusals[0].headers["www-authenticate"].startswith("Basic ")
+    assert "Basic" not in by_password[0].get(KEYS, headers={"x-raftmft-client": "1"}).headers["www-authenticate"]
+    assert not told(site, "user", "show", "jörg")["sessions"]
+    wait_for("the refusals are audited", lambda: site.audit("--kind", "login_refused", "--user", "jörg"))
+    assert key["key"][-43:] not in json.dumps(site.audit())
+
+
+def test_one_client_is_one_session_and_gives_way_when_it_is_idle(site):
+    add_user(site, "solo", "--max-sessions", "1", "--key", site.about["users"][0]["key"] + ".pub")
+    key = told(site, "user", "api-key", "create", "solo", "job", "--expires", "30d")
+    clients = [Session(site, node, ("solo", key["key"])) for node in site.names]
+    assert [client.get("/api/me").status_code for client in clients] == [200] * 3
+    site.sftp("n1", "ls\n", user="solo")
+    wait_for("the SFTP session has ended", lambda: clients[0].get("/api/me").status_code == 200)
+    assert b"Ends 1 session" in site.run("user", "api-key", "revoke", "solo", str(key["id"])).stderr
+    assert clients[0].get("/api/me").status_code == 401
+
+
+def test_revoking_a_key_interrupts_its_upload_which_no_other_request_has_seen(site):
+    add_user(site, "sender")
+    key = told(site, "user", "api-key", "create", "sender", "job")
+    client = Session(site, auth=("sender", key["key"]))
+    with connect(site) as upload:
+        upload.sendall(f"PUT /files/a HTTP/1.1\r\nhost: h\r\nauthorization: Bearer {key['key']}\r\n"
+                       f"content-length: {4 << 20}\r\n\r\n".encode() + bytes(2 << 20))
+        wait_for("the upload has begun", lambda: site.audit("--kind", "open", "--user", "sender"))
+        assert client.get("/files/a").status_code == 404 and client.get("/files/").json()["entries"] == []
+        site.run("user", "api-key", "revoke", "sender", str(key["id"]))
+        with suppress(OSError):
+            assert not upload.recv(1)
+    assert client.get("/files/").status_code == 401
+    assert Session(site, auth=("sender", PASSWORD)).get("/files/a").status_code == 404

@@ -1,0 +1,164 @@
+"""Share links and request links on a real cluster, as curl and a script use them."""
+
+from __future__ import annotations
+
+import base64
+import email
+import io
+import json
+import os
+import queue
+import re
+import zipfile
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+from aiosmtpd.controller import Controller
+
+from tests.support.accounts.slapd import free_port
+from tests.support.clients.https import TIMEOUT_S, Session, curl
+
+CONTENT = os.urandom(300_000)
+
+
+@pytest.fixture(scope="module")
+def nodes(module_clusters):
+    """Several nodes, because counts and proofs must hold across them."""
+    return module_clusters(3)
+
+
+@pytest.fixture(scope="module")
+def owner(nodes):
+    with Session(nodes, "n1") as session:
+        for name in ("out/a.bin", "out/sub/b.bin", "in/taken.txt", "secret"):
+            assert session.put(f"/files/{name}?parents", data=CONTENT).status_code == 201
+        yield session
+
+
+@pytest.fixture
+def visitor(nodes):
+    with Session(nodes, "n2", auth=None) as session:
+        yield session
+
+
+@pytest.fixture
+def mailbox(nodes):
+    """The queue of a real mail server, through which the cluster sends codes."""
+    received = queue.Queue()
+
+    class Handler:
+        async def handle_DATA(self, _server, _session, envelope):
+            received.put((envelope.rcpt_tos, email.message_from_bytes(envelope.content).get_payload()))
+            return "250 OK"
+
+    server = Controller(Handler(), "127.0.0.1", free_port(), server_hostname="post", ready_timeout=TIMEOUT_S)
+    server.start()
+    address = f"127.0.0.1:{server.port}"
+    nodes.run("config", "set", "rules.allowed_hosts", address)
+    nodes.run("rule", "add", "codes", "--on", "link-used", "--disabled", "--do",
+             f"mail server={address} tls=no from=files@example.org to=ops@example.org")
+    yield received
+    server.stop()
+
+
+def create(owner, path, **terms):
+    """Returns the path of a new link's URL, and its id."""
+    answer = owner.post("/api/links", json={"path": path, **terms})
+    assert answer.status_code == 201, answer.text
+    return f"/s/{answer.json()['token']}", answer.json()["id"]
+
+
+def listed(cluster, *words):
+    return json.loads(cluster.run(*words, "-o", "json").stdout)
+
+
+def test_the_count_is_exact_on_all_nodes_and_revocation_is_immediate(nodes, owner, visitor):
+    link, number = create(owner, "/out/a.bin", max_downloads=4, password="sesame")
+    assert visitor.get(link).status_code == 200 and visitor.get(f"{link}/info").json() == {
+        "locked": True, "needs_password": True, "needs_code": False}
+    assert [visitor.get(f"{link}/files", auth=auth).status_code for auth in (None, ("", "guess"))] == [401, 401]
+    curl(nodes, f"{link}/files", "--head", auth=("", "sesame"))  # is not counted
+    halves = [curl(nodes, f"{link}/files/a.bin", "--range", part, node=node, auth=("", "sesame")).stdout
+              for node, part in (("n1", "0-99999"), ("n2", "100000-"))]
+    assert b"".join(halves) == CONTENT
+
+    def download(node):
+        with Session(nodes, node, auth=("", "sesame")) as session:
+            answer = session.get(f"{link}/files")
+            return answer.status_code, answer.content == CONTENT
+
+    with ThreadPoolExecutor(9) as pool:
+        assert sorted(pool.map(download, ["n1", "n2", "n3"] * 3)) == [(200, True)] * 3 + [(410, False)] * 6
+    assert listed(nodes, "link", "show", str(number))["downloads"] == 4
+
+    link, number = create(owner, "/out")
+    assert [entry["href"] for entry in visitor.get(f"{link}/files/").json()["entries"]] == [
+        f"{link}/files/a.bin", f"{link}/files/sub"]
+    nodes.sftp("n1", "ln -s ../secret out/way\n")
+    assert visitor.get(f"{link}/files/way").status_code == 404
+    assert visitor.put(f"{link}/files/new", data=b"x").status_code == 403
+    with zipfile.ZipFile(io.BytesIO(visitor.get(f"{link}/zip?dir=/").content)) as archive:
+        assert archive.read("sub/b.bin") == CONTENT and "way" not in archive.namelist()
+    assert {one["id"]: one["downloads"] for one in listed(nodes, "link", "list")}[number] == 1
+    nodes.run("link", "revoke", str(number), "--yes")
+    revoked, unknown = (visitor.get(f"{one}/files/a.bin") for one in (link, f"/s/{'0' * 48}"))
+    assert (revoked.status_code, revoked.text) == (404, unknown.text)
+
+
+def test_visitors_at_one_address_are_told_apart_on_every_node(nodes, owner, visitor):
+    (link, _), (request, _) = create(owner, "/out/a.bin", max_downloads=2), create(owner, "/in", kind="request")
+    assert "cannot be reached" in owner.get("/api/links").json()["links"][-1]["warnings"][0]
+    metadata = ",".join(f"{key} {base64.b64encode(b'x' * 16).decode()}" for key in ("filename", "idempotency_key"))
+    tus = {"tus-resumable": "1.0.0", "upload-length": "1", "upload-metadata": metadata}
+    with Session(nodes, "n2", auth=None) as neighbor:
+        for browser in (visitor, neighbor):
+            browser.get(link)
+            browser.get(request)
+        assert neighbor.get(f"{link}/files", headers={"sec-purpose": "prefetch;prerender"}).status_code == 403
+        assert visitor.get(f"{link}/files", headers={"range": "bytes=0-0"}).status_code == 206
+        curl(nodes, f"{link}/files", "--range", "0-0", node="n1", auth=("", ""))
+        assert neighbor.get(f"{link}/files").status_code == 410 and visitor.get(f"{link}/info").json()["may_repeat"]
+        assert visitor.get(f"{nodes.https_url('n3')}{link}/files").content == CONTENT
+        assert curl(nodes, f"{link}/files", node="n3", auth=("", "")).stdout == CONTENT
+        first, again, other = (browser.post(f"{request}/uploads", headers=tus).headers["location"]
+                               for browser in (visitor, visitor, neighbor))
+        assert first == again != other
+
+
+def test_a_code_unlocks_a_request_link_on_every_node(nodes, owner, visitor, mailbox):
+    terms = {"kind": "request", "emails": ["Eve@example.org"]}
+    assert owner.post("/api/links", json={"path": "/in", **terms}).status_code == 409
+    nodes.run("config", "set", "links.mail_rule", "codes")
+    link, number = create(owner, "/in", **terms)
+    assert visitor.put(f"{link}/files/x", data=b"x").status_code == 401
+    for address in ("other@example.org", "eve@example.org", "eve@example.org"):
+        assert visitor.post(f"{link}/code", json={"email": address}).status_code == 204
+    recipients, text = mailbox.get(timeout=TIMEOUT_S)
+    unlocking = {"email": "eve@example.org", "code": re.search(r"\d{8}", text)[0]}
+    first = nodes.https_url("n1") + link
+    assert recipients == ["eve@example.org"]
+    assert [visitor.post(f"{first}/unlock", json=unlocking).status_code for _ in range(2)] == [204, 403]
+
+    proof = {"cookie": f"__Secure-raftmft-link={visitor.cookies['__Secure-raftmft-link']}"}
+    other, _ = create(owner, "/in", **terms)
+    assert visitor.get(f"{other}/info", headers=proof).json()["locked"]
+    stored = visitor.put(f"{link}/files/taken.txt", data=b"by PUT", headers={"if-none-match": "*"})
+    assert (stored.status_code, stored.json()) == (201, {"name": "taken.txt", "pending": False})
+    tus = {"tus-resumable": "1.0.0", "content-type": "application/offset+octet-stream"}
+    upload = visitor.post(f"{link}/uploads", data=b"by ", headers={
+        **tus, "upload-length": "6", "upload-metadata": f"filename {base64.b64encode(b'taken.txt').decode()}"})
+    assert visitor.post(f"{link}/files/", files={"file": ("taken.txt", CONTENT)}).status_code == 201
+    assert visitor.patch(nodes.https_url("n1") + upload.headers["location"], data=b"tus",
+                         headers={**tus, "upload-offset": "3"}).status_code == 204
+    assert [owner.get(f"/files/in/taken{ending}.txt").content for ending in ("", " (2)", " (3)", " (4)")] == [
+        CONTENT, b"by PUT", b"by tus", CONTENT]
+    assert visitor.get(f"{link}/files/").status_code == 403
+    assert visitor.put(f"{link}/files/x", data=b"x", headers={"origin": "https://example.org"}).status_code == 403
+
+    transfers = listed(nodes, "transfer", "list", "--kind", "upload", "--name", "taken*")["transfers"]
+    assert [one["link"] for one in transfers] == [number] * 3 + [None]
+    audit = nodes.run("audit", "query", "-o", "json").stdout
+    assert f"ok: link {number} upload by eve@example.org".encode() in audit and mailbox.empty()
+    logs = b"".join(log.read_bytes() for log in Path(nodes.node("n1")["data_dir"]).parent.rglob("*.log"))
+    assert logs and not any(secret.encode() in audit + logs for secret in (link[3:], unlocking["code"], "sesame"))

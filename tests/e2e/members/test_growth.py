@@ -1,0 +1,175 @@
+"""A cluster of one grows to two, three, five while a client writes, and shrinks again: no gap, no failure, no loss."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import threading
+import time
+from itertools import pairwise
+from statistics import median
+
+import asyncssh
+import pytest
+
+from raftmft.cli.main import REMOVED
+from tests.support import tiers
+from tests.support.cluster.harness import wait_for
+from tests.support.cluster.hosts import Host, Hosts, port_options
+
+GAP_S, GAP_WRITES, FAILOVER_S = 1.0, 50, 3.0
+"""The longest time without a success that growth may cost. On a crowded machine it is that of so many ordinary writes,
+but never more than a leader's death may cost.
+"""
+PAUSE_S = tiers.scaled(0.03, 0)
+"""Between two files. A writer without a pause takes a whole processor from the other tests."""
+PASSWORD = "a password for this test only"
+
+
+class Writer:
+    """One session that publishes small files, one after another, until told to stop."""
+
+    def __init__(self, port: int) -> None:
+        self._port = port
+        self._stop = threading.Event()
+        self.done: list[float] = []
+        self.failures: list[str] = []
+        self._thread = threading.Thread(target=lambda: asyncio.run(self._run()))
+
+    async def _run(self) -> None:
+        async with asyncssh.connect("127.0.0.1", self._port, username="ann", password=PASSWORD, known_hosts=None,
+                                    config=None, client_keys=None) as connection:
+            async with connection.start_sftp_client() as sftp:
+                number = 0
+                while not self._stop.is_set():
+                    try:
+                        async with sftp.open(f"f{number}", "wb") as file:
+                            await file.write(b"%d " % number * 500)
+                        self.done.append(time.monotonic())
+                    except (asyncssh.Error, OSError) as error:
+                        self.failures.append(f"f{number}: {error}")
+                    number += 1
+                    await asyncio.sleep(PAUSE_S)
+
+    def __enter__(self) -> Writer:
+        self._thread.start()
+        wait_for("the first file", lambda: self.done or not self._thread.is_alive())
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._stop.set()
+        self._thread.join(60)
+
+    def gaps_s(self, since: float) -> list[float]:
+        """The times between the successes since then."""
+        times = [since, *(at for at in self.done if at > since), time.monotonic()]
+        return [b - a for a, b in pairwise(times)]
+
+    def gap_s(self, since: float) -> float:
+        """The longest time without a success since then."""
+        return max(self.gaps_s(since))
+
+
+def add(hosts: Hosts, through: Host, name: str, *options: str) -> Host:
+    host = hosts.join(name, hosts.token(through, *options))
+    hosts.start(host)
+    return host
+
+
+def joined(hosts: Hosts, *members: Host) -> None:
+    """Waits until all vote and are ready. While a client writes, some copy is always on its way."""
+    hosts.settle(*members, copies=False)
+    hosts.wait_ready(*members)
+
+
+@pytest.mark.timed
+def test_one_grows_to_five_and_shrinks_to_three_while_a_client_writes(hosts: Hosts) -> None:
+    first = hosts.init("h1", "--name", "h1")
+    hosts.start(first)
+    hosts.wait_ready(first)
+    added = hosts.run("user", "add", "ann", "--password-stdin", "--data-dir", str(first.data_dir),
+                      input=PASSWORD.encode())
+    assert added.returncode == 0, added.stderr.decode()
+    port = hosts.json(first, "member", "list")[0]["sftp_port"]
+    gaps: dict[str, float] = {}
+    with Writer(port) as writer:
+        began = time.monotonic()
+
+        def step(what: str, since: float) -> None:
+            gaps[what] = round(writer.gap_s(since), 2)
+
+        since = time.monotonic()
+        second = hosts.join("h2", hosts.token(first))
+        count = len(writer.done)
+        wait_for("writes while h2 is admitted and does not run", lambda: len(writer.done) > count + 20)
+        step("admitted", since)
+        since = time.monotonic()
+        hosts.start(second)
+        joined(hosts, first, second)
+        step("1 to 2", since)
+        since = time.monotonic()
+        third = add(hosts, second, "h3")
+        joined(hosts, first, second, third)
+        step("2 to 3", since)
+        since = time.monotonic()
+        more = [add(hosts, third, "h4"), add(hosts, first, "h5")]
+        joined(hosts, first, second, third, *more)
+        step("3 to 5", since)
+        since = time.monotonic()
+        for gone in more:
+            done = hosts.run("member", "remove", gone.name, "--data-dir", str(third.data_dir), timeout_s=120)
+            assert done.returncode == 0, done.stderr.decode()
+        hosts.wait_members(first, 3)
+        step("5 to 3", since)
+        ordinary_s = median(writer.gaps_s(began))
+    print(f"{len(writer.done)} files of {ordinary_s:.3f} s; longest time without a success, s: {gaps}")
+    assert not writer.failures, writer.failures[:3]
+    tiers.assert_within(max(gaps.values()), max(GAP_S, min(GAP_WRITES * ordinary_s, FAILOVER_S)), f"gaps of {gaps}")
+    for gone in more:
+        assert gone.process is not None and gone.process.wait(60) == REMOVED, "a removed member stops"
+        assert "was removed from its cluster" in gone.log.read_text()
+    # Nothing is lost: all is there when the member that took it is gone.
+    hosts.end(first)
+    hosts.settle(second, third, copies=False)
+    published = hosts.json_lines(second, "audit", "query", "--kind", "publish", "--limit", "10000")
+    assert len(published) == len(writer.done)
+
+
+def test_a_witness_votes_and_stores_nothing(hosts: Hosts) -> None:
+    first = hosts.init("h1", "--name", "h1")
+    hosts.start(first)
+    hosts.wait_ready(first)
+    second = add(hosts, first, "h2")
+    hosts.settle(first, second)
+    third = add(hosts, first, "w", "--mode", "witness")
+    wait_for("the witness", lambda: [m["role"] for m in hosts.json(first, "status")["members"]
+                                     if m["name"] == "w"] == ["witness"])
+    wait_for("a member to spare", lambda: hosts.json(first, "status")["can_lose"]["members"] == 1)
+    hosts.end(second, 9)
+    hosts.settle(first, third)
+    added = hosts.run("user", "add", "bob", "--data-dir", str(third.data_dir))
+    assert added.returncode == 0, added.stderr.decode()
+
+
+def test_a_host_that_comes_back_under_another_address_is_found_again(hosts: Hosts) -> None:
+    first = hosts.init("h1", "--name", "h1")
+    hosts.start(first)
+    hosts.wait_ready(first)
+    others = [add(hosts, first, "h2"), add(hosts, first, "h3")]
+    hosts.settle(first, *others)
+    ids = {m["name"]: m["id"] for m in hosts.json(first, "member", "list")}
+    # The one with the smallest id is dialled by all others; the one with the largest dials all.
+    for number, moving in enumerate(sorted([first, *others], key=lambda host: ids[host.name])):
+        asked = next(host for host in others if host is not moving)
+        hosts.end(moving)
+        hosts.settle(*(host for host in (first, *others) if host is not moving))
+        toml = moving.data_dir / "raftmft.toml"
+        text = toml.read_text().replace('"127.0.0.1"', f'"127.0.0.{number + 2}"')
+        for setting, port in zip(("sftp_port", "peer_port", "gossip_port"), port_options()[1:6:2], strict=True):
+            text = re.sub(rf"{setting} = \d+", f"{setting} = {port}", text)
+        toml.write_text(text)
+        hosts.start(moving)
+        hosts.settle(first, *others)
+        listed = {m["name"]: m for m in hosts.json(asked, "member", "list")}
+        assert listed[moving.name]["host"] == f"127.0.0.{number + 2}" and listed[moving.name]["id"] == ids[moving.name]
+        wait_for("a healthy cluster", lambda asked=asked: hosts.json(asked, "status")["verdict"] == "ok")  # type: ignore[misc]

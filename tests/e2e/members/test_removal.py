@@ -1,0 +1,52 @@
+"""`member remove` beside a dead member says what it waits for, ends by itself, and goes on when it is asked again."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import subprocess
+import time
+from pathlib import Path
+
+import pytest
+
+from tests.support import tiers
+from tests.support.cluster.fixtures import Clusters
+from tests.support.cluster.harness import RAFTMFT, process_is_alive, wait_for
+from tests.support.cluster.injection import FAST_REPAIR
+from tests.support.cluster.timeouts import run_with
+from tests.support.suite import forked
+
+
+@pytest.mark.timed
+@pytest.mark.timings(FAST_REPAIR)
+def test_a_removal_beside_a_dead_member_ends_and_can_be_ended_later(clusters: Clusters, tmp_path: Path) -> None:
+    four = clusters(4)
+    remove = ("member", "remove", "n4", "--data-dir", four.node("n1")["data_dir"])
+    content = os.urandom(20 << 20)
+    (tmp_path / "f").write_bytes(content)
+    four.sftp("n1", f"put {tmp_path}/f f")
+    four.settle()
+    four.kill("n3")
+    four.settle()
+    with forked.popen([*RAFTMFT, *remove], stderr=subprocess.PIPE) as removing:
+        assert removing.stderr is not None
+        assert removing.stderr.readline().startswith(b"Copies the content of n4"), "it says what it will do"
+        assert removing.stderr.readline().startswith(b"removing n4: "), "it says what it waits for"
+        removing.send_signal(signal.SIGINT)
+        told = removing.stderr.read().decode()
+    assert removing.returncode == 130 and "n4 is still a member" in told, told
+    begun = time.monotonic()
+    refused = run_with({"cli.cluster.member_waits.PATIENCE_S": 1.0}, *remove)
+    tiers.assert_within(time.monotonic() - begun, 60, "a removal that cannot finish")
+    assert refused.returncode == 1
+    line = refused.stderr.decode().splitlines()[-1]
+    assert "n3 is dead" in line and "raftmft member remove n3 --force" in line, line
+    modes = {m["name"]: m["mode"] for m in json.loads(four.run("member", "list", "-o", "json").stdout)}
+    assert modes == {"n1": "active", "n2": "active", "n3": "active", "n4": "leaving"}
+    four.restart("n3")
+    assert b"n4 is removed" in four.run("member", "remove", "n4").stdout
+    wait_for("the end of the removed node", lambda: not process_is_alive(four.pid_or("n4")))
+    four.sftp("n2", f"get f {tmp_path}/back")
+    assert (tmp_path / "back").read_bytes() == content

@@ -1,0 +1,208 @@
+"""Snapshots on real nodes: a member that was away while its log was dropped, one that is killed, all that are killed.
+
+The bounds are lowered in the processes themselves: a snapshot after at most a few hundred entries, of which hardly any
+log is kept.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import signal
+import sqlite3
+import subprocess
+import sys
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.failures.test_recover_majority import add_user, get, put, three
+from tests.e2e.upgrade.test_from_0_1_and_0_2 import needs_release, old  # noqa: F401
+from tests.support import tiers
+from tests.support.cluster.harness import Cluster, wait_for
+from tests.support.cluster.hosts import Hosts
+from tests.support.cluster.released import RELEASED_0_3, released_commands
+from tests.support.cluster.timeouts import STEADY_LEADER
+
+pytestmark = pytest.mark.timings({
+    "raft.compaction.SNAPSHOT_ENTRIES": tiers.scaled(100, 300), "raft.compaction.KEEP_BYTES": 0,
+    "raft.journal.SEGMENT_BYTES": 16 << 10, "raft.journal.MEMORY_BYTES": 64 << 10})
+FILES_PER_SESSION = tiers.scaled(40, 100)
+
+
+def segments(cluster: Cluster, name: str) -> list[int]:
+    """The numbers of a node's journal segments."""
+    folder = Path(cluster.node(name)["data_dir"]) / "raft"
+    return sorted(int(path.suffix[1:]) for path in folder.glob("journal.*[0-9]"))
+
+
+def put_many(cluster: Cluster, name: str, source: Path, first: int, count: int) -> None:
+    cluster.sftp(name, "".join(f"put {source} f{number}\n" for number in range(first, first + count)))
+
+
+def names_seen(cluster: Cluster, name: str) -> set[str]:
+    listing = cluster.sftp(name, "ls -1\n").stdout.decode().splitlines()
+    return {line.strip() for line in listing if not line.startswith("sftp>")}
+
+
+def log_of(cluster: Cluster, name: str) -> str:
+    return (cluster.folder / f"{name}.log").read_text()
+
+
+@pytest.mark.timings(STEADY_LEADER)
+def test_the_log_is_dropped_and_nobody_loses_anything(cluster: Cluster, tmp_path: Path) -> None:
+    source = tmp_path / "content"
+    source.write_bytes(os.urandom(5000))
+    leader = cluster.leader()
+    serving, away = [name for name in cluster.names if name != leader]
+    put_many(cluster, serving, source, 0, 20)
+    cluster.kill(away)
+    last, count = max(segments(cluster, away)), 20
+    while min(segments(cluster, leader)) <= last or min(segments(cluster, serving)) <= last:
+        put_many(cluster, serving, source, count, FILES_PER_SESSION)
+        count += FILES_PER_SESSION
+        assert count < 5000, "no log is dropped"
+    wanted = {f"f{number}" for number in range(count)}
+
+    term = cluster.status(leader)["term"]
+    cluster.restart(away)
+    cluster.wait_ready(away)
+    wait_for("the installed state", lambda: "installed the snapshot" in log_of(cluster, away))
+    assert names_seen(cluster, away) == wanted and cluster.status(leader)["term"] == term
+    cluster.sftp(away, f"get f{count - 1} {tmp_path}/back\n")
+    assert (tmp_path / "back").read_bytes() == source.read_bytes()
+    cluster.run("user", "add", "later", "--key", f"{cluster.about['users'][0]['key']}.pub", node=away)
+
+    cluster.kill(*cluster.names)
+    cluster.restart(*cluster.names)
+    cluster.settle()
+    for name in cluster.names:
+        assert "restored the state from the checkpoint at index" in log_of(cluster, name)
+        assert names_seen(cluster, name) == wanted
+        assert b"later" in cluster.run("user", "list", node=name).stdout
+        cluster.run("audit", "verify", node=name)
+    put_many(cluster, away, source, count, 3)
+    assert len(names_seen(cluster, serving)) == count + 3
+
+
+def damage(file: Path) -> None:
+    """Changes a page that the node neither reads nor writes."""
+    with closing(sqlite3.connect(f"file:{file}?immutable=1", uri=True)) as db:
+        (page,) = db.execute("SELECT rootpage FROM sqlite_master WHERE name = 'audit_blooms'").fetchone()
+    with file.open("r+b") as opened:
+        opened.seek(page * 4096 - 100)
+        opened.write(b"damage")
+
+
+@pytest.mark.timings({"raft.compaction.SNAPSHOT_ENTRIES": 60, "raft.checkpointer.VERIFY_EVERY_S": 0.2,
+                      "raft.state_file.CHECKED_BYTES": 0})
+def test_a_damaged_state_and_a_damaged_checkpoint(hosts: Hosts) -> None:
+    a, b, c = three(hosts)
+    put(a, "kept", b"z" * 1_000_000)
+    state, checkpoint = c.data_dir / "state/state.db", c.data_dir / "raft/checkpoint/state.db"
+
+    def is_compacted(count: int) -> bool:
+        put(a, f"more{count}", os.urandom(4000))
+        return not first.exists()
+
+    first = min((c.data_dir / "raft").glob("journal.*[0-9]"))
+    wait_for("a compacted log", lambda count=iter(range(10_000)): is_compacted(next(count)), 120)
+    damage(state)
+    assert c.process is not None and c.process.wait(60) == 1
+    assert "fails its checksum" in c.log.read_text().splitlines()[-1]
+    hosts.start(c)
+    hosts.wait_ready(c)
+    assert get(c, "kept") == b"z" * 1_000_000 and b"damage\0" not in state.read_bytes()
+    hosts.end(c, signal.SIGKILL)
+    state.unlink()
+    damage(checkpoint)
+    hosts.end(b)
+    with (c.data_dir / "raftmft.toml").open("a") as settings:
+        settings.write("heal = false\n")
+    hosts.start(c)
+    assert c.process is not None and c.process.wait(60) == 1
+    line = c.log.read_text().splitlines()[-1]
+    assert "no intact snapshot covers the gap" in line and "raftmft join --replace" in line
+    hosts.start(b)
+    hosts.wait_ready(a, b)
+    token = hosts.folder / "again.token"
+    token.write_text(hosts.token(a))
+    done = hosts.run("join", "--replace", "--token-file", str(token), "--data-dir", str(c.data_dir))
+    assert done.returncode == 0, done.stderr.decode()
+    hosts.start(c)
+    hosts.settle(a, b, c)
+    assert len(hosts.members(a)) == 3
+    assert get(c, "kept") == b"z" * 1_000_000
+
+
+@pytest.mark.timings({"raft.compaction.SNAPSHOT_ENTRIES": 5})
+def test_a_cluster_of_one_survives_the_loss_of_either_copy(hosts: Hosts) -> None:
+    a, files = hosts.init("a", "--name", "a"), {}
+    hosts.start(a)
+    hosts.wait_ready(a)
+    add_user(hosts, a, "ann")
+    while (a.data_dir / "raft/journal.00000001").exists():
+        put(a, "filler", os.urandom(20_000))
+    for lost in ("state", "checkpoint"):
+        files[lost] = os.urandom(1000)
+        put(a, lost, files[lost])
+        hosts.end(a, signal.SIGKILL)
+        if lost == "state":
+            (a.data_dir / "state/state.db").write_bytes(b"damaged")
+        else:
+            shutil.rmtree(a.data_dir / "raft/checkpoint")
+            done = hosts.run("recover", "--i-accept-data-loss", "files", "--data-dir", str(a.data_dir))
+            assert done.returncode == 0 and b"no usable checkpoint" in done.stderr, done.stderr
+        hosts.start(a)
+        hosts.wait_ready(a)
+        assert {name: get(a, name) for name in files} == files
+
+
+SHORT_LOG = """
+import runpy
+from raftmft.raft import compaction, journal
+compaction.SNAPSHOT_ENTRIES, compaction.KEEP_BYTES, journal.SEGMENT_BYTES = 100, 0, 16 << 10
+runpy.run_module("raftmft", run_name="__main__")
+"""
+
+
+@pytest.mark.soak
+@needs_release(RELEASED_0_3)
+def test_0_3_0_exchanges_snapshots_with_this_version_and_takes_over_its_directory(old, tmp_path):  # noqa: F811
+    (source := tmp_path / "content").write_bytes(os.urandom(5000))
+    count = 0
+
+    def start_old(name):
+        with released_commands(old, RELEASED_0_3), open(old.folder / f"{name}.log", "ab") as log:
+            old.restarted.append(subprocess.Popen(
+                [sys.executable, "-c", SHORT_LOG, "node", "--data-dir", old.folder / name], stdout=log, stderr=log))
+        return old.restarted[-1]
+
+    def send_snapshot(start_others, start_receiver):
+        nonlocal count
+        old.kill(*old.names)
+        for name in ("n1", "n2"):
+            start_others(name)
+        wait_for("a quorum", lambda: old.sftp("n1", "pwd\n", check=False).returncode == 0, 120)
+        ends = {name: max(segments(old, name)) + 1 for name in ("n1", "n2")}
+        while any(min(segments(old, name)) <= end for name, end in ends.items()):
+            put_many(old, "n1", source, count, 50)
+            count += 50
+        installed = log_of(old, "n3").count("installed the snapshot")
+        start_receiver("n3")
+        old.settle()
+        assert log_of(old, "n3").count("installed the snapshot") > installed and len(names_seen(old, "n3")) == count
+
+    old.start_release(RELEASED_0_3, nodes=3)
+    old.settle()
+    send_snapshot(old.restart, start_old)
+    send_snapshot(start_old, old.restart)
+    assert old.status()["feature_level"] == 12
+    send_snapshot(old.restart, old.restart)
+    wait_for("the new level", (old.folder / "n3/raft/snapshot.guard").exists)
+    old.kill("n3")
+    assert start_old("n3").wait() == 1 and "Run the release that wrote it" in log_of(old, "n3").splitlines()[-1]
+    old.restart("n3")
+    old.settle()
+    assert len(names_seen(old, "n3")) == count

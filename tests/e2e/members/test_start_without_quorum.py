@@ -1,0 +1,54 @@
+"""A host that boots alone: its start ends without a majority, its clients hear why, and it serves once others run."""
+
+from __future__ import annotations
+
+import os
+import signal
+import socket
+import time
+from pathlib import Path
+
+import pytest
+
+from raftmft.node.host.systemd import READY_WITHIN_S, STOP_EXTRA_S
+from tests.support import tiers
+from tests.support.cluster.templates import ForkedCluster
+
+READY_WITHIN = "node.host.systemd.READY_WITHIN_S"
+
+
+def answer_of(address: str) -> bytes:
+    """What an SSH client is told before the connection ends."""
+    host, port = address.rsplit(":", 1)
+    told = b""
+    with socket.create_connection((host, int(port)), 60) as client:
+        client.sendall(b"SSH-2.0-client\r\n")
+        while part := client.recv(4096):
+            told += part
+    return told
+
+
+@pytest.mark.timed
+@pytest.mark.timings({READY_WITHIN: 1.0, "node.listener.client_listener.PATIENCE_S": 0.5})
+def test_a_host_that_boots_alone(cluster: ForkedCluster, tmp_path: Path) -> None:
+    one, *others = cluster.names
+    cluster.kill(*cluster.names)
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
+        systemd.bind(str(tmp_path / "notify"))
+        systemd.settimeout(90)
+        begun = time.monotonic()
+        node = cluster.start_node(one, "--drain-timeout", "300",
+                                  env={**os.environ, "NOTIFY_SOCKET": str(tmp_path / "notify")})
+        assert systemd.recv(1000) == b"READY=1\nSTATUS=Waiting for a majority of the members"
+        took_s = time.monotonic() - begun
+        assert took_s >= cluster.timings.get(READY_WITHIN, READY_WITHIN_S), "an election is waited for"
+        tiers.assert_within(took_s, READY_WITHIN_S + 30, "a start without a majority")
+        assert b"no quorum" in answer_of(cluster.node(one)["sftp"])
+
+        cluster.restart(*others)
+        assert systemd.recv(1000) == b"READY=1\nSTATUS=Serving"
+        cluster.sftp(one, "ls\n")
+
+        os.kill(node.pid, signal.SIGTERM)
+        assert systemd.recv(1000) == f"STOPPING=1\nEXTEND_TIMEOUT_USEC={300 + STOP_EXTRA_S:.0f}000000".encode()
+        assert node.wait(60) == 0

@@ -1,0 +1,22 @@
+"""The table of docs/contract.md under random operations, over SSH, through the members of a real cluster.
+
+`./scripts/table --cluster --seeds 20 --steps 500` starts a cluster and runs more of them.
+"""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.support import tiers
+from tests.support.cluster.templates import ForkedCluster
+from tests.support.session_model.real_cluster import run_seed_on
+
+STEPS = 150
+
+
+@pytest.mark.parametrize("seed", tiers.scaled([0], [0, 1]))
+def test_every_answer_is_the_models(cluster: ForkedCluster, seed: int) -> None:
+    cluster.pin("n3", "n2")  # some sessions are relayed
+    report = run_seed_on(cluster, seed, STEPS)
+    assert not report.failure, "\n".join(
+        [*report.trace[-40:], f"replay it: ./scripts/table --cluster --seed {seed} --steps {STEPS}"])

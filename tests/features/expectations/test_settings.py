@@ -1,0 +1,137 @@
+"""The settings of expectations: schedules, holidays, invalid input, export and apply."""
+
+from datetime import UTC, date, datetime
+from itertools import islice
+from zoneinfo import ZoneInfo
+
+import pytest
+
+from raftmft.core.levels import FULL_BACKUPS
+from raftmft.features.expectations.model import changed
+from raftmft.features.expectations.schedule import Schedule
+from raftmft.node.api.operations import V1
+from raftmft.text.holidays import holidays_in_file, holidays_of, is_holiday
+from tests.support.node.document_world import Cluster
+
+BERLIN = ZoneInfo("Europe/Berlin")
+CALENDAR = """\ufeffBEGIN:VCALENDAR
+BEGIN:VTIMEZONE
+BEGIN:DAYLIGHT
+DTSTART:19700329T020000
+RRULE:FREQ=YEARLY;BYMONTH=3;BYDAY=-1SU
+END:DAYLIGHT
+END:VTIMEZONE
+BEGIN:VEVENT
+DTSTART;VALUE=DATE:20270101
+END:VEVENT
+BEGIN:VEVENT
+{}
+END:VEVENT
+END:VCALENDAR
+"""
+
+
+def in_calendar(*lines):
+    """The holidays of an event, without the New Year's Day that every calendar has."""
+    text = CALENDAR.format("\n".join(lines)).replace("\n", "\r\n")
+    return [day for day in holidays_in_file(text, BERLIN, date(2027, 1, 1)) if day != "2027-01-01"]
+
+
+@pytest.mark.parametrize("fields, start, expected", [
+    ({"by": "02:30"}, "2027-03-27", ["03-27 01:30", "03-28 01:00", "03-29 00:30"]),
+    ({"by": "02:30"}, "2027-10-30", ["10-30 00:30", "10-31 00:30", "11-01 01:30"]),
+    ({"by": "2:30, 3am"}, "2027-03-28", ["03-28 01:00", "03-29 00:30", "03-29 01:00"]),
+    ({"schedule": "0 30 2 * * *"}, "2027-03-27", ["03-27 01:30", "03-28 01:00", "03-29 00:30"]),
+    ({"schedule": "0 30 2 * * *"}, "2027-10-30", ["10-30 00:30", "10-31 00:30", "11-01 01:30"]),
+    ({"schedule": "30 * * * *"}, "2027-10-31", ["10-31 00:30", "10-31 01:30", "10-31 02:30"]),
+    ({"by": "0:30", "days": "Friday - Sun", "holidays": ["easter-2"]}, "2027-03-22",
+     ["03-26 23:30", "03-27 23:30", "04-01 22:30"]),
+    ({"schedule": "0 6 LW * *", "holidays": ["05-last-mon"]}, "2027-04-01",
+     ["04-30 04:00", "06-30 04:00", "07-30 04:00"]),
+])
+def test_deadlines_are_the_same_forward_and_backward(fields, start, expected):
+    schedule = Schedule(changed({}, {"user": "ann", "zone": "europe/berlin", **fields}))
+    found = schedule.upcoming(int(datetime.fromisoformat(f"{start}T00:00Z").timestamp() * 1000), 3)
+    assert [f"{datetime.fromtimestamp(one / 1000, UTC):%m-%d %H:%M}" for one in found] == expected
+    assert list(islice(schedule.until(found[-1]), 3)) == found[::-1]
+    for moment in range(found[0], found[-1], 20 * 60_000)[:200]:
+        period = schedule.period_after(moment)
+        assert period.opens_ms <= moment < period.deadline_ms == found[found.index(period.opens_ms) + 1]
+
+
+def test_holidays_are_read_as_people_write_them():
+    assert holidays_of(["25.12., 1.5.2027", "12-31..01-01", "Easter + 1", "11-4th-thu"]) == [
+        "01-01", "11-4th-thu", "12-25", "12-31", "2027-05-01", "easter+1"]
+    text = 'Name;Date\n"Easter Monday";29.03.2027\n\n# closed\n2027-12-24 .. 2027-12-25 Christmas\neaster\n2019-01-01'
+    assert holidays_in_file(text, UTC, date(2027, 1, 1)) == ["2027-03-29", "2027-12-24", "2027-12-25", "easter"]
+    assert all(is_holiday(date.fromisoformat(day), {"easter"}) for day in ("2024-03-31", "2025-04-20", "2038-04-25"))
+    for wrong, error in (("12-25\n02-30", "line 2"), ("03/04/2027", "2027-03-04"), ("", "no current holidays"),
+                         ("BEGIN:VCALENDAR\nBEGIN:VEVENT", "incomplete")):
+        with pytest.raises(ValueError, match=error):
+            holidays_in_file(wrong, UTC, date(2027, 1, 1))
+
+
+@pytest.mark.parametrize("lines, expected", [
+    (["DTSTART;VALUE=DATE:20271224", "DTEND;VALUE=DATE:2027", " 1226"], ["2027-12-24", "2027-12-25"]),
+    (["DTSTART:20271223T230000Z", "DTEND:20271224T230000Z"], ["2027-12-24"]),
+    (['DTSTART;TZID="(UTC+01:00) Berlin":20271224T000000', "DURATION:P1D", "BEGIN:VALARM", "DURATION:P5D",
+      "END:VALARM"], ["2027-12-24"]),
+    (["DTSTART:19901003", "RRULE:FREQ=YEARLY"], ["10-03"]),
+    (["DTSTART:20201126", "RRULE:FREQ=YEARLY;BYDAY=TH;BYMONTH=11;BYSETPOS=4"], ["11-4th-thu"]),
+    (["DTSTART:20250526", "RRULE:FREQ=YEARLY;COUNT=4;BYMONTH=5;BYDAY=-1MO", "EXDATE:20260525"],
+     ["2027-05-31", "2028-05-29"]),
+    (["DTSTART:20270214", "DESCRIPTION:Observance\\nTo hide observances, go to Settings"], []),
+    (["DTSTART:20270214", "STATUS:CANCELLED"], []),
+])
+def test_icalendar_events(lines, expected):
+    assert in_calendar(*lines) == expected
+
+
+def test_an_event_that_cannot_be_stored_is_refused_by_name():
+    with pytest.raises(ValueError, match="'Stand-up' .* repeats other than yearly"):
+        in_calendar("SUMMARY:Stand-up", "DTSTART:20270104", "RRULE:FREQ=WEEKLY")
+
+
+async def test_invalid_settings_get_one_line(tmp_path):
+    cluster = Cluster(tmp_path)
+    for fields, error in (
+            ({"user": ""}, "needs a folder, a user, or both"), ({"by": ""}, "needs exactly one of"),
+            ({"collect_s": 60}, "needs exactly one of"), ({"by": "25:00"}, "not a time of day"),
+            ({"days": "mo-fx"}, "not a day of the week"), ({"zone": "Berlin"}, "no time zone Berlin"),
+            ({"by": "", "schedule": "0 6 * *"}, "is not a schedule"), ({"folder": "nowhere"}, "no folder nowhere"),
+            ({"by": "", "schedule": "0 6 * * * Asia/Tokyo", "zone": "Europe/Rome"}, "give only one"),
+            ({"names": "{{day}}.csv"}, "the placeholders are"), ({"names": "in/*.csv"}, "without a slash"),
+            ({"date_offset": -1}, "needs a placeholder"), ({"holidays": ["01-01..12-31"]}, "every deadline"),
+            ({"by": "", "collect_s": 60, "min_count": 2}, "applies only to deadlines"),
+            ({"name": "a:b"}, "name must have")):
+        status, line = await cluster.api.refused("POST", f"{V1}/expectations",
+                                                 {"name": "e", "user": "ann", "by": "6", **fields})
+        assert status == 400 and error in line, fields
+
+
+async def test_export_and_apply(tmp_path):
+    first, second = Cluster(tmp_path / "1"), Cluster(tmp_path / "2")
+    result = await first.apply_file("""
+        folders: {inbox: {}}
+        expectations:
+          orders: {folder: inbox, user: acme, names: "o-{{date}}.csv", by: 18:00, days: [mon, tue], date_offset: -1,
+                   zone: Europe/Berlin, holidays: [2027-12-24, 12-25], window_s: 6h, min_bytes: 1KiB}
+          monthly: {folder: /:inbox/sub/, schedule: 0 6 1 * * Asia/Tokyo, enabled: no}
+          pickup: {folder: inbox, collect_s: 4h}""")
+    assert result["warnings"] == ["expectation orders: user acme does not exist, so it misses every deadline"]
+    exported = await first.export()
+    await second.apply_file(exported)
+    assert await second.export() == exported and (await first.apply_file(exported))["changes"] == []
+    result = await first.apply_file("folders: {}\nexpectations: {pickup: {folder: inbox, collect_s: 4h}}", prune=True)
+    assert "remove folder inbox: expectation pickup names it; without it, it sees no new files" in result["losses"]
+    assert list(first.machine.expectations.store.names()) == ["pickup"]
+
+
+async def test_everything_needs_feature_level_10(tmp_path):
+    cluster = Cluster(tmp_path, FULL_BACKUPS)
+    assert "expectations" not in await cluster.export()
+    assert await cluster.api.get(f"{V1}/expectations") == {"expectations": []}
+    assert "feature level 10" in await cluster.refusal("expectations: {e: {user: ann, by: 06:00}}")
+    for route, body in (("expectations", {"user": "ann", "by": "06:00"}),
+                        ("rules", {"on": ["file-missed"], "actions": ["webhook url=https://example.com/in"]})):
+        assert "feature level 10" in (await cluster.api.refused("POST", f"{V1}/{route}", {"name": "e", **body}))[1]

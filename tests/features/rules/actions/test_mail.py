@@ -1,0 +1,168 @@
+"""Mail, to a real SMTP server."""
+
+from __future__ import annotations
+
+import email
+import email.policy
+from dataclasses import replace
+from typing import Any
+
+import pytest
+import trio
+from aiosmtpd.smtp import SMTP, AuthResult
+
+from raftmft.core.names import text_of
+from raftmft.errors import RaftmftError
+from raftmft.features.rules.actions import mail
+from raftmft.node.egress.errors import Failed
+from tests.support.rules.action_world import CA_PEM, NAMES, checked, do, job, serve, server_tls
+
+pytestmark = pytest.mark.filterwarnings("ignore:Session.login_data")
+
+
+class Post:
+    def __init__(self, listen: Any, tls: str = "no") -> None:
+        def session() -> SMTP:
+            return SMTP(self, hostname="post", tls_context=server_tls() if tls == "starttls" else None,
+                        auth_require_tls=False,
+                        authenticator=lambda *given: AuthResult(success=given[-1].password == b"sesame", handled=False))
+
+        self.got: list[Any] = []
+        self.asked: list[str] = []
+        self.delivered: list[str] = []
+        self.replies: dict[str, str] = {}
+        self.progress = ""
+        self.failing_saves = 0
+        context = server_tls() if tls == "implicit" else None
+        self.options = {"server": listen(lambda loop: loop.create_server(session, "127.0.0.1", 0, ssl=context)),
+                        "from": "files@example.org", "to": "250@example.org", "tls": tls}
+
+    async def handle_RCPT(self, _server: Any, _session: Any, envelope: Any, address: str, _options: Any) -> str:
+        self.asked.append(address)
+        reply = self.replies.get(address, f"{address[:3]} as asked")
+        if reply.startswith("250"):
+            envelope.rcpt_tos.append(address)
+        return reply
+
+    async def handle_DATA(self, _server: Any, _session: Any, envelope: Any) -> str:
+        if "DATA" in self.replies:
+            return self.replies["DATA"]
+        self.got.append(email.message_from_bytes(envelope.content, policy=email.policy.default))
+        self.delivered += envelope.rcpt_tos
+        return "250 OK"
+
+    async def save(self, progress: str) -> None:
+        if self.failing_saves:
+            self.failing_saves -= 1
+            raise RaftmftError("no leader")
+        assert len(progress) <= 16_000
+        self.progress = progress
+
+    async def send(self, name: bytes = b"a.csv", **given: str) -> None:
+        self.asked.clear()
+        work = replace(job(name), progress=self.progress, save_progress=self.save)
+        self.answer = str(await do("mail", work, **self.options | given))
+
+    async def failure(self, **given: str) -> Failed:
+        with pytest.raises(Failed) as failure:
+            await self.send(**given)
+        return failure.value
+
+
+async def test_a_name_stays_text_and_each_attempt_is_the_same_message(listen: Any) -> None:
+    post = Post(listen)
+    for name in (*NAMES, b"long" * 60):
+        await post.send(name, subject="{{name}}")
+        message = post.got[-1]
+        assert message["Subject"] == text_of(name) and f"name: {text_of(name)}\n" in message.get_content()
+        assert "Bcc" not in message and message["Message-ID"] == post.got[0]["Message-ID"]
+    assert post.answer.startswith("SMTP 250 ")
+
+
+@pytest.mark.parametrize("tls", ["starttls", "implicit"])
+async def test_it_logs_in_where_it_trusts_the_certificate(listen: Any, tls: str) -> None:
+    post = Post(listen, tls)
+    await post.send(ca=CA_PEM, user="u", password="sesame\n")
+    with pytest.raises(Failed, match="535"):
+        await post.send(ca=CA_PEM, user="u", password="wrong")
+    with pytest.raises(Failed, match="certificate is not trusted"):
+        await post.send()
+    assert len(post.got) == 1
+
+
+async def test_it_never_falls_back_to_plain_text(listen: Any) -> None:
+    with pytest.raises(Failed, match="STARTTLS"):
+        await Post(listen).send(tls="starttls")
+
+
+@pytest.mark.parametrize("code", [451, 554])
+@pytest.mark.parametrize("stage", ["greeting", "EHLO", "AUTH", "MAIL", "RCPT", "DATA", "."])
+async def test_only_a_5xx_reply_is_final_at_every_stage(nursery: trio.Nursery, stage: str, code: int) -> None:
+    script = {"greeting": "220 hello", "EHLO": "250-hello\r\n250 AUTH PLAIN LOGIN", "AUTH": "235 ok", "MAIL": "250 ok",
+              "RCPT": "250 ok", "DATA": "354 go on", ".": "250 ok"}
+
+    async def refuse_and_hang_up(plain: trio.SocketStream) -> None:
+        stream = trio.SSLStream(plain, server_tls(), server_side=True)
+        for step, reply in script.items():
+            if step != "greeting":
+                await stream.receive_some()
+            await stream.send_all(f"{code} not here\r\n".encode() if step == stage else f"{reply}\r\n".encode())
+            if step == stage:
+                return
+
+    options = {"server": f"127.0.0.1:{await serve(nursery, refuse_and_hang_up)}", "from": "a@b", "to": "c@d"}
+    with pytest.raises(Failed, match=f"{code} not here") as failure:
+        await do("mail", job(), **options, tls="implicit", ca=CA_PEM, user="u", password="sesame")
+    assert failure.value.final == (code == 554)
+
+
+async def test_retries_go_only_to_deferred_recipients_and_a_manual_retry_to_refused_ones(listen: Any) -> None:
+    post, to = Post(listen), "250@b, 450@b, 550@b, 250@b"
+    for asked in (["250@b", "450@b", "550@b"], ["450@b"]):
+        failure = await post.failure(to=to)
+        assert post.asked == asked and not failure.final
+        assert "refused 550@b (550 as asked) and deferred 450@b (450 as asked)" in str(failure)
+    post.replies["450@b"] = "250 OK"
+    for asked in (["450@b"], ["550@b"]):
+        failure = await post.failure(to=to)
+        assert post.asked == asked and failure.final
+        assert "refused 550@b (550 as asked);" in str(failure)
+    post.replies["550@b"] = "250 OK"
+    await post.send(to=to)
+    assert post.delivered == ["250@b", "450@b", "550@b"]
+
+
+@pytest.mark.parametrize(("reply", "retried"), [("451 later", ["250@b", "450@b"]), ("554 spam", ["450@b"])])
+async def test_the_reply_to_the_message_applies_to_its_envelope(listen: Any, reply: str, retried: list[str]) -> None:
+    post = Post(listen)
+    post.replies["DATA"] = reply
+    for _ in range(2):
+        failure = await post.failure(to="250@b, 450@b")
+        assert f"250@b ({reply})" in str(failure) and not failure.final
+    assert post.asked == retried
+
+
+async def test_progress_has_space_for_the_longest_addresses_and_replies(listen: Any) -> None:
+    post = Post(listen)
+    refused = [f"{number:064}@{'d' * 253}" for number in range(mail.MAX_RECIPIENTS - 1)]
+    post.replies = dict.fromkeys(refused, "550 " + '"' * 400)
+    for _ in range(2):
+        assert len(str(await post.failure(to=",".join([*refused, "450@b"])))) <= 500
+    assert post.asked == ["450@b"]
+
+
+async def test_saving_progress_is_retried_and_its_failure_reported(listen: Any,
+                                                                   monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(mail, "SAVE_AGAIN_S", 0)
+    post = Post(listen)
+    post.failing_saves = mail.MAX_SAVE_ATTEMPTS + 1
+    failure = await post.failure(to="250@b, 550@b")
+    assert failure.final and "may send duplicates" in str(failure)
+    assert "duplicates" not in str(await post.failure(to="250@b, 550@b")) and post.progress
+
+
+@pytest.mark.parametrize("given", [{"to": "{{user}}@b"}, {"from": "a@b\nBcc: c@d"}, {"server": "smtp://h"},
+                                   {"tls": "maybe"}, {"password": "p", "user": "u", "tls": "no"}])
+def test_what_is_wrong_is_named_when_the_rule_is_set(given: dict[str, str]) -> None:
+    with pytest.raises(ValueError, match=next(iter(given))):
+        checked("mail", **{"server": "h", "from": "a@b", "to": "c@d", **given})

@@ -1,0 +1,210 @@
+"""A node's part of rules, in virtual time: what it takes as a rule, how it retries, and what its clock tells."""
+
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from raftmft.core import commands as c
+from raftmft.core.identity.access.fields import Change, encode
+from raftmft.core.identity.commands import Arrange
+from raftmft.core.levels import AUTOMATION, EVENT_ORDER
+from raftmft.core.manifest import Manifest
+from raftmft.core.rules.actions.commands import EventAction
+from raftmft.core.rules.commands import EventStep
+from raftmft.errors import NoQuorum
+from raftmft.features.audit.reading import AuditReader
+from raftmft.features.rules import delivery
+from raftmft.features.rules.actions.base import PLACEHOLDERS, Kind
+from raftmft.features.rules.actions.files import target_of
+from raftmft.features.rules.api import RulesApi
+from raftmft.features.rules.attempt import Services
+from raftmft.features.rules.inputs import input_steps
+from raftmft.features.rules.model import ACTIONS, KINDS
+from raftmft.features.rules.scheduler import RuleScheduler
+from raftmft.node.egress.errors import Failed
+from raftmft.node.keys.vault import Vault
+from tests.support.node.api_world import MEMBERS, NOW_MS, Client, World
+
+RULES, DAY_MS = "/api/v1/rules", 86_400_000
+
+
+@pytest.fixture
+def w(tmp_path, monkeypatch, request):
+    async def perform(options, job):
+        world.job = job
+        world.tried.append((job.key, options["secret"]))
+        await world.behave()
+
+    for kinds in (ACTIONS, KINDS):
+        monkeypatch.setitem(kinds, "try", Kind({"secret": ""}, len, None, perform, ("secret",)))
+    world, level = World(tmp_path), getattr(request, "param", EVENT_ORDER)
+    for member in MEMBERS:
+        world.ok(c.MemberBoot(member.id, b"nonce", "1", level))
+    world.ok(c.FeatureRaise(level))
+    world.ok(c.UserAdd("ann"))
+    vault, world.tried = Vault(world.state, world, lambda: bytes(32)), []
+    world.api = Client(RulesApi(world.state, world, vault, AuditReader(world.machine.path, None)).operations())
+    world.deliver = delivery.Delivery("id-n1", world.state, Services(world.machine, world, vault, None, None, None)).run
+    return world
+
+
+async def rule(w, **fields):
+    await w.api.do("POST", RULES, {"name": "r", "on": ["login"], "actions": ["try secret='hush now'"], **fields})
+
+
+@pytest.mark.parametrize(("fields", "says"), [
+    ({"on": []}, "of the triggers"), ({"actions": []}, "actions"), ({"actions": ["fly"]}, "actions are"),
+    ({"actions": ["move"]}, "needs to="), ({"actions": ["move to='a"]}, "quote "), ({"folders": ["f"]}, "no folder"),
+    ({"actions": ["move to={{nmae}}"]}, "unknown placeholder"), ({"actions": ["move to=../a"]}, "without . or .."),
+    ({"on": ["login"]}, "needs a file"), ({"on": ["login"], "names": "*"}, "does not apply"),
+    ({"on": ["schedule"], "schedule": "61 * * * *"}, "not a schedule"), ({"actions": ["try secret=HIDDEN"]}, "again"),
+    ({"actions": ["move to=a exists=skip"]}, "exists must be one of"),
+    ({"actions": ["delete file=copy"]}, "file must be source"),
+    ({"actions": ["move to=a exists=number overwrite=yes"]}, "contradicts"),
+    ({"actions": ["copy to=a", "delete file=result"]}, "needs an earlier step")])
+async def test_a_rule_that_could_not_work_gets_one_line(w, fields, says):
+    status, line = await w.api.refused("POST", RULES, {"name": "r", "on": ["upload"], "actions": ["delete"], **fields})
+    assert status == 400 and says in line
+
+
+@pytest.mark.parametrize("w", [AUTOMATION], indirect=True)
+async def test_an_option_that_older_members_cannot_run_needs_the_new_level(w):
+    body = {"name": "r", "on": ["upload"], "actions": ["move to=a exists=number"]}
+    assert "needs feature level 6" in (await w.api.refused("POST", RULES, body))[1]
+    for newer in ({"protocols": "https", "actions": ["delete"]}, {"actions": ["move to={{protocol}}/"]}):
+        assert "needs feature level 11" in (await w.api.refused("POST", RULES, body | newer))[1]
+
+
+@pytest.mark.parametrize(("actions", "inputs"), [
+    ("encrypt push move delete webhook", [0, 1, 0, 0, 0]), ("encrypt push encrypt command", [0, 1, 0, 3]),
+    ("decrypt encrypt encrypt push", [0, 1, 1, 3]), ("copy push", [0, 0]),
+    ("encrypt copy push:source move:result push:result", [0, 0, 0, 1, 1])])
+def test_which_file_each_step_gets(actions, inputs):
+    steps = [(name, {"file": file}) for name, _, file in (word.partition(":") for word in actions.split())]
+    assert input_steps(steps) == inputs
+
+
+async def test_warnings_come_when_a_rule_is_set_and_shown(w):
+    actions = ["encrypt key='-----BEGIN PGP PUBLIC KEY BLOCK-----'", "copy to=out/", "move to=done/ file=source",
+               "webhook url=https://example.com/ secret=hush"]
+    answer = await w.api.do("POST", RULES, {"name": "r", "on": ["upload"], "actions": actions})
+    secret, clear_text = answer["warnings"]
+    assert "whsec_" in secret and "hush" not in secret and clear_text.startswith("step 2 (copy) gets the source")
+    assert (await w.api.get(f"{RULES}/r"))["warnings"] == [secret, clear_text]
+
+
+async def until(condition):
+    """In virtual time."""
+    with trio.fail_after(600):
+        while not condition():
+            await trio.sleep(0.1)
+
+
+def upload(w, session, name, size):
+    begun = w.ok(c.BeginUpload(session, (name,), truncate=True))
+    w.ok(c.Publish(session, begun["upload"], Manifest(size, 0, bytes(32) * bool(size)), begun["placement"]))
+
+
+@pytest.mark.parametrize("w", [AUTOMATION], indirect=True)
+async def test_without_results_the_source_is_not_sent_instead(w, nursery, autojump_clock):
+    await rule(w, on=["upload"], attempts=1,
+               actions=["encrypt key='-----BEGIN PGP PUBLIC KEY BLOCK-----'", "command run=/bin/true"])
+    upload(w, w.login("ann"), b"a", 1)
+    w.ok(EventStep(1, 0))
+    nursery.start_soon(w.deliver)
+    await until(lambda: w.machine.events.get(1).error)
+    assert "needs feature level 6" in w.machine.events.get(1).error
+
+
+async def test_the_next_attempt_gets_the_saved_progress_after_the_requested_delay(w, nursery, autojump_clock):
+    async def half():
+        if not w.job.progress:
+            await w.job.save_progress("half done")
+            raise Failed("429", retry_after_s=7200)
+
+    await rule(w)
+    w.behave = half
+    w.login("ann")
+    nursery.start_soon(w.deliver)
+    await until(lambda: w.machine.rules.counts()["done"])
+    assert [one.delay_ms for one in w.commands if isinstance(one, EventStep) and one.error] == [7_200_000]
+    assert w.job.progress == "half done"
+
+
+async def test_a_marker_is_not_delivered_after_its_data_was_given_up(w, nursery, autojump_clock):
+    async def refuse_data():
+        if w.job.facts["name"] == "a.csv":
+            raise Failed("410", final=True)
+
+    await rule(w, on=["upload"])
+    w.behave, session = refuse_data, w.login("ann")
+    for name, size in ((b"a.csv", 1), (b"a.fin", 0), (b"b.csv", 1)):
+        upload(w, session, name, size)
+    nursery.start_soon(w.deliver)
+    await until(lambda: not w.machine.rules.counts()["waiting"])
+    assert [key for key, _ in w.tried] == ["c0ffee-1-1", "c0ffee-3-1"]
+    assert "marker of event 1" in w.machine.events.get(2).error
+
+
+def test_no_name_leads_a_target_elsewhere():
+    facts = dict.fromkeys(PLACEHOLDERS, "") | {"file": "/ann/d/x", "name": "{{user}}", "detail": "../a", "stem": ".."}
+    assert target_of("{{detail}}/", facts) == "/ann/d/.._a/{{user}}"
+    assert target_of("/{{folder}}/bob/x", facts) == "/_/bob/x"
+    with pytest.raises(Failed):
+        target_of("/:f/{{stem}}/x", facts)
+
+
+async def test_a_receiver_that_hangs_is_tried_with_growing_delays_and_given_up(w, nursery, autojump_clock):
+    await rule(w, attempts=4, parallel=2)
+    await w.api.do("PATCH", f"{RULES}/r", {"actions": (await w.api.get(f"{RULES}/r"))["actions"]})
+    w.behave = trio.sleep_forever
+    for member in ("id-n1",) * 3 + ("id-n2",):
+        w.login("ann", member)
+    nursery.start_soon(w.deliver)
+    await trio.sleep(29)
+    assert sorted(w.tried) == [("c0ffee-1-1", "hush now"), ("c0ffee-2-1", "hush now")]
+    assert "hush" not in str(w.commands)
+    await trio.sleep(400)
+    *delays, last = (one.delay_ms for one in w.commands if getattr(one, "event", 0) == 1)
+    assert 1000 <= delays[0] <= 2000 <= delays[1] <= 4000 <= delays[2] <= 8000 and last == 0
+    assert [event.state for event in w.machine.events.page()] == ["waiting", "failed", "failed", "failed"]
+
+
+async def test_without_a_quorum_nothing_is_begun_or_repeated(w, nursery, autojump_clock):
+    async def lose_the_quorum():
+        w.trouble = NoQuorum("no quorum")
+
+    await rule(w)
+    w.login("ann")
+    w.behave = lose_the_quorum
+    await lose_the_quorum()
+    nursery.start_soon(w.deliver)
+    for expected in ((0, 0), (1, 0), (1, 1)):
+        await trio.sleep(60)
+        assert (len(w.tried), w.machine.rules.counts()["done"]) == expected
+        w.trouble = None
+
+
+async def test_one_leader_after_another_tells_once(w):
+    await rule(w, on=["schedule", "expiry", "member-down"], schedule="30 6 * * * Europe/Berlin")
+    w.ok(Arrange(encode([Change("set", "user", "ann", {"expires": "2023-12-01T00:00:00Z"})])))
+    driver = SimpleNamespace(status=lambda: SimpleNamespace(role="leader", contacts={}))
+    down = {"id-n2": 5.0}
+    for days, dead in ((0, {}), (1, down), (1, down), (-9, {}), (4, {}), (4, down), (4, down)):
+        await RuleScheduler(w.machine, w, driver, dead.copy, dict).look(NOW_MS + days * DAY_MS)
+    assert [event.facts["detail"] for event in w.machine.events.page()][::-1] == [
+        "2023-11-15T05:30:00Z", "the member n2 is down", "the account ann ends at 2023-12-01T00:00:00Z",
+        "2023-11-18T05:30:00Z", "the member n2 is down"]
+    assert "id-n2" not in w.machine.events.owners()
+
+
+async def test_the_leader_deletes_expired_tombstones_on_an_idle_cluster(w):
+    await rule(w, on=["upload"])
+    upload(w, w.login("ann"), b"a", 1)
+    w.ok(EventAction(1, 0, "delete"))
+    watch = RuleScheduler(w.machine, w, SimpleNamespace(status=lambda: SimpleNamespace(role="leader", contacts={})),
+                          dict, dict)
+    for after_ms, is_gone in ((20_000, False), (40_000, True)):
+        await watch.look(w.machine.now_ms + after_ms)
+        assert w.machine.tombstones.is_empty() == is_gone

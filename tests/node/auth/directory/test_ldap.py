@@ -1,0 +1,158 @@
+"""What a real server is asked, and what is made of its answers."""
+
+from __future__ import annotations
+
+import socket
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trustme
+
+from raftmft.errors import NotApplied
+from raftmft.node.auth.directory import ldap
+from raftmft.node.auth.directory.entries import NOBODY, SEVERAL, Entry
+from raftmft.node.auth.directory.model import Directory, DirectoryModel
+from tests.support.accounts.slapd import GROUPS, HOST, MAX_FOUND, OTHER_HOST, PEOPLE, SECRET, Slapd, public_key, slowed
+from tests.support.readiness import readable
+
+PATTERN = f"uid={{user}},{PEOPLE}"
+WAYS = ({}, {"bind_dn": ""}, {"bind_dn": "", "bind_pattern": PATTERN}, {"bind_pattern": PATTERN})
+
+
+def ask(slapd: Slapd, name: str, password: str | None = "right", secret: str = SECRET, **changes: Any) -> Entry:
+    it = Directory(**DirectoryModel.complete(slapd.fields(**changes)))
+    return ldap.ask(it, it.servers[0], secret.encode(), name, None if password is None else password.encode())
+
+
+@pytest.mark.slow
+def test_only_the_right_password_is_a_proof_by_search_or_pattern(slapd: Slapd) -> None:
+    slapd.person("Anna", "grün²")
+    for way in WAYS:
+        assert ask(slapd, "anna", "grün²", **way).is_proven
+        assert not any(ask(slapd, "anna", wrong, **way).is_proven for wrong in ("grün2", "", "\0", None))
+        assert ask(slapd, "bert", **way) == NOBODY
+        assert ask(slapd, "anna", "grün²", filter="description=sftp", **way) == NOBODY
+
+
+@pytest.mark.slow
+def test_certificates_are_verified_by_authority_and_name(slapd: Slapd) -> None:
+    slapd.person("anna")
+    for url in (slapd.ldap, slapd.ldaps):
+        assert ask(slapd, "anna", servers=url).is_proven
+        for wrong in ({"ca_certificate": ""}, {"ca_certificate": trustme.CA().cert_pem.bytes().decode()},
+                      {"servers": url.replace(HOST, OTHER_HOST)}):
+            with pytest.raises(NotApplied, match="certificate is not trusted"):
+                ask(slapd, "anna", **{"servers": url, **wrong})
+
+
+@pytest.mark.slow
+def test_a_server_without_tls_is_used_only_if_asked_for(tmp_path: Path) -> None:
+    with Slapd(tmp_path, tls=False) as slapd:
+        slapd.person("anna")
+        with pytest.raises(NotApplied, match="TLS"):
+            ask(slapd, "anna", servers=slapd.ldap)
+        assert ask(slapd, "anna", servers=slapd.ldap, plain=True).is_proven
+
+
+@pytest.mark.slow
+def test_marks_in_a_name_stand_for_themselves(slapd: Slapd) -> None:
+    names = ("anna", "a*", "a)(uid=b", "doe, jo+x", "#a<=b", "{dn}", "jörg m", "r&d")
+    staff = slapd.group("staff", *map(slapd.person, names))
+    for way in WAYS[::2]:
+        for name in names:
+            entry = ask(slapd, name, group_base=GROUPS, group_map=f"staff={staff}", **way)
+            assert entry.is_proven and entry.groups == ("staff",), name
+        assert ask(slapd, "*", **way) == ask(slapd, "jörg  m", **way) == NOBODY
+
+
+@pytest.mark.slow
+def test_one_name_is_one_entry_and_one_entry_one_name(slapd: Slapd) -> None:
+    slapd.person("anna")
+    for twin in "ab":
+        slapd.add(f"cn={twin},{PEOPLE}", "account", uid="anna", userPassword="right")
+        assert ask(slapd, "anna") == SEVERAL
+    slapd.person("bert", uid=["bert", "bertie"])
+    assert "several names" in ask(slapd, "bertie").problem
+
+
+@pytest.mark.slow
+def test_groups_by_member_of_or_by_a_search_and_never_a_part_of_them(slapd: Slapd) -> None:
+    anna, _ = slapd.person("anna"), slapd.person("bert")
+    staff = slapd.group("staff", anna)
+    unix = slapd.add(f"cn=unix,{GROUPS}", "posixGroup", gidNumber=7, memberUid="anna")
+    mapped = [f"a={staff.upper().replace(',', ', ')}", f"b={unix}", f"c=cn=staff,{PEOPLE}"]
+    assert ask(slapd, "anna", group_map=mapped, require_group=True) == Entry(anna, groups=("a",), is_proven=True)
+    assert ask(slapd, "anna", group_map=mapped, group_base=GROUPS).groups == ("a", "b")
+    assert "no group" in ask(slapd, "bert", group_map=mapped, require_group=True).problem
+    for number in range(MAX_FOUND):
+        slapd.group(f"g{number}", anna)
+    with pytest.raises(NotApplied, match="sizeLimitExceeded"):
+        ask(slapd, "anna", group_base=GROUPS, bind_dn="")
+
+
+@pytest.mark.slow
+def test_a_key_that_cannot_count_is_left_out_alone(slapd: Slapd) -> None:
+    good = f'from="10.0.0.0/8" {public_key()}'
+    slapd.person("anna", sshPublicKey=[good, "junk", f'command="ls" {public_key()}',
+                                       f'expiry-time="20010101" {public_key()}'])
+    entry = ask(slapd, "anna", None)
+    assert entry.keys == (good,) and len(entry.bad_keys) == 3
+
+
+@pytest.mark.slow
+def test_the_standing_of_an_account_is_known_without_a_bind(slapd: Slapd) -> None:
+    for number, (attributes, word) in enumerate([
+        ({"accountExpires": "0", "shadowExpire": "-1"}, ""), ({"accountExpires": str(2**63 - 1)}, ""),
+        ({"userAccountControl": "514"}, "disabled"), ({"nsAccountLock": "TRUE"}, "disabled"),
+        ({"accountExpires": "132000000000000000"}, "expired"), ({"shadowExpire": "1"}, "expired"),
+        ({"msDS-User-Account-Control-Computed": "16"}, "locked"), ({"userAccountControl": "x"}, "not a number"),
+        ({"userAccountControl": []}, "may not be read"),
+    ]):
+        slapd.set(slapd.person(f"p{number}", sAMAccountName=f"U{number}", userAccountControl="512"), **attributes)
+        problem = ask(slapd, f"u{number}", None, kind="ad", filter="objectClass=account").problem
+        assert word in problem and bool(word) == bool(problem), attributes
+
+
+@pytest.mark.slow
+def test_referrals_are_not_followed(slapd: Slapd) -> None:
+    slapd.person("anna")
+    with socket.create_server((HOST, 0)) as other:
+        away = slapd.add(f"ou=away,{PEOPLE}", "referral", ref=f"ldap://{HOST}:{other.getsockname()[1]}/{PEOPLE}")
+        assert ask(slapd, "anna").is_proven
+        with pytest.raises(NotApplied, match="with referral"):
+            ask(slapd, "anna", base=away)
+        assert not readable(other)
+
+
+@pytest.mark.slow
+def test_wrong_settings_are_no_verdict_on_a_user(slapd: Slapd) -> None:
+    for name in ("anna", ""):
+        for secret in ("wrong", ""):
+            with pytest.raises(NotApplied, match="refused bind_dn"):
+                ask(slapd, name, secret=secret)
+        with pytest.raises(NotApplied, match="noSuchObject"):
+            ask(slapd, name, base=f"ou=typo,{PEOPLE}")
+
+
+@pytest.mark.slow
+def test_an_answer_is_bounded_in_time_and_size(slapd: Slapd, monkeypatch: pytest.MonkeyPatch) -> None:
+    slapd.person("anna", sshPublicKey="x" * 200)
+    with slowed(slapd.port, 0.02, 1) as port, pytest.raises(NotApplied, match="no answer within 1 s"):
+        ask(slapd, "anna", servers=f"ldap://{HOST}:{port}", plain=True, timeout_seconds=1)
+    monkeypatch.setattr(ldap, "MAX_ANSWER_BYTES", 200)
+    with pytest.raises(NotApplied, match="larger than 200 bytes"):
+        ask(slapd, "anna")
+
+
+@pytest.mark.parametrize("wrong", [
+    {"servers": []}, {"servers": "example.com"}, {"servers": "ldap://a:hidden@b"}, {"servers": "ldap://a:99999"},
+    {"base": ""}, {"base": "example.com"}, {"filter": "(a=b"}, {"filter": "(uid=%s)"}, {"filter": "(a=b)(c=d)"},
+    {"filter": "x"}, {"filter": "(&)"}, {"bind_pattern": "uid=anna"}, {"group_map": "cn=staff,dc=a"}, {"plain": "eh"},
+    {"group_filter": "(cn=*)", "group_base": "dc=a"}, {"ca_certificate": "/ca.pem"}, {"cache_seconds": -1},
+    {"template": {"keys": []}}, {"require_group": True}, {"colour": 1}, {"kind": "nis"}, {"note": "a\nb"},
+], ids=str)
+def test_a_wrong_field_is_named_in_one_line(wrong: dict[str, Any]) -> None:
+    with pytest.raises(ValueError, match=next(iter(wrong))) as caught:
+        DirectoryModel.complete({"servers": f"ldaps://{HOST}", "base": PEOPLE, **wrong})
+    assert "\n" not in str(caught.value) and "hidden" not in str(caught.value)

@@ -1,0 +1,193 @@
+"""The indexes of the configuration find what a scan would, before and after feature level 13, and after changes."""
+
+import json
+import random
+from dataclasses import asdict
+from itertools import product
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from raftmft.core import commands as c
+from raftmft.core import lookups
+from raftmft.core.command import CONFINED_LINKS, PULL_JOBS
+from raftmft.core.expectations import store as expectation_store
+from raftmft.core.expectations.records import Terms
+from raftmft.core.expectations.store import Watch
+from raftmft.core.outcome import Code
+from raftmft.core.pulls import registry as jobs
+from raftmft.core.pulls.jobs import JobSettings
+from raftmft.core.pulls.runs import Report
+from raftmft.core.rules import registry
+from raftmft.errors import RaftmftError
+from raftmft.features.pulls import scheduler
+from raftmft.node.runtime.timetable import Timetable
+from raftmft.server.attention import configuration
+from raftmft.server.attention.entries import attention
+from tests.support.node import many_partners
+from tests.support.node.api_world import MEMBERS, NOW_MS
+from tests.support.node.document_world import Cluster
+
+A, B, C = PARTNERS = [many_partners.name_of(number) for number in (4, 9, 14)]
+LONG = "l" * (lookups.MAX_PREFIX_BYTES + 1)
+PATTERNS = ["*", "A*", "ab?,b*", "!a*", "*.csv", "[ab]*", "ab", "é*", f"{LONG}a*",
+            ",".join(map("a{}".format, range(70)))]
+NAMES = ["a", "AB.", "abc", "b.csv", "a69", "éa", f"{LONG}a", f"{LONG}b"]
+DAY_MS = 86_400_000
+
+
+@pytest.fixture
+async def site(tmp_path):
+    cluster = Cluster(tmp_path, PULL_JOBS)
+    await cluster.do("POST", "/apply", document=many_partners.document((4, 9, 14), "127.0.0.1:9", "0 3 * * *"),
+                     secrets=many_partners.SECRETS)
+    return cluster
+
+
+def upgrade(site):
+    for member in MEMBERS:
+        site.ok(c.MemberBoot(member.id, b"again", "2", CONFINED_LINKS))
+    site.ok(c.FeatureRaise(CONFINED_LINKS))
+
+
+def rule(site, name, **fields):
+    spec = {**registry.READ_HERE, "on": ["upload"], "actions": [{"line": "delete"}], **fields}
+    return c.RuleSet(name, json.dumps(spec), getattr(site.machine.rules.all.get(name), "version", 0))
+
+
+def expectation(site, name, **fields):
+    version = getattr(site.machine.expectations.store.get(name), "version", 0)
+    return c.ExpectationSet(name, json.dumps(asdict(Terms(collect_s=60, **fields))), version)
+
+
+async def test_the_same_rules_match_as_in_a_scan(site):
+    pick, rules = random.Random(1).choice, site.machine.rules
+    lists = [[], [], [], [A], [B, C], [A, *map(str, range(70))]]
+
+    def change(_):
+        for _ in range(150):
+            site.ok(rule(site, name := f"r{pick(range(120))}", on=pick([["upload"], ["delete", "upload"], ["delete"]]),
+                         users=pick([*lists, [7, [], "\ud800"]]), groups=pick(lists), folders=pick(lists),
+                         names=pick(["", "\ufffd*", *PATTERNS]), enabled=pick([True, True, False])))
+        site.ok(c.RuleSet(name, "", rules.all[name].version))
+
+    for step in (change, upgrade, change):
+        step(site)
+        enabled = [one for one in rules.all.values() if one.spec["enabled"] and "upload" in one.spec["on"]]
+        assert rules.on("upload") == enabled
+        for user, tree, name in product((A, B, ""), (A, f":{A}", f":{C}"), (*NAMES, "\\xffa", "")):
+            facts = rules.facts(user=user, path=f"/{name}", file=f"/{tree}/{name}")
+            assert rules.matching("upload", facts) == [one for one in enabled if not rules.unmet(one, facts)]
+
+
+async def test_the_same_expectations_select_a_file_as_in_a_scan(site):
+    pick, store = random.Random(1).choice, site.machine.expectations.store
+    folders = ["/:f", "/:f/d", "/:f/d/e", "/:f/de"]
+
+    def change(_):
+        for _ in range(150):
+            site.ok(expectation(site, name := f"e{pick(range(120))}", user=pick(["", "", A]), names=pick(PATTERNS),
+                                folder=pick(["", *folders]), enabled=pick([True, True, False])))
+        site.ok(c.ExpectationSet(name, "", store.get(name).version))
+
+    for step in (change, upgrade, change):
+        step(site)
+        watches, groups = [Watch.of(one.name, one.terms) for one in store.all() if one.terms.enabled], {}
+        for user, folder, name in product((A, B), folders, NAMES):
+            selected = sorted((one for one in watches if store.selects(one, f"{folder}/{name}", user)),
+                              key=lambda one: (-len(one.terms.folder), not one.terms.user))
+            assert list(store.selecting(f"{folder}/{name}", user)) == selected
+        for one in watches:
+            groups.setdefault((one.terms.user, one.terms.folder), []).append(one)
+        for user, before, after in product((A, B), ("/:g/x", *folders), folders):
+            assert store.entered(user, before, after) == [
+                one for (sender, folder), group in groups.items() for one in group if sender in ("", user)
+                and not one.terms.covers(before) and (one.terms.covers(after) or folder.startswith(f"{after}/"))]
+
+
+async def test_references_managers_and_totals_survive_the_upgrade(site):
+    machine = site.machine
+    site.ok(c.AdminTokenAdd(A, "manager", "3" * 64))
+    site.ok(rule(site, "push", on=["login"], actions=[{"line": f"push connection={A}"}]))
+    site.login(A)
+    site.ok(rule(site, "push"))
+    machine.catalog.rows("UPDATE users SET files = 1, file_bytes = 2, partial_bytes = 3")
+    for step in (id, upgrade):
+        step(site)
+        assert list(map(str, machine.connections.references(A))) == [
+            f"rule {A}-other", "waiting events of rule push", f"job {A}"]
+        assert machine.managers.part_of(f"admin token {A}") == {A} and machine.rules.counts()["waiting"] == 1
+        assert (*machine.catalog.totals(), machine.catalog.total_partial_bytes()) == (3, 6, 9)
+    site.ok(c.EventStep(1, 0))
+    assert machine.rules.counts() == machine.rules.counts("push")
+    await site.do("PATCH", f"/jobs/{A}", connection=B)
+    await site.do("PATCH", f"/groups/{B}", managers=[f"token:{A}"])
+    for path in ("rules/push", f"rules/{A}-other", f"connections/{A}", f"groups/{A}", f"users/{C}"):
+        await site.do("DELETE", f"/{path}")
+    assert machine.managers.part_of(f"admin token {A}") == {B} and not machine.connections.lookup.names(A.encode())
+    assert machine.catalog.totals() == (2, 4) and not any(machine.rules.counts().values())
+
+
+async def test_only_so_many_items_can_have_the_same_key(site, monkeypatch):
+    upgrade(site)
+    for module, name in ((registry, "MAX_ALIKE"), (expectation_store, "MAX_ALIKE"), (jobs, "MAX_JOBS_PER_CONNECTION")):
+        monkeypatch.setattr(module, name, 1)
+    for item in (rule, expectation):
+        site.ok(item(site, "one", names="*.a"))
+        site.ok(item(site, "one", names="*.b"))
+        assert site.apply(item(site, "two", names="*.c")).rejection.code == Code.LIMIT
+        site.ok(item(site, "two", names="c*"))
+    assert site.apply(c.PullJobSet("two", 0, JobSettings(connection=A, user=A).encode())).rejection.code == Code.LIMIT
+
+
+async def test_due_jobs_wait_for_their_turn_and_each_runs_once(site, monkeypatch):
+    monkeypatch.setattr(scheduler, "MAX_UNFINISHED_RUNS", 2)
+    pulls, leader = site.machine.pulls, scheduler.PullScheduler(site.machine, site, None, None)
+    leader.choose_member = lambda: "id-n1"
+    await leader.begin_due(NOW_MS)
+    with pytest.raises(RaftmftError):
+        await leader.begin_due(NOW_MS + DAY_MS)
+    for second, expected in enumerate(([A, B], [C], []), 1):
+        assert [pulls.job_by_id(run.job).name for run in pulls.running()] == expected
+        for run in pulls.running():
+            site.ok(c.PullEnd(run.id, 1, "", Report().encode()))
+        await leader.begin_due(NOW_MS + DAY_MS + 1000 * second)
+
+
+async def test_a_timetable_visits_what_is_due_or_changed_and_everything_after_a_step_back():
+    changes, visited = [(1, "a"), (1, "b")], []
+    timetable = Timetable(lambda version: [change for change in changes if change[0] > version])
+
+    async def visit(name):
+        visited.append(name)
+        return now + {"a": 10, "b": 100}[name]
+
+    for now, changed, expected in ((1, "", "ab"), (10, "", ""), (11, "", "a"), (12, "b", "b"), (101, "", "a"),
+                                   (50, "", "ab")):
+        changes += [(now, name) for name in changed]
+        visited.clear()
+        await timetable.visit_due(now, visit)
+        assert "".join(visited) == expected
+
+
+async def test_many_items_are_checked_in_the_background(site, monkeypatch, nursery, autojump_clock):
+    monkeypatch.setattr(configuration, "MAX_CHECKED_AT_ONCE", 2)
+    monitor = configuration.ConfigurationMonitor(site.state, None)
+    (entry,) = attention(site.machine, SimpleNamespace(of=lambda _: {}), monitor.problems(), NOW_MS)
+    assert (entry.kind, entry.count) == ("unchecked", 3) and "the rules, expectations and pull jobs" in entry.text
+    nursery.start_soon(monitor.run)
+    await trio.sleep(60)
+    assert not any(monitor.problems()) and list(monitor.jobs()) == PARTNERS
+    site.ok(expectation(site, "e", user=B))
+    assert not monitor.problems().unchecked
+    monkeypatch.setattr(configuration, "OVERDUE_AFTER_S", 0)
+    site.ok(c.UserRemove(B))
+    assert len(monitor.problems().unchecked) == 3
+    await trio.sleep(60)
+    found = monitor.problems()
+    assert ([one.name for one in found.rules], found.expectations, list(found.jobs)) == ([B], ["e"], [B])
+    assert not found.unchecked
+    monkeypatch.setattr(configuration, "is_broken", lambda *_: 1 / 0)
+    await trio.sleep(configuration.REPEAT_AFTER_S)
+    assert monitor.problems().unchecked == ("expectations",)

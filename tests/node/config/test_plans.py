@@ -1,0 +1,258 @@
+"""Long lists of changes are applied in short entries, and still all or not at all."""
+
+import json
+
+import pytest
+import trio
+
+from raftmft.core import commands as c
+from raftmft.core.fs import tree_removal
+from raftmft.core.identity import plans, staging
+from raftmft.core.identity.access.fields import Change, encode
+from raftmft.core.identity.commands import Arrange, PlanStep
+from raftmft.core.levels import CONFINED_LINKS, EVENT_ORDER, SAFE_TRASH
+from raftmft.core.manifest import Manifest
+from raftmft.core.names import check_path
+from raftmft.core.retention.commands import RetentionSet
+from raftmft.core.rules.commands import RuleSet
+from raftmft.core.rules.registry import READ_HERE
+from raftmft.errors import NoQuorum, OutcomeUnknown
+from raftmft.features.accounts.api.sharing import SharingApi
+from raftmft.features.accounts.api.users import UsersApi
+from raftmft.node.config import plans as proposing
+from raftmft.node.config.plans import PlanFinisher, run_plan
+from raftmft.node.runtime.errors import Rejected
+from tests.support.node.api_world import MEMBERS, Client, World
+
+USERS = [Change("add", "user", f"u{number:02}", {}) for number in range(40)]
+RULE = json.dumps({**READ_HERE, "on": ["upload"], "actions": [{"line": "delete", "sealed": ""}]})
+
+
+class Planning(World):
+    """`between` is called before each step but the first."""
+
+    def __init__(self, folder, level):
+        super().__init__(folder)
+        self.steps, self.between = 0, lambda: None
+        for member in MEMBERS:
+            self.ok(c.MemberBoot(member.id, b"nonce", "1", level))
+        self.ok(c.FeatureRaise(level))
+
+    async def execute(self, command):
+        if isinstance(command, PlanStep):
+            if self.steps:
+                self.between()
+            self.steps += 1
+        return await super().execute(command)
+
+    async def run(self, steps, **options):
+        return await run_plan(self, self.state, steps, "root", **options)
+
+    def users(self):
+        return self.machine.catalog.names("user")
+
+    def rows(self, query):
+        return self.machine._db.execute(query).fetchall()
+
+
+@pytest.fixture
+def w(tmp_path, monkeypatch, request):
+    monkeypatch.setattr(plans, "MAX_STEP_COST", 10)
+    monkeypatch.setattr(proposing, "PART_BYTES", 500)
+    world = Planning(tmp_path, getattr(request, "param", SAFE_TRASH))
+    yield world
+    world.machine.close()
+
+
+async def test_no_entry_makes_more_than_its_share_and_a_short_list_is_one_entry(w):
+    seen = []
+    w.between = lambda: seen.append(len(w.users()))
+    await w.run(USERS)
+    assert seen == [10, 20, 30] and len(w.users()) == 40 and not w.rows("SELECT * FROM plan_steps, staged")
+    w.commands.clear()
+    await w.run([Change("add", "group", "g", {})])
+    assert [type(command) for command in w.commands] == [Arrange]
+
+
+@pytest.mark.parametrize("w", [CONFINED_LINKS], indirect=True)
+@pytest.mark.parametrize("part_bytes", [100, 500])
+async def test_a_long_plan_is_unpacked_as_it_advances_and_its_parts_do_not_expire(w, monkeypatch, part_bytes):
+    def between():
+        assert len(w.rows("SELECT * FROM plan_steps")) <= 1
+        w.machine._staging.sweep()
+
+    monkeypatch.setattr(proposing, "PART_BYTES", part_bytes)
+    monkeypatch.setattr(staging, "KEPT_MS", -1)
+    w.between = between
+    await w.run(USERS)
+    assert len(w.users()) == 40 and not w.rows("SELECT * FROM staged")
+
+
+async def test_commands_are_steps_too(w):
+    await w.run([Change("add", "folder", "f", {}), RetentionSet("/:f", trash_s=60), RuleSet("a", RULE, 0),
+                 RuleSet("b", RULE, 0), USERS[0], c.UserTotp("u00", b"\x00sealed"), c.BanAdd("192.0.2.0/24")])
+    assert list(w.machine.rules.all) == ["a", "b"] and w.machine.retention.policies.all()[0].trash_s == 60
+    assert w.rows("SELECT sealed FROM totp") == [(b"\x00sealed",)] and w.rows("SELECT count(*) FROM bans") == [(1,)]
+
+
+@pytest.mark.parametrize("dry_run", [False, True])
+@pytest.mark.parametrize(("last", "text"), [
+    (USERS[0], "user u00: the user u00 exists already"),
+    (RetentionSet("/u00", write_once_s=60), "/u00: .*keepers.*")])
+async def test_a_wrong_last_step_is_found_before_the_first_is_made(w, last, text, dry_run):
+    with pytest.raises(Rejected, match=f"^{text}$") as refusal:
+        await w.run([*USERS, last], dry_run=dry_run)
+    assert "concurrent" not in str(refusal.value) and w.commands == []
+
+
+async def test_a_dry_run_changes_nothing(w):
+    await w.run(USERS, dry_run=True)
+    assert w.commands == []
+
+
+@pytest.mark.parametrize("w", [SAFE_TRASH, CONFINED_LINKS], indirect=True)
+async def test_a_concurrent_change_stops_the_plan_and_says_how_far_it_came(w):
+    w.between = lambda: w.apply(c.UserAdd("u25"))
+    with pytest.raises(Rejected, match="u25 exists already.*concurrent change.*stopped in step 3 of 4"):
+        await w.run(USERS)
+    assert len(w.users()) == 21 and "stopped in step 3 of 4" in w.machine.audit.query(limit=1000)[-1]["target"]
+    w.between = lambda: None
+    await w.run([*USERS[20:25], *USERS[26:]])
+    assert len(w.users()) == 40
+
+
+async def abandon(w):
+    def lose_quorum():
+        raise NoQuorum("no quorum")
+
+    w.between = lose_quorum
+    with pytest.raises(OutcomeUnknown, match="the leader will finish them"):
+        await w.run(USERS)
+    w.between = lambda: None
+    assert len(w.users()) == 10
+
+
+async def test_the_leader_finishes_a_plan_whose_node_has_gone(w, nursery, autojump_clock):
+    await abandon(w)
+    leads = []
+    nursery.start_soon(PlanFinisher(w.state, w, lambda: bool(leads)).run)
+    await trio.lowlevel.checkpoint()
+    with trio.move_on_after(3 * proposing.ABANDONED_AFTER_S):
+        await trio.Event().wait()
+    assert len(w.users()) == 10
+    leads.append(True)
+    with trio.move_on_after(3 * proposing.ABANDONED_AFTER_S):
+        await trio.Event().wait()
+    assert len(w.users()) == 40 and w.machine.plans.in_progress() is None
+
+
+async def test_a_second_plan_is_rehearsed_after_the_first_has_finished(w):
+    await abandon(w)
+    with pytest.raises(Rejected, match="u39 exists already$"):
+        await w.run([*(user._replace(name=f"v{user.name}") for user in USERS), USERS[-1]])
+    assert len(w.users()) == 40
+
+
+@pytest.mark.parametrize("w", [EVENT_ORDER], indirect=True)
+async def test_below_the_level_nothing_that_older_members_do_not_know_is_proposed(w):
+    grant = {"folder": "f", "at": "/f", "path": "/", "rights": "all", "subdirectory": "/{user}"}
+    for step in (RuleSet("a", RULE, 0), Change("grant", "user", "u00", grant),
+                 Change("set", "user", "u00", {"grants": [grant]}),
+                 Change("add", "folder", "f", {"max_directories": 1}),
+                 Change("add", "directory", "d", {"template": {"max_directories": 1}})):
+        with pytest.raises(Rejected, match="needs feature level 7"):
+            await w.run([USERS[0], step])
+    await w.run([*USERS, Change("add", "folder", "f", {"max_directories": 0})])
+    assert w.commands == [Arrange(encode([*USERS, Change("add", "folder", "f", {})]), "root")]
+
+
+# --- large trees -----------------------------------------------------------------------------------------------------
+@pytest.fixture
+def large(w, monkeypatch, request):
+    """A home or folder with deep and wide directories, links, a partial and trash; and bob, who has one file."""
+    monkeypatch.setattr(plans, "NAMES_PER_COST", 1)
+    monkeypatch.setattr(tree_removal, "NAMES_AT_ONCE", 7)
+    grants = [{"folder": "f", "at": "/", "path": "/", "rights": "all"}] * (request.param == "folder")
+    w.ok(Arrange(encode([Change("add", "folder", "f", {}), Change("add", "user", "ann", {"grants": grants}),
+                         Change("add", "user", "bob", {})])))
+    w.session, w.tree = w.login("ann"), "/:f" if grants else "/ann"
+    w.removal = Change("remove", request.param, w.tree.lstrip("/:"), {"force": True})
+    w.ok(RetentionSet(w.tree, trash_s=60))
+
+    def put(session, path, command=c.Publish):
+        upload = w.ok(c.BeginUpload(session, path, truncate=True))["upload"]
+        w.ok(command(session, upload, Manifest(1, 0, bytes(32)), w.machine.settings.placement))
+
+    put(w.login("bob"), (b"a",))
+    for depth in range(1, 20):
+        w.ok(c.Mkdir(w.session, (b"d",) * depth))
+        put(w.session, (b"d", b"%d" % depth))
+        put(w.session, (b"overwritten",))
+    put(w.session, (b"d", b"d", b"partial"), c.Checkpoint)
+    w.ok(c.Link(w.session, (b"d", b"1"), (b"z",)))
+    w.ok(c.Symlink(w.session, (b"link",), b"d"))
+    return w
+
+
+@pytest.mark.parametrize("large", ["user", "folder"], indirect=True)
+async def test_a_large_tree_is_removed_in_steps_and_nobody_uses_it_meanwhile(large):
+    w, sizes = large, []
+
+    def look():
+        sizes.append(w.rows("SELECT (SELECT count(*) FROM dentries) + (SELECT count(*) FROM kept)")[0][0])
+        assert not w.apply(c.OpenRead(w.session, (b"z",))).ok
+
+    w.between = look
+    w.ok(RetentionSet(w.tree, trash_s=0))
+    api = Client([*UsersApi(w.state, w).operations(), *SharingApi(w.state, w).operations()])
+    answer = await api.do("DELETE", "/api/v1/" + ("users/ann" if w.tree == "/ann" else "folders/f?force=true"))
+    assert answer.get("sessions", [w.session]) == [w.session]
+    assert len(sizes) > 8 and max(before - after for before, after in zip(sizes, sizes[1:], strict=False)) <= 7
+    assert w.rows("SELECT name FROM dentries") == [(b"a",)] and w.rows("SELECT count(*) FROM inodes") == [(3,)]
+    assert not any(w.rows(f"SELECT * FROM {table}") for table in ("kept", "ages", "policies", "partials"))
+    assert w.rows("SELECT count(*), sum(names) FROM directory_counts") == [(2, 2)]
+
+
+@pytest.mark.parametrize("large", ["folder"], indirect=True)
+async def test_a_policy_that_is_set_meanwhile_stops_the_removal_at_once(large):
+    left = []
+
+    def protect():
+        large.ok(RetentionSet(large.tree, trash_s=60))
+        left.append(large.rows("SELECT count(*) FROM dentries"))
+
+    large.between = protect
+    large.ok(RetentionSet(large.tree, trash_s=0))
+    with pytest.raises(Rejected, match="has a retention policy.*concurrent change"):
+        await large.run([large.removal])
+    assert left == [large.rows("SELECT count(*) FROM dentries")]
+    *_, deleted, _, stopped = (record["target"] for record in large.machine.audit.query(kind="admin", limit=1000))
+    files = large.machine.catalog.stored("folder", "f")[0]
+    assert 0 < files < 20 and deleted == f"folder remove f in progress: access is revoked, {files} of 20 files are left"
+    assert stopped.startswith("changes stopped")
+
+
+@pytest.mark.parametrize("large", ["user"], indirect=True)
+async def test_what_is_not_deleted_yet_has_names_that_clients_can_use(large):
+    def check():
+        for name, in large.rows("SELECT name FROM dentries"):
+            check_path((name,))
+
+    inner = large.machine.namespace.stat("ann", (b"d", b"d"))["id"]
+    for index in range(large.machine.applied + 20, large.machine.applied + 40):  # those of the first steps
+        large.ok(c.Mkdir(large.session, (b"removed-%d-%d" % (index, inner),)))
+    large.between = check
+    large.ok(RetentionSet(large.tree, trash_s=0))
+    await large.run([large.removal])
+    assert large.users() == ["bob"]
+
+
+@pytest.mark.parametrize("large", ["user", "folder"], indirect=True)
+async def test_nothing_of_it_is_deleted_if_its_removal_or_a_later_step_would_be_refused(large):
+    with pytest.raises(Rejected, match="has a retention policy"):
+        await large.run([large.removal])
+    large.ok(RetentionSet(large.tree, trash_s=0))
+    for steps in ([large.removal._replace(fields={})], [large.removal, Change("add", "user", "bob", {})]):
+        with pytest.raises(Rejected):
+            await large.run(steps)
+    assert large.commands == []

@@ -1,0 +1,134 @@
+"""Webhooks through an HTTP proxy. The test's proxy connects to nothing but the test's receiver."""
+
+from __future__ import annotations
+
+import base64
+import socket
+from typing import Any
+from urllib.parse import urlsplit
+
+import pytest
+import trio
+
+from raftmft.features.rules.actions import webhook
+from raftmft.node.egress import allowed_addresses, proxies
+from raftmft.node.egress.errors import Failed
+from tests.features.rules.actions.test_webhook import receiver
+from tests.support.rules.action_world import CA_PEM, checked, do, job, serve, server_tls
+
+CREDENTIALS = "me%40corp:se:sa@me%25"
+AUTHORIZATION = "proxy-authorization: Basic " + base64.b64encode(b"me@corp:se:sa@me%").decode()
+
+
+@pytest.fixture(autouse=True)
+def no_outside_dns(monkeypatch: pytest.MonkeyPatch) -> None:
+    real = socket.getaddrinfo
+
+    def resolve(host: str | bytes, *rest: Any, **more: Any) -> Any:
+        if host in ("127.0.0.1", b"127.0.0.1", "inside.test"):
+            return real("127.0.0.1", *rest, **more)
+        raise socket.gaierror(socket.EAI_NONAME, "unknown name")
+
+    monkeypatch.setattr(socket, "getaddrinfo", resolve)
+
+
+async def proxy(nursery: trio.Nursery, upstream: str = "", refusal: str = "") -> tuple[str, list[list[str]]]:
+    """Starts a proxy that relays to the URL `upstream`, or refuses. Returns its address and the request heads."""
+    heads: list[list[str]] = []
+
+    async def relay(source: trio.SocketStream, sink: trio.SocketStream) -> None:
+        try:
+            async for data in source:
+                await sink.send_all(data)
+        except trio.BrokenResourceError:
+            pass
+
+    async def handle(client: trio.SocketStream) -> None:
+        request = bytes(await client.receive_some())
+        heads.append(request.partition(b"\r\n\r\n")[0].decode().split("\r\n"))
+        if refusal:
+            await client.send_all(f"HTTP/1.1 {refusal}\r\n\r\n".encode())
+            async for _ in client:
+                pass
+            return
+        async with await trio.open_tcp_stream("127.0.0.1", urlsplit(upstream).port or 0) as server:
+            if request.startswith(b"CONNECT"):
+                await client.send_all(b"HTTP/1.0 200 Connection established\r\n\r\n")
+            else:
+                await server.send_all(request)
+            async with trio.open_nursery() as both:
+                both.start_soon(relay, client, server)
+                both.start_soon(relay, server, client)
+
+    return f"127.0.0.1:{await serve(nursery, handle)}", heads
+
+
+async def test_https_is_tunnelled_and_only_the_proxy_gets_its_credentials(nursery: trio.Nursery) -> None:
+    upstream, got = await receiver(nursery, tls=server_tls("hook.test"))
+    address, heads = await proxy(nursery, upstream)
+    options = {"proxy": f"http://{CREDENTIALS}@{address}\n", "ca": CA_PEM, "headers": "Authorization: Bearer token"}
+    await do("webhook", job(allowed=address), url="https://hook.test/in?a=1", **options)
+    assert heads == [["CONNECT hook.test:443 HTTP/1.1", "host: hook.test:443", "user-agent: raftmft", AUTHORIZATION]]
+    with pytest.raises(Failed, match="certificate is not trusted"):
+        await do("webhook", job(allowed=address), url="https://other.test/", **options)
+    [(target, headers, _)] = got
+    assert (target, headers["host"]) == ("/in?a=1", "hook.test") and "proxy-authorization" not in headers
+
+
+async def test_http_is_sent_in_absolute_form(nursery: trio.Nursery) -> None:
+    upstream, got = await receiver(nursery)
+    address, heads = await proxy(nursery, upstream)
+    await do("webhook", job(allowed=address), url="http://hook.test:81/{{name}}",
+             proxy=f"http://{CREDENTIALS}@{address}/")
+    [head] = heads
+    assert head[:2] == ["POST http://hook.test:81/a.csv HTTP/1.1", "host: hook.test:81"] and AUTHORIZATION in head
+    assert len(got) == 1
+
+
+@pytest.mark.parametrize(("scheme", "status", "credentials", "message"), [
+    ("https", 407, "", "requires authentication"), ("https", 407, "u:sesame@", "rejected the user name or password"),
+    ("https", 403, "u:sesame@", "denies access to hook.test:443"), ("https", 502, "", "cannot reach hook.test:443"),
+    ("https", 410, "", "did not open a tunnel"), ("http", 407, "u:sesame@", "rejected the user name or password"),
+    ("https", 401, "u:sesame@", "rejected the user name or password"), ("https", 500, "", "cannot reach"),
+    ("http", 403, "u:sesame@", "proxy allows this host"), ("http", 502, "", "proxy can reach")])
+async def test_a_refusal_names_the_proxy_and_the_cause(nursery: trio.Nursery, scheme: str, status: int,
+                                                       credentials: str, message: str) -> None:
+    address, _ = await proxy(nursery, refusal=f"{status} No\r\nRetry-After: 9")
+    with pytest.raises(Failed, match=f"the proxy {address} .*answered {status}.*{message}") as failure:
+        await do("webhook", job(), url=f"{scheme}://hook.test/", proxy=f"http://{credentials}{address}")
+    assert (failure.value.final, failure.value.retry_after_s) == (False, 9) and "sesame" not in str(failure.value)
+
+
+async def test_the_address_of_the_proxy_is_checked(nursery: trio.Nursery) -> None:
+    address, heads = await proxy(nursery, refusal="403 No")
+    with pytest.raises(allowed_addresses.Refused, match=f"^the proxy {address} is a loopback address"):
+        await do("webhook", job(allowed=""), url="http://hook.test/", proxy=f"http://u:sesame@{address}")
+    assert not heads
+
+
+@pytest.mark.parametrize("host", ["127.0.0.1", "inside.test", "LOCALHOST.", "app.localhost", "0x7f.1"])
+async def test_a_refused_target_stays_refused_until_it_is_allowed(nursery: trio.Nursery, host: str) -> None:
+    upstream, got = await receiver(nursery)
+    address, heads = await proxy(nursery, upstream)
+    target = f"{host}:{urlsplit(upstream).port}"
+    with pytest.raises(allowed_addresses.Refused, match="loopback.*rules.allowed_hosts"):
+        await do("webhook", job(allowed=address), url=f"http://{target}/", proxy=f"http://{address}")
+    assert not heads
+    await do("webhook", job(allowed=f"{address},{target}"), url=f"http://{target}/", proxy=f"http://{address}")
+    assert len(got) == 1
+
+
+async def test_a_name_goes_to_the_proxy_if_the_resolver_never_answers(monkeypatch: pytest.MonkeyPatch,
+                                                                      autojump_clock: object) -> None:
+    monkeypatch.setattr(allowed_addresses, "resolve", lambda *_: trio.sleep_forever())
+    start = trio.current_time()
+    await proxies.check_target(job().machine, job().settings, "hook.test", 443)
+    assert trio.current_time() - start == pytest.approx(proxies.MAX_LOOKUP_S)
+
+
+@pytest.mark.parametrize("value", ["u:sesame@h:3128", "https://u:sesame@h:3128", "http://u:sesame@h", "http://u:sesame",
+                                   "http://u:sesame@h:3128/path", "http://{{user}}:3128"])
+def test_an_invalid_proxy_is_refused_without_being_repeated(value: str) -> None:
+    with pytest.raises(ValueError, match="proxy must be") as error:
+        checked("webhook", url="https://h/", proxy=value)
+    assert "sesame" not in str(error.value) and "proxy" in webhook.KIND.secrets

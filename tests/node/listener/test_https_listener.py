@@ -1,0 +1,280 @@
+"""The HTTPS listener on real sockets: admission apart from SFTP, relaying, and how a relayed connection ends."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+import struct
+from collections.abc import AsyncIterator, Callable, Collection
+from contextlib import asynccontextmanager, closing
+from dataclasses import replace
+from functools import partial
+from types import SimpleNamespace
+
+import msgpack
+import pytest
+import trio
+
+from raftmft.cluster.relay import PrefaceGuard, RelayServer
+from raftmft.core.identity.credentials.bans import parse_network
+from raftmft.core.options import Startups
+from raftmft.core.protocols import FTPS, HTTPS
+from raftmft.node.listener import early_drop, tls_listener
+from raftmft.node.listener.client_listener import ClientListener
+from raftmft.node.listener.https_listener import HttpsListener
+from raftmft.node.listener.relays import Relays
+from raftmft.node.listener.tls_listener import TLS_ALERT
+from raftmft.node.workers.workers import Worker
+from raftmft.wire.preface import HEAD_SIZE, MAC_SIZE, MAGIC, FtpPreface, Preface, decode_preface, encode_preface
+from raftmft.wire.worker.handover import NewRelay
+from raftmft.worker import relays as worker_relays
+from tests.node.listener.test_client_listener import FakeRules
+from tests.support.readiness import readable, writable
+from tests.support.steady_clock import GUARD_S
+
+KEY = b"k" * 32
+CLOSE_NOTIFY = bytes(24)
+
+
+class Member:
+    """A node's listeners with one worker, whose connections the test takes from `taken`."""
+
+    def __init__(self, name: str, candidates: Collection[str] = (), **rules: object) -> None:
+        self.name, self.guard, self.rules = name, PrefaceGuard(KEY, name), FakeRules(**rules)
+        self.peers: dict[str, tuple[str, int]] = {}
+        self.has_quorum, self.is_last_resort = True, False
+        self._give, self.taken = trio.open_memory_channel(1000)
+        self.worker = Worker(0, "w", None, SimpleNamespace(
+            request=self._request, notify=lambda cut: self._pumping.cut(cut.relay)), None)
+        self.worker.pass_file = self._pass_file
+        workers = SimpleNamespace(live={0: self.worker}, least_loaded=lambda: self.worker)
+        self._relays = Relays(lambda: workers, self.guard, lambda: self.peers)
+        self._relay = partial(self._relays.relay, protocol=HTTPS)
+        self.sftp = ClientListener(name, workers, self.rules, lambda _: name, self._relay)
+        self.https = HttpsListener(
+            name, workers, self.rules,
+            lambda tried, may_relay: next((one for one in candidates or [name] if one not in tried
+                                           and (may_relay or one == name) and self.has_quorum), None),
+            self._relay, lambda: self.has_quorum, lambda: self.is_last_resort)
+
+    async def _request(self, _: object) -> None: ...
+
+    async def _pass_file(self, message, *fds: int) -> None:
+        if isinstance(message, NewRelay):
+            self._pumping.begin(message, [socket.socket(fileno=os.dup(fd)) for fd in fds])
+        else:
+            self._give.send_nowait((message, trio.socket.fromfd(fds[0], socket.AF_INET, socket.SOCK_STREAM)))
+
+    async def pump(self, task_status) -> None:
+        """Runs the worker's side of relays, by turning its event loop in this thread."""
+        async def start() -> worker_relays.Relays:
+            return worker_relays.Relays(SimpleNamespace(notify=partial(self._relays._ended, self.worker)), None)
+
+        with closing(asyncio.new_event_loop()) as loop:
+            self._pumping = loop.run_until_complete(start())
+            task_status.started()
+            try:
+                while True:
+                    with trio.move_on_after(0.005):  # for its timers
+                        await trio.lowlevel.wait_readable(self._pumping._pumps._epoll.fileno())
+                    loop.stop()
+                    loop.run_forever()
+            finally:
+                for number in list(self.worker.relays):
+                    self._pumping.cut(number)
+
+    async def serve_peers(self, listener: trio.socket.SocketType) -> None:
+        server = RelayServer(self.guard, lambda sock, preface: self.https.arrived(
+            sock, (preface.address, preface.port), preface.limit_ms / 1000, preface.source))
+        with listener:
+            while True:
+                sock = socket.socket(fileno=(await listener.accept())[0].detach())
+                sock.setblocking(False)
+                await server.take(sock)
+
+
+async def listen() -> trio.socket.SocketType:
+    listener = trio.socket.socket()
+    await listener.bind(("127.0.0.1", 0))
+    listener.listen(1000)
+    return listener
+
+
+@asynccontextmanager
+async def running(first: Member, *others: Member, dead: Collection[str] = ()) -> AsyncIterator[Callable]:
+    """Yields a function that connects to a port of the first member."""
+    ports, clients = {"https": await listen(), "sftp": await listen()}, []
+
+    async def connect(port: str = "https") -> trio.socket.SocketType:
+        clients.append(trio.socket.socket())
+        await clients[-1].connect(ports[port].getsockname())
+        return clients[-1]
+
+    with trio.fail_after(GUARD_S):
+        async with trio.open_nursery() as nursery:
+            await nursery.start(first.pump)
+            nursery.start_soon(first.https.run, ports["https"])
+            nursery.start_soon(first.sftp.run, ports["sftp"])
+            nursery.start_soon(first.https.watch_targets, lambda member: member in dead)
+            for other in others:
+                listener = await listen()
+                first.peers[other.name] = listener.getsockname()
+                nursery.start_soon(other.serve_peers, listener)
+            yield connect
+            nursery.cancel_scope.cancel()
+    for sock in (*clients, *ports.values()):
+        sock.close()
+
+
+def reset(sock: trio.socket.SocketType) -> None:
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    sock.close()
+
+
+async def read_to_end(sock: trio.socket.SocketType) -> bytes:
+    data = b""
+    while piece := await sock.recv(1 << 16):
+        data += piece
+    return data
+
+
+def test_each_protocol_uses_the_oldest_preface_that_can_describe_it() -> None:
+    sftp = Preface("192.0.2.7", 50022, "a", "b", 1, b"n" * 16, 30_000)
+    data = encode_preface(KEY, sftp)
+    assert data.startswith(MAGIC + b"\x01") and len(msgpack.unpackb(data[HEAD_SIZE:-MAC_SIZE])) == 7
+    https = replace(sftp, protocol=HTTPS, audience=7)
+    assert encode_preface(KEY, https).startswith(MAGIC + b"\x02")
+    assert decode_preface(KEY, encode_preface(KEY, https)) == https
+    for worker in (None, 0):
+        ftps = replace(https, protocol=FTPS, ftp=FtpPreface(b"s" * 16, True, False, worker))
+        assert encode_preface(KEY, ftps).startswith(MAGIC + b"\x03")
+        assert decode_preface(KEY, encode_preface(KEY, ftps)) == ftps
+
+
+async def test_a_flood_is_dropped_with_a_tls_alert_and_leaves_sftp_alone(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(early_drop, "FRESH_S", 0.0)
+    monkeypatch.setattr(early_drop, "longest", lambda *_: None)  # as if all connections were still young
+    member = Member("a", max_startups=Startups(6, 100, 6), rate=1)
+    async with running(member) as connect:
+        for _ in range(6):
+            await connect()
+            message, sock = await member.taken.receive()
+            sock.close()
+            assert message.protocol == HTTPS
+        assert await read_to_end(await connect()) == TLS_ALERT
+        await connect("sftp")
+        message, sock = await member.taken.receive()
+        sock.close()
+        assert message.protocol == "sftp" and not member.sftp.counts and member.https.counts == {"dropped": 1}
+
+
+async def test_the_proxy_header_names_the_client_and_bans_apply_to_it() -> None:
+    member = Member("a", networks=(parse_network("127.0.0.0/8"),), banned=(parse_network("192.0.2.66"),))
+    async with running(member) as connect:
+        banned, other = await connect(), await connect()
+        await banned.send(b"PROXY TCP4 192.0.2.66 192.0.2.1 5000 443\r\n")
+        await other.send(b"PROXY TCP4 192.0.2.7 192.0.2.1 5000 443\r\nhello")
+        assert await read_to_end(banned) == b""
+        message, sock = await member.taken.receive()
+        with sock:
+            assert (message.address, await sock.recv(100)) == ("192.0.2.7:5000", b"hello")
+
+
+async def test_without_a_member_only_a_last_resort_gets_the_connection(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("raftmft.node.listener.client_listener.PATIENCE_S", 0.01)
+    member = Member("a")
+    member.has_quorum = False
+    async with running(member) as connect:
+        assert await read_to_end(await connect()) == TLS_ALERT
+        member.is_last_resort = True
+        await connect()
+        (await member.taken.receive())[1].close()
+
+
+async def test_members_that_are_down_or_decline_are_skipped_and_the_acknowledgment_is_not_passed_on() -> None:
+    first, declining, serving = Member("a", ["down", "b", "c"]), Member("b"), Member("c")
+    declining.has_quorum = False
+    with await listen() as closed:
+        first.peers["down"] = closed.getsockname()
+    async with running(first, declining, serving) as connect:
+        client = await connect()
+        await client.send(b"client hello")
+        message, server = await serving.taken.receive()
+        with server:
+            assert message.address == f"127.0.0.1:{client.getsockname()[1]}"
+            assert await server.recv(100) == b"client hello"
+            await server.send(b"server hello")
+            assert await client.recv(100) == b"server hello"
+            client.close()
+            assert await read_to_end(server) == b""
+
+
+async def test_too_many_relays_make_a_member_serve_locally(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("raftmft.node.listener.client_listener.MAX_CONNECTIONS", 2)
+    first, serving = Member("a", ["b", "a"]), Member("b")
+    async with running(first, serving) as connect:
+        await connect()
+        with (await serving.taken.receive())[1]:
+            await connect()
+            (await first.taken.receive())[1].close()
+
+
+@pytest.mark.parametrize("who", ["client", "server", "dead member"])
+async def test_a_reset_is_passed_on(who: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in {"CHECK_TARGETS_S": 0.01, "CONNECT_TIMEOUT_S": 0, "FIRST_WORD_S": 0}.items():
+        monkeypatch.setattr(tls_listener, name, value)
+    first, serving, dead = Member("a", ["b"]), Member("b"), []
+    async with running(first, serving, dead=dead) as connect:
+        client = await connect()
+        with (await serving.taken.receive())[1] as server:
+            await server.send(b"1")
+            assert await client.recv(1) == b"1"
+            if who == "dead member":
+                dead.append("b")
+            else:
+                reset(client if who == "client" else server)
+            with pytest.raises(ConnectionResetError):
+                await (server if who == "client" else client).recv(1)
+
+
+@pytest.mark.parametrize("reads_on", [True, False])
+async def test_a_close_reaches_the_server_only_once_the_client_has_all_data(reads_on: bool) -> None:
+    """Otherwise the server would take a download that is still in the relay's buffers for delivered."""
+    first, serving = Member("a", ["b"]), Member("b")
+    async with running(first, serving) as connect:
+        client = await connect()
+        with (await serving.taken.receive())[1] as server:
+            sent = 0
+            while writable(server):
+                sent += await server.send(bytes(1 << 20))
+                await trio.testing.wait_all_tasks_blocked()
+            await client.send(CLOSE_NOTIFY)
+            client.shutdown(socket.SHUT_WR)
+            await trio.testing.wait_all_tasks_blocked()
+            assert not readable(server)
+            if reads_on:
+                while sent:
+                    sent -= len(await client.recv(1 << 20))
+                assert await read_to_end(server) == CLOSE_NOTIFY
+            else:
+                client.close()
+                with pytest.raises(ConnectionResetError):
+                    await server.recv(100)
+
+
+async def test_busy_connections_that_share_a_session_count_as_load() -> None:
+    member = Member("a")
+    worker = member.worker
+    worker.sessions[1] = "ann"
+    worker.note_busy(6)
+    assert worker.load == 1, "without HTTPS, the node's own count is the more recent one"
+    async with running(member) as connect:
+        await connect()
+        message, sock = await member.taken.receive()
+        sock.close()
+    assert (worker.load, worker.waiting) == (2, 0)
+    del worker.https_half_open[message.connection]
+    for busy, load in ((6, 6), (0, 1)):
+        worker.note_busy(busy)
+        assert worker.load == load

@@ -1,0 +1,103 @@
+"""The S3 client with the peculiarities and faults of services."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import closing
+
+import pytest
+
+from raftmft.outbound import network
+from raftmft.outbound.remote import s3
+from raftmft.outbound.remote.base import Changed, Entry, FileError, NotFound, Remote, RemoteError
+from raftmft.outbound.remote.clients import connect
+from tests.support.partners.directories import BucketPartner, on_minio
+from tests.support.repository.proxy import CUT, Answer, FaultyProxy, s3_error
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def bucket(s3_proxy: FaultyProxy, monkeypatch: pytest.MonkeyPatch) -> BucketPartner:
+    monkeypatch.setattr(network, "sleep", lambda seconds: None)
+    partner = on_minio(s3_proxy.minio, s3_proxy.port)
+    partner.put("a", b"content")
+    return partner
+
+
+@pytest.fixture
+def remote(bucket: BucketPartner) -> Iterator[Remote]:
+    with closing(connect(bucket.endpoint)) as opened:
+        yield opened
+
+
+def entry_of(remote: Remote, path: bytes = b"a") -> Entry:
+    entry = remote.stat(path)
+    assert entry is not None
+    return entry
+
+
+def test_a_listing_has_all_pages_and_no_placeholders(bucket: BucketPartner, remote: Remote, s3_proxy: FaultyProxy
+                                                     ) -> None:
+    for path in ("", "empty/", "b\x01 +", "c", "d/e"):
+        bucket.put(path, b"")
+    s3_proxy.page_size = 2
+    assert {entry.name: entry.is_directory for entry in remote.entries(b"")} == {
+        b"a": False, b"b\x01 +": False, b"c": False, b"d": True, b"empty": True}
+    assert list(remote.entries(b"empty")) == []
+
+
+def test_a_listing_that_repeats_itself_ends(remote: Remote, s3_proxy: FaultyProxy) -> None:
+    s3_proxy.inject(Answer(200, b"<ListBucketResult><IsTruncated>true</IsTruncated><NextContinuationToken>again"
+                                b"</NextContinuationToken></ListBucketResult>"))
+    for operation in (lambda: list(remote.entries(b"")), lambda: remote.stat(b"a")):
+        with pytest.raises(RemoteError, match="does not end"):
+            operation()
+
+
+def test_a_cut_response_is_requested_again_and_a_wrong_one_is_refused(remote: Remote, s3_proxy: FaultyProxy) -> None:
+    entry = entry_of(remote)
+    s3_proxy.inject(CUT, path="outbox/a", times=1)
+    assert b"".join(remote.read(b"a", entry)) == b"content" and s3_proxy.faults == 1
+    s3_proxy.inject(Answer(206, b"con", {"Content-Range": "bytes 0-2/7"}), path="outbox/a", times=1)
+    with pytest.raises(FileError, match="different range"):
+        next(remote.read(b"a", entry))
+    s3_proxy.inject(Answer(200, b"CONTENT", {"ETag": '"ignores-if-match"'}), path="outbox/a")
+    with pytest.raises(Changed):
+        next(remote.read(b"a", entry))
+
+
+@pytest.mark.parametrize("answer", [s3_error(403, "AccessDenied"), s3_error(404, "NoSuchBucket"), Answer(404),
+                                    s3_error(503, "SlowDown")])
+def test_a_refusal_or_an_outage_is_not_a_missing_file(remote: Remote, s3_proxy: FaultyProxy, answer: Answer) -> None:
+    entry = entry_of(remote)
+    s3_proxy.inject(answer)
+    for operation in (lambda: remote.stat(b"a"), lambda: list(remote.entries(b"")),
+                      lambda: next(remote.read(b"a", entry))):
+        with pytest.raises(RemoteError) as failure:
+            operation()
+        assert not isinstance(failure.value, NotFound)
+
+
+@pytest.mark.parametrize("answer", [s3_error(200, "InternalError"), s3_error(200, "AccessDenied"), Answer(200, b"  ")])
+def test_a_copy_that_fails_after_its_status_deletes_nothing(bucket: BucketPartner, remote: Remote,
+                                                            s3_proxy: FaultyProxy, answer: Answer) -> None:
+    s3_proxy.inject(answer, method="PUT")
+    with pytest.raises(RemoteError):
+        remote.move(b"a", b"done/a", entry_of(remote))
+    assert bucket.files() == {"a": b"content"}
+
+
+@pytest.mark.parametrize("in_parts", [False, True])
+def test_an_interrupted_move_is_finished(bucket: BucketPartner, remote: Remote, s3_proxy: FaultyProxy, in_parts: bool,
+                                         monkeypatch: pytest.MonkeyPatch) -> None:
+    bucket.put("a", content := os.urandom((5 << 20) + 1 if in_parts else 10))
+    monkeypatch.setattr(s3, "MAX_COPY_BYTES", 1000)
+    monkeypatch.setattr(s3, "COPY_PART_BYTES", 5 << 20)
+    s3_proxy.inject(s3_error(403, "AccessDenied"), method="DELETE", times=1)
+    with pytest.raises(FileError, match="allow s3:DeleteObject"):
+        remote.move(b"a", b"done/a", entry_of(remote))
+    remote.move(b"a", b"done/a", entry_of(remote))
+    assert bucket.files() == {"done/a": content} and bucket.unfinished_uploads() == 0
+    assert sum(request.method == "PUT" for request in s3_proxy.requests) == 1 + in_parts

@@ -1,0 +1,62 @@
+"""Checks that systemd accepts the units, and that they contain the settings that the node relies on."""
+
+from __future__ import annotations
+
+import configparser
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from raftmft.cli import main
+from raftmft.cli.server.systemd import COMMAND, COMMAND_SOCKET
+from raftmft.node.actions import keeper
+from raftmft.node.egress.running import SUPERVISOR_SOCKET
+from raftmft.node.host.settings import COMMAND_USER
+from raftmft.node.host.systemd import STOP_EXTRA_S
+
+UNIT = Path(__file__).parents[2] / "deploy" / "raftmft.service"
+
+
+def service() -> configparser.SectionProxy:
+    unit = configparser.ConfigParser(interpolation=None)
+    unit.optionxform = str  # type: ignore[assignment]
+    unit.read(UNIT)
+    return unit["Service"]
+
+
+def test_a_removed_member_is_not_restarted() -> None:
+    assert service()["RestartPreventExitStatus"] == str(main.REMOVED)
+
+
+def test_the_stop_timeout_covers_the_default_drain() -> None:
+    assert int(service()["TimeoutStopSec"]) >= 20 + STOP_EXTRA_S
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd-analyze is missing")
+def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
+    text = UNIT.read_text()
+    program = service()["ExecStart"].split()[0]
+    assert program == "/opt/raftmft/bin/raftmft"
+    unit = tmp_path / UNIT.name
+    unit.write_text(text.replace(program, "/bin/true"))
+    done = subprocess.run(["systemd-analyze", "verify", "--man=no", "--recursive-errors=one", str(unit)],
+                          capture_output=True, text=True)
+    assert done.returncode == 0 and UNIT.name not in done.stderr, done.stderr
+
+
+def test_commands_have_a_user_of_their_own_and_only_the_node_starts_them() -> None:
+    socket, command = (UNIT.resolve().with_name(name).read_text() for name in (COMMAND_SOCKET, COMMAND))
+    assert f"ListenStream={SUPERVISOR_SOCKET}\nSocketUser={service()['User']}\nSocketMode=0600\n" in socket
+    assert f"User={COMMAND_USER}\n" in command and f"-m {keeper.__name__}\n" in command
+
+
+def test_the_installed_unit_has_the_hosts_directory_and_time_to_stop(tmp_path: Path) -> None:
+    (data := tmp_path / "100% data").mkdir()
+    (data / "raftmft.toml").write_text('name = "a"\nadvertise = "a"\ndrain_timeout_s = 300\nstop_notice_s = 10\n')
+    unit = CliRunner().invoke(main.cli, ["systemd", "install", "--print", "--data-dir", str(data)]).output
+    quoted = f'"{tmp_path}/100%% data"\n'
+    assert "TimeoutStopSec=350\n" in unit and f"ReadWritePaths={quoted}" in unit and f"--data-dir {quoted}" in unit

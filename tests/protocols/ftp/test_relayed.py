@@ -1,0 +1,165 @@
+"""Relayed sessions. One real worker is both the entry and the server, with TCP connections in between."""
+
+import asyncio
+import os
+import socket
+from pathlib import Path
+
+import pytest
+
+from raftmft.core.protocols import FTPS, SFTP
+from raftmft.wire import link as wire
+from raftmft.wire.worker import handover
+from raftmft.wire.worker.relays import CutRelay, RelayEnded
+from tests.cluster.test_pump import tcp_pair
+from tests.protocols.ftp.test_data_tls import (  # noqa: F401
+    test_a_connection_without_a_handshake_damages_nothing,
+    test_an_empty_transfer_needs_no_handshake,
+    test_the_handshake_may_precede_the_command,
+)
+from tests.protocols.ftp.test_transfers import (  # noqa: F401 (these depend on how connections end, so they run here too)
+    test_a_download_is_closed_only_when_the_client_has_read_all_of_it,
+    test_a_partial_never_has_the_size_of_the_whole_file,
+    test_abor_ends_a_transfer_that_waits_for_its_connection_or_for_bandwidth,
+    test_an_allowed_unclean_close_publishes_nothing_after_a_sign_of_a_cut,
+    test_an_upload_that_the_client_gives_up_is_not_published_despite_close_notify,
+    test_other_commands_wait_for_the_transfer,
+    wait_for_bytes,
+)
+from tests.support.ftp.client import HOST, TIMEOUT_S, connect, dial
+from tests.support.worker.fake_node import FakeNode, wait_for
+
+
+class RelayingNode(FakeNode):
+    """Its preface is only the number of the relay."""
+
+    relays = 0
+
+    async def _accept_ftp(self, listener, *, is_implicit):
+        while True:
+            client, (host, port) = await self._loop.sock_accept(listener)
+            self.relays += 1
+            address, peer_port = f"{host}:{port}", socket.create_server((HOST, 0))
+            near = socket.create_connection(peer_port.getsockname())
+            self._pass(handover.NewFtpConnection(address, port, 120.0, is_implicit, "127.0.0.99", False,
+                                                 self._relay_sign(self.relays)), peer_port.accept()[0])
+            self._pass(handover.NewRelay(self.relays, FTPS, address, HOST), client, near)
+            self._spawn(self._accept_links(peer_port))
+
+    async def _accept_links(self, peer_port):
+        with peer_port:
+            peer_port.setblocking(False)
+            while True:
+                link, _ = await self._loop.sock_accept(peer_port)
+                self._pass(handover.NewFtpLink(await self._loop.sock_recv(link, 4)), link)
+
+    def _pass(self, message, *sockets):
+        socket.send_fds(self.handover_socket, [handover.encode(message)], [sock.fileno() for sock in sockets])
+        for sock in sockets:
+            sock.close()
+
+    def _relay_sign(self, relay):
+        return relay.to_bytes(4)
+
+    def wait_for_relays(self):
+        wait_for("the relays", lambda: sum(isinstance(note, RelayEnded) for _, note in self.notes) == self.relays)
+
+    def sockets(self):
+        """Returns the number of the worker's sockets."""
+        return sum(path.is_socket() for path in Path(f"/proc/{self.process.pid}/fd").iterdir())
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with RelayingNode(tmp_path_factory.mktemp("node"), ftp=True) as fake:
+        before = fake.sockets()
+        yield fake
+        fake.wait_for_relays()
+        wait_for("no socket to be left", lambda: fake.sockets() <= before)
+
+
+def problems(node):
+    return {problem for op, note in node.notes if op == "ftp.problems" for problem in note.counts}
+
+
+@pytest.mark.parametrize("is_passive", [True, False])
+def test_tls_ends_at_the_server_in_both_modes(node, set_ftp, is_passive):
+    set_ftp(allows_active=True, requires_session_reuse=True)
+    with connect(node.ftp_implicit_port, node.ftp_ca, "anna", "anna-secret", is_implicit=True) as ftp:
+        ftp.set_pasv(is_passive)
+        assert ftp.put("STOR modes", b"abc").startswith("522")
+        ftp.reuses_session = True
+        assert ftp.put("STOR modes", b"abc").startswith("226") and ftp.get("RETR modes") == b"abc"
+
+
+def test_the_entry_advertises_its_address_and_accepts_only_the_client(node, ftp):
+    assert "(127,0,0,1," in ftp.ask("PASV")
+    with socket.create_connection(ftp.makepasv(), source_address=("127.0.0.3", 0)) as stranger:
+        assert stranger.recv(1) == b""
+    wait_for("the count", lambda: "other_address" in problems(node))
+
+
+def test_a_port_is_released_by_the_next_request_and_by_abor(node):
+    with socket.socket() as reserved:
+        reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        reserved.bind((HOST, 0))
+        port, usual = reserved.getsockname()[1], node._ftp.passive_ports
+        node.set_ftp(passive_ports=f"{port}-{port}")
+        with (connect(node.ftp_port, node.ftp_ca, "anna", "anna-secret") as one,
+              connect(node.ftp_port, node.ftp_ca, "anna", "anna-secret") as other):
+            node.set_ftp(passive_ports=usual)
+            assert one.codes("EPSV", "EPSV") == [229, 229]
+            assert other.ask("EPSV") == "425 No passive port is free; try again."
+            one.ask("ABOR")
+            wait_for("the port", lambda: other.codes("EPSV") == [229])
+
+
+def test_a_link_that_cannot_be_made_is_tried_again(node):
+    node.wait_for_relays()
+    attempts, node.trouble["relay.sign"] = len(node.ops("relay.sign")), (wire.FAILED, "not now")
+    with connect(node.ftp_port, node.ftp_ca, "anna", "anna-secret") as ftp:
+        wait_for("another attempt", lambda: len(node.ops("relay.sign")) > attempts + 1)
+        node.trouble.clear()
+        assert ftp.put("STOR retried", b"abc").startswith("226")
+
+
+def test_a_relayed_session_never_omits_tls(node, set_ftp):
+    set_ftp(plain_networks=["127.0.0.0/8"])
+    with dial(node.ftp_port, node.ftp_ca) as ftp:
+        assert ftp.ask("USER anna").startswith("530")
+
+
+def test_a_cut_ends_the_data_connection_too_and_may_precede_the_hand_over(node, ftp):
+    with ftp.transfercmd("STOR banned") as data, socket.socket(fileno=os.dup(data.fileno())) as raw:
+        data.sendall(b"abc")
+        wait_for_bytes(ftp, 3)
+        node.tell(CutRelay(node.relays))
+        node.wait_last_ended()
+        raw.setblocking(True)
+        with pytest.raises(ConnectionResetError):
+            raw.recv(1)
+    assert not node.has("banned")
+    node.tell(CutRelay(node.relays + 1))
+    with pytest.raises((EOFError, ConnectionError)):
+        dial(node.ftp_port, node.ftp_ca)
+
+
+def test_a_worker_relays_before_its_hello_is_answered_and_serves_what_has_waited(tmp_path):
+    class WithoutQuorum(RelayingNode):
+        async def _begin(self):
+            self.gates["hello"] = asyncio.Event()
+            await super()._begin()
+
+        def ask(self, request):
+            return wire.OK, None
+
+    (client, near), (server, far), (waiting, accepted) = tcp_pair(), tcp_pair(), tcp_pair()
+    with WithoutQuorum(tmp_path) as node, client, server, waiting:
+        node._pass(handover.NewConnection("192.0.2.1:5", 1, 120.0), accepted)
+        node._pass(handover.NewRelay(1, SFTP, "192.0.2.1:6"), near, far)
+        for sock in (client, waiting):
+            sock.settimeout(TIMEOUT_S)
+        server.send(b"banner")
+        assert client.recv(100) == b"banner"
+        node._loop.call_soon_threadsafe(node.gates["hello"].set)
+        assert waiting.recv(4) == b"SSH-"

@@ -1,0 +1,304 @@
+"""Uploads, downloads, listings and names, against a real worker."""
+
+import ftplib
+import hashlib
+import os
+import socket
+import struct
+
+import pytest
+
+from raftmft.core.manifest import EMPTY
+from raftmft.protocols.ftp import limits
+from raftmft.wire import link as wire
+from raftmft.wire.leases import DOWN, UP
+from raftmft.wire.worker.bandwidth import Limited
+from tests.support.ftp.client import connect
+from tests.support.worker.fake_node import File, wait_for
+
+BIG = os.urandom(2_500_000)
+
+
+def failures(node, name):
+    return [note for op, note in node.notes if op == "failure.report" and note.path == (name,)]
+
+
+def next_ending(node, known):
+    """Returns how the next download ends. `known` is the number of earlier ones."""
+    return wait_for("the end", lambda: endings(node)[known:])[0]
+
+
+def endings(node):
+    return [note.ending for op, note in node.notes if op == "read.end"]
+
+
+def wait_for_bytes(ftp, size):
+    wait_for("the bytes", lambda: ftp.ask("STAT").startswith(f"213 {size} "))
+
+
+@pytest.mark.parametrize("content", [b"", b"a\r\nb\n\0", BIG], ids=len)
+def test_without_type_a_file_is_stored_and_sent_unchanged(node, ftp, content):
+    assert ftp.put("STOR  größe 1 ", content) == f"226 Stored {len(content)} bytes"
+    assert node.content(" größe 1 ") == ftp.get("RETR  größe 1 ") == content
+    assert ftp.get("RETR  größe 1 ", len(content) // 2) == content[len(content) // 2:]
+    assert ftp.ask("HASH  größe 1 ").split(" ", 3)[3] == f"{hashlib.sha256(content).hexdigest()}  größe 1 "
+
+
+def test_226_follows_the_commit_and_a_failed_commit_is_reported(node, ftp):
+    node.trouble["fs.publish"] = wire.REJECTED, {"code": "quota", "text": "Quota exceeded"}
+    try:
+        assert ftp.put("STOR refused", b"abc") == "552 Quota exceeded"
+    finally:
+        node.trouble.clear()
+    assert wait_for("the report", lambda: failures(node, b"refused"))[0].reason == "quota"
+
+
+def test_a_client_that_closes_without_reading_loses_nothing(node, ftp):
+    """With an unread session ticket, its kernel would reset the connection and discard what it has not sent."""
+    with ftp.transfercmd("STOR unread") as data:
+        data.sendall(BIG)
+        wait_for_bytes(ftp, len(BIG))
+        with socket.socket(fileno=os.dup(data.fileno())) as raw, pytest.raises(BlockingIOError):
+            raw.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT)
+
+
+@pytest.mark.parametrize(("command", "rest"), [("STOR", 1_499_999), ("STOR", 1000), ("APPE", None)])
+def test_an_upload_without_close_notify_leaves_a_partial_that_is_continued(node, ftp, command, rest):
+    name = f"cut-{rest}"
+    assert ftp.cut(f"STOR {name}", BIG[:1_500_000]).startswith("426 The transfer is incomplete: the data connection ")
+    assert (node.has(name), ftp.size(name), name in ftp.nlst()) == (False, 1_499_999, False)
+    ftp.sendcmd("TYPE I")
+    assert ftp.put(f"{command} {name}", BIG[rest or 1_499_999:], rest).startswith("226")
+    assert node.content(name) == BIG
+
+
+def test_a_partial_never_has_the_size_of_the_whole_file(node, ftp):
+    """curl and lftp would take it for the file, send nothing, and report success."""
+    ftp.cut("STOR all-sent", b"abc")
+    assert ftp.size("all-sent") == 2
+    assert ftp.cut("APPE all-sent", b"c").startswith("426") and ftp.size("all-sent") == 2
+    assert ftp.put("APPE all-sent", b"c").startswith("226") and node.content("all-sent") == b"abc"
+
+
+def test_appe_continues_from_the_size_that_the_client_was_told(node, ftp):
+    ftp.cut("STOR grown", BIG[:1001])
+    assert ftp.size("grown") == 1000
+    with connect(node.ftp_port, node.ftp_ca, "anna", "anna-secret") as old_writer:
+        old_writer.cut("APPE grown", BIG[1000:5000])
+        assert ftp.put("APPE grown", BIG[1000:3000]).startswith("226") and node.content("grown") == BIG[:3000]
+        for command in ("DELE", "STOR"):
+            name = f"changed-{command}"
+            ftp.cut(f"STOR {name}", b"new")
+            ftp.size(name)
+            old_writer.delete(name) if command == "DELE" else old_writer.put(f"STOR {name}", b"other")
+            assert ftp.put(f"APPE {name}", b" rest").startswith("554")
+            wait_for("both reports", lambda name=name: failures(node, name.encode())[1:])
+            assert [note.reason for note in failures(node, name.encode())] == ["connection lost", "conflict"]
+    assert (node.has("changed-DELE"), node.content("changed-STOR")) == (False, b"other")
+
+
+def test_a_resume_never_leaves_a_hole(node, ftp):
+    ftp.put("STOR short", b"abc")
+    assert [ftp.put(f"STOR {name}", b"e", 4)[:3] for name in ("short", "missing")] == ["554", "554"]
+    assert ftp.put("APPE short", b"d").startswith("226") and ftp.put("STOR short", b"e", 4).startswith("226")
+    assert (node.content("short"), node.has("missing")) == (b"abcde", False)
+
+
+@pytest.mark.parametrize("how", ["abor", "hang-up"])
+def test_an_upload_that_the_client_gives_up_is_not_published_despite_close_notify(node, ftp, how):
+    with ftp.transfercmd(f"STOR {how}") as data:
+        data.sendall(BIG[:100_000])
+        wait_for_bytes(ftp, 100_000)
+        ftp.tell("ABOR") if how == "abor" else ftp.close()
+        with pytest.raises(OSError):
+            data.unwrap()
+            raise OSError("the server has read close_notify first")
+    if how == "abor":
+        assert [ftp.reply()[:3], ftp.reply()[:3], ftp.ask("QUIT")[:3]] == ["426", "226", "221"]
+    node.wait_last_ended()
+    assert (node.has(how), node.partials["anna", (how.encode(),)].size) == (False, 99_999)
+
+
+def test_only_an_allowed_user_may_omit_close_notify(node, ftp):
+    advice = "raftmft user set anna --ftp-allow-unclean-close"
+    assert advice in ftp.cut("STOR unclean", b"abc") and not node.has("unclean")
+    assert advice in wait_for("the report", lambda: failures(node, b"unclean"))[0].detail
+    with connect(node.ftp_port, node.ftp_ca, "bert", "bert-secret") as allowed:
+        allowed.sendcmd("ALLO 4")
+        assert "3 of the 4 bytes" in allowed.cut("STOR unclean", b"abc")
+        assert allowed.cut("STOR unclean", b"ab").startswith("226") and allowed.get("RETR unclean") == b"ab"
+
+
+@pytest.mark.parametrize("sign", ["reset", "record", "QUIT", "disconnected"])
+def test_an_allowed_unclean_close_publishes_nothing_after_a_sign_of_a_cut(node, sign):
+    with connect(node.ftp_port, node.ftp_ca, "bert", "bert-secret") as ftp:
+        with ftp.transfercmd(f"STOR {sign}") as data:
+            data.sendall(b"abc")
+            wait_for_bytes(ftp, 3)
+            if sign == "reset":
+                data.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            elif sign == "record":
+                os.write(data.fileno(), b"\x17\x03\x03\x01\x00part")
+            else:
+                ftp.tell("QUIT") if sign == "QUIT" else ftp.close()
+        assert sign in wait_for("the report", lambda: failures(node, sign.encode()))[0].detail
+    assert (sign.encode(),) not in node.files["bert"]
+
+
+def test_other_commands_wait_for_the_transfer(node, ftp):
+    with ftp.transfercmd("STOR queued.part") as data:
+        assert ftp.ask("NOOP") == "200 OK"
+        ftp.tell("RNFR queued.part", "RNTO queued", "NOOP", "QUIT")
+        data.sendall(b"abc")
+        data.unwrap()
+    assert [reply[:3] for reply in ftp.rest()] == ["226", "350", "250", "200", "221"]
+    assert node.content("queued") == b"abc"
+
+
+def test_too_many_waiting_commands_end_the_session(ftp):
+    with ftp.transfercmd("STOR flooded"):
+        ftp.tell(*["PWD"] * (limits.MAX_QUEUED_COMMANDS + 1))
+        assert [reply[:3] for reply in ftp.rest()] == ["426", "421"]
+
+
+def test_abor_ends_a_transfer_that_waits_for_its_connection_or_for_bandwidth(node, ftp):
+    ftp.put("STOR paced", b"abc")
+    assert ftp.codes("EPSV", "RETR paced", "ABOR") + [int(ftp.reply()[:3])] == [229, 150, 426, 226]
+    node.tell(Limited([(node.last_session, "anna", UP), (node.last_session, "anna", DOWN)]))
+    for command in ("RETR paced", "STOR paced"):
+        wants = sum(op == "rate.want" for op, _ in node.notes)
+        with ftp.transfercmd(command) as data:
+            data.sendall(b"new")
+            wait_for("the wait", lambda wants=wants: sum(op == "rate.want" for op, _ in node.notes) > wants)
+            assert [ftp.ask("ABOR")[:3], ftp.reply()[:3]] == ["426", "226"]
+    node.tell(Limited([]))
+    assert ftp.get("RETR paced") == b"abc"
+
+
+def test_a_download_is_closed_only_when_the_client_has_read_all_of_it(node):
+    for size, ending in ((30_000, "closed"), (1, "lost")):
+        with connect(node.ftp_port, node.ftp_ca, "bert", "bert-secret") as ftp:
+            ftp.put("STOR fetched", BIG[:30_000])
+            wait_for("the earlier sessions", lambda: len(node.sessions) == 1)
+            known = len(endings(node))
+            with ftp.transfercmd("RETR fetched") as data, data.makefile("rb", 0) as file:
+                assert ftp.reply().startswith("226") and ftp.ask("NOOP") and len(endings(node)) == known
+                assert len(file.readall() if size > 1 else file.read(1)) == size
+            assert next_ending(node, known) == ending
+
+
+def test_ascii_mode_converts_text_and_refuses_what_it_would_damage(node, ftp):
+    ftp.put("STOR binary", b"\0\n")
+    ftp.cut("STOR half", b"a\n")
+    ftp.sendcmd("TYPE A")
+    text = b"one line\r\n" * 60_000 + b"\r"
+    assert ftp.put("STOR text", text).startswith("226") and ftp.put("APPE text", b"end\r\n").startswith("226")
+    assert node.content("text") == b"one line\n" * 60_000 + b"\rend\n"
+    assert (ftp.get("RETR text"), ftp.size("text")) == (text + b"end\r\n", 540_005)
+    assert ftp.put("STOR text", b"\0\r\n").startswith("550 the file is not text") and ftp.size("text") == 540_005
+    assert [ftp.put("STOR text", b"a", 5)[:3], ftp.put("APPE half", b"a")[:3]] == ["555", "554"]
+    assert ftp.cut("STOR cut-text", text).startswith("426") and ftp.ask("SIZE cut-text").startswith("550")
+    for name, rest, code in (("binary", None, "550"), ("text", 5, "555")):
+        with pytest.raises(ftplib.error_perm, match=code):
+            ftp.get(f"RETR {name}", rest)
+
+
+def test_without_type_converted_bytes_are_neither_published_as_a_binary_file_nor_resumed(node, ftp):
+    converted = b"\x89PNG\r\n\x1a\r\n"
+    assert ftp.put("STOR converted", converted).startswith("550 the file is not text")
+    assert "sent no TYPE" in repr(wait_for("the report", lambda: failures(node, b"converted")))
+    assert ftp.cut("STOR converted-text", b"a\r\nb").startswith("426")
+    assert ftp.codes("SIZE converted", "SIZE converted-text") == [550, 550]
+    for proof in ("ALLO 9", "TYPE I"):
+        ftp.sendcmd(proof)
+        assert ftp.put("STOR converted", converted).startswith("226") and node.content("converted") == converted
+
+
+def test_an_option_lets_ascii_mode_accept_nul_bytes(node, ftp, set_ftp):
+    ftp.sendcmd("TYPE A")
+    assert "ftp.ascii_allows_nul" in ftp.put("STOR padded", b"a\0\r\n")
+    set_ftp(ascii_allows_nul=True)
+    with connect(node.ftp_port, node.ftp_ca, "anna", "anna-secret") as mainframe:
+        mainframe.sendcmd("TYPE A")
+        assert mainframe.put("STOR padded", b"a\0\r\n").startswith("226")
+        assert (node.content("padded"), mainframe.get("RETR padded")) == (b"a\0\n", b"a\0\r\n")
+
+
+def test_listings(node, ftp):
+    ftp.mkd("d")
+    for name in ("a.csv", "[b].csv", ".hidden", "ü.txt"):
+        ftp.put(f"STOR d/{name}", b"abc")
+    node.files["anna"][b"d", b"x\r\n226 \xff"] = File(1, EMPTY, 0o644)
+    assert ftp.codes("MFMT 20010909014640 d/a.csv", "SITE CHMOD 600 d/a.csv") == [213, 200]
+    assert ftp.get("NLST d") == b"d/[b].csv\r\nd/a.csv\r\nd/x??226 =x=FF=\r\nd/\xc3\xbc.txt\r\n"
+    ftp.cwd("d")
+    assert [ftp.nlst(pattern) for pattern in ("*.csv", "[b].csv", "../d/?.txt", ".*", "*.no")] == [
+        ["[b].csv", "a.csv"], ["[b].csv"], ["../d/ü.txt"], [".hidden"], []]
+    line = "-rw-------    1 anna     anna            3 Sep  9  2001 a.csv"
+    assert ftp.get("LIST a.csv") == ftp.get("NLST -l a*") == f"{line}\r\n".encode()
+    assert [len(ftp.get(command).splitlines()) for command in ("LIST", "LIST -la", "MLSD")] == [4, 5, 5]
+    assert ftp.ask("STAT .").splitlines()[2:4] == [f" {line}", ftp.ask("STAT x*").splitlines()[1]]
+    assert b"type=file;size=3;modify=20010909014640;UNIX.mode=0600; a.csv\r\n" in ftp.get("MLSD")
+    assert ftp.ask("OPTS MLST Size;bogus;") == "200 MLST OPTS size;"
+    assert ftp.ask("MLST a.csv").splitlines()[1] == " size=3; /d/a.csv"
+    assert ftp.codes("EPSV", "MLSD a.csv", "EPSV", "LIST missing") == [229, 501, 229, 550]
+
+
+def test_a_file_that_a_rule_will_take_gets_further_blocks_but_is_not_resumed(node, ftp):
+    name = "awaits-a-rule"
+    assert [ftp.put(f"{verb} {name}", b"a")[:3] for verb in ("STOR", "APPE")] == ["226", "226"]
+    assert ftp.size(name) == 2 and ftp.put(f"APPE {name}", b"b").startswith("554")
+    assert ftp.codes("CLNT lftp/4", f"SIZE {name}") == [200, 554] and node.content(name) == b"aa"
+
+
+def test_times_are_set_and_sorted_by(node, ftp):
+    ftp.cwd(ftp.mkd("timed"))
+    for name in ("a", "b", "c", "20200101000000 c"):
+        ftp.put(f"STOR {name}", b"")
+    assert ftp.codes("MDTM 20020101000000 a", "SITE UTIME 200301010000 b", "MDTM 20021301000000 a",
+                     "SITE UTIME c 20090101000000 20010101000000 20090101000000 UTC") == [213, 200, 501, 200]
+    assert ftp.ask("MDTM 20200101000000 c")[4:].isdigit()
+    assert ["".join(ftp.nlst(given)) for given in ("-t ?", "-rt ?", "-r {a,c}")] == ["bac", "cab", "ca"]
+    assert ftp.nlst("-F /time?") == ["/timed/"] and ftp.codes("STAT " + "{a,b}" * 6) == [501]
+
+
+def test_a_tilde_is_the_home_unless_that_name_exists(ftp):
+    ftp.cwd(ftp.mkd("~/tilde"))
+    assert ftp.put("STOR ~/tilde/~a", b"").startswith("226")
+    assert ftp.codes("RNFR ~a", "CWD ~", "RNTO tilde/b") == [350, 250, 250] and ftp.pwd() == "/"
+    assert ftp.codes("CWD tilde", "MKD ./~", "CWD ~") == [250, 257, 250] and ftp.pwd() == "/tilde/~"
+
+
+def test_a_name_in_another_encoding_is_listed_as_utf8_and_works_as_listed(node, ftp):
+    ftp.cwd(ftp.mkd("mixed"))
+    stored = [b"=x=F6=", "ö".encode(), b"\xf6"]
+    node.files["anna"].update({(b"mixed", name): File(1, EMPTY, 0o644) for name in stored})
+    listed = ftp.get("NLST").decode().split()
+    assert listed[1:] == ["ö", "=x=F6="] and f"/mixed/{listed[2]}" in ftp.ask(f"MLST {listed[2]}")
+    for sign in (b"SIZE \xf6", "OPTS UTF8 OFF"):
+        assert ftp.ask(sign).startswith("2") and b"\xf6" in ftp.get("NLST")
+        assert ftp.ask("OPTS UTF8 ON") and ftp.nlst() == listed
+    for name, shown in zip(stored, listed, strict=True):
+        assert ftp.delete(shown) and (b"mixed", name) not in node.files["anna"]
+    node.files["bert"][b"\xf6",] = File(1, EMPTY, 0o644)
+    with connect(node.ftp_port, node.ftp_ca, "bert", "bert-secret") as with_raw_names:
+        assert b"\xf6" in with_raw_names.get("NLST")
+
+
+def test_a_large_directory_is_listed_page_by_page(node, ftp):
+    ftp.mkd("large")
+    names = [f"{number:04}" for number in range(1200)]
+    node.files["anna"].update({(b"large", name.encode()): File(1, EMPTY, 0o644) for name in names})
+    assert [name for name, _ in ftp.mlsd("large")] == names
+
+
+def test_directories_and_unique_names(node, ftp):
+    assert ftp.ask('XMKD say "hi"') == '257 "/say ""hi""" was created'
+    assert ftp.codes('CWD say "hi"', "CWD missing", "RNTO a") == [250, 550, 503] and ftp.pwd() == '/say "hi"'
+    with ftp.data_socket() as data:
+        name = ftp.ask("STOU a.csv").removeprefix("150 FILE: ")
+        ftp.secure(data).unwrap().close()
+    assert ftp.reply().startswith("226") and ftp.nlst("a.*.csv") == [name]
+    assert node.ops("fs.note_sent_name")[-1].sent == b"a.csv"
+    assert ftp.codes("RMD .", f"DELE {name}", "RMD .", "CDUP", "CDUP") == [550, 250, 250, 250, 250]
+    assert ftp.pwd() == "/"

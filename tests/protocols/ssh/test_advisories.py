@@ -1,0 +1,161 @@
+"""What was found in SSH and in asyncssh so far, tried on the worker: one attack for each advisory.
+
+CVE-2023-48795 (Terrapin), CVE-2023-46445 and -46446 (messages injected before the keys are in use), CVE-2018-7749
+(requests without a login), CVE-2026-54591 (scp leaves its directory), GHSA-qr67-gv47-xwwh (a user name that is a path),
+CVE-2002-20001 (D(HE)at: key exchanges that are dear to the server alone).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import subprocess
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import asyncssh
+import pytest
+from asyncssh.constants import (
+    MSG_CHANNEL_OPEN,
+    MSG_EXT_INFO,
+    MSG_IGNORE,
+    MSG_NEWKEYS,
+    MSG_SERVICE_REQUEST,
+    MSG_USERAUTH_REQUEST,
+)
+from asyncssh.packet import Boolean, SSHPacket, String, UInt32
+
+from tests.support.worker.fake_node import CONNECTION_ENDED, FakeNode
+
+STRICT = b"kex-strict-s-v00@openssh.com"
+CTR = {"encryption_algs": ["aes128-ctr"], "mac_algs": ["hmac-sha2-256-etm@openssh.com"]}
+"""Packet numbers are part of these MACs, and of nothing in AES-GCM."""
+PASSWORD = (String("anna"), String("ssh-connection"), String("password"), Boolean(False), String("anna-secret"))
+
+
+def offer(port: int) -> list[list[bytes]]:
+    """The name lists of the server's KEXINIT."""
+    with socket.create_connection(("127.0.0.1", port), 60) as connection:
+        connection.sendall(b"SSH-2.0-reads\r\n")
+        stream = connection.makefile("rb")
+        stream.readline()
+        size = int.from_bytes(stream.read(4))
+        packet = SSHPacket(stream.read(size)[1:])
+    packet.get_bytes(17)
+    return [list(packet.get_namelist()) for _ in range(8)]
+
+
+def sending(before: int, inject: Callable[[Any], None], *, strict: bool) -> type[asyncssh.SSHClient]:
+    """A client that sends something more before its first packet of this type. Without `strict` it does not offer
+    strict key exchange, as clients before 2024.
+    """
+    class Client(asyncssh.SSHClient):
+        def connection_made(self, conn: Any) -> None:
+            send, done = conn.send_packet, []
+
+            def send_packet(kind: int, *args: Any, **options: Any) -> None:
+                if kind == before and not done:
+                    done.append(kind)
+                    inject(conn)
+                send(kind, *args, **options)
+
+            conn.send_packet = send_packet
+            if not strict:
+                conn._get_extra_kex_algs = lambda: [b"ext-info-c"]
+
+    return Client
+
+
+def is_refused(node: FakeNode, reason: str, client: type[asyncssh.SSHClient], **options: Any) -> None:
+    """The worker ends the client's connection for exactly this reason, and nobody has logged in."""
+    sessions = len(node.ops("auth.login")) + len(node.ops("auth.password"))
+
+    async def main() -> None:
+        with node.disconnects(reason), pytest.raises(CONNECTION_ENDED):
+            connection = await asyncio.wait_for(node.connect(client_factory=client, **options), 60)
+            connection.close()
+    asyncio.run(main())
+    assert len(node.ops("auth.login")) + len(node.ops("auth.password")) == sessions
+
+
+def test_terrapin_strict_key_exchange_is_offered_and_nothing_that_needs_it(node: FakeNode) -> None:
+    kex, _, *others = offer(node.port)
+    assert STRICT in kex
+    assert not [name for names in others for name in names if b"chacha20" in name or b"-cbc" in name]
+
+
+def test_terrapin_an_ignored_message_before_the_keys_ends_the_connection(node: FakeNode) -> None:
+    def inject(conn: Any) -> None:
+        conn.send_packet(MSG_IGNORE, String(b""))
+    is_refused(node, "Strict key exchange violation: unexpected packet type 2 received",
+               sending(MSG_NEWKEYS, inject, strict=True))
+
+
+def test_terrapin_packets_are_counted_anew_with_the_keys(node: FakeNode) -> None:
+    async def main() -> None:
+        connection = await node.connect(**CTR)
+        assert connection._strict_kex
+        connection.close()
+    asyncio.run(main())
+
+    def counts_on(conn: Any) -> None:
+        conn._send_seq += 3  # as many as were sent before: what a client does that never reset it
+    is_refused(node, "MAC verification failed", sending(MSG_SERVICE_REQUEST, counts_on, strict=True), **CTR)
+
+
+@pytest.mark.parametrize("strict", [True, False])
+def test_cve_2023_46445_extensions_are_not_taken_before_the_keys(node: FakeNode, strict: bool) -> None:
+    def inject(conn: Any) -> None:
+        conn.send_packet(MSG_EXT_INFO, UInt32(1), String("server-sig-algs"), String("ssh-rsa"))
+    is_refused(node, "Unexpected ext_info received", sending(MSG_NEWKEYS, inject, strict=strict))
+
+
+@pytest.mark.parametrize("strict", [True, False])
+def test_cve_2023_46446_nobody_is_logged_in_before_the_keys(node: FakeNode, strict: bool) -> None:
+    def inject(conn: Any) -> None:
+        conn._kex_complete = True  # or the client would keep it back
+        conn.send_packet(MSG_USERAUTH_REQUEST, *PASSWORD)
+    is_refused(node, "Invalid request before key exchange was complete", sending(MSG_NEWKEYS, inject, strict=strict))
+
+
+def test_cve_2002_20001_no_key_exchange_costs_the_server_much_more_than_the_client(node: FakeNode) -> None:
+    """Over 4096 bits a stranger's 30 connections a second would take more than a processor."""
+    kex, *_ = offer(node.port)
+    assert not [name for name in kex if b"group-exchange" in name or b"group17" in name or b"group18" in name]
+
+
+def test_cve_2018_7749_no_channel_without_a_login(node: FakeNode) -> None:
+    def inject(conn: Any) -> None:
+        conn._auth_complete = True  # or the client would keep it back
+        conn.send_packet(MSG_CHANNEL_OPEN, String("session"), UInt32(0), UInt32(1 << 20), UInt32(32768))
+        conn._auth_complete = False
+    is_refused(node, "Invalid request before authentication was complete",
+               sending(MSG_USERAUTH_REQUEST, inject, strict=True))
+
+
+def test_cve_2026_54591_scp_stays_in_the_home(node: FakeNode) -> None:
+    done = subprocess.run(
+        ["scp", "-O", "-P", str(node.port), "-F", "/dev/null", "-i", str(node.key_file), "-o", "BatchMode=yes", "-o",
+         f"UserKnownHostsFile={node.known_hosts}", "/etc/hostname", "anna@127.0.0.1:../../climbed"],
+        capture_output=True, timeout=60)
+    assert done.returncode == 0, done.stderr
+    assert node.content("climbed") == Path("/etc/hostname").read_bytes()
+
+    async def main() -> None:
+        async with await node.connect() as connection:
+            for name in (b"../fell", b"/fell", b".."):
+                async with connection.create_process("scp -t .", encoding=None) as process:
+                    assert await process.stdout.readexactly(1) == b"\0"
+                    process.stdin.write(b"C0644 1 %s\n" % name)
+                    assert await process.stdout.readexactly(1) in (b"\1", b"\2"), name
+    asyncio.run(main())
+    assert not node.has("fell")
+
+
+def test_ghsa_qr67_a_user_name_is_no_path(node: FakeNode) -> None:
+    async def main() -> None:
+        for name in ("../anna", "./anna", "anna/"):
+            with pytest.raises(asyncssh.PermissionDenied):
+                await node.connect(username=name)
+    asyncio.run(main())

@@ -1,0 +1,48 @@
+"""What is wrong is found, with what to do. Real ports and firewalls: tests/e2e/deployment/test_stateful_set.py."""
+
+import socket
+import time
+from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
+
+import pytest
+
+from raftmft.core.members.registry import MemberRow
+from raftmft.node.chunks.space import DiskUsage
+from raftmft.node.host.datadir import DataDir
+from raftmft.node.host.settings import Settings
+from raftmft.server.doctor import doctor, host
+from raftmft.server.offline.bootstrap import FirstMember, make_cluster
+from tests.support.suite.host_keys import shared_rsa_key  # noqa: F401
+
+
+@pytest.mark.parametrize(("ahead_s", "clock"), [(0, "ok"), (-20, "warning"), (90, "problem")])
+async def test_a_host_where_much_is_wrong(tmp_path, monkeypatch, ahead_s, clock):
+    async def request(member, op, timeout_s):
+        return time.time() + ahead_s if op == doctor.CLOCK else "connection refused"
+
+    async def works(*_):
+        return SimpleNamespace(close=lambda: None)
+
+    async def no_address(*_, **__):
+        raise socket.gaierror
+
+    settings, data_dir = Settings("a", "127.0.0.1"), DataDir(tmp_path / "a")
+    make_cluster("c", [FirstMember(data_dir.path, settings)])
+    data_dir.certificates.certificate.write_text("damaged")
+    monkeypatch.setattr("trio.socket.getaddrinfo", no_address)
+    monkeypatch.setattr(host, "TOO_SLOW_MS", 0)
+    monkeypatch.setattr(doctor, "HOST_LIMIT_S", 60)
+    monkeypatch.setattr(host, "look_at", lambda *_: DiskUsage(1 << 40, 1 << 31, 1 << 30, False))
+    monkeypatch.setattr(host.resource, "getrlimit", lambda _: (1024, 1024))
+    rows = [MemberRow(name, name, "localhost", 1, 1, 2, "", version=name) for name in "ab"]
+    parts = SimpleNamespace(members=lambda: rows, has_quorum=lambda: True, handle=lambda *_: None, request=request,
+                            hears=bool, answers_by_udp=works,
+                            facts=lambda: SimpleNamespace(members=rows, replicas=3, is_replicas_set=True))
+    soon = (datetime.now(UTC) + timedelta(days=3)).timestamp
+    findings = await doctor.Doctor("a", settings, data_dir, parts, parts, parts, works, True, soon).examine()
+    assert {one.check: one.verdict for one in findings} == {
+        **dict.fromkeys(("node", "authority", "SQLite", "TCP to b", "UDP to b"), "ok"), "clock of b": clock,
+        **dict.fromkeys(("last stop", "versions", "admin port", "free space", "open files", "copies"), "warning"),
+        **dict.fromkeys(("disk sync", "certificate", "DNS", "advertised address"), "problem")}
+    assert all(bool(one.advice) == (one.verdict != "ok") for one in findings)

@@ -1,0 +1,363 @@
+"""`export` and `apply` never drop a protection silently: missing secrets, pruning, roles, and what is left out."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import jsonschema
+import pytest
+import yaml
+from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from cryptography.hazmat.primitives.serialization import Encoding
+
+from raftmft.cli.rules import rule as rule_command
+from raftmft.cluster.certificates import SealBroken
+from raftmft.core import commands as c
+from raftmft.core.identity.commands import PlanStep
+from raftmft.core.levels import EVENT_ORDER, SAFE_TRASH, SMALL_FILES
+from raftmft.core.retention.enforcement.policies import OFF
+from raftmft.core.rules.registry import READ_HERE
+from raftmft.features.retention.model import RetentionPolicy
+from raftmft.features.rules import specs
+from raftmft.features.rules.model import Rule
+from raftmft.node.api.operations import V1, Caller
+from raftmft.node.runtime.errors import Rejected
+from raftmft.server.documents.left_out import ALWAYS_LEFT_OUT, EXPORTED, LEFT_OUT
+from raftmft.server.documents.model import schema
+from tests.support.core.machine_world import key_line
+from tests.support.node.api_world import MEMBERS
+from tests.support.node.document_world import Cluster
+
+SEED = "JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP"
+HOOK = "rules: {hook: {on: upload, actions: ['webhook url=https://example.com/%s secret=@%s']}}"
+NOT_CONFIGURATION = {
+    "user_sign_ins", "own_keys", "own_totp",
+    "clock", "certificates", "tokens", "outcomes", "sessions", "opens", "inodes", "dentries", "uploads", "sources",
+    "last_logins", "ended_sessions", "failure_batches", "failed_uploads",
+    "partials", "audit", "sign_ins", "staged", "guesses", "offenders", "retention", "ages", "kept", "keeper_requests",
+    "audit_marks", "ftp_uploads", "ftp_replaced",
+    "audit_packs", "audit_blooms", "rule_marks", "events", "unclosed", "writers", "held", "fresh", "tombstones",
+    "protected_trash", "stale_histories",
+    "reservations", "reserved_trees",
+    "downloads", "event_results", "plans", "plan_steps", "expiry_grace", "directory_counts", "directory_scan",
+    "symlinks", "symlink_scan", "digest_cursors", "reference_log", "open_journals",
+    "restored_trees", "backup_jobs", "content_stamps", "histories", "past_inodes", "past_names",
+    "share_link_downloads", "share_link_codes", "share_link_mail", "visitor_sessions", "visitor_uploads", "sent_names",
+    "lookups", "rule_totals",
+    "connection_uses", "resumable", "overwrites", "expectation_progress", "arrivals", "uncollected", "misses",
+}
+"""Tables of stored files, of work in progress, and of the members' own bookkeeping."""
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Cluster:
+    return Cluster(tmp_path)
+
+
+def secrets_of(cluster: Cluster, rule: str, option: str = "secret") -> list[str]:
+    actions = cluster.machine.rules.all[rule].spec["actions"]
+    return [specs.opened(action, cluster.vault)[2][option] for action in actions]
+
+
+def test_every_table_is_exported_or_named_as_left_out_or_no_configuration(cluster: Cluster) -> None:
+    tables = {name for name, in cluster.machine.catalog.rows("SELECT name FROM sqlite_master WHERE type = 'table'")}
+    accounted = {*EXPORTED, *(omission.table for omission in LEFT_OUT), *ALWAYS_LEFT_OUT, *NOT_CONFIGURATION}
+    assert tables == accounted, "see raftmft/server/documents/left_out.py"
+
+
+def test_the_models_have_the_defaults_of_the_state_machine() -> None:
+    assert READ_HERE.items() <= Rule.defaults().items()
+    assert RetentionPolicy.defaults() == OFF
+
+
+async def test_only_what_exists_is_named_as_left_out(cluster: Cluster) -> None:
+    async def left_out(hashes: str = "false") -> list[str]:
+        lines = (await cluster.api.get(f"{V1}/export/left-out", hashes=hashes))["left_out"]
+        return [line.partition(":")[0] for line in lines if line not in ALWAYS_LEFT_OUT.values()]
+
+    assert await left_out() == []
+    cluster.name_keepers()
+    cluster.ok(c.UserAdd("ann", "a hash"))
+    await cluster.do("POST", "/users/ann/totp")
+    await cluster.do("POST", "/admins", name="eve", role="admin")
+    await cluster.do("POST", "/holds", name="case", path="/ann")
+    await cluster.do("POST", "/bans", network="192.0.2.1", ttl_s=60)
+    named = ["seeds of one-time codes, the second factor of 1 user (ann)", "passwords of 1 user (ann)",
+             "administrators (eve)", "admin tokens (keeper1, keeper2)", "keepers (token", "legal holds (case)",
+             "temporary bans (192.0.2.1/32)"]
+    assert await left_out() == named
+    assert await left_out("true") == [line for line in named if "passwords" not in line]
+
+
+async def test_an_upgraded_cluster_exports_that_its_uploads_are_not_inline(tmp_path: Path) -> None:
+    upgraded, new = Cluster(tmp_path / "upgraded", SAFE_TRASH), Cluster(tmp_path / "new")
+    upgraded.ok(c.UserAdd("ann"))
+    for member in MEMBERS:
+        upgraded.ok(c.MemberBoot(member.id, b"upgraded", "2", SMALL_FILES))
+    upgraded.ok(c.FeatureRaise(SMALL_FILES))
+    exported = await upgraded.export()
+    assert (await upgraded.apply_file(exported, prune=True))["changes"] == []
+    assert "upload.inline" not in str(await upgraded.api.get(f"{V1}/export/left-out"))
+    assert new.machine.options.uploads_are_inline
+    await new.apply_file(exported)
+    assert not new.machine.options.uploads_are_inline
+
+
+async def test_only_a_new_cluster_limits_its_voters_and_an_export_says_so(tmp_path: Path) -> None:
+    upgraded, new = Cluster(tmp_path / "upgraded", 12), Cluster(tmp_path / "new")
+    assert upgraded.machine.options.voter_limit == 0
+    for member in MEMBERS:
+        upgraded.ok(c.MemberBoot(member.id, b"upgraded", "2", 13))
+    upgraded.ok(c.FeatureRaise(13))
+    assert (upgraded.machine.options.voter_limit, new.machine.options.voter_limit) == (0, 5)
+    left_out = str(await upgraded.api.get(f"{V1}/export/left-out"))
+    assert "raft.max_voters=0" in left_out and "ftp.routing=off" in left_out
+    new.ok(c.ConfigSet("replicas", "6"))
+    assert new.machine.options.voter_limit == 7, "a majority must be as large as the write quorum"
+
+
+# --- secrets -----------------------------------------------------------------------------------------------------
+async def test_a_user_without_its_seed_stays_locked_out_until_the_seed_is_given(cluster: Cluster) -> None:
+    file = "users: {ann: {totp: {file: ann.seed}}}"
+    (warning,) = (await cluster.apply_file(file))["warnings"]
+    assert "ann is disabled" in warning and "the file ann.seed" in warning
+    assert (await cluster.apply_file(file))["changes"] == []
+    assert not cluster.machine.users.get("ann").enabled
+
+    await cluster.do("PATCH", "/users/ann", enabled=True)
+    assert (await cluster.apply_file(await cluster.export()))["changes"] == []
+    with pytest.raises(Rejected, match="one-time codes"):
+        cluster.login("ann")
+    with pytest.raises(SealBroken):
+        cluster.vault.open("totp ann", cluster.machine.totp.get("ann").sealed)
+
+    await cluster.do("PATCH", "/users/ann", enabled=False)
+    cluster.provide("ann.seed", SEED)
+    assert (await cluster.apply_file(file))["warnings"] == []
+    assert cluster.machine.users.get("ann").enabled
+
+
+async def test_a_file_removes_a_second_factor_only_if_it_says_so(cluster: Cluster) -> None:
+    cluster.provide("seed", SEED)
+    await cluster.apply_file("users: {ann: {totp: {file: seed}}}")
+    assert (await cluster.apply_file("users: {ann: }", prune=True))["changes"] == []
+    assert (await cluster.apply_file("users: {ann: {totp: no}}"))["losses"] == [
+        "change user ann: it no longer needs a one-time code"]
+    assert cluster.machine.totp.get("ann") is None
+
+
+async def test_a_new_user_is_never_enabled_before_its_protections_exist(cluster: Cluster) -> None:
+    execute, seen = cluster.execute, []
+
+    async def watched(command: c.Command, **_: object) -> object:
+        outcome, machine = await execute(command), cluster.machine
+        if isinstance(command, PlanStep) and (user := machine.users.get("ann")) and user.enabled:
+            seen.append((bool(machine.totp.get("ann")), len(machine.retention.policies.all()), len(machine.rules.all)))
+        return outcome
+
+    cluster.execute = watched
+    cluster.provide("seed", SEED)
+    await cluster.apply_file("users: {ann: {totp: {file: seed}}}\nretention: {/ann: {trash_s: 1d}}\n"
+                             "rules: {scan: {on: inspect, actions: 'icap url=icap://scanner/av'}}")
+    assert set(seen) == {(True, 1, 1)}
+
+
+async def test_an_inspection_without_its_secret_stays_enabled_and_fails(cluster: Cluster, monkeypatch) -> None:
+    file = "rules: {scan: {on: inspect, actions: ['http url=https://example.com headers=@env:SCAN_KEY']}}"
+    (warning,) = (await cluster.apply_file(file))["warnings"]
+    assert "no file passes" in warning and "the environment variable SCAN_KEY" in warning
+    shown = await cluster.do("GET", "/rules/scan")
+    assert shown["enabled"] and shown["problems"] == [f"action 1 fails: {specs.NO_SECRETS}"]
+    with pytest.raises(SealBroken):
+        secrets_of(cluster, "scan", "headers")
+    assert (await cluster.apply_file(file))["changes"] == []
+
+    monkeypatch.setenv("SCAN_KEY", "X-Key: 1")
+    assert (await cluster.apply_file(file))["changes"] == ["change rule scan: new secrets"]
+    assert secrets_of(cluster, "scan", "headers") == ["X-Key: 1"]
+
+
+async def test_a_stored_secret_is_kept_only_for_an_unchanged_action(cluster: Cluster) -> None:
+    cluster.provide("hook", "hush")
+    await cluster.apply_file(HOOK % ("in", "hook"))
+    assert (await cluster.apply_file(HOOK % ("in", "absent")))["changes"] == []
+    assert "secret= from the file absent" in await cluster.refusal(HOOK % ("elsewhere", "absent"))
+    cluster.provide("empty", "")
+    assert "the file empty" in await cluster.refusal(HOOK % ("elsewhere", "empty"))
+    assert secrets_of(cluster, "hook") == ["hush"]
+
+
+async def test_other_resources_without_their_secrets_let_nobody_in(cluster: Cluster) -> None:
+    done = await cluster.apply_file("""
+        directories: {corp: {servers: ldaps://h, base: dc=x, bind_dn: cn=r, bind_password: {env: NO_SUCH_VARIABLE}}}
+        oidc: {issuer: https://id.example, client_id: x, grants: a=admin, client_secret: {file: oidc}}
+        users: {ann: {password_hash: {file: hash}}}""")
+    assert [line.partition("provide ")[2].partition(" and")[0] for line in done["warnings"]] == [
+        "the environment variable NO_SUCH_VARIABLE", "the file hash", "the file oidc"]
+    assert cluster.machine.admins.provider() is None and cluster.machine.users.get("ann").password_hash is None
+
+
+async def test_the_syslog_receiver_is_carried(cluster: Cluster, tmp_path: Path) -> None:
+    key, name, now = Ed25519PrivateKey.generate(), x509.Name.from_rfc4514_string("CN=logs"), datetime.now(UTC)
+    certificate = x509.CertificateBuilder(name, name, key.public_key(), 1, now, now + timedelta(days=1)).sign(key, None)
+    authority = certificate.public_bytes(Encoding.PEM).decode()
+    await cluster.do("PUT", "/audit/syslog", address="logs.example:6514", ca=authority, format="cef")
+    other, text = Cluster(tmp_path / "other"), await cluster.export()
+    await other.apply_file(text)
+    assert other.machine.audit_archive.receiver()[1:5] == ("logs.example:6514", authority, b"", "cef")
+    assert (await other.apply_file(text))["changes"] == []
+
+
+async def test_a_dry_run_proposes_nothing(cluster: Cluster) -> None:
+    cluster.provide("hook", "hush")
+    assert len((await cluster.apply_file(HOOK % ("in", "hook"), dry_run=True))["changes"]) == 1
+    assert cluster.commands == []
+
+
+@pytest.mark.parametrize("text", [
+    "users: {a: {totp: HUSH}}", "directories: {d: {servers: ldaps://h, base: dc=x, bind_password: HUSH}}",
+    "oidc: {issuer: https://a, client_id: x, grants: a=admin, client_secret: HUSH}"])
+async def test_a_secret_in_the_file_is_refused_and_not_repeated(cluster: Cluster, text: str) -> None:
+    line = await cluster.refusal(text)
+    assert "{file: PATH}" in line and "HUSH" not in line
+
+
+async def test_the_api_refuses_an_unresolved_file_as_a_secret(cluster: Cluster, tmp_path: Path) -> None:
+    rule = {"name": "hook", "on": ["upload"], "actions": ["webhook url=https://example.com secret=@hook.secret"]}
+    status, line = await cluster.api.refused("POST", f"{V1}/rules", rule)
+    assert status == 400 and "enter the secret itself" in line and "hook.secret" not in line
+
+    cluster.provide("real", "@hook.secret")
+    typed = {"names": None, "networks": None, "actions": [f"webhook url=https://example.com secret=@{tmp_path}/real"]}
+    await cluster.do("POST", "/rules", **rule | rule_command._body(typed))
+    assert secrets_of(cluster, "hook") == ["@hook.secret"]
+
+
+@pytest.mark.parametrize(("method", "path", "field", "body"), [
+    ("POST", "/directories", "bind_password", {"servers": ["ldaps://h"], "base": "dc=x", "bind_dn": "cn=r"}),
+    ("PUT", "/oidc", "client_secret", {"issuer": "https://a", "client_id": "x", "grants": ["a=admin"]})])
+async def test_the_panel_refuses_a_file_name_as_a_password(cluster: Cluster, method, path, field, body) -> None:
+    def request(name: str, secret: str) -> dict[str, object]:
+        return {**body, field: secret} | ({"name": name} if method == "POST" else {})
+
+    await cluster.do(method, path, **request("by-command", "@ldap.secret"))
+    cluster.caller = Caller("root", "admin", ticket="signed in")
+    assert "reads no files" in (await cluster.api.refused(method, V1 + path, request("x", "@ldap.secret")))[1]
+    await cluster.do(method, path, **request("by-panel", "@dmin123"))
+
+
+# --- pruning, retention, roles -----------------------------------------------------------------------------------
+PROTECTED = f"""
+folders: {{in: , old: }}
+groups: {{partners: }}
+rules: {{scan: {{on: inspect, groups: partners, actions: 'icap url=icap://scanner/av'}}}}
+retention: {{"/:in": {{expire_s: 30d, archive: "/:old"}}}}
+user_cas: {{ca: {{key: {key_line()}, revoked: [serial 7]}}}}
+bans: {{192.0.2.0/24: }}
+"""
+
+
+async def test_pruning_touches_only_the_sections_of_the_file(cluster: Cluster) -> None:
+    await cluster.apply_file(PROTECTED)
+    await cluster.do("POST", "/bans", network="198.51.100.1", ttl_s=60)
+    released = "options: {}\nfolders: {in: , old: }\ngroups: {partners: }\ndirectories: {}\nusers: {}"
+    assert (await cluster.apply_file(released, prune=True))["changes"] == []
+    done = await cluster.apply_file("{folders: , rules: , retention: , user_cas: , bans: }", prune=True)
+    assert sorted(done["changes"]) == [
+        "remove ban 192.0.2.0/24", "remove folder in", "remove folder old", "remove retention of /:in",
+        "remove rule scan", "remove user-ca ca"]
+    assert "remove rule scan: uploads are published without its inspection, including pending files" in done["losses"]
+    assert [ban.network for ban in cluster.machine.bans.active()] == ["198.51.100.1/32"]
+
+
+async def test_pruning_names_the_rule_that_it_breaks(cluster: Cluster) -> None:
+    await cluster.apply_file(PROTECTED)
+    assert (await cluster.apply_file("groups: {}", prune=True, dry_run=True))["losses"] == [
+        "remove group partners: rule scan names it; without it, its inspection (virus scan) applies to nobody"]
+
+
+async def test_only_pruning_lifts_a_revocation(cluster: Cluster) -> None:
+    await cluster.apply_file(PROTECTED)
+    older = f"user_cas: {{ca: {{key: {key_line()}}}}}"
+    assert (await cluster.apply_file(older))["changes"] == []
+    assert (await cluster.apply_file(older, prune=True))["losses"] == [
+        "change user-ca ca: serial 7 is no longer revoked"]
+
+
+async def test_an_archive_can_change_direction(cluster: Cluster) -> None:
+    await cluster.apply_file(PROTECTED)
+    await cluster.apply_file('retention: {"/:old": {expire_s: 9d, archive: "/:in"}, "/:in": {expire_s: 1d}}')
+    assert {one.path: one.archive for one in cluster.machine.retention.policies.all()} == {"/:in": "", "/:old": "/:in"}
+
+
+async def test_write_once_is_neither_dropped_nor_shortened(cluster: Cluster) -> None:
+    file = 'folders: {worm: }\nretention: {"/:worm": {write_once_s: 7y}}'
+    assert "retention of /:worm: write-once needs two keepers" in await cluster.refusal(file)
+    cluster.name_keepers()
+    await cluster.apply_file(file)
+    assert "only two keepers can shorten" in await cluster.refusal(file.replace("7y", "1d"))
+    assert "only two keepers can shorten" in await cluster.refusal("retention: {}", prune=True)
+
+
+async def test_an_error_in_a_late_step_changes_nothing(cluster: Cluster) -> None:
+    assert "ca: revoke a serial" in await cluster.refusal(PROTECTED.replace("serial 7", "number 7"))
+
+
+@pytest.mark.parametrize(("section", "status"), [
+    ("user_oidc", 403),
+    ("rules", 403), ("retention", 403), ("oidc", 403), ("syslog", 403), ("directories", 403), ("options", 403),
+    ("user_cas", 200), ("bans", 200), ("users", 200)])
+async def test_a_section_needs_the_role_of_its_routes(cluster: Cluster, section: str, status: int) -> None:
+    cluster.caller = Caller("someone", "operator")
+    assert (await cluster.api.ask("POST", f"{V1}/apply", cluster.body(f"{section}:", prune=True))).status == status
+
+
+async def test_below_level_7_an_export_still_applies_to_its_own_cluster(tmp_path: Path) -> None:
+    cluster = Cluster(tmp_path, EVENT_ORDER)
+    await cluster.do("POST", "/rules", name="r", on=["upload"], actions=["delete"])
+    assert (await cluster.apply_file(await cluster.export(), prune=True))["changes"] == []
+    assert "needs feature level 7" in await cluster.refusal("bans: {192.0.2.1: }")
+
+
+# --- spellings and the schema ------------------------------------------------------------------------------------
+@pytest.mark.parametrize("word", ["true", "Yes", "ON", "1"])
+async def test_booleans_are_spelt_alike_everywhere(cluster: Cluster, word: str) -> None:
+    file = f"""
+        options: {{content.encryption: {word}}}
+        groups: {{g: }}
+        users: {{ann: {{read_only: {word}}}}}
+        directories: {{d: {{servers: ldaps://h, base: dc=x, group_map: g=cn=g, require_group: {word}}}}}
+        rules: {{r: {{on: upload, enabled: {word}, actions: 'copy to=/ann/ overwrite={word}'}}}}"""
+    await cluster.apply_file(file)
+    machine = cluster.machine
+    assert machine.options.get("content.encryption") == "on" and machine.users.get("ann").read_only
+    assert machine.catalog.show("directory", "d")["require_group"] is True
+
+
+@pytest.mark.parametrize(("text", "is_valid"), [
+    ("users: {a: {quota_bytes: 1 GiB, enabled: 'no', groups: g, totp: {env: X}}, b: }", True),
+    ("{options: {login.limit_s: 20}, oidc: {}, bans: }", True), ("user: {}", False), ("users: {a: {quota: 1}}", False),
+    ("users: {a: {totp: SEED}}", False), ("options: {colour: 1}", False), ("oidc: {issuer: x}", False)])
+def test_the_schema_describes_the_file(text: str, is_valid: bool) -> None:
+    assert jsonschema.Draft202012Validator(schema()).is_valid(yaml.safe_load(text)) == is_valid
+
+
+def test_plain_commands_and_workers_do_not_import_pydantic() -> None:
+    modules = ["worker.main", "node.host.settings", *(f"cli.{name}" for name in ("user", "rule", "apply", "status"))]
+    code = f"import sys, {', '.join(f'raftmft.{name}' for name in modules)}; sys.exit('pydantic' in sys.modules)"
+    assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0
+
+
+async def test_the_condition_protocols_is_stored_only_if_it_is_set_and_never_limits_an_inspection(cluster):
+    rule = {"name": "r", "on": ["upload"], "actions": ["delete"]}
+    await cluster.do("POST", "/rules", **rule, protocols="HTTPS")
+    assert cluster.machine.rules.all["r"].spec["protocols"] == "https" and "protocols: https" in await cluster.export()
+    await cluster.do("PATCH", "/rules/r", protocols="all")
+    assert "protocols" not in cluster.machine.rules.all["r"].spec
+    assert (await cluster.api.get("/api/v1/rules/r"))["protocols"] == ""
+    scan = {"name": "scan", "on": ["inspect"], "actions": ["command run=/bin/true"], "protocols": "https"}
+    assert "does not apply to the trigger inspect" in (await cluster.api.refused("POST", "/api/v1/rules", scan))[1]

@@ -1,0 +1,116 @@
+"""Helpers that operate the panel in a browser."""
+
+import json
+import os
+import subprocess
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Locator, Page, expect
+
+from tests.support.browser.people import Person
+from tests.support.cluster.harness import Cluster
+
+PICTURES = Path(__file__).parents[3] / "docs" / "pictures"
+MAKES_PICTURES = bool(os.environ.get("RAFTMFT_PICTURES"))
+FAST_STATUS = {} if MAKES_PICTURES else {"server.panel.live.EVERY_S": 0.5, "server.panel.history.EVERY_S": 1}
+"""Timings for tests that wait for the live status or the charts. Pictures use the real timings."""
+ONE_NODE = pytest.mark.parametrize("cluster", [1], indirect=True, ids=["one node"])
+"""For tests that involve no other member."""
+
+
+def visit(page: Page, place: str) -> None:
+    """Opens a page, and waits until it has loaded its data."""
+    page.goto(f"/#/{place}")
+    title = page.evaluate("async (name) => (await import('/static/texts.js')).T.pages[name]", place.partition("?")[0])
+    expect(page.locator("h1 > span")).to_have_text(title)
+    expect(page.locator("[aria-busy]")).to_have_count(0)
+
+
+def begin(page: Page, button: str, fields: dict[str, str | bool] | None = None) -> Locator:
+    """Opens an action's dialog, and fills it in."""
+    # The first, because an empty list repeats the button of the page's header.
+    page.get_by_role("main").get_by_role("button", name=button, exact=True).first.click()
+    dialog = page.get_by_role("dialog")
+    for label, value in (fields or {}).items():
+        enter(dialog, label, value)
+    return dialog
+
+
+def enter(form: Locator, label: str, value: str | bool) -> None:
+    """Fills in a field. A picker or a group of checkboxes takes one name per line, and rights take a preset."""
+    control = form.get_by_label(label, exact=True).or_(form.locator(f'fieldset:has(> legend:text-is("{label}"))'))
+    control.wait_for(state="attached")
+    if not control.is_visible():
+        form.get_by_text("Advanced settings").click()
+    if isinstance(value, bool):
+        control.set_checked(value)
+        return
+    kind = control.evaluate("(it) => it.role === 'combobox' ? (it.name ? 'picker' : 'pickers') : it.localName")
+    if kind == "select":
+        control.select_option(value)
+    elif label == "Rights":
+        control.get_by_role("button", name=value, exact=True).click()
+    elif kind == "fieldset":
+        for choice in value.splitlines():
+            control.get_by_label(choice, exact=True).check()
+    elif kind == "pickers":
+        for name in value.splitlines():
+            control.fill(name)
+            control.press("Enter")
+    else:
+        control.fill(value)
+        if kind == "picker":
+            control.blur()  # closes the suggestions
+
+
+def do(page: Page, button: str, fields: dict[str, str | bool] | None = None) -> str:
+    """Performs an action, asserts that it succeeds, and returns the first value of its result."""
+    begin(page, button, fields).locator(".primary").click()
+    expect(page.locator("dialog form:not(:has([role=alert]))")).to_have_count(0)
+    assert not page.locator("dialog [role=alert]").all_inner_texts()
+    shown = page.locator("dialog .result bdi").all_inner_texts()
+    if shown:
+        page.get_by_role("button", name="Close").click()
+    expect(page.locator("dialog")).to_have_count(0)
+    return shown[0] if shown else ""
+
+
+def tab_to(page: Page, control: Locator) -> None:
+    """Presses Tab until the control has the focus. Fails if the focus goes around the page without reaching it."""
+    stops = page.locator("a, button, input, select, textarea, summary, [tabindex]").count()
+    for _ in range(stops):
+        page.keyboard.press("Tab")
+        if control.evaluate("(control) => control === document.activeElement"):
+            return
+    raise AssertionError(f"the keyboard does not reach {control}")
+
+
+def row(page: Page, text: str) -> Locator:
+    return page.locator(".table tbody tr", has_text=text)
+
+
+def samples(person: Person, node: str) -> list:
+    """Returns the chart samples that a node sends to a newly opened panel."""
+    with person.asking("GET", "/panel/events", node=node) as stream:
+        return json.loads(stream.readline().removeprefix(b"data: "))["samples"]
+
+
+def picture(page: Page, name: str) -> None:
+    """Saves a screenshot for the manual if RAFTMFT_PICTURES is set."""
+    if MAKES_PICTURES:
+        is_tall = name in ("cluster", "user", "onboarding", "rule-editor")
+        page.screenshot(path=PICTURES / f"{name}.png", full_page=is_tall)
+
+
+@contextmanager
+def client(cluster: Cluster, *options: str, batch: str = "", user: str = "demo"):
+    """OpenSSH's sftp, which stays connected after its batch."""
+    with subprocess.Popen(cluster.sftp_command("n1", *options, user=user), stdin=subprocess.PIPE, bufsize=0,
+                          stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
+        try:
+            process.stdin.write(batch.encode())
+            yield process
+        finally:
+            process.kill()

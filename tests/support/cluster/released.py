@@ -1,0 +1,62 @@
+"""A dev cluster that runs a released program, taken from the history. Nodes that are started again run this one."""
+
+from __future__ import annotations
+
+import compileall
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import chdir, contextmanager
+from pathlib import Path
+from unittest.mock import patch
+
+from tests.support.cluster.harness import Cluster
+
+RELEASED = "f2deae8"
+"""Version 0.1.0."""
+RELEASED_0_2 = "c2b6931"
+"""Version 0.2.0, which reports itself as 0.1.0."""
+RELEASED_0_3 = "7fcee2e3"
+"""Version 0.3.0."""
+LIBRARIES = Path(sys.prefix) / "released"
+"""The release of asyncssh that 0.1.0 and 0.2.0 need. `scripts/setup test-all` installs it."""
+_GIT = ("git", "-C", Path(__file__).parents[3], "--git-dir=.git")
+"""Without --git-dir, git would use any repository that a source archive was unpacked in."""
+
+
+def is_in_history(commit: str = RELEASED) -> bool:
+    """False in a shallow clone that lacks the commit, in a source archive, and without git."""
+    try:
+        return subprocess.run([*_GIT, "cat-file", "-e", commit], capture_output=True).returncode == 0
+    except FileNotFoundError:
+        return False
+
+
+def unpack(commit: str, program: Path) -> None:
+    """Puts the package of a commit into the directory `program`."""
+    archive = subprocess.check_output([*_GIT, "archive", commit, "raftmft"])
+    subprocess.run(["tar", "-xC", program], input=archive, check=True)
+
+
+def libraries_of(commit: str) -> list[Path]:
+    """The directories that the program of a commit needs on its PYTHONPATH."""
+    return [] if commit == RELEASED_0_3 else [LIBRARIES]
+
+
+def start_released(cluster: Cluster, commit: str = RELEASED) -> None:
+    """The program is unpacked beside the cluster's folder."""
+    (program := cluster.folder.with_name("released")).mkdir()
+    unpack(commit, program)
+    compileall.compile_dir(program, quiet=1)
+    with released_commands(cluster, commit):
+        cluster.start()
+
+
+@contextmanager
+def released_commands(cluster: Cluster, commit: str) -> Iterator[None]:
+    """Within the block, `raftmft` is the program that `start_released` has unpacked."""
+    program = cluster.folder.with_name("released")
+    search_path = os.pathsep.join(map(str, [program, *libraries_of(commit)]))
+    with chdir(program), patch.dict(os.environ, PYTHONPATH=search_path):
+        yield

@@ -1,0 +1,72 @@
+"""A cluster's state with a clock, its transfer index, and the API of receipts and reports, all in this process."""
+
+from datetime import datetime
+
+from blake3 import blake3
+
+from raftmft.core import commands as c
+from raftmft.core.fs.downloads import CLOSED
+from raftmft.core.levels import EXPECTED_FILES
+from raftmft.core.machine.state_machine import Entry
+from raftmft.core.manifest import Manifest
+from raftmft.features.audit.evidence_api import EvidenceApi
+from raftmft.features.audit.reading import AuditReader
+from raftmft.features.transfers.model import TransferQuery
+from raftmft.features.transfers.reports_api import ReportsApi
+from raftmft.features.transfers.service import Transfers
+from raftmft.node.keys.vault import Vault
+from tests.support.node.api_world import MEMBERS, Client, World
+
+
+def ms(time):
+    return int(datetime.fromisoformat(time).timestamp() * 1000)
+
+
+class Partners(World):
+    """The users acme and bolt, each with a session. Entries get the time `now_ms`."""
+
+    def __init__(self, folder):
+        self.now_ms = ms("2023-10-01T00:00:00Z")
+        super().__init__(folder)
+        for member in MEMBERS:
+            self.ok(c.MemberBoot(member.id, b"nonce", "1", EXPECTED_FILES))
+        self.ok(c.FeatureRaise(EXPECTED_FILES))
+        for name in ("acme", "bolt"):
+            self.ok(c.UserAdd(name))
+        self.acme, self.bolt = self.login("acme"), self.login("bolt")
+        self.reader, self.vault = AuditReader(self.machine.path, None), Vault(self.state, self, lambda: bytes(32))
+        self.transfers = Transfers(folder / "transfers.db", self.state, self.barrier, self.reader)
+        self.evidence = evidence = EvidenceApi(self.state, self, self.reader, self.vault)
+        self.api = Client([*evidence.operations(),
+                           *ReportsApi(self.state, self.transfers, self.reader, evidence.signing_key,
+                                       self.read).operations()])
+        self.contents = {}
+
+    async def read(self, manifest):
+        yield self.contents[manifest.ids]
+
+    def apply(self, command):
+        (outcome,) = self.state.apply_batch([Entry(self.machine.applied + 1, self.now_ms, c.Envelope(command))])
+        return outcome
+
+    def upload(self, session, name, data=b"content", has_digest=True):
+        """Returns the transfer's id."""
+        begun = self.ok(c.BeginUpload(session, (name,), truncate=True))
+        self.contents[chunk_id := blake3(data).digest()] = data
+        self.ok(c.Publish(session, begun["upload"], Manifest(len(data), 0, chunk_id), begun["placement"],
+                          blake3(data).hexdigest() * has_digest))
+        return str(self.machine.applied)
+
+    def download(self, *reads):
+        """Reports the complete download of each (session, name) in one entry."""
+        opens = [(session, self.ok(c.OpenRead(session, (name,)))) for session, name in reads]
+        self.ok(c.ReadReport(tuple((session, one["open"], one["size"], one["size"], CLOSED, ((0, one["size"]),))
+                                   for session, one in opens)))
+
+    def refuse(self, user, reason, detail="", times=1):
+        failure = c.FailedOperation("upload_failed", reason, detail, times, user, "192.0.2.1:1", None, "/refused")
+        self.ok(c.RecordFailures("id-n1", b"%d" % self.machine.applied, (failure,)))
+        return str(self.machine.applied)
+
+    async def newest(self, **filters):
+        return (await self.transfers.page(TransferQuery(**filters))).transfers[0].id

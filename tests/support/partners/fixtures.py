@@ -1,0 +1,78 @@
+"""Partners' servers for any test. Each test process starts a server at most once, so a test must not stop it.
+
+Each test gets an empty directory or bucket of its own (directories.py).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+import pytest
+
+if TYPE_CHECKING:  # Most test runs need none of these modules.
+    from tests.support.partners.directories import BucketPartner, DirectoryPartner, Partner
+    from tests.support.partners.vsftpd import Vsftpd
+    from tests.support.repository.servers import Minio, Sshd
+
+
+def _running_vsftpd(tmp_path_factory: pytest.TempPathFactory, *, is_implicit: bool) -> Iterator[Vsftpd]:
+    from tests.support.partners.vsftpd import VSFTPD, Vsftpd
+
+    if VSFTPD is None:
+        pytest.skip("vsftpd is missing: ./scripts/setup test-all")
+    with Vsftpd(tmp_path_factory.mktemp("vsftpd"), is_implicit=is_implicit) as server:
+        yield server
+
+
+@pytest.fixture(scope="session")
+def vsftpd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Vsftpd]:
+    yield from _running_vsftpd(tmp_path_factory, is_implicit=False)
+
+
+@pytest.fixture(scope="session")
+def implicit_vsftpd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Vsftpd]:
+    yield from _running_vsftpd(tmp_path_factory, is_implicit=True)
+
+
+@pytest.fixture
+def sftp_partner(backup_sshd: Sshd) -> DirectoryPartner:
+    from tests.support.partners.directories import on_sshd
+
+    return on_sshd(backup_sshd)
+
+
+@pytest.fixture
+def asyncssh_partner(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DirectoryPartner]:
+    """A well-behaved SFTP server for the quick tier, which has no sshd."""
+    from tests.support.partners.misreporting import Habits, misreporting
+
+    with misreporting(tmp_path_factory.mktemp("asyncssh"), Habits()) as partner:
+        yield partner
+
+
+@pytest.fixture
+def ftps_partner(vsftpd: Vsftpd) -> DirectoryPartner:
+    from tests.support.partners.directories import on_vsftpd
+
+    return on_vsftpd(vsftpd)
+
+
+@pytest.fixture
+def implicit_ftps_partner(implicit_vsftpd: Vsftpd) -> DirectoryPartner:
+    from tests.support.partners.directories import on_vsftpd
+
+    return on_vsftpd(implicit_vsftpd)
+
+
+@pytest.fixture
+def s3_partner(minio: Minio) -> BucketPartner:
+    from tests.support.partners.directories import on_minio
+
+    return on_minio(minio)
+
+
+@pytest.fixture(params=["sftp", "ftps", "s3"])
+def each_partner(request: pytest.FixtureRequest) -> Partner:
+    """Runs the test once with each kind of server."""
+    return request.getfixturevalue(f"{request.param}_partner")
