@@ -29,12 +29,12 @@ nav:
       - getting-started/containers.md
       - getting-started/sizing.md
   - For partners:
+      - partners/index.md
       - partners/sftp.md
       - partners/ftps.md
       - partners/web-client.md
+      - partners/links.md
       - partners/file-api.md
-      - partners/https-logins.md
-      - partners/resumable-uploads.md
   - Accounts:
       - accounts/onboarding.md
       - accounts/users.md
@@ -68,7 +68,6 @@ nav:
       - operations/status.md
       - operations/configuration.md
       - operations/https.md
-      - operations/reverse-proxy.md
       - operations/ftps.md
       - operations/members.md
       - operations/availability.md
@@ -87,6 +86,7 @@ nav:
       - reference/metrics.md
       - reference/exit-codes.md
       - reference/backup-format.md
+      - reference/clients.md
       - reference/partner-servers.md
       - reference/glossary.md
       - contract.md

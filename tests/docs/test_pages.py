@@ -47,7 +47,6 @@ HERE = (
     "docs/operations/configuration.md",
     "docs/automation/audit.md",
     "docs/automation/expected-files.md",
-    "docs/partners/https-logins.md",
     "docs/accounts/import.md",
     "docs/accounts/limits.md",
     "docs/accounts/links.md",
@@ -253,7 +252,6 @@ def test_users(hosts: Hosts) -> None:
     key = hosts.run("a", "ssh-keygen -lf laptop.key.pub").split()[1]
     run_all(hosts.terminal("a", **{"SHA256:uNiVztksCsDhcc0u9e8BrSl1wnxDp8a9hxBBnMeF9nM": key}),
             "docs/accounts/users.md")
-    run_all(hosts.terminal("a"), "docs/partners/https-logins.md")
     hosts.run("a", "echo secret > secret.txt")
     run_all(hosts.terminal("a"), "docs/accounts/web-accounts.md")
 

@@ -13,6 +13,7 @@ import click
 import pytest
 
 from raftmft.cli.main import cli
+from raftmft.core.options import OPTIONS
 from tests.docs.test_pages import ABSENT, ELSEWHERE, HERE, LASTING
 from tests.support.manual.fences import CHECKOUT, PAGES, blocks, shell_blocks
 
@@ -99,6 +100,14 @@ def test_scripts_exist(page: str) -> None:
     named = set(re.findall(r"(?<![\w/])(?:\./)?((?:scripts|bench|tests|raftmft|deploy)/[\w/.*]*\w)", text))
     missing = [path for path in sorted(named) if not any(CHECKOUT.glob(path))]
     assert not missing, missing
+
+
+@pytest.mark.parametrize("page", [page for page in PAGES if page.startswith("docs/partners/")])
+def test_a_page_for_partners_needs_no_other_section_and_no_access_to_the_cluster(page: str) -> None:
+    assert not [target for target, _ in links(page) if target.parent != CHECKOUT / "docs/partners"]
+    text = (CHECKOUT / page).read_text()
+    assert not re.findall(r"\braftmft\s+\S+", text)
+    assert not [key for key in OPTIONS if f"`{key}`" in text]
 
 
 def test_the_readme_is_short() -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 from tests.e2e.clients.test_delivery_matrix import CELLS, DELIVERED, FAILS, REFUSED, RESTARTED, RESUMED, Cell
 from tests.support.clients.uploaders import UPLOADERS
 
-GUIDE = Path(__file__).parents[2] / "docs/partners/sftp.md"
+GUIDE = Path(__file__).parents[2] / "docs/reference/clients.md"
 PRECEDENCE = (FAILS, REFUSED, RESUMED, RESTARTED, DELIVERED)
 """A column shows the first of these that one of its cells has. Whether anything is left to resume depends on timing."""
 
@@ -32,14 +32,15 @@ def _entry(results: set[str]) -> str:
 
 
 def render(results: dict[str, str]) -> str:
-    """The table for these results, which are keyed by the names of their cells."""
-    lines = [HEADER, "|---" * (len(COLUMNS) + 2) + "|"]
+    """The table for these results, which are keyed by the names of their cells. Equal rows are merged."""
+    names_by_row: dict[tuple[str, ...], list[str]] = {}
     for client in UPLOADERS:
         if cells := [cell for cell in CELLS if cell.client is client and str(cell) in results]:
             entries = [_entry({results[str(cell)] for cell in cells if shows(cell)}) for shows in COLUMNS.values()]
             name = client.name + " (unclean close allowed)" * client.needs_unclean_close
-            lines.append("| " + " | ".join([name, client.protocol, *entries]) + " |")
-    return "\n".join(lines)
+            names_by_row.setdefault((client.protocol, *entries), []).append(name)
+    rows = ["| " + " | ".join([", ".join(names), *row]) + " |" for row, names in names_by_row.items()]
+    return "\n".join([HEADER, "|---" * (len(COLUMNS) + 2) + "|", *rows])
 
 
 def update_guide(results: dict[str, str]) -> None:

@@ -1,6 +1,6 @@
 """Runs tests/e2e/clients/test_workflow_matrix.py and test_delivery_matrix.py, and prints their results by client.
 
---update-guide also writes the second table into docs/partners/sftp.md. Other arguments go to pytest.
+--update-guide also writes the second table into docs/reference/clients.md. Other arguments go to pytest.
 """
 
 from __future__ import annotations

@@ -106,7 +106,7 @@ def is_listening(host: str, port: int) -> bool:
 @contextmanager
 def nginx(cluster: Cluster, address: str, certificate: Path) -> Iterator[None]:
     """Runs the configuration of the manual, which terminates TLS. nginx listens at `address` and connects from it."""
-    (site,) = [block.text for block in blocks("docs/operations/reverse-proxy.md") if "proxy_pass" in block.text]
+    (site,) = [block.text for block in blocks("docs/operations/https.md") if "proxy_pass" in block.text]
     nodes = (cluster.https_url(name).removeprefix("https://") for name in cluster.names)
     site = re.sub(r"server [\d.]+:\d+", lambda _: f"server {next(nodes)}", site)
     site = re.sub(r"listen \d+", f"listen {address}:{NGINX_PORT}", site)
