@@ -14,7 +14,7 @@ pytestmark = pytest.mark.slow
 UNIT = """
 import subprocess
 import pytest
-from tests import tiers
+from tests.support import tiers
 
 def test_fast(): pass
 @pytest.mark.slow

@@ -38,7 +38,7 @@ def prelude(data_dir: Path, timings: Timings) -> str:
     """Python code that applies both changes in the node of this data directory."""
     for path in timings:
         _check(path)
-    return f"from tests.e2e import injection\ninjection.apply({str(data_dir)!r}, {dict(timings)!r})"
+    return f"from tests.support.cluster import injection\ninjection.apply({str(data_dir)!r}, {dict(timings)!r})"
 
 
 def pin(data_dir: Path, member: str) -> None:
