@@ -1,35 +1,30 @@
 """The push process's link to its node (features/rules/actions/push.py): the order, the content and the saved progress.
 
-Standard input begins with the order as one line of JSON: a Task, and how to reach the server. The process then writes
-one request per line to standard output. Each reply on standard input is a length of four bytes followed by that many
-bytes.
+The node first sends the order: a Task, and how to reach the server. The process then sends requests:
 
-    read            replies with the next piece of the content, which is empty at the end
-    rewind          restarts the content; no reply
-    note TEXT       sets the progress that the node saves if this attempt fails; no reply
-    checkpoint TEXT is a note that the node also tries to save now; no reply
-    save TEXT       replies once the progress is committed; otherwise the node kills the process
-    done TEXT       is the last note: the file is delivered; no reply
-
-A failure is one line on standard error, and the exit status FINAL_STATUS if another attempt cannot help.
+    read            is answered with the next piece of the content, which is empty at the end
+    rewind          restarts the content
+    note TEXT       sets the progress that the node saves if this attempt fails
+    checkpoint TEXT is a note that the node also tries to save now
+    save TEXT       is answered once the progress is committed; otherwise the node kills the process
+    done TEXT       is the last note: the file is delivered
+    end TEXT FINAL  is the last message. TEXT is the error or "", and FINAL says that another attempt cannot help.
 """
 
 from __future__ import annotations
 
 import asyncio
 import json
-import os
-import sys
 import time
 from dataclasses import asdict, dataclass, replace
 from enum import StrEnum
 
 from blake3 import blake3
 
+from raftmft.child.link import Link
 from raftmft.core.names import text_of
 from raftmft.text.display import clipped
 
-FINAL_STATUS = os.EX_DATAERR
 SKIP_BYTES = 4 << 20
 READ_BACK_SHARE = 1 / 6
 """The share of the action's timeout after which the saved progress replaces reading back."""
@@ -96,10 +91,15 @@ class Progress:
     replaced: str = ""
 
 
-def report_failure(error: Exception) -> int:
-    """Prints the error for the node, and returns the exit status."""
-    print(clipped(getattr(error, "strerror", "") or str(error) or type(error).__name__), file=sys.stderr)
-    return FINAL_STATUS if isinstance(error, PushError) and error.final else 1
+def reason_of(error: Exception) -> str:
+    """Returns an error as one line of valid Unicode."""
+    text = getattr(error, "strerror", "") or str(error) or type(error).__name__
+    return clipped(text).encode(errors="backslashreplace").decode()
+
+
+def report_end(node: Link, error: Exception | None = None) -> None:
+    """Sends the last message."""
+    node.send("end", reason_of(error) if error else "", isinstance(error, PushError) and error.final)
 
 
 def shown(path: bytes) -> str:
@@ -126,28 +126,16 @@ def vanished(backup: str) -> PushError:
                      "retry the event, and set temporary=no if the partner collects files immediately", final=True)
 
 
-def _send(request: str) -> None:
-    print(request, flush=True)
-
-
-def _receive() -> bytes:
-    def exactly(count: int) -> bytes:
-        if len(data := sys.stdin.buffer.read(count)) < count:
-            raise PushError("the node closed its connection to the push process")
-        return data
-
-    return exactly(int.from_bytes(exactly(4)))
-
-
-async def _ask(request: str) -> bytes:
-    _send(request)
-    return await asyncio.to_thread(_receive)
+async def _ask(node: Link, *request: str) -> bytes:
+    node.send(*request)
+    return bytes((await asyncio.to_thread(node.receive))[0])
 
 
 class Journal:
     """The progress of this push across attempts and members."""
 
-    def __init__(self, task: Task) -> None:
+    def __init__(self, node: Link, task: Task) -> None:
+        self._node = node
         self._scope = task.scope
         self._next_checkpoint_s = 0.0
         try:
@@ -163,26 +151,26 @@ class Journal:
 
     def note(self, progress: Progress) -> None:
         """Has the node save the progress if this attempt fails."""
-        _send(f"note {self._adopt(progress)}")
+        self._node.send("note", self._adopt(progress))
 
     def checkpoint_if_due(self, progress: Progress, sent_bytes: int) -> None:
         """From time to time, has the node try to save the progress now, so that another member can continue."""
         if sent_bytes >= FIRST_CHECKPOINT_BYTES and time.monotonic() >= self._next_checkpoint_s:
             self._next_checkpoint_s = time.monotonic() + CHECKPOINT_EVERY_S
-            _send(f"checkpoint {self._adopt(replace(progress, max_size=None))}")
+            self._node.send("checkpoint", self._adopt(replace(progress, max_size=None)))
 
     async def save(self, progress: Progress) -> None:
         """Returns once the progress is committed, which costs one Raft entry."""
-        await _ask(f"save {self._adopt(progress)}")
+        await _ask(self._node, "save", self._adopt(progress))
 
     def save_blocking(self, progress: Progress) -> None:
         """Like `save`, for a callback of a blocking client."""
-        _send(f"save {self._adopt(progress)}")
-        _receive()
+        self._node.send("save", self._adopt(progress))
+        self._node.receive()
 
     def finish(self) -> None:
         """Reports that the file is delivered."""
-        _send(f"done {self._adopt(replace(self.progress, stage=Stage.DELIVERED))}")
+        self._node.send("done", self._adopt(replace(self.progress, stage=Stage.DELIVERED)))
 
     def _adopt(self, progress: Progress) -> str:
         self.progress = progress
@@ -192,7 +180,8 @@ class Journal:
 class Source:
     """The content to push. Seeking backwards reads it again from its start."""
 
-    def __init__(self) -> None:
+    def __init__(self, node: Link) -> None:
+        self._node = node
         self.position = 0
         self._hash = blake3()
         self._buffer = memoryview(b"")
@@ -205,7 +194,7 @@ class Source:
     async def at_end(self) -> bool:
         """Whether no bytes follow `position`."""
         if not self._buffer:
-            self._buffer = memoryview(await _ask("read"))
+            self._buffer = memoryview(await _ask(self._node, "read"))
         return not self._buffer
 
     async def read(self, count: int) -> bytes:
@@ -227,7 +216,7 @@ class Source:
     async def seek(self, offset: int) -> None:
         """Moves to `offset`, or to the end if the content is shorter."""
         if offset < self.position:
-            _send("rewind")
+            self._node.send("rewind")
             self.position = 0
             self._hash = blake3()
             self._buffer = memoryview(b"")

@@ -1,6 +1,6 @@
-"""The frames that the fetch process of a pull job exchanges with a worker and with its node.
+"""The frames that the fetch process of a pull job exchanges with a worker.
 
-All three run the same version on one host. A frame is a kind, a 32-bit length and a body, which is file content for
+Both run the same version on one host. A frame is a kind, a 32-bit length and a body, which is file content for
 DATA and otherwise msgpack. One file passes to the worker as follows:
 
     process to worker    OFFER                        an Offer
@@ -27,7 +27,7 @@ MAX_BODY_BYTES = 16 << 20
 
 
 class Kind(IntEnum):
-    """The kinds of frames. Those from CALL on are between a node and the process (features/pulls/fetcher.py)."""
+    """The kinds of frames."""
 
     OFFER = 1
     READY = 2
@@ -36,12 +36,6 @@ class Kind(IntEnum):
     SUSPEND = 5
     DISCARD = 6
     RESULT = 7
-    CALL = 8
-    PROGRESS = 9
-    STORING = 10
-    ENTRIES = 11
-    RETURN = 12
-    ERROR = 13
 
 
 class Offer(NamedTuple):

@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
-import json
 import re
 import socket
-import subprocess
 from collections.abc import Iterator
-from dataclasses import asdict, replace
+from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from raftmft.interpreter import python_command
+from raftmft.features.connections.probe import probe
 from raftmft.outbound.remote import ftps_control
 from raftmft.outbound.remote import probe as probing
 from raftmft.outbound.remote.endpoint import Endpoint
@@ -59,10 +57,8 @@ def test_all_steps_pass_and_nothing_is_written(each_partner: Partner) -> None:
     assert each_partner.names() == ["a", "b/c"]
 
 
-def test_the_process_reads_and_writes_json(implicit_ftps_partner: Partner) -> None:
-    output = subprocess.check_output(python_command("-m", "raftmft.outbound.remote.probe"),
-                                     input=json.dumps(asdict(implicit_ftps_partner.endpoint)).encode() + b"\n")
-    assert [passed["step"] for passed in json.loads(output)["passed"]] == STEPS
+async def test_the_node_gets_the_findings_of_its_process(implicit_ftps_partner: Partner) -> None:
+    assert list((await probe(implicit_ftps_partner.endpoint)).passed) == STEPS
 
 
 def test_a_closed_port(each_partner: Partner, closed_port: int) -> None:

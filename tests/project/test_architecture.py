@@ -15,13 +15,14 @@ import raftmft
 ROOT = Path(raftmft.__file__).parent
 MAX_LINES = 600
 STDLIB = set(sys.stdlib_module_names)
-BASE = {"errors", "text", "interpreter", "memory_file", "__version__"}
+BASE = {"child", "errors", "text", "interpreter", "memory_file", "__version__"}
 """Every package may import these."""
 STORAGE = {"core", "coordination", "wire", "store", "logs"}
 # package -> (the packages that it may import, the libraries that it may import besides the standard library)
 ALLOWED: dict[str, tuple[set[str], set[str]]] = {
     "text": (set(), set()),
     "logs": (set(), set()),
+    "child": (set(), {"msgpack"}),
     "core": (set(), set()),
     "coordination": (set(), set()),
     "wire": ({"core", "coordination"}, {"msgpack", "blake3"}),

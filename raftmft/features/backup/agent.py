@@ -5,11 +5,8 @@ questions.
 from __future__ import annotations
 
 import itertools
-import os
-import subprocess
-import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
-from contextlib import asynccontextmanager, contextmanager, suppress
+from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -17,15 +14,10 @@ import trio
 
 from raftmft.errors import RaftmftError
 from raftmft.features.backup.tasks import messages
-from raftmft.interpreter import python_command
+from raftmft.node.runtime import children
 
 Callbacks = Mapping[str, Callable[..., Awaitable[Any]]]
-COMMAND = python_command("-W", "ignore", "-m", "raftmft.features.backup.tasks.main")
-INHERITED = ("PATH", "LANG", "SSL_CERT_FILE", "SSL_CERT_DIR", "OPENSSL_CONF", "LD_LIBRARY_PATH")
-"""No other variables are passed on, so that no library finds credentials or a proxy there."""
-MAX_EXIT_S = 2.0
-"""A killed process that waits for a mount cannot exit. It is then left to the kernel."""
-READ_BYTES = 1 << 20
+MODULE = "raftmft.features.backup.tasks.main"
 
 
 @contextmanager
@@ -53,8 +45,8 @@ class _Call:
 class Agent:
     """A running backup process. Use `started` to get one."""
 
-    def __init__(self, link: trio.SocketStream, nursery: trio.Nursery, callbacks: Callbacks) -> None:
-        self._link, self._nursery, self._sending = link, nursery, trio.StrictFIFOLock()
+    def __init__(self, child: children.Child, nursery: trio.Nursery, callbacks: Callbacks) -> None:
+        self._child, self._nursery, self._sending = child, nursery, trio.StrictFIFOLock()
         self._numbers = itertools.count(1)
         self._calls = {0: _Call(callbacks)}
         self.failure = ""
@@ -73,7 +65,8 @@ class Agent:
         number, call = next(self._numbers), _Call(callbacks or {})
         self._calls[number] = call
         try:
-            self._post([messages.CALL, number, function, arguments or {}, background])
+            # A task of its own sends it, so that no cancellation of the caller leaves half of the message.
+            self._nursery.start_soon(self._send, messages.CALL, number, function, arguments or {}, background)
             await call.done.wait()
         finally:
             del self._calls[number]
@@ -81,42 +74,26 @@ class Agent:
             raise RaftmftError(call.error)
         return call.value
 
-    def _post(self, message: Any) -> None:
-        """Sends a message in a task of its own, so that no cancellation of the caller leaves half of it."""
-        self._nursery.start_soon(self._send, messages.encode(message))
-
-    async def _send(self, data: bytes) -> None:
+    async def _send(self, *message: Any) -> None:
         async with self._sending:
-            with suppress(trio.BrokenResourceError):  # `_receive` reports that the process has ended
-                await self._link.send_all(data)
+            await self._child.send(*message)
 
     async def begin(self, setup: Mapping[str, Any]) -> None:
         """Sends the setup, and starts to receive."""
-        await self._send(messages.encode(setup))
+        await self._send(setup)
         self._nursery.start_soon(self._receive)
 
     async def _receive(self) -> None:
         """Handles the process's messages until it ends, and then fails all calls."""
-        with suppress(EOFError, OSError):
+        try:
             while not self.failure:
-                (length,) = messages.LENGTH.unpack(await self._exactly(messages.LENGTH.size))
-                if length > messages.MAX_MESSAGE_BYTES:
-                    self.failure = f"internal error: the backup process sent a message of {length} bytes"
-                else:
-                    self._handle(*messages.decode(await self._exactly(length)))
-        self.failure = self.failure or "the backup process ended unexpectedly; see the node's log and the system log"
+                self._handle(*await self._child.receive())
+        except children.ChildFailed as error:
+            self.failure = self.failure or str(error)
         for call in self._calls.values():
             if not call.done.is_set():
                 call.error = self.failure
                 call.done.set()
-
-    async def _exactly(self, size: int) -> bytearray:
-        data, filled = bytearray(size), 0
-        while filled < size:
-            if not (count := await self._link.socket.recv_into(memoryview(data)[filled : filled + READ_BYTES])):
-                raise EOFError
-            filled += count
-        return data
 
     def _handle(self, kind: int, number: int, *rest: Any) -> None:
         if kind == messages.ASK:
@@ -137,7 +114,7 @@ class Agent:
             reply = [messages.RESULT, question, await call.callbacks[name](*values)]
         except (RaftmftError, OSError) as error:
             reply = [messages.ERROR, question, str(error)]
-        await self._send(messages.encode(reply))
+        await self._send(*reply)
 
 
 @asynccontextmanager
@@ -147,34 +124,18 @@ async def started(setup: Mapping[str, Any], callbacks: Callbacks,
 
     `callbacks` answer the questions that belong to no call. `variables` are added to its environment.
     """
-    # asyncssh needs the local user's name, and a container may have none.
-    environment = {name: os.environ[name] for name in INHERITED if name in os.environ} | {
-        "PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path)), "USER": "raftmft", **(variables or {})}
-    here, there = trio.socket.socketpair()
-    with here:
-        try:
-            with there:
-                os.set_blocking(there.fileno(), True)
-                process = await trio.lowlevel.open_process(COMMAND, stdin=there.fileno(), stdout=subprocess.DEVNULL,
-                                                           env=environment)
-        except OSError as error:
-            raise RaftmftError(f"the backup process cannot be started: {error.strerror}") from None
-        failure: Exception | None = None
-        try:
-            with first_error():
-                async with trio.open_nursery() as nursery:
-                    agent = Agent(trio.SocketStream(here), nursery, callbacks)
-                    await agent.begin(setup)
-                    try:
-                        yield agent
-                    except Exception as error:  # The caller gets its own exception, not a group.
-                        failure = error
-                    finally:
-                        agent.failure = agent.failure or "the backup process has been stopped"
-                    nursery.cancel_scope.cancel()
-        finally:
-            process.kill()
-            with trio.move_on_after(MAX_EXIT_S, shield=True):
-                await process.wait()
-        if failure is not None:
-            raise failure
+    failure: Exception | None = None
+    async with await children.spawn("backup", MODULE, variables) as child:
+        with first_error():
+            async with trio.open_nursery() as nursery:
+                agent = Agent(child, nursery, callbacks)
+                await agent.begin(setup)
+                try:
+                    yield agent
+                except Exception as error:  # The caller gets its own exception, not a group.
+                    failure = error
+                finally:
+                    agent.failure = agent.failure or "the backup process has been stopped"
+                nursery.cancel_scope.cancel()
+    if failure is not None:
+        raise failure

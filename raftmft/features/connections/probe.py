@@ -2,20 +2,16 @@
 
 from __future__ import annotations
 
-import json
-from collections.abc import AsyncGenerator
-from contextlib import aclosing
 from dataclasses import asdict, dataclass, field
 
-from raftmft.interpreter import python_command
-from raftmft.node.egress import running
 from raftmft.node.egress.answers import without_secrets
 from raftmft.node.egress.errors import Failed
+from raftmft.node.runtime import children
 from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.text.display import clipped
 
 MAX_TEXT_CHARS = 500
-_PROBE = python_command("-W", "ignore", "-m", "raftmft.outbound.remote.probe")
+_PROBE = "raftmft.outbound.remote.probe"
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,14 +29,11 @@ class Findings:
 
 async def probe(endpoint: Endpoint) -> Findings:
     """Logs in and lists the endpoint's directory. The caller limits the time. Raises Failed if the process fails."""
-    async def stdin() -> AsyncGenerator[bytes, None]:
-        yield json.dumps(asdict(endpoint)).encode() + b"\n"
-
-    async with aclosing(stdin()) as pieces:
-        ran = await running.run(_PROBE, pieces, env=running.client_environment())
-    if ran.status:
-        raise Failed(f"the test process exited with status {ran.status}: {safe_text(ran.last_line, endpoint)}")
-    result = json.loads(ran.output)
+    try:
+        async with await children.fork("test", _PROBE, [endpoint.client_module]) as child:
+            (result,) = await child.ask(asdict(endpoint))
+    except children.ChildFailed as error:
+        raise Failed(str(error)) from None
     failure = result["failed"] or {"step": "", "text": ""}
     return Findings({one["step"]: safe_text(one["detail"], endpoint) for one in result["passed"]}, failure["step"],
                     safe_text(failure["text"], endpoint), result["presented"])

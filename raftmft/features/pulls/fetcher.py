@@ -8,28 +8,26 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from dataclasses import asdict, dataclass
 from typing import Any
 
 import trio
 
 from raftmft.core.pulls.files import RemoteFile
-from raftmft.interpreter import python_command
 from raftmft.node.egress.errors import Failed
-from raftmft.node.egress.running import client_environment
+from raftmft.node.runtime import children
 from raftmft.outbound.remote.base import Changed, Entry, FileError, NotFound, RemoteError, Step
 from raftmft.outbound.remote.endpoint import Endpoint
 from raftmft.text.addresses import address_text
-from raftmft.wire import pull
-from raftmft.wire.pull import Kind, Offer, Result
+from raftmft.wire.pull import Offer, Result
 
-COMMAND = python_command("-W", "ignore", "-m", "raftmft.features.pulls.process")
+MODULE = "raftmft.features.pulls.process"
 MAX_STALL_S, MIN_PROGRESS_BYTES = 600.0, 64 << 10
 """A call fails unless it ends, or transfers this much, in this time. A client's own limits apply to single replies."""
 MAX_STORING_S = 3600.0
 """The limit for publishing a file, which includes its inspection."""
-MAX_RESOLVE_S, MAX_EXIT_S = 60.0, 2.0
+MAX_RESOLVE_S, MAX_LOGOUT_S = 60.0, 2.0
 _FILE_ERRORS = {kind.__name__: kind for kind in (NotFound, Changed, FileError)}
 OpenSession = Callable[[socket.socket, str], Awaitable[None]]
 """Passes a socket to a worker, with a new session for the server at an address. It does not close the socket."""
@@ -54,8 +52,7 @@ class Progress:
 class _Process:
     """`for_worker` is the other end of the process's stream, until a worker has it."""
 
-    handle: trio.Process
-    link: trio.SocketStream
+    child: children.Child
     for_worker: socket.socket | None
     address: str
 
@@ -102,7 +99,7 @@ class Fetcher:
     async def log_out(self) -> None:
         """Ends the connection in an orderly way, if there is one, and then the process. Raises nothing."""
         if self._process is not None:
-            with trio.move_on_after(MAX_EXIT_S), suppress(RemoteError):
+            with trio.move_on_after(MAX_LOGOUT_S), suppress(RemoteError):
                 await self._call("close")
         await self.close()
 
@@ -111,13 +108,10 @@ class Fetcher:
         if (process := self._process) is None:
             return
         self._process = None
-        process.handle.kill()
-        process.link.socket.close()
         if process.for_worker is not None:
             process.for_worker.close()
         self._slots.release()
-        with trio.move_on_after(MAX_EXIT_S, shield=True):
-            await process.handle.wait()
+        await process.child.aclose()
 
     async def _connected(self) -> _Process:
         if self._process is None:
@@ -126,7 +120,7 @@ class Fetcher:
             try:
                 self._progress.phase = "connecting"
                 endpoint = await self._resolved()
-                self._process = await _start(address_text(endpoint.addresses[0], endpoint.port))
+                self._process = await _start(endpoint)
             except BaseException:
                 self._slots.release()
                 raise
@@ -149,63 +143,46 @@ class Fetcher:
 
     async def _call(self, *call: Any, on_entries: Callable[[Any], bool] = lambda batch: True) -> Any:
         """Returns the result of a function, or None if `on_entries` has ended it by returning False."""
-        link, reached = (await self._connected()).link, 0
+        child, reached = (await self._connected()).child, 0
         step = Step.CONNECT if call[0] == "connect" else Step.TRANSFER
         error = RemoteError(step, f"the server has made no progress for {MAX_STALL_S:g} s; check it with raftmft "
                                   "connection test")
         try:
             with trio.move_on_after(MAX_STALL_S) as limit:
-                await link.send_all(pull.encode(Kind.CALL, call))
-                while (frame := await _receive(link))[0] not in (Kind.RETURN, Kind.ERROR):
-                    kind, value = frame
-                    if kind == Kind.STORING:
+                await child.send(*call)
+                while (message := await child.receive())[0] not in ("return", "error"):
+                    kind, value = message
+                    if kind == "storing":
                         limit.deadline = trio.current_time() + MAX_STORING_S
-                    elif kind == Kind.PROGRESS:
+                    elif kind == "progress":
                         self._progress.done = value
                         self._progress.total = max(self._progress.total, value)
                         if abs(value - reached) >= MIN_PROGRESS_BYTES:
                             reached, limit.deadline = value, trio.current_time() + MAX_STALL_S
                     elif not on_entries(value):
                         return await self.close()
-                if frame[0] == Kind.RETURN:
-                    return frame[1]
-                name, failed_step, text = frame[1]
+                if message[0] == "return":
+                    return message[1]
+                name, failed_step, text = message[1]
                 if name in _FILE_ERRORS:
                     raise _FILE_ERRORS[name](text)
                 error = RemoteError(Step(failed_step), text)
-        except (EOFError, ValueError, trio.BrokenResourceError):
-            error = RemoteError(step, "the fetch process has ended unexpectedly; see the node's standard error and the "
-                                      "system log")
+        except children.ChildFailed as failure:
+            error = RemoteError(step, str(failure))
         await self.close()
         raise error
 
 
-async def _start(address: str) -> _Process:
-    sockets: list[socket.socket] = []
+async def _start(endpoint: Endpoint) -> _Process:
     try:
-        sockets += socket.socketpair()
-        sockets += socket.socketpair()
-        link, stdin, for_worker, stdout = sockets
-        handle = await trio.lowlevel.open_process(COMMAND, stdin=stdin.fileno(), stdout=stdout.fileno(), cwd="/",
-                                                  env=client_environment())
-        sockets = [stdin, stdout]
+        with ExitStack() as on_failure:
+            for_worker, for_child = socket.socketpair()
+            on_failure.enter_context(for_worker)
+            with for_child:
+                child = await children.fork("fetch", MODULE, [endpoint.client_module], [for_child])
+            on_failure.pop_all()
     except OSError as error:
         raise RemoteError(Step.CONNECT, f"the fetch process cannot be started: {error.strerror}") from None
-    finally:
-        for one in sockets:
-            one.close()
-    return _Process(handle, trio.SocketStream(trio.socket.from_stdlib_socket(link)), for_worker, address)
-
-
-async def _receive(link: trio.SocketStream) -> tuple[Kind, Any]:
-    kind, length = pull.head_of(await _exactly(link, pull.HEAD.size))
-    return kind, pull.decode(await _exactly(link, length))
-
-
-async def _exactly(link: trio.SocketStream, size: int) -> bytearray:
-    data = bytearray()
-    while len(data) < size:
-        if not (piece := await link.receive_some(size - len(data))):
-            raise EOFError
-        data += piece
-    return data
+    except children.ChildFailed as failure:
+        raise RemoteError(Step.CONNECT, str(failure)) from None
+    return _Process(child, for_worker, address_text(endpoint.addresses[0], endpoint.port))

@@ -1,19 +1,18 @@
 """The fetch process, which does all the talking to a partner's server for one run.
 
-It performs one call of its node at a time (fetcher.py) and decides nothing. Its standard input is the socket to the
-node, and its standard output the socket to a worker (wire/pull.py). It exits as soon as the node's end is closed,
-whatever it is doing.
+It performs one call of its node at a time (fetcher.py) and decides nothing. A call is [function, arguments...], and the
+process answers with any number of the first three messages, and then one of the last two:
+
+    ["progress", offset]    ["storing", None]    ["entries", batch]
+    ["return", value]       ["error", [class, step, text]]
+
+Its other socket leads to a worker (wire/pull.py).
 """
 
 from __future__ import annotations
 
-import os
-import queue
-import signal
 import socket
-import threading
 import time
-import traceback
 from collections.abc import Generator
 from contextlib import closing, suppress
 from itertools import islice
@@ -21,6 +20,7 @@ from typing import Any
 
 from blake3 import blake3
 
+from raftmft.child.link import Link
 from raftmft.core.names import numbered, text_of
 from raftmft.core.pulls.files import RemoteFile
 from raftmft.outbound.remote import whole_files
@@ -35,15 +35,14 @@ ENTRIES_AT_ONCE = 500
 
 
 class StreamClosed(Exception):
-    """The node or the worker has closed its end."""
+    """The worker has closed its end."""
 
 
 class Stream:
-    """Frames on a blocking socket. Methods raise StreamClosed."""
+    """Frames on the socket to the worker. Methods raise StreamClosed."""
 
-    def __init__(self, descriptor: int) -> None:
-        self._socket = socket.socket(fileno=descriptor)
-        self._socket.setblocking(True)
+    def __init__(self, worker: socket.socket) -> None:
+        self._socket = worker
 
     def send(self, kind: Kind, value: Any = None) -> None:
         """Sends a frame other than DATA."""
@@ -87,7 +86,7 @@ class Calls:
 
     _remote: Remote
 
-    def __init__(self, node: Stream, worker: Stream) -> None:
+    def __init__(self, node: Link, worker: Stream) -> None:
         self._node, self._worker, self._reported_s = node, worker, 0.0
 
     def connect(self, endpoint: dict[str, Any]) -> None:
@@ -102,7 +101,7 @@ class Calls:
         """Sends the entries of a directory in batches."""
         entries = iter(self._remote.entries(directory))
         while batch := list(islice(entries, ENTRIES_AT_ONCE)):
-            self._node.send(Kind.ENTRIES, batch)
+            self._node.send("entries", batch)
 
     def fetch(self, file: list[Any], offer: list[Any]) -> tuple[Result, int]:
         """Passes a file to the worker. Returns the worker's result, and the offset at which the file was resumed."""
@@ -159,7 +158,7 @@ class Calls:
         return self._end(ending), offset
 
     def _end(self, ending: Kind) -> Result:
-        self._node.send(Kind.STORING)
+        self._node.send("storing", None)
         self._worker.send(ending)
         return Result(*self._worker.receive()[1])
 
@@ -172,44 +171,22 @@ class Calls:
                     offset += len(part)
                     if time.monotonic() - self._reported_s >= PROGRESS_EVERY_S:
                         self._reported_s = time.monotonic()
-                        self._node.send(Kind.PROGRESS, offset)
+                        self._node.send("progress", offset)
 
 
 def _entry_of(file: RemoteFile) -> Entry:
     return Entry(file.name, False, file.size, file.mtime, file.etag)
 
 
-def _receive_calls(node: Stream, calls: queue.SimpleQueue[list[Any]]) -> None:
-    try:
-        while True:
-            calls.put(node.receive()[1])
-    finally:
-        os._exit(0)
-
-
-def main() -> None:
-    """Performs calls until the node closes its end."""
-    for number in (signal.SIGINT, signal.SIGHUP):  # Ctrl-C reaches the whole process group, and the node handles it
-        signal.signal(number, signal.SIG_IGN)
-    node, worker = Stream(0), Stream(os.dup(1))
-    os.dup2(2, 1)  # whatever a library prints must not reach the worker
-    functions, calls = Calls(node, worker), queue.SimpleQueue[list[Any]]()
-    threading.Thread(target=_receive_calls, args=(node, calls), daemon=True).start()
-    with suppress(StreamClosed):
-        while True:
-            name, *arguments = calls.get()
-            try:
-                node.send(Kind.RETURN, getattr(functions, name)(*arguments))
-            except RemoteError as error:
-                kind = next((one for one in (NotFound, Changed, FileError) if isinstance(error, one)), RemoteError)
-                node.send(Kind.ERROR, [kind.__name__, error.step, str(error)])
-            except StreamClosed:
-                node.send(Kind.ERROR, [RemoteError.__name__, Step.TRANSFER, "the session of the job was ended"])
-
-
-if __name__ == "__main__":
-    try:
-        main()
-    except Exception:
-        traceback.print_exc()
-    os._exit(1)  # a client's threads must not keep the process alive
+def main(node: Link) -> None:
+    """Performs calls until the node closes the link."""
+    functions = Calls(node, Stream(*node.sockets))
+    while True:
+        name, *arguments = node.receive()
+        try:
+            node.send("return", getattr(functions, name)(*arguments))
+        except RemoteError as error:
+            kind = next((one for one in (NotFound, Changed, FileError) if isinstance(error, one)), RemoteError)
+            node.send("error", [kind.__name__, error.step, str(error).encode(errors="replace").decode()])
+        except StreamClosed:
+            node.send("error", [RemoteError.__name__, Step.TRANSFER, "the session of the job was ended"])

@@ -341,7 +341,7 @@ class Transfers:
         try:
             if self._done is not None and self._backlog() >= BACKGROUND_RECORDS:
                 await self._run_child()
-        except (*FAILURES, trio.BrokenResourceError) as error:
+        except FAILURES as error:
             async with self._writing:
                 await self._failed(error)
         if self._problem or self._done is None:
@@ -396,7 +396,7 @@ class Transfers:
             try:
                 if self._path.exists():
                     await self._move_start()
-            except (*FAILURES, trio.BrokenResourceError) as error:
+            except FAILURES as error:
                 if self._next_problem != (problem := database.problem_of(error)):
                     log.warning("the transfer index cannot be updated: %s", problem, extra=fields(file=self._path))
                 self._next_problem = problem

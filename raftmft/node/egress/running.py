@@ -12,7 +12,6 @@ import os
 import pwd
 import socket
 import subprocess
-import sys
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
@@ -96,13 +95,6 @@ async def run(argv: Sequence[str], stdin: AsyncIterable[bytes] | None = None, *,
     """
     async with _start_supervisor(argv[0]) as supervisor:
         return await _communicate(supervisor, {"args": argv, "env": {**_ENVIRONMENT, **(env or {})}}, stdin, sink)
-
-
-def client_environment() -> dict[str, str]:
-    """Returns the variables for a Python process of raftmft that contacts another server."""
-    # asyncssh needs the local user's name, and a container may have none.
-    variables = {"PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path)), "USER": "raftmft"}
-    return variables | {name: os.environ[name] for name in ("SSL_CERT_FILE", "SSL_CERT_DIR") if name in os.environ}
 
 
 def _account(user: str) -> dict[str, Any]:

@@ -1,29 +1,28 @@
 """A process that pushes one file through a connection, for features/rules/actions/push.py.
 
-outbound/push_link.py describes its standard input and output. The order is a Task with two more fields: `endpoint`, and
-`size`, which is the size of the content or 0 if that is unknown. A relative target begins at the endpoint's directory.
+outbound/push_link.py describes its messages. The order is a Task with two more fields: `endpoint`, and `size`, which is
+the size of the content or 0 if that is unknown. A relative target begins at the endpoint's directory.
 """
 
 from __future__ import annotations
 
 import asyncio
-import json
-import sys
 from contextlib import closing
 from dataclasses import asdict, replace
 
-from raftmft.outbound.push_link import Journal, PushError, Source, Task, report_failure
+from raftmft.child.link import Link
+from raftmft.outbound.push_link import Journal, PushError, Source, Task, report_end
 from raftmft.outbound.remote import checks
 from raftmft.outbound.remote.base import RemoteError
 from raftmft.outbound.remote.endpoint import FTPS, SFTP, Endpoint
 
 
-async def push(endpoint: Endpoint, task: Task, size: int) -> None:
+async def push(node: Link, endpoint: Endpoint, task: Task, size: int) -> None:
     """Delivers the file by FTPS or S3. Raises PushError or RemoteError.
 
     The clients block, which is harmless because the process does nothing else. Each is slow to import.
     """
-    source, journal = Source(), Journal(task)
+    source, journal = Source(node), Journal(node, task)
     if await journal.has_delivered(source):
         return journal.finish()
     if endpoint.kind == FTPS:
@@ -42,28 +41,24 @@ async def push(endpoint: Endpoint, task: Task, size: int) -> None:
             journal.finish()
 
 
-def _push_by_sftp(endpoint: Endpoint, task: Task) -> int:
+def _push_by_sftp(node: Link, endpoint: Endpoint, task: Task) -> None:
     from raftmft.outbound.remote.sftp import NAMES, login_of
     from raftmft.outbound.sftp import main as sftp
     from raftmft.outbound.sftp.link import Order
 
     target = checks.joined(checks.directory_of(endpoint), bytes.fromhex(task.target))
-    return sftp.run(Order(**asdict(login_of(endpoint)), **asdict(replace(task, target=target.hex()))), NAMES)
+    sftp.run(node, Order(**asdict(login_of(endpoint)), **asdict(replace(task, target=target.hex()))), NAMES)
 
 
-def main() -> int:
-    """Carries out the order on standard input, and returns the exit status."""
-    order = json.loads(sys.stdin.buffer.readline())
+def main(node: Link) -> None:
+    """Carries out the order that the node sends."""
+    (order,) = node.receive()
     endpoint = Endpoint(**order.pop("endpoint"))
     size = order.pop("size", 0)
     if endpoint.kind == SFTP:
-        return _push_by_sftp(endpoint, Task(**order))
+        return _push_by_sftp(node, endpoint, Task(**order))
     try:
-        asyncio.run(push(endpoint, Task(**order), size))
+        asyncio.run(push(node, endpoint, Task(**order), size))
     except (PushError, RemoteError) as error:
-        return report_failure(error)
-    return 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+        return report_end(node, error)
+    report_end(node)

@@ -10,7 +10,7 @@ KINDS = (SFTP, FTPS, S3)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Endpoint:
-    """A connection with its secrets unsealed. A node sends it to a child process as JSON (`dataclasses.asdict`).
+    """A connection with its secrets unsealed. A node sends it to a child process as a map (`dataclasses.asdict`).
 
     A client dials only `addresses`, which the node has resolved and checked. It uses `host` to verify certificates and
     to sign requests.
@@ -46,6 +46,11 @@ class Endpoint:
     is_path_style: bool = True
     uses_tls: bool = True
     """S3: False for an http:// endpoint."""
+
+    @property
+    def client_module(self) -> str:
+        """The module of the client, which is slow to import."""
+        return f"raftmft.outbound.remote.{self.kind}"
 
     @property
     def place(self) -> list[object]:

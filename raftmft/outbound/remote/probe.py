@@ -1,6 +1,6 @@
 """A process that tests a connection step by step. It writes nothing on the server.
 
-Standard input is an Endpoint as one line of JSON. Standard output is one JSON object:
+The node sends an Endpoint, and the process answers with a map:
 
     ok          whether all steps passed
     passed      a list with the `step` and a `detail` of each step that passed
@@ -10,13 +10,12 @@ Standard input is an Endpoint as one line of JSON. Standard output is one JSON o
 
 from __future__ import annotations
 
-import json
-import sys
 import threading
 from contextlib import closing
 from dataclasses import replace
 from itertools import islice
 
+from raftmft.child.link import Link
 from raftmft.outbound.remote import clients
 from raftmft.outbound.remote.base import FileError, RemoteError, Step
 from raftmft.outbound.remote.endpoint import S3, SFTP, Endpoint
@@ -80,10 +79,6 @@ def _fingerprint_of(endpoint: Endpoint) -> str:
     return ""
 
 
-def main() -> None:
-    """Tests the endpoint on standard input."""
-    print(json.dumps(probe(Endpoint(**json.loads(sys.stdin.buffer.readline())))), flush=True)
-
-
-if __name__ == "__main__":
-    main()
+def main(node: Link) -> None:
+    """Tests the endpoint that the node sends."""
+    node.send(probe(Endpoint(**node.receive()[0])))

@@ -1,27 +1,26 @@
 """A process that puts one file on another SFTP server, for features/rules/actions/push.py.
 
-outbound/push_link.py describes its standard input and output.
+outbound/push_link.py describes its messages.
 """
 
 from __future__ import annotations
 
 import asyncio
-import json
-import sys
 from collections.abc import Awaitable, Callable
 
 import asyncssh
 
-from raftmft.outbound.push_link import Journal, PushError, Source, report_failure, shown
+from raftmft.child.link import Link
+from raftmft.outbound.push_link import Journal, PushError, Source, report_end, shown
 from raftmft.outbound.sftp.delivery import Delivery
 from raftmft.outbound.sftp.link import Order
 from raftmft.outbound.sftp.login import PUSH_NAMES, OptionNames, log_in
 from raftmft.outbound.sftp.transfer import DISCONNECTED, CannotResume
 
 
-async def _push(order: Order, names: OptionNames) -> None:
-    source = Source()
-    journal = Journal(order)
+async def _push(node: Link, order: Order, names: OptionNames) -> None:
+    source = Source(node)
+    journal = Journal(node, order)
 
     async def in_session(work: Callable[[Delivery], Awaitable[None]]) -> None:
         async with await log_in(order, names) as connection:
@@ -41,14 +40,15 @@ async def _push(order: Order, names: OptionNames) -> None:
         await in_session(Delivery.start_over)
 
 
-def run(order: Order, names: OptionNames = PUSH_NAMES) -> int:
-    """Carries out an order, and returns the exit status."""
+def run(node: Link, order: Order, names: OptionNames) -> None:
+    """Carries out an order, and reports its end."""
     try:
-        asyncio.run(_push(order, names))
+        asyncio.run(_push(node, order, names))
     except (PushError, asyncssh.Error, OSError, ValueError) as error:
-        return report_failure(error)
-    return 0
+        return report_end(node, error)
+    report_end(node)
 
 
-if __name__ == "__main__":
-    sys.exit(run(Order(**json.loads(sys.stdin.buffer.readline()))))
+def main(node: Link) -> None:
+    """Carries out the order that the node sends."""
+    run(node, Order(**node.receive()[0]), PUSH_NAMES)

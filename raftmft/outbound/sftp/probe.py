@@ -1,23 +1,21 @@
 """A process that tests the settings of a push: it logs in and looks at the target directory, and writes nothing.
 
-Standard input is an Order (link.py) as one line of JSON. Standard output is one JSON object with `ok`, `text` and
-`host_key`, which is the server's fingerprint if that is not among the pinned ones.
+The node sends an Order (link.py). The process answers with whether the test has passed, a text, and the server's
+fingerprint if that is not among the pinned ones.
 """
 
 from __future__ import annotations
 
 import asyncio
-import json
 import posixpath
-import sys
 
 import asyncssh
 
-from raftmft.outbound.push_link import PushError, shown
+from raftmft.child.link import Link
+from raftmft.outbound.push_link import PushError, reason_of, shown
 from raftmft.outbound.sftp.link import Order
 from raftmft.outbound.sftp.login import UnknownHostKey, log_in
 from raftmft.outbound.sftp.transfer import look_up
-from raftmft.text.display import clipped
 
 
 async def _probe(order: Order) -> str:
@@ -41,16 +39,9 @@ async def _probe(order: Order) -> str:
     return f"logged in as {order.user}; {state}"
 
 
-def main() -> None:
-    """Tests the order on standard input."""
+def main(node: Link) -> None:
+    """Tests the order that the node sends."""
     try:
-        text = asyncio.run(_probe(Order(**json.loads(sys.stdin.buffer.readline()))))
-        result = {"ok": True, "text": text, "host_key": ""}
+        node.send(True, asyncio.run(_probe(Order(**node.receive()[0]))), "")
     except (PushError, asyncssh.Error, OSError, ValueError) as error:
-        result = {"ok": False, "text": clipped(getattr(error, "strerror", "") or str(error) or type(error).__name__),
-                  "host_key": error.fingerprint if isinstance(error, UnknownHostKey) else ""}
-    print(json.dumps(result))
-
-
-if __name__ == "__main__":
-    main()
+        node.send(False, reason_of(error), error.fingerprint if isinstance(error, UnknownHostKey) else "")

@@ -17,6 +17,7 @@ from raftmft.errors import RaftmftError
 from tests.support.cluster.harness import wait_for
 from tests.support.partners.directories import on_sshd
 from tests.support.partners.misreporting import Habits, misreporting
+from tests.support.process_tree import descendants
 from tests.support.repository.servers import Sshd
 from tests.support.tiers import scaled
 
@@ -78,10 +79,10 @@ def digests(files):
 def fetch_processes(cluster, node):
     """Returns the ids of a node's fetch processes."""
     found = []
-    for entry in filter(str.isdecimal, os.listdir("/proc")):
-        with suppress(OSError), open(f"/proc/{entry}/stat") as stat, open(f"/proc/{entry}/cmdline") as words:
-            if int(stat.read().rpartition(")")[2].split()[1]) == cluster.pid(node) and "pulls.process" in words.read():
-                found.append(int(entry))
+    for pid in descendants(cluster.pid(node)):
+        with suppress(OSError), open(f"/proc/{pid}/comm") as name:
+            if name.read().strip() == "raftmft-fetch":
+                found.append(pid)
     return found
 
 

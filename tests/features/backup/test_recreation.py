@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 import trio
 
+from raftmft.child import link
 from raftmft.core import commands as c
 from raftmft.core.audit.formats import iso
 from raftmft.core.identity.access.fields import Change, encode
@@ -23,7 +24,6 @@ from raftmft.features.accounts.document import MISSING_SEED
 from raftmft.features.backup.recreation_api import RecreationApi
 from raftmft.features.backup.sources.recreation import Recreation
 from raftmft.features.backup.sources.source import BackupSources
-from raftmft.features.backup.tasks import messages
 from raftmft.node.api.operations import V1, Caller
 from tests.support.core.machine_world import key_line
 from tests.support.database_images import copy_state
@@ -63,7 +63,7 @@ class Backed(Cluster):
             module, function = name.split(":")
             value = await trio.to_thread.run_sync(
                 partial(getattr(importlib.import_module(module), function), task, **arguments or {}))
-            return messages.decode(messages.encode(value)[messages.LENGTH.size :])
+            return link.decode(link.encode(value)[link.LENGTH.size :])
 
         task = SimpleNamespace(repository=self.repository, scratch=Path(tempfile.mkdtemp(dir=self.files)), shared={})
         yield SimpleNamespace(call=call)

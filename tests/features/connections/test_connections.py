@@ -190,7 +190,7 @@ async def test_a_server_is_contacted_only_if_rules_may_use_its_address(cluster: 
 def test_the_progress_of_a_push_applies_only_to_the_same_server_and_directory() -> None:
     def scope(**changes: Any) -> str:
         server = replace(connection_urls.server_of(FTPS), **changes)
-        return json.loads(push._connection_order(checked("push", connection="bank"), job(), server))["scope"]
+        return push._connection_order(checked("push", connection="bank"), job(), server)["scope"]
 
     others = [scope(kind="sftp"), scope(host="h"), scope(port=1), scope(user="u"), scope(directory="d"),
               scope(bucket="b")]

@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from unittest.mock import patch
+from types import SimpleNamespace
+from typing import Any
 
-from raftmft.outbound import push_link
 from raftmft.outbound.push import main
 from raftmft.outbound.push_link import PushError, Task
 from raftmft.outbound.remote.endpoint import Endpoint
@@ -39,9 +39,8 @@ class Event:
         self.position = 0
         latest, replies = self.committed, []
 
-        def send(line: str) -> None:
+        def send(request: str, progress: str = "") -> None:
             nonlocal latest
-            request, _, progress = line.partition(" ")
             self.before_request(request)
             latest = progress or latest
             if request in ("save", "checkpoint"):
@@ -56,12 +55,12 @@ class Event:
 
         task = Task(self.target.hex(), f".{self._attempts}.part" * self.is_temporary, ".old.part", self.overwrite,
                     "scope", self.committed, 600)
-        with patch.object(push_link, "_send", send), patch.object(push_link, "_receive", replies.pop):
-            try:
-                asyncio.run(main.push(self.endpoint, task, len(self.content)))
-            except Exception as error:
-                self.committed = "" if isinstance(error, PushError) and error.final else latest
-                raise
+        node: Any = SimpleNamespace(send=send, receive=lambda: [replies.pop()])
+        try:
+            asyncio.run(main.push(node, self.endpoint, task, len(self.content)))
+        except Exception as error:
+            self.committed = "" if isinstance(error, PushError) and error.final else latest
+            raise
 
     def kill_at(self, position: int) -> None:
         """Makes one attempt that dies when it asks for the content at this position."""

@@ -1,9 +1,9 @@
 """The backup process, which does all of a node's work on one backup target.
 
 A separate process keeps this work from competing with Raft for the interpreter lock, returns its memory when it ends,
-and can be killed while a mount or a server does not respond. Its standard input is a socket to the node (messages.py).
-Each call runs in a thread of its own. The process exits as soon as the socket is closed, which is safe at any moment,
-because objects on a target are written atomically.
+and can be killed while a mount or a server does not respond. messages.py describes its link to the node.
+Each call runs in a thread of its own. The process may end at any moment, because objects on a target are written
+atomically.
 """
 
 from __future__ import annotations
@@ -12,8 +12,6 @@ import importlib
 import itertools
 import os
 import queue
-import signal
-import socket
 import sqlite3
 import threading
 import time
@@ -21,6 +19,7 @@ import traceback
 from contextlib import suppress
 from typing import Any, NoReturn
 
+from raftmft.child.link import Link, run
 from raftmft.core.sqlite_errors import describe, log_sql_error
 from raftmft.errors import RaftmftError
 from raftmft.features.backup.tasks import messages
@@ -35,42 +34,25 @@ MIN_WORK_S = 1.0
 class Server:
     """Serves the calls of the node."""
 
-    def __init__(self, link: socket.socket) -> None:
-        self._link, self._input, self._sending = link, link.makefile("rb"), threading.Lock()
+    def __init__(self, link: Link) -> None:
+        self._link = link
         self._numbers = itertools.count(1)
         self._questions: dict[int, queue.SimpleQueue[tuple[int, Any]]] = {}
         self._calls: set[int] = set()
         self._begun = 0
-        self._workspace = Workspace(self._receive(), self._ask)
+        self._workspace = Workspace(link.receive()[0], self._ask)
 
     def serve(self) -> NoReturn:
         """Receives messages until the node closes the link."""
         threading.Thread(target=self._watch, daemon=True).start()
         while True:
-            kind, number, *rest = self._receive()
+            kind, number, *rest = self._link.receive()
             if kind == messages.CALL:
                 self._calls.add(number)
                 self._begun += 1
                 threading.Thread(target=self._perform, args=(number, *rest), daemon=True).start()
             else:
                 self._questions[number].put((kind, rest[0]))
-
-    def _receive(self) -> Any:
-        with suppress(OSError):
-            head = self._input.read(messages.LENGTH.size)
-            if len(head) == messages.LENGTH.size:
-                (length,) = messages.LENGTH.unpack(head)
-                if len(body := self._input.read(length)) == length:
-                    return messages.decode(body)
-        os._exit(0)
-
-    def _send(self, *message: Any) -> None:
-        data = messages.encode(message)
-        with self._sending:
-            try:
-                self._link.sendall(data)
-            except OSError:
-                os._exit(0)
 
     def _perform(self, call: int, name: str, arguments: dict[str, Any], is_background: bool) -> None:
         try:
@@ -79,28 +61,28 @@ class Server:
             if is_background:
                 with suppress(OSError):  # On Linux, this affects only the calling thread and those that it starts.
                     os.nice(BACKGROUND_NICENESS)
-            self._send(messages.RESULT, call, work(Task(self._workspace, call), **arguments))
+            self._link.send(messages.RESULT, call, work(Task(self._workspace, call), **arguments))
         except RaftmftError as error:
-            self._send(messages.ERROR, call, str(error))
+            self._link.send(messages.ERROR, call, str(error))
         except sqlite3.Error as error:
             log_sql_error(error, "the backup process")
-            self._send(messages.ERROR, call, describe(
+            self._link.send(messages.ERROR, call, describe(
                 error, "a database of the backup process",
                 if_disk="check the disk and the free space of the data directory"))
         except OSError as error:
-            self._send(messages.ERROR, call, f"the backup process cannot use its files ({error}); check the disk and "
-                                             "the free space of the data directory")
+            self._link.send(messages.ERROR, call, f"the backup process cannot use its files ({error}); check the disk "
+                                                  "and the free space of the data directory")
         except Exception as error:
             traceback.print_exc()
-            self._send(messages.ERROR, call, f"internal error in the backup process ({type(error).__name__}); see the "
-                                             "node's standard error")
+            self._link.send(messages.ERROR, call, f"internal error in the backup process ({type(error).__name__}); see "
+                                                  "the node's standard error")
         finally:
             self._calls.discard(call)
 
     def _ask(self, call: int, name: str, *values: Any) -> Any:
         number = next(self._numbers)
         answers = self._questions[number] = queue.SimpleQueue()
-        self._send(messages.ASK, number, call, name, values)
+        self._link.send(messages.ASK, number, call, name, values)
         kind, value = answers.get()
         del self._questions[number]
         self._begun += 1
@@ -116,12 +98,10 @@ class Server:
             time.sleep(setup["stall_s"])
             is_idle = activity == (pacer.total_bytes, self._begun) and time.process_time() - cpu_s < MIN_WORK_S
             if self._calls and not self._questions and is_idle:
-                self._send(messages.ERROR, 0, f"{setup['location'][0]} has not responded for {setup['stall_s']:g} s; "
-                                              "check the target and the connection to it")
+                self._link.send(messages.ERROR, 0, f"{setup['location'][0]} has not responded for {setup['stall_s']:g} "
+                                                   "s; check the target and the connection to it")
                 os._exit(1)
 
 
 if __name__ == "__main__":
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches the whole process group, and the node handles it
-    signal.signal(signal.SIGHUP, signal.SIG_IGN)
-    Server(socket.socket(fileno=0)).serve()
+    run(lambda link: Server(link).serve())

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import hashlib
 import json
-import os
 import posixpath
 import re
 from collections.abc import AsyncGenerator
@@ -21,19 +20,18 @@ from raftmft.errors import RaftmftError
 from raftmft.features.connections.probe import probe, safe_text
 from raftmft.features.rules.actions.base import Facts, Job, Kind, Options, UnknownHostKey, check_template, fill, is_yes
 from raftmft.features.rules.actions.forms import CONNECTION, FILE, FLAG, Form, Input
-from raftmft.interpreter import python_command
-from raftmft.node.egress import allowed_addresses, running
+from raftmft.node.egress import allowed_addresses
 from raftmft.node.egress.errors import Failed
-from raftmft.outbound.remote.endpoint import S3, Endpoint
+from raftmft.node.runtime import children
+from raftmft.outbound.remote.endpoint import S3, SFTP, Endpoint
 from raftmft.outbound.sftp.pins import pins_in
 from raftmft.text.amounts import duration_of
 
 TIMEOUT_S = 600
 MAX_LAST_SAVE_S = 5
-_FINAL_STATUS = os.EX_DATAERR
-_PUSHER = python_command("-W", "ignore", "-m", "raftmft.outbound.sftp.main")
-_CONNECTION_PUSHER = python_command("-W", "ignore", "-m", "raftmft.outbound.push.main")
-_PROBE = python_command("-W", "ignore", "-m", "raftmft.outbound.sftp.probe")
+_PUSHER = "raftmft.outbound.sftp.main"
+_CONNECTION_PUSHER = "raftmft.outbound.push.main"
+_PROBE = "raftmft.outbound.sftp.probe"
 _SERVER_OPTIONS = ("server", "user", "host_key", "key", "passphrase", "password", "ssh_rsa")
 """The options that a connection replaces."""
 NO_PIN = "SHA256:" + "A" * 43
@@ -87,42 +85,37 @@ def _describe(options: Options, facts: Facts) -> str:
 
 
 class _Link:
-    """Serves the requests of the push process, which outbound/sftp/link.py describes."""
+    """Serves the requests of the push process, which outbound/push_link.py describes."""
 
     def __init__(self, job: Job) -> None:
         self.is_delivered = False
         self._job = job
         self._latest = job.progress
         self._saved: str | None = job.progress
-        self._partial_line = b""
-        # The process waits for each reply, so at most a rewind and one other request are queued.
-        self._enqueue, self._requests = trio.open_memory_channel[str](2)
 
-    async def receive(self, output: bytes) -> None:
-        """Handles the process's standard output. Raises RaftmftError if progress that must be saved was not."""
-        *lines, self._partial_line = (self._partial_line + output).split(b"\n")
-        for line in lines:
-            request, _, progress = line.decode().partition(" ")
-            if request == "save":
-                await self.save(progress)
-            if progress:
-                self._latest = progress
-            if request == "checkpoint":
-                with suppress(RaftmftError):
-                    await self.save(progress)
-            elif request == "done":
-                self.is_delivered = True
-            elif request != "note":
-                await self._enqueue.send(request)
+    async def serve(self, child: children.Child) -> tuple[str, bool]:
+        """Returns the process's error or "", and whether that is final.
 
-    async def replies(self, order: bytes) -> AsyncGenerator[bytes, None]:
-        """Yields the process's standard input."""
-        yield order + b"\n"
+        Raises RaftmftError if progress that must be saved was not, and whatever reading the content raises.
+        """
         while True:
             async with aclosing(self._job.content()) as content:
-                while (request := await self._requests.receive()) != "rewind":
-                    piece = await _next_piece(content) if request == "read" else b""
-                    yield len(piece).to_bytes(4) + piece
+                while (request := await child.receive()) != ["rewind"]:
+                    match request:
+                        case ["end", error, is_final]:
+                            return error, is_final
+                        case ["read"]:
+                            await child.send(await _next_piece(content))
+                        case ["save", progress]:
+                            await self.save(progress)
+                            self._latest = progress
+                            await child.send(b"")
+                        case ["checkpoint", progress]:
+                            self._latest = progress
+                            with suppress(RaftmftError):
+                                await self.save(progress)
+                        case ["note" | "done" as kind, progress]:
+                            self._latest, self.is_delivered = progress, kind == "done"
 
     async def save(self, progress: str) -> None:
         """Commits the progress unless it is unchanged. Raises RaftmftError."""
@@ -159,23 +152,29 @@ def _placement(options: Options, job: Job, server: list[object], path: bytes) ->
             "timeout_s": duration_of(options.get("timeout", f"{TIMEOUT_S}s"))}
 
 
-async def _order(options: Options, job: Job) -> bytes:
-    """Returns the Order of outbound/sftp/link.py as JSON."""
+async def _order(options: Options, job: Job) -> dict[str, object]:
+    """Returns the fields of an Order (outbound/sftp/link.py)."""
     host, port = allowed_addresses.server_of(options["server"], 22)
-    return json.dumps({
+    return {
         **_placement(options, job, [host, port, options["user"]], _target(options["to"], job.facts)),
         "addresses": await allowed_addresses.resolve(job.machine, job.settings, host, port), "port": port,
         "pins": pins_in(options["host_key"]), "ssh_rsa": is_yes(options, "ssh_rsa"),
-        **{name: options[name].rstrip("\r\n") for name in ("user", "password", "key", "passphrase")}}).encode()
+        **{name: options[name].rstrip("\r\n") for name in ("user", "password", "key", "passphrase")}}
 
 
-def _connection_order(options: Options, job: Job, endpoint: Endpoint) -> bytes:
-    """Returns the order of outbound/push/main.py as JSON."""
+def _connection_order(options: Options, job: Job, endpoint: Endpoint) -> dict[str, object]:
+    """Returns the order for outbound/push/main.py."""
     path = _target(options["to"], job.facts)
     if endpoint.kind == S3:
         path = path.removeprefix(b"./")  # it guards a leading ~, which means nothing in a key
-    return json.dumps({**_placement(options, job, endpoint.place, path), "endpoint": asdict(endpoint),
-                       "size": job.facts["size"]}).encode()
+    return {**_placement(options, job, endpoint.place, path), "endpoint": asdict(endpoint), "size": job.facts["size"]}
+
+
+async def _start(endpoint: Endpoint | None) -> children.Child:
+    if endpoint is None:
+        return await children.fork("push", _PUSHER)
+    delivery = _PUSHER if endpoint.kind == SFTP else f"raftmft.outbound.push.{endpoint.kind}"
+    return await children.fork("push", _CONNECTION_PUSHER, [endpoint.client_module, delivery])
 
 
 async def _perform(options: Options, job: Job) -> str:
@@ -183,20 +182,20 @@ async def _perform(options: Options, job: Job) -> str:
     endpoint = await job.endpoint(options["connection"]) if options["connection"] else None
     try:
         order = _connection_order(options, job, endpoint) if endpoint else await _order(options, job)
-        async with aclosing(link.replies(order)) as stdin:
-            ran = await running.run(_CONNECTION_PUSHER if endpoint else _PUSHER, stdin,
-                                    env=running.client_environment(), sink=link.receive)
+        async with await _start(endpoint) as child:
+            await child.send(order)
+            reason, is_final = await link.serve(child)
+    except children.ChildFailed as error:
+        reason, is_final = str(error), False
     except BaseException:
         await link.save_for_next_attempt()
         raise
     if link.is_delivered:
         return f"stored as {_stored_as(_target(options['to'], job.facts), endpoint)}"
-    is_final = ran.status == _FINAL_STATUS
     if is_final:
         await link.save("")  # so that `event retry` sends the file again
     else:
         await link.save_for_next_attempt()
-    reason = ran.last_line or f"the push process exited with status {ran.status}"
     if endpoint:
         raise Failed(f"connection {options['connection']}: {safe_text(reason, endpoint)}", final=is_final)
     raise Failed(f"{options['server']}: {reason}", final=is_final)
@@ -218,19 +217,15 @@ async def _test(options: Options, job: Job) -> str:
     if options["connection"]:
         return await _test_connection(options, job)
     order = await _order(options, job)
-
-    async def stdin() -> AsyncGenerator[bytes, None]:
-        yield order + b"\n"
-
-    async with aclosing(stdin()) as pieces:
-        ran = await running.run(_PROBE, pieces, env=running.client_environment())
-    if ran.status:
-        raise Failed(f"the test process exited with status {ran.status}: {ran.last_line}")
-    result = json.loads(ran.output)
-    text, fingerprint = f"{options['server']}: {result['text']}", result["host_key"]
+    try:
+        async with await children.fork("test", _PROBE) as child:
+            has_passed, result, fingerprint = await child.ask(order)
+    except children.ChildFailed as error:
+        raise Failed(str(error)) from None
+    text = f"{options['server']}: {result}"
     if fingerprint and options["host_key"] == NO_PIN:
         text = f"{options['server']} has the host key {fingerprint}; confirm it with the server's operator"
-    if not result["ok"]:
+    if not has_passed:
         raise UnknownHostKey(text, fingerprint) if fingerprint else Failed(text)
     return text
 

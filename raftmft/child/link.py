@@ -1,0 +1,91 @@
+"""The link between a node and one of its child processes.
+
+It is a stream socket that carries messages in both directions. A message is a 32-bit length and a msgpack array, whose
+meaning each kind of child defines. Orders and secrets arrive as messages, never as arguments or variables.
+
+A child is a module with a function `main(link)`. It exits as soon as the node's end is closed, whatever it is doing,
+and the node may kill it at any time.
+"""
+
+from __future__ import annotations
+
+import os
+import queue
+import signal
+import socket
+import struct
+import sys
+import threading
+import traceback
+from collections.abc import Callable, Sequence
+from typing import Any, NoReturn
+
+import msgpack
+
+LENGTH = struct.Struct(">I")
+
+
+def encode(message: Any) -> bytes:
+    """Returns a message with its length. Text may contain the surrogates of undecodable file names."""
+    body = msgpack.packb(message, unicode_errors="surrogatepass")
+    return LENGTH.pack(len(body)) + body
+
+
+def decode(body: bytes | bytearray) -> Any:
+    """Decodes a message without its length. Raises ValueError."""
+    return msgpack.unpackb(body, unicode_errors="surrogatepass")
+
+
+class Link:
+    """The child's end of the link. Any thread may use it. `sockets` are the others that the node has passed."""
+
+    def __init__(self, node: socket.socket, sockets: Sequence[socket.socket] = ()) -> None:
+        self.sockets = sockets
+        self._node, self._sending = node, threading.Lock()
+        self._received: queue.SimpleQueue[list[Any]] = queue.SimpleQueue()
+        for one in (node, *sockets):
+            one.setblocking(True)
+        threading.Thread(target=self._read, daemon=True).start()
+
+    def send(self, *message: Any) -> None:
+        """Sends a message to the node."""
+        data = encode(message)
+        with self._sending:
+            try:
+                self._node.sendall(data)
+            except OSError:
+                os._exit(0)
+
+    def receive(self) -> list[Any]:
+        """Waits for the node's next message."""
+        return self._received.get()
+
+    def _read(self) -> NoReturn:
+        """Reads ahead, to notice the end at once. The node sends only calls and answers, which bounds the queue."""
+        try:
+            stream = self._node.makefile("rb")
+            while len(head := stream.read(LENGTH.size)) == LENGTH.size:
+                self._received.put(decode(stream.read(*LENGTH.unpack(head))))
+        finally:
+            os._exit(0)
+
+
+def ignore_terminal_signals() -> None:
+    """Ctrl-C and a hangup reach the node's whole process group, and the node handles them."""
+    for number in (signal.SIGINT, signal.SIGHUP):
+        signal.signal(number, signal.SIG_IGN)
+
+
+def run(main: Callable[[Link], object], descriptors: Sequence[int] = (0,)) -> NoReturn:
+    """Runs a child and ends its process, even if other threads remain. The first descriptor is the link."""
+    status = 1
+    try:
+        ignore_terminal_signals()
+        node, *others = (socket.socket(fileno=descriptor) for descriptor in descriptors)
+        main(Link(node, others))
+        status = 0
+    except BaseException:
+        traceback.print_exc()
+        sys.stderr.flush()
+    finally:
+        os._exit(status)
