@@ -54,8 +54,8 @@ def apply(name: str, tree: Path) -> None:
     shutil.copytree(ROOT / "raftmft", tree / "raftmft", ignore=skip)
     shutil.copytree(ROOT / "tests" / "sim", tree / "tests" / "sim", ignore=skip)
     (tree / "tests" / "support").mkdir()
-    for name in ("__init__.py", "support/__init__.py", "support/database_images.py"):
-        shutil.copy(ROOT / "tests" / name, tree / "tests" / name)
+    for file in ("__init__.py", "support/__init__.py", "support/database_images.py"):
+        shutil.copy(ROOT / "tests" / file, tree / "tests" / file)
     patch(name, tree)
 
 
