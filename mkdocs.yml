@@ -20,6 +20,11 @@ markdown_extensions:
 plugins: [search]
 hooks: [scripts/manual/site_hook.py]
 
+# The overviews of the commands and of the API link to these generated pages.
+not_in_nav: |
+  /reference/commands/
+  /reference/api/
+
 # The hook adds the pages from outside docs/, and appends the design documents to the last section.
 nav:
   - Getting started:

@@ -14,33 +14,37 @@ from scripts.manual.markup import bounds, codes, page, paragraph, sentence, tabl
 
 _TYPES = {"text": "string", "texts": "list of strings", "whole": "integer", "flag": "boolean", "time": "ISO 8601 time",
           "object": "object", "objects": "list of objects"}
+_SOURCE = "the operations in `raftmft/server` and `raftmft/features`"
 
 
-def api_page() -> str:
-    """Returns docs/reference/api.md."""
+def api_pages() -> dict[str, str]:
+    """Returns the overview and one page for each resource, by their paths in docs/reference."""
     operations, open_routes = admin_api(MagicMock())  # declaring the operations needs no running node
     by_resource: dict[str, list[Operation]] = {}
     for operation in operations:
         by_resource.setdefault(operation.path.removeprefix(V1).split("/")[1], []).append(operation)
     blocks = [
-        paragraph("[Use the admin API](../operations/cli.md#the-admin-api) shows how to create a token and connect, and "
+        paragraph("[This guide](../operations/cli.md#the-admin-api) shows how to create a token and connect, and "
                   "[Stable interfaces](../surface.md#admin-api) describes the conventions. The OpenAPI document at "
                   f"`{V1}/openapi.json` also has the schema of each response."),
         paragraph("Each operation names the lowest role that may call it: `viewer`, `operator` or `admin`. These "
                   f"routes need no token: {codes(route.path for route in open_routes)}."),
+        "## Resources",
+        "\n".join(f"- [/{resource}](api/{resource}.md)" for resource in sorted(by_resource)),
         "## Errors",
         'A successful request returns status 200. An error has the body `{"error": "one line", "code": "one_word"}`.',
         table(("Status", "Meaning"), [(status, sentence(text)) for status, text in ERRORS.items()]),
     ]
-    for resource in sorted(by_resource):
-        blocks.append(f"## /{resource}")
-        for operation in by_resource[resource]:
-            blocks += _section(operation)
-    return page("Admin API", "the operations in `raftmft/server/admin` and `raftmft/features`", *blocks)
+    pages = {"api.md": page("Admin API", _SOURCE, *blocks)}
+    for resource, its_operations in by_resource.items():
+        sections = [block for operation in its_operations for block in _section(operation)]
+        pages[f"api/{resource}.md"] = page(f"Admin API: /{resource}", _SOURCE,
+                                           "See also [all resources and the errors](../api.md).", *sections)
+    return pages
 
 
 def _section(operation: Operation) -> Iterator[str]:
-    yield f"### {operation.method} {operation.path}"
+    yield f"## {operation.method} {operation.path}"
     managers = ", or `manager` for its own groups" if operation.managers else ""
     yield paragraph(f"{sentence(operation.summary)} Role: `{operation.needs}`{managers}.")
     places = (("path", operation.where), ("query", operation.query), ("body", operation.body))

@@ -17,22 +17,24 @@ from scripts.manual.markup import bounds, codes, fenced, inline, page, paragraph
 CONNECTION = ("--data-dir", "--admin", "--admin-token-file", "--admin-ca")
 """The options that select a node. They and OUTPUT are described once, instead of under each command."""
 OUTPUT = "--output"
+_SOURCE = "the commands in `raftmft/cli`"
 _COLUMNS = ("Option", "Description")
 _ANNOTATION = re.compile(r"\s*\[(default|env|required):? ?(.*?)\]")
 """Some help texts state a default, a variable or a requirement in click's notation."""
 
 
-def commands_page() -> str:
-    """Returns docs/reference/commands.md."""
+def commands_pages() -> dict[str, str]:
+    """Returns the overview and one page for each heading of --help, by their paths in docs/reference."""
+    paths = {heading: f"commands/{heading.lower().replace(' ', '-')}.md" for heading in HEADINGS}
     shared = _options(_child(cli, "status"))
     blocks = [
         paragraph("`raftmft help COMMAND` prints the same information in a terminal. "
-                  "[Use the command line](../operations/cli.md) explains what the commands have in common, and "
+                  "[The command line](../operations/cli.md) explains what the commands have in common, and "
                   "[Stable interfaces](../surface.md) describes their JSON output and how to write sizes and times. "
                   "See also the [exit codes](exit-codes.md)."),
         table(("Topic", "Commands"),
-              [(heading, ", ".join(f"[`{name}`](#raftmft-{name})" for name in names))
-               for heading, names in HEADINGS.items()]),
+              [(f"[{heading}]({path})", ", ".join(f"[`{name}`]({path}#raftmft-{name})" for name in HEADINGS[heading]))
+               for heading, path in paths.items()]),
         "## Common options",
         "Every command accepts `-h` or `--help`. `raftmft --version` prints the version.",
         "### Connection options",
@@ -41,11 +43,12 @@ def commands_page() -> str:
         "### Output format",
         table(_COLUMNS, [_option_row(shared[OUTPUT])]),
     ]
+    pages = {"commands.md": page("Commands", _SOURCE, *blocks)}
     for heading, names in HEADINGS.items():
-        blocks.append(f"## {heading}")
-        for name in names:
-            blocks += _section(f"raftmft {name}", _child(cli, name), "###")
-    return page("Commands", "the commands in `raftmft/cli`", *blocks)
+        sections = [block for name in names for block in _section(f"raftmft {name}", _child(cli, name), "##")]
+        pages[paths[heading]] = page(f"Commands: {heading}", _SOURCE, "See also [all commands](../commands.md).",
+                                     *sections)
+    return pages
 
 
 def _child(group: click.Group, name: str) -> click.Command:
@@ -66,15 +69,15 @@ def _section(path: str, command: click.Command, rank: str) -> Iterator[str]:
     yield from (paragraph(inline(text)) for text in inspect.cleandoc(command.help or "").split("\n\n"))
     if isinstance(command, click.Group):
         for name in command.list_commands(click.Context(command)):
-            yield from _section(f"{path} {name}", _child(command, name), "####")
+            yield from _section(f"{path} {name}", _child(command, name), "###")
         return
     options = _options(command)
     common = []
     if "--admin" in options:
         options = {name: option for name, option in options.items() if name not in CONNECTION}
-        common.append("the [connection options](#connection-options)")
+        common.append("the [connection options](../commands.md#connection-options)")
     if options.pop(OUTPUT, None):
-        common.append("[`--output`](#output-format)")
+        common.append("[`--output`](../commands.md#output-format)")
     arguments = [_argument(parameter) for parameter in command.params if isinstance(parameter, click.Argument)]
     yield fenced(" ".join([path, *(["[OPTIONS]"] if options or common else []), *arguments]))
     yield table(_COLUMNS, map(_option_row, options.values()))

@@ -27,7 +27,7 @@ def options_page() -> str:
     return page(
         "Cluster options", "`raftmft/core/options.py`",
         paragraph("Options apply to the whole cluster. Change one with `raftmft config set KEY VALUE`, as described "
-                  "in [Change options and settings](../operations/configuration.md#options-of-the-cluster). An empty value restores the default. "
+                  "in [Configure a cluster](../operations/configuration.md). An empty value restores the default. "
                   "An option that names a [feature level](../operations/upgrade.md) can be set only after the "
                   "cluster has reached that level."),
         *(block for option in OPTIONS.values() for block in _option(option)))
@@ -50,7 +50,7 @@ def settings_page() -> str:
         paragraph("Settings apply to one host. They are in the file `raftmft.toml` in the data directory, which "
                   "`raftmft init`, `raftmft join` and `raftmft restore` create. The node reads the file when it "
                   "starts, and the default applies to any key that is absent. See "
-                  "[Change options and settings](../operations/configuration.md#options-of-the-cluster)."),
+                  "[Configure a cluster](../operations/configuration.md#settings-of-one-host)."),
         table(("Key", "Default", "Values", "Description"),
               [_setting_row(field, hints[field.name]) for field in dataclasses.fields(Settings)]))
 
@@ -72,7 +72,7 @@ def metrics_page() -> str:
     return page(
         "Metrics", "`raftmft/server/admin/metrics.py` and `raftmft/node/runtime/meters.py`",
         paragraph("Each node serves these metrics in the Prometheus format at `/metrics` on its admin port. "
-                  "[Monitor a cluster](../operations/monitoring.md) shows how to collect them."),
+                  "[Monitoring and logs](../operations/monitoring.md) shows how to collect them."),
         paragraph("A histogram consists of the usual `_bucket`, `_sum` and `_count` series. The node also exports "
                   "the standard `process_*` metrics of its own process, such as CPU time and memory."),
         table(("Name", "Type", "Description"), sorted(map(_metric_row, families))))

@@ -22,11 +22,13 @@ def test_the_committed_pages_match_the_code(pages: dict[str, str]) -> None:
     assert not stale, f"out of date in docs/: {', '.join(stale)}; run ./scripts/docs and commit the result"
 
 
-def test_edited_and_missing_pages_are_stale(tmp_path: Path) -> None:
+def test_edited_missing_and_obsolete_pages_are_stale(tmp_path: Path) -> None:
     (tmp_path / "same.md").write_text("text\n")
     (tmp_path / "edited.md").write_text("text \n")
+    (tmp_path / "reference/api").mkdir(parents=True)
+    (tmp_path / "reference/api/obsolete.md").write_text("text\n")
     generated = dict.fromkeys(["same.md", "edited.md", "missing.md"], "text\n")
-    assert reference.stale(generated, tmp_path) == ["edited.md", "missing.md"]
+    assert reference.stale(generated, tmp_path) == ["edited.md", "missing.md", "reference/api/obsolete.md"]
 
 
 def test_the_pages_do_not_depend_on_the_terminal_or_environment(
@@ -38,12 +40,12 @@ def test_the_pages_do_not_depend_on_the_terminal_or_environment(
 
 
 def test_every_command_is_listed_with_every_option(pages: dict[str, str]) -> None:
-    page = pages["reference/commands.md"]
+    page = "".join(text for name, text in pages.items() if name.startswith("reference/commands"))
     sections = dict(section.split("\n", 1) for section in re.split(r"^#+ ", page, flags=re.M)[1:])
     for words, command in LEAVES.items():
         text = sections[" ".join(("raftmft", *words))]
-        text += sections["Connection options"] if "(#connection-options)" in text else ""
-        text += sections["Output format"] if "(#output-format)" in text else ""
+        text += sections["Connection options"] if "#connection-options)" in text else ""
+        text += sections["Output format"] if "#output-format)" in text else ""
         first_cells = " ".join(re.findall(r"^\| (`.*?) \|", text, re.MULTILINE))
         accepted = {name for parameter in command.params for name in (*parameter.opts, *parameter.secondary_opts)
                     if name.startswith("-")}
@@ -51,8 +53,9 @@ def test_every_command_is_listed_with_every_option(pages: dict[str, str]) -> Non
 
 
 def test_the_lists_of_pages_are_complete(pages: dict[str, str]) -> None:
-    listed = {(contents.DOCS / name).parent.joinpath(link).resolve() for name in ("index.md", "internals/index.md")
-              for link in re.findall(r"\]\((.+?)\)", pages[name].partition(contents.MARKER)[2])}
+    lists = ("index.md", "internals/index.md", "reference/commands.md", "reference/api.md")
+    listed = {(contents.DOCS / name).parent.joinpath(link).resolve() for name in lists
+              for link in re.findall(r"\]\((.+?)\)", pages[name].rpartition(contents.MARKER)[2])}
     existing = {*contents.DOCS.rglob("*.md"), *(contents.CHECKOUT / "raftmft").rglob("DESIGN.md")}
     assert existing - listed == {contents.DOCS / "index.md"}, "add the page to the navigation in mkdocs.yml"
 

@@ -1,4 +1,4 @@
-"""An LDAP directory. The state stores its fields as JSON, with SEALED. docs/reference/api.md explains each."""
+"""An LDAP directory. The state stores its fields as JSON, with SEALED. The API reference explains each."""
 
 from __future__ import annotations
 
