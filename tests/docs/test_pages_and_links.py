@@ -129,3 +129,13 @@ def test_every_page_is_run_and_no_exception_is_stale() -> None:
     text = "\n".join(block.text for page in HERE for block in shell_blocks(page))
     stale = [line for line in (*ABSENT, *LASTING) if line not in text]
     assert not stale, stale
+
+
+def test_guides_do_not_mention_feature_levels() -> None:
+    """The guides describe the current version. What differs during an upgrade belongs on the upgrade page."""
+    allowed = ("docs/operations/upgrade.md", "docs/contract.md", "docs/surface.md", "docs/reference/",
+               "docs/develop.md", "docs/internals/")
+    guides = [page for page in PAGES if page.startswith(("docs/", "README.md")) and not page.startswith(allowed)]
+    mention = re.compile(r"\bfeature\s+levels?\b|\blevels?\s+\d", re.IGNORECASE)
+    found = [f"{page}: {text}" for page in guides for text in mention.findall((CHECKOUT / page).read_text())]
+    assert not found, "move these to docs/operations/upgrade.md"
